@@ -1,13 +1,14 @@
 //! Connections from the CLI to a server.
 
-use std::{env, time::Duration};
+use std::{env, sync::Mutex, time::Duration};
 
+use channel::Pool;
 use system::dial;
 use tonic::{
-    Code, Request, Status,
-    metadata::{Ascii, MetadataMap, MetadataValue},
+    Code, Request, Status, TimeoutExpired,
+    metadata::{Ascii, MetadataValue},
     service::{Interceptor, interceptor::InterceptedService},
-    transport::Channel,
+    transport::Endpoint,
 };
 
 use super::{Failed, encryption::Encryption, tls_probe::diagnose};
@@ -35,29 +36,34 @@ impl From<&str> for Address {
 impl Address {
     /// Connect to the server. Times out after [`REQUEST_TIMEOUT`].
     pub(crate) async fn connect(&self) -> Result<Connection, Failed> {
-        let (channel, operator) = self.open().await?;
-        Ok(InterceptedService::new(channel, operator))
+        let operator = OperatorInterceptor { token: self.token()? };
+        Ok(InterceptedService::new(self.open(Some(REQUEST_TIMEOUT)).await?, operator))
     }
 
-    /// Like [`Self::connect`], and also returns a client for the calls of a migration.
-    pub(crate) async fn connect_with_client(&self) -> Result<(Connection, temporal_client::Client), Failed> {
-        let (channel, operator) = self.open().await?;
-        let connection = InterceptedService::new(channel.clone(), operator.clone());
-        Ok((connection, temporal_client::Client::new(channel, move |headers| operator.add_headers(headers))))
+    /// A client for the calls of a migration, which carry these headers. Their timeouts are those of the retry policy.
+    pub(crate) async fn migration_client(&self, mut headers: Vec<Header>) -> Result<temporal_client::Client, Failed> {
+        headers.extend(self.token()?.map(|token| (AUTHORIZATION, token)));
+        Ok(temporal_client::Client::new(self.open(None).await?, move |all| {
+            headers.iter().for_each(|(name, value)| drop(all.insert(*name, value.clone())));
+        }))
     }
 
-    async fn open(&self) -> Result<(Channel, OperatorInterceptor), Failed> {
-        let Self { address, api_key, encryption } = self;
-        let operator = OperatorInterceptor::new(api_key.as_deref())?;
+    fn token(&self) -> Result<Option<MetadataValue<Ascii>>, Failed> {
+        let header = self.api_key.as_ref().map(|token| format!("Bearer {token}").parse()).transpose();
+        header.map_err(|_| Failed("--api-key contains characters that are invalid in a token".into()))
+    }
+
+    async fn open(&self, timeout: Option<Duration>) -> Result<Pool, Failed> {
+        let Self { address, encryption, .. } = self;
         let client = encryption.client()?;
         let whole = self.with_port();
         let endpoint = dial::endpoint(&whole).map_err(|_| {
             let origin = self.origin();
             Failed(format!("{origin} {address:?} is not host:port, with a port from 1 to 65535"))
         })?;
-        let endpoint = endpoint.timeout(REQUEST_TIMEOUT).connect_timeout(REQUEST_TIMEOUT);
+        let endpoint = timeout.into_iter().fold(endpoint.connect_timeout(REQUEST_TIMEOUT), Endpoint::timeout);
         let uri = endpoint.uri().clone();
-        let connected = dial::connect_now(endpoint, &whole, client.clone()).await;
+        let connected = dial::connect_now(endpoint.clone(), &whole, client.clone()).await;
         // Some servers reject a client only after its first message, so a successful connect proves nothing.
         match diagnose(&uri, client.as_ref()).await {
             Some(problem) => Err(Failed(format!("{address} {}", encryption.explain(&problem)))),
@@ -68,7 +74,11 @@ impl Address {
                         "cannot connect to {address} ({cause}); start a server there or use another --address"
                     ))
                 })?;
-                Ok((channel, operator))
+                let first = Mutex::new(Some(channel));
+                Ok(Pool::new(move || {
+                    let first = first.lock().ok().and_then(|mut first| first.take());
+                    first.unwrap_or_else(|| dial::connect_lazily(endpoint.clone(), &whole, client.clone()))
+                }))
             }
         }
     }
@@ -90,8 +100,11 @@ impl Address {
         let address = &self.address;
         let message = status.message();
         Failed(match status.code() {
-            Code::DeadlineExceeded | Code::Cancelled => {
+            Code::Cancelled if message == TimeoutExpired(()).to_string() => {
                 format!("cannot {doing}: {address} did not respond within {} s; try again", REQUEST_TIMEOUT.as_secs())
+            }
+            Code::DeadlineExceeded | Code::Cancelled => {
+                format!("cannot {doing}: {address} did not respond ({message}); try again")
             }
             Code::Unavailable => format!("cannot {doing}: {address} is unavailable ({message}); try again"),
             Code::Unimplemented => format!("cannot {doing}: the server at {address} does not support this ({message})"),
@@ -105,7 +118,7 @@ impl Address {
 }
 
 /// A channel to a server that marks every request as an operator request.
-pub(crate) type Connection = InterceptedService<Channel, OperatorInterceptor>;
+pub(crate) type Connection = InterceptedService<Pool, OperatorInterceptor>;
 
 /// Marks requests as operator requests, which the server serves even when applications have exhausted their rate limit.
 #[derive(Clone)]
@@ -114,26 +127,21 @@ pub(crate) struct OperatorInterceptor {
     token: Option<MetadataValue<Ascii>>,
 }
 
-impl OperatorInterceptor {
-    fn new(token: Option<&str>) -> Result<Self, Failed> {
-        let header = token.map(|token| format!("Bearer {token}").parse()).transpose();
-        let token = header.map_err(|_| Failed("--api-key contains characters that are invalid in a token".into()))?;
-        Ok(Self { token })
-    }
-
-    fn add_headers(&self, headers: &mut MetadataMap) {
-        headers.insert("caller-type", MetadataValue::from_static("operator"));
-        if let Some(token) = &self.token {
-            headers.insert("authorization", token.clone());
+impl Interceptor for OperatorInterceptor {
+    fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
+        for (name, value) in [as_operator()].into_iter().chain(self.token.clone().map(|token| (AUTHORIZATION, token))) {
+            request.metadata_mut().insert(name, value);
         }
+        Ok(request)
     }
 }
 
-impl Interceptor for OperatorInterceptor {
-    fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
-        self.add_headers(request.metadata_mut());
-        Ok(request)
-    }
+/// The name and the value of a header.
+pub(crate) type Header = (&'static str, MetadataValue<Ascii>);
+
+/// The header of an operator's request.
+pub(crate) fn as_operator() -> Header {
+    ("caller-type", MetadataValue::from_static("operator"))
 }
 
 /// The root cause of an error; the errors that wrap it only say "transport error".
@@ -144,6 +152,8 @@ fn root_cause(error: &dyn std::error::Error) -> String {
     }
     cause.to_string()
 }
+
+const AUTHORIZATION: &str = "authorization";
 
 /// The environment variable for `--address`.
 const ADDRESS_VARIABLE: &str = "TEMPORAL_ADDRESS";

@@ -8,7 +8,7 @@ use proto::meridian::verification::v1::{
 };
 use replicator_types::time::{duration, proto_duration};
 use serde::Serialize;
-use tonic::{Code, Status};
+use tonic::Status;
 
 use super::{
     CommandResult, Failed, Output,
@@ -108,9 +108,7 @@ impl Verify {
             let before = progress.clone();
             let Err(status) = self.compare(&mut client, &mut verified, &mut progress).await else { break };
             attempts = if progress == before { attempts + 1 } else { 1 };
-            // A server that was killed ends its stream with a transport error.
-            let is_transient = matches!(status.code(), Code::Unavailable | Code::Unknown | Code::Cancelled);
-            if progress.is_none() || !is_transient || MAX_ATTEMPTS < attempts {
+            if progress.is_none() || !channel::is_transient(&status) || MAX_ATTEMPTS < attempts {
                 return Err(self.address.failed(&format!("verify namespace {}", self.namespace), &status));
             }
             if attempts == 1 {
@@ -178,6 +176,11 @@ impl Verified {
     /// The workflow id and the run id of each run that differs.
     pub(crate) fn different_runs(&self) -> impl Iterator<Item = (&str, &str)> {
         self.differences.iter().map(|run| (run.workflow_id.as_str(), run.run_id.as_str()))
+    }
+
+    /// Why a run differs, if that is known of any.
+    pub(crate) fn first_cause(&self) -> Option<&Text> {
+        self.differences.iter().find_map(|run| run.cause.as_ref())
     }
 
     fn sum_up(&mut self, summary: &wire::Summary) {

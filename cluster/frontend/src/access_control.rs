@@ -175,6 +175,7 @@ mod tests {
             "CopyRuns",
             "ImportNamespace",
             "ImportRun",
+            "RemoveImportedRun",
             "ImportSettings",
             "RecordStep",
             "FinalizeUpgrade",

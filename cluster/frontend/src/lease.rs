@@ -128,7 +128,9 @@ mod tests {
         };
         let b = World::new("b", shards("1-2 3-3"), policy, Arc::new(|_| None));
         b.namespaces.put(Namespace { active: "b".into(), ..namespace("orders") });
-        let to_b = PeerChannel::new(serve(b.service()), Signature::new("a".into(), Arc::new(|_, _| {})));
+        let only = serve(b.service());
+        let to_b =
+            PeerChannel::new(channel::Pool::new(move || only.clone()), Signature::new("a".into(), Arc::new(|_, _| {})));
         let peers = Arc::new(move |_: &ClusterName| Some(to_b.clone()));
         let lease = Arc::new(move |_: &Namespace| Err(NoLease { active: active.map(Into::into), text: String::new() }));
         let a = World::leased("a", shards("1-2"), (policy, peers), Arc::new(|_, _| None), lease);

@@ -545,7 +545,11 @@ impl Pair {
         let member = |name: &'static str, slot: &Arc<OnceLock<Channel>>| {
             let (slot, is_cut) = (slot.clone(), is_cut.clone());
             let unsigned = |channel: &Channel| {
-                PeerChannel::new(channel.clone(), Signature::new("peer".into(), Arc::new(|_, _| {})))
+                let only = channel.clone();
+                PeerChannel::new(
+                    channel::Pool::new(move || only.clone()),
+                    Signature::new("peer".into(), Arc::new(|_, _| {})),
+                )
             };
             Member::new(name, policy, Arc::new(move |_| slot.get().filter(|_| !is_cut.load(Relaxed)).map(unsigned)))
         };

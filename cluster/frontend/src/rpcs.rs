@@ -457,6 +457,8 @@ pub(crate) static OTHERS: [Service; 21] = {
                 local("ImportNamespace", Cluster, ADMIN),
                 local("ImportRun", Name(1), ADMIN),
                 local("ListImportedRuns", Name(1), READ),
+                local("ListOpenRuns", Name(1), READ),
+                local("RemoveImportedRun", Name(1), ADMIN),
                 // Nexus endpoints belong to the whole cluster.
                 local("ImportSettings", Cluster, ADMIN),
                 local("GetMigration", Name(1), READ),

@@ -72,7 +72,7 @@ async fn fetch_page(
 ) -> Result<GetWorkflowExecutionRawHistoryV2Response, Status> {
     let fetch = || async { peer.admin().get_workflow_execution_raw_history_v2(request.clone()).await };
     let Some(edge) = edge else { return Ok(fetch().await?.into_inner()) };
-    let mut page = temporal_client::with_retries(fetch).await?;
+    let mut page = channel::with_retries(fetch).await?;
     edge.import(run.workflow.namespace, page.history_batches.iter_mut().collect()).await?;
     Ok(page)
 }

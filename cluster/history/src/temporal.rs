@@ -33,10 +33,15 @@ impl Edge {
         if batches.is_empty() || self.try_import(id, &mut batches) {
             return Ok(());
         }
-        match self.metadata.fetch_namespace(id, self.id).await {
-            Err(status) if status.code() != Code::NotFound => return Err(status),
-            // A field whose alias was removed keeps its name, and is hidden.
-            _ => _ = self.try_import(id, &mut batches),
+        if let Err(status) = self.metadata.fetch_namespace(id, self.id).await
+            && status.code() != Code::NotFound
+        {
+            return Err(status);
+        }
+        if !self.try_import(id, &mut batches)
+            && let Some(namespace) = self.metadata.namespaces().get_by_id(id)
+        {
+            batches.into_iter().for_each(|batch| Translator::new(&namespace, &self.peer.server).drop_removed(batch));
         }
         Ok(())
     }

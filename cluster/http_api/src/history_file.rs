@@ -1,35 +1,133 @@
 //! Reads the JSON files of histories that Temporal's command line, Web UI and SDKs write.
+//!
+//! A file may be large, and may not be a history at all. So only one event at a time becomes a tree.
 
-use std::borrow::Cow;
+use std::{borrow::Cow, fmt};
 
-use proto::temporal::api::history::v1::HistoryEvent;
-use serde_json::Value;
+use prost::{Message as _, Name as _, bytes::Bytes};
+use proto::{
+    limits::{Limits, Violation},
+    temporal::api::history::v1::HistoryEvent,
+};
+use serde::de::{DeserializeSeed, Deserializer, Error as _, IgnoredAny, MapAccess, SeqAccess, Visitor};
+use serde_json::{Value, error::Category};
 
-use crate::{reading::read_from_history_file, routes::POOL, tree};
+use crate::{
+    reading::{Omitted, read_from_history_file},
+    routes::POOL,
+    tree::{Size, Tree},
+};
 
-/// The events of a history file.
+/// What a history file has.
+#[derive(Debug, PartialEq)]
+pub struct HistoryFile {
+    /// Oldest first.
+    pub events: Vec<HistoryEvent>,
+    /// The first few fields that this release of the API does not have.
+    pub omitted_fields: Vec<String>,
+}
+
+/// Reads a history file.
 ///
 /// # Errors
 ///
 /// A sentence that names the position or the field that is wrong.
-pub fn read_history_file(bytes: &[u8]) -> Result<Vec<HistoryEvent>, String> {
-    let mut root = tree::parse(&utf8(bytes)).map_err(|error| match error.is_eof() {
-        true => format!("the file is cut off at line {}", error.line()),
-        false => format!("the file is not JSON: {error}"),
-    })?;
-    for key in ["history", "events"] {
-        root = root.get_mut(key).map(Value::take).unwrap_or(root);
+pub fn read_history_file(bytes: &[u8]) -> Result<HistoryFile, String> {
+    let (text, mut reader) = (utf8(bytes), Reader::default());
+    let mut parser = serde_json::Deserializer::from_slice(&text);
+    if let Err(error) = reader.deserialize(&mut parser).and_then(|()| parser.end()) {
+        return Err(reader.problem.unwrap_or_else(|| match error.classify() {
+            Category::Eof => format!("the file is cut off at line {}", error.line()),
+            Category::Data => format!("the file is not a history: {error}"),
+            Category::Syntax | Category::Io => format!("the file is not JSON: {error}"),
+        }));
     }
-    let Value::Array(events) = root else { return Err("the file is not a history: it has no list `events`".into()) };
-    let kind = POOL.get_message_by_name("temporal.api.history.v1.HistoryEvent").expect("the API has events");
-    let read = |(index, event): (usize, Value)| {
+    let mut events = reader.events.ok_or("the file is not a history: it has no list `events`")?;
+    if reader.has_next_page {
+        return Err("the file has only a part of the history: it has a nextPageToken; export all of it".into());
+    }
+    // The Web UI once exported the events in the order in which it showed them.
+    if events.is_sorted_by(|newer, older| older.event_id < newer.event_id) {
+        events.reverse();
+    }
+    Ok(HistoryFile { events, omitted_fields: Vec::from_iter(reader.omitted.take()) })
+}
+
+/// Finds the list of events: at the top, or under the keys `history` and `events`.
+#[derive(Default)]
+struct Reader {
+    events: Option<Vec<HistoryEvent>>,
+    /// Of the lists and maps of all events.
+    entries: usize,
+    omitted: Omitted,
+    has_next_page: bool,
+    /// What is wrong with an event. The parser would append a position.
+    problem: Option<String>,
+}
+
+impl Reader {
+    fn event(&mut self, index: usize, tree: Value) -> Result<HistoryEvent, String> {
+        let (limits, name) = (Limits::INTERNAL, HistoryEvent::full_name());
+        if limits.per_field <= index {
+            return Err(format!("the file exceeds the limit of {} events", limits.per_field));
+        }
+        let kind = POOL.get_message_by_name(&name).expect("the API has events");
         // The HTTP API writes payloads in shorthand.
-        let event = read_from_history_file(&kind, event.clone(), false)
-            .or_else(|error| read_from_history_file(&kind, event, true).map_err(|_| error));
-        let event = event.map_err(|error| error.within(index.to_string()).within("events").to_string())?;
-        event.transcode_to().map_err(|error| format!("events.{index}: {error}"))
-    };
-    events.into_iter().enumerate().map(read).collect()
+        let event = read_from_history_file(&kind, tree.clone(), false, &self.omitted)
+            .or_else(|error| read_from_history_file(&kind, tree, true, &self.omitted).map_err(|_| error));
+        let encoded =
+            event.map_err(|error| error.within(index.to_string()).within("events").to_string())?.encode_to_vec();
+        let problem = |what: &dyn fmt::Display| format!("events.{index}: {what}");
+        self.entries += limits.count(&name, &encoded).map_err(|violation| problem(&violation))?;
+        if limits.total < self.entries {
+            return Err(problem(&Violation::Total(limits.total)));
+        }
+        let event = HistoryEvent::decode(Bytes::from(encoded)).map_err(|error| problem(&error))?;
+        if event.event_id == 0 { Err(problem(&"is not an event: it has no eventId")) } else { Ok(event) }
+    }
+}
+
+impl<'de> DeserializeSeed<'de> for &mut Reader {
+    type Value = ();
+
+    fn deserialize<D: Deserializer<'de>>(self, parser: D) -> Result<(), D::Error> {
+        parser.deserialize_any(self)
+    }
+}
+
+impl<'de> Visitor<'de> for &mut Reader {
+    type Value = ();
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a list `events`")
+    }
+
+    fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<(), A::Error> {
+        if self.events.is_some() {
+            return Err(A::Error::custom("it has a second list of events"));
+        }
+        let mut events = Vec::new();
+        while let Some(tree) = items.next_element_seed(Tree(&Size::default()))? {
+            let event = self.event(events.len(), tree);
+            events.push(event.map_err(|problem| A::Error::custom(self.problem.insert(problem)))?);
+        }
+        self.events = Some(events);
+        Ok(())
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut entries: A) -> Result<(), A::Error> {
+        while let Some(key) = entries.next_key::<String>()? {
+            match key.as_str() {
+                "history" | "events" => entries.next_value_seed(&mut *self)?,
+                "nextPageToken" | "next_page_token" => {
+                    self.has_next_page |=
+                        entries.next_value::<Option<String>>()?.is_some_and(|token| !token.is_empty());
+                }
+                _ => _ = entries.next_value::<IgnoredAny>()?,
+            }
+        }
+        Ok(())
+    }
 }
 
 /// The text without a byte order mark. PowerShell redirects output as UTF-16.
@@ -60,7 +158,7 @@ mod tests {
         let utf16: Vec<u8> = "\u{feff}".encode_utf16().chain(plain.encode_utf16()).flat_map(u16::to_le_bytes).collect();
         let texts = [format!("\u{feff}{plain}\r\n"), format!("[{EVENT}]"), format!(r#"{{"history": {plain}}}"#), plain];
         for file in texts.map(String::into_bytes).into_iter().chain([utf16]) {
-            let events = read_history_file(&file).unwrap();
+            let events = read_history_file(&file).unwrap().events;
             assert_eq!(
                 Vec::from_iter(events.iter().map(|it| (it.event_id, it.event_type()))),
                 [(1, EventType::TimerFired)]
@@ -75,7 +173,7 @@ mod tests {
     #[test]
     fn both_exports_of_the_web_ui_have_the_same_events() {
         let encoded = read_history_file(ENCODED.as_bytes()).unwrap();
-        assert_eq!(encoded.len(), 10);
+        assert_eq!((encoded.events.len(), encoded.omitted_fields.len()), (10, 0));
         assert_eq!(read_history_file(HUMAN_READABLE.as_bytes()).unwrap(), encoded);
     }
 
@@ -91,6 +189,22 @@ mod tests {
         assert_eq!(error("{\n\"events\": [{"), "the file is cut off at line 2");
         assert_eq!(error("Progress:"), "the file is not JSON: expected value at line 1 column 1");
         assert_eq!(error(r#"{"name": "x"}"#), "the file is not a history: it has no list `events`");
-        assert_eq!(error(r#"{"events": [{"id": 1}]}"#), "events.0.id: is not a field of HistoryEvent");
+        assert_eq!(error(r#"{"events": [{"id": 1}]}"#), "events.0: is not an event: it has no eventId");
+        let first_page = format!(r#"{{"history": {{"events": [{EVENT}]}}, "nextPageToken": "AQ=="}}"#);
+        assert!(error(&first_page).starts_with("the file has only a part of the history"));
+        let endless = format!("[{}]", vec![r#"{"eventId": 1}"#; 65_537].join(","));
+        assert_eq!(error(&endless), "the file exceeds the limit of 65536 events");
+    }
+
+    #[test]
+    fn files_of_other_releases_are_read() {
+        let second = r#"{"eventId": 2, "eventTime": {"seconds": "60", "nanos": 5}, "eventType": "WorkflowTaskFailed",
+            "workflowTaskFailedEventAttributes": {"cause": "OfTheFuture", "workerVersioningId": null, "identity": "w"}}"#;
+        let file =
+            read_history_file(format!(r#"{{"events": [{second}, {EVENT}], "nextPageToken": ""}}"#).as_bytes()).unwrap();
+        let times = file.events.iter().map(|event| (event.event_id, event.event_time.map(|it| (it.seconds, it.nanos))));
+        assert_eq!(Vec::from_iter(times), [(1, None), (2, Some((60, 5)))]);
+        let omitted = ["cause", "workerVersioningId"].map(|name| format!("WorkflowTaskFailedEventAttributes.{name}"));
+        assert_eq!(file.omitted_fields, omitted);
     }
 }

@@ -27,7 +27,7 @@ mod api;
 
 pub use crate::{
     api::{HttpApi, HttpResponse, Policy},
-    history_file::read_history_file,
+    history_file::{HistoryFile, read_history_file},
     responses::error_response,
 };
 

@@ -1,6 +1,10 @@
 //! Converts JSON to a protobuf message.
 
-use std::{cell::Cell, fmt};
+use std::{
+    cell::{Cell, RefCell},
+    collections::BTreeSet,
+    fmt,
+};
 
 use prost_reflect::{DynamicMessage, EnumDescriptor, FieldDescriptor, Kind, MapKey, MessageDescriptor, Value as Field};
 use serde_json::{Map, Value};
@@ -39,16 +43,18 @@ impl fmt::Display for FieldError {
 
 /// Read a message.
 pub(crate) fn read(kind: &MessageDescriptor, tree: Value, has_shorthand: bool) -> Result<DynamicMessage, FieldError> {
-    Reader { has_shorthand, is_history_file: false, left: Cell::new(MAX_MESSAGES) }.message(kind, tree)
+    Reader { has_shorthand, omitted: None, left: Cell::new(MAX_MESSAGES) }.message(kind, tree)
 }
 
-/// Like [`read`], for a message of a history file.
+/// Like [`read`], for a message of a history file, which any release of the API may have written. A field that this one
+/// lacks is left out, and its name is added to `omitted`.
 pub(crate) fn read_from_history_file(
     kind: &MessageDescriptor,
     tree: Value,
     has_shorthand: bool,
+    omitted: &Omitted,
 ) -> Result<DynamicMessage, FieldError> {
-    Reader { has_shorthand, is_history_file: true, left: Cell::new(MAX_MESSAGES) }.message(kind, tree)
+    Reader { has_shorthand, omitted: Some(omitted), left: Cell::new(MAX_MESSAGES) }.message(kind, tree)
 }
 
 /// The field of a message with this JSON name or protobuf name.
@@ -61,23 +67,43 @@ pub(crate) fn is_well_known_type(kind: &MessageDescriptor) -> bool {
     kind.package_name() == "google.protobuf"
 }
 
-struct Reader {
+/// The first few fields that were left out, as `Message.field`.
+pub(crate) type Omitted = RefCell<BTreeSet<String>>;
+
+struct Reader<'a> {
     has_shorthand: bool,
-    is_history_file: bool,
+    /// Set for a history file.
+    omitted: Option<&'a Omitted>,
     /// How many more messages are allowed. Each takes a hundred times as much space in memory as in a body.
     left: Cell<usize>,
 }
 
-impl Reader {
+impl Reader<'_> {
+    /// Whether a field of a history file is left out, because this release lacks it or the name of its value. Never in a
+    /// payload, which may be in shorthand instead.
+    fn omits(&self, kind: &MessageDescriptor, name: &str, value: &Value) -> bool {
+        let Some(omitted) = self.omitted.filter(|_| ![PAYLOAD, PAYLOADS].contains(&kind.full_name())) else {
+            return false;
+        };
+        let is_unknown = field(kind, name).is_none_or(|field| {
+            field.kind().as_enum().is_some() && value.is_string() && single(&field, value.clone()).is_err()
+        });
+        if is_unknown && omitted.borrow().len() < MAX_OMITTED {
+            omitted.borrow_mut().insert(format!("{}.{name:.100}", kind.name()));
+        }
+        is_unknown
+    }
+
     fn message(&self, kind: &MessageDescriptor, tree: Value) -> Result<DynamicMessage, FieldError> {
         let Some(left) = self.left.get().checked_sub(1) else {
             return Err(FieldError::new(format!("is one object too many: a request may have {MAX_MESSAGES}")));
         };
         self.left.set(left);
         if is_well_known_type(kind) {
-            return parsed(kind, tree);
+            let as_object = self.omitted.and_then(|_| time_from_object(kind, &tree));
+            return as_object.map_or_else(|| parsed(kind, tree), Ok);
         }
-        if self.is_history_file
+        if self.omitted.is_some()
             && kind.full_name() == PAYLOAD
             && let Some(payload) = payloads::from_history_file(&tree)
         {
@@ -103,7 +129,7 @@ impl Reader {
         };
         let mut message = DynamicMessage::new(kind.clone());
         let mut seen = Vec::new();
-        for (name, value) in tree {
+        for (name, value) in tree.into_iter().filter(|(name, value)| !self.omits(kind, name, value)) {
             let Some(field) = field(kind, &name) else {
                 return Err(FieldError::new(format!("is not a field of {}", kind.name())).within(name));
             };
@@ -177,6 +203,17 @@ fn single(field: &FieldDescriptor, mut value: Value) -> Result<Option<Field>, Fi
     parsed(field.parent_message(), alone.into()).map(|mut message| message.take_field(field))
 }
 
+/// A timestamp or a duration as the first Web UI wrote it: `{"seconds": "10", "nanos": 0}`.
+fn time_from_object(kind: &MessageDescriptor, tree: &Value) -> Option<DynamicMessage> {
+    let mut message = DynamicMessage::new(kind.clone());
+    for (name, value) in tree.as_object().filter(|_| matches!(kind.name(), "Timestamp" | "Duration"))? {
+        let number = value.as_i64().or_else(|| value.as_str()?.parse().ok())?;
+        let number = if name == "nanos" { Field::I32(number.try_into().ok()?) } else { Field::I64(number) };
+        message.try_set_field_by_name(name, number).ok()?;
+    }
+    Some(message)
+}
+
 /// Parses a value by the canonical protobuf JSON mapping.
 fn parsed(kind: &MessageDescriptor, tree: Value) -> Result<DynamicMessage, FieldError> {
     DynamicMessage::deserialize(kind.clone(), tree).map_err(|error| FieldError::new(error.to_string()))
@@ -224,6 +261,8 @@ fn value_name(value: &Value) -> &'static str {
 
 /// Maximum number of messages in a request, nested or not. The contents of payloads do not count.
 const MAX_MESSAGES: usize = 10_000;
+
+const MAX_OMITTED: usize = 50;
 
 /// The messages that have a shorthand.
 pub(crate) const PAYLOAD: &str = "temporal.api.common.v1.Payload";

@@ -389,7 +389,7 @@ impl Clusters {
     ///
     /// The error of the call.
     pub async fn describe(&self, address: &str, name: &str) -> Result<DescribeClusterResponse, Status> {
-        let mut peer = AdminServiceClient::new((self.ports.dial)(address));
+        let mut peer = AdminServiceClient::new(self.ports.pool(address));
         let mut request = Request::new(DescribeClusterRequest { cluster_name: name.to_owned() });
         add_api_key(&self.ports.api_key, address, request.metadata_mut());
         let response = tokio::time::timeout(DESCRIBE_TIMEOUT, peer.describe_cluster(request)).await;
@@ -406,7 +406,7 @@ impl Clusters {
         let is_new = join.connection && !self.view().peers.contains_key(&name);
         is_new.then(|| {
             let signature = self.ports.admin_signature(&name, &join.address);
-            (name, PeerChannel::new((self.ports.dial)(&join.address), signature))
+            (name, PeerChannel::new(self.ports.pool(&join.address), signature))
         })
     }
 
@@ -604,20 +604,14 @@ fn build(
                 let known = known.filter(|peer| peer.address == record.cluster_address);
                 let unsigned = match known {
                     Some(peer) => peer.unsigned.clone(),
-                    None => (ports.dial)(&record.cluster_address),
+                    None => ports.pool(&record.cluster_address),
                 };
                 let channel = PeerChannel::new(unsigned.clone(), ports.signature(&name));
                 let address = record.cluster_address.clone();
                 let signature = ports.admin_signature(&name, &address);
                 let introduction = own.introduction(id, shard_count);
-                let temporal = server.map(|server| match known.and_then(|peer| peer.temporal.clone()) {
-                    Some(connected) => TemporalPeer { server, ..connected },
-                    None => TemporalPeer {
-                        server,
-                        client: signature.temporal_client(unsigned.clone()),
-                        streams: signature.temporal_client((ports.dial)(&address)),
-                    },
-                });
+                let temporal =
+                    server.map(|server| TemporalPeer { server, client: signature.temporal_client(unsigned.clone()) });
                 let name = name.clone();
                 let peer =
                     Peer { name, id, address, shard_count, channel, unsigned, signature, introduction, temporal };

@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use channel::Pool;
 use proto::temporal::server::api::adminservice::v1::admin_service_client::AdminServiceClient;
 use replicator_types::{
     ids::ClusterId,
@@ -10,13 +11,12 @@ use replicator_types::{
 use tonic::{
     Request, Status,
     service::{Interceptor, interceptor::InterceptedService},
-    transport::Channel,
 };
 
 use crate::{introduction::Introduction, ports::Sign};
 
 /// A channel to another cluster. Each call on it is signed.
-pub type PeerChannel = InterceptedService<Channel, Signature>;
+pub type PeerChannel = InterceptedService<Pool, Signature>;
 
 /// Signs calls to a cluster.
 #[derive(Clone)]
@@ -33,7 +33,7 @@ impl Signature {
     }
 
     /// A client of a Temporal cluster that signs its calls.
-    pub(crate) fn temporal_client(&self, channel: Channel) -> temporal_client::Client {
+    pub(crate) fn temporal_client(&self, channel: Pool) -> temporal_client::Client {
         let Self { to, sign } = self.clone();
         temporal_client::Client::new(channel, move |headers| sign(&to, headers))
     }
@@ -76,7 +76,7 @@ pub struct Peer {
     /// The shared channel to it. Its calls carry no API key of this cluster.
     pub channel: PeerChannel,
     /// The same channel, without signing.
-    pub(crate) unsigned: Channel,
+    pub(crate) unsigned: Pool,
     /// For this cluster's own calls.
     pub(crate) signature: Signature,
     /// The identity that this cluster sends with every call.
@@ -90,11 +90,8 @@ pub struct Peer {
 pub struct TemporalPeer {
     /// What it says of itself.
     pub server: TemporalServer,
-    /// For all calls but streams.
+    /// A client that signs its calls.
     pub client: temporal_client::Client,
-    /// For streams. A stream that is not read uses up the flow-control window of its connection, and must not block the
-    /// calls that would let it go on.
-    pub streams: temporal_client::Client,
 }
 
 impl Peer {
@@ -105,7 +102,7 @@ impl Peer {
 
     /// A client of its admin service. Responses may be as large as Temporal allows.
     #[must_use]
-    pub fn admin(&self) -> AdminServiceClient<InterceptedService<Channel, Introduced>> {
+    pub fn admin(&self) -> AdminServiceClient<InterceptedService<Pool, Introduced>> {
         let introduced = Introduced(self.signature.clone(), self.introduction.clone());
         AdminServiceClient::with_interceptor(self.unsigned.clone(), introduced)
             .max_decoding_message_size(MAX_RESPONSE_SIZE)

@@ -2,6 +2,7 @@
 
 use std::{future::Future, pin::Pin, sync::Arc};
 
+use channel::Pool;
 use replicator_types::{time::Timestamp, version::ClusterName};
 use store::{Spawner, Store};
 use tonic::{
@@ -49,6 +50,12 @@ pub struct Ports {
 }
 
 impl Ports {
+    /// New connections to an address.
+    pub(crate) fn pool(&self, address: &str) -> Pool {
+        let (dial, address) = (self.dial.clone(), address.to_owned());
+        Pool::new(move || dial(&address))
+    }
+
     /// Signs calls to a cluster, which may be forwarded ones.
     pub(crate) fn signature(&self, to: &ClusterName) -> Signature {
         Signature::new(to.clone(), self.sign.clone())

@@ -57,7 +57,7 @@ impl Takeover {
     async fn hand_over(&self) -> Result<(Duration, Option<String>), Status> {
         let (Source { namespace, peer, id }, here) = (&self.source, self.here());
         self.waiting("checking that every open run is here".into());
-        if let Some(failed) = self.failovers.operations.copy_missing_open_runs(&self.source).await?.pop() {
+        if let Some(failed) = self.failovers.operations.reconcile_open_runs(&self.source).await?.pop() {
             let run = failed.run.unwrap_or_default();
             let text =
                 format!("run {} of workflow {} cannot be copied: {}", run.run_id, run.workflow_id, failed.reason);
@@ -71,6 +71,7 @@ impl Takeover {
         }
         let terms = HandoverTerms { namespace: &namespace.name, to: here.as_str(), max_pause: self.max_pause };
         peer.client.start_handover(terms).await?;
+        let mut paused_since = None;
         loop {
             let state = peer.client.handover_state(&namespace.name).await?;
             if state != HandoverState::CatchingUp {
@@ -79,6 +80,11 @@ impl Takeover {
             }
             match state {
                 HandoverState::Ended { paused, failure } => return Ok((paused, failure)),
+                HandoverState::Paused
+                    if self.max_pause + SWITCH_TIMEOUT < paused_since.get_or_insert_with(Instant::now).elapsed() =>
+                {
+                    return Err(peer.client.stalled_handover(&namespace.name).await);
+                }
                 HandoverState::Paused => self.report(Stage::Switching(Switching {})),
                 HandoverState::CatchingUp if deadline <= Instant::now() => {
                     peer.client.abort_handover(&namespace.name, &format!("{here} did not catch up in time")).await?;
@@ -117,4 +123,6 @@ impl Failovers {
 }
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// How long Temporal's workflow may take beyond the pause, to update the namespace.
+const SWITCH_TIMEOUT: Duration = Duration::from_secs(30);
 const PLAN_TIMEOUT: Duration = Duration::from_secs(3);

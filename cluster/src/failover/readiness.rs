@@ -119,11 +119,15 @@ impl Inspector<'_> {
         // A shard with an older record does not look for the last writes of the cluster that was active then.
         let in_shards = lacking.status.as_ref().map_or(namespace.failover_version, |status| status.failover_version);
         let unannounced = lacking.status.iter().flat_map(|status| &status.unannounced);
+        // Temporal never announces that it has stopped writing. `migrate verify` finds what it has not sent.
+        let view = self.metadata.clusters().view();
+        let unheard =
+            lacking.missing_writes_from.iter().filter(|name| view.federation.topology.find_temporal([*name]).is_none());
         Readiness {
             quarantined_tasks: i64::try_from(lacking.quarantined(quarantined)).unwrap_or(i64::MAX),
             failover_version: namespace.failover_version.min(in_shards).0,
             untold_shards: lacking.needs_resync.iter().map(|shard| shard.0).collect(),
-            unheard_clusters: lacking.missing_writes_from.iter().map(ToString::to_string).collect(),
+            unheard_clusters: unheard.map(ToString::to_string).collect(),
             silent_shards: lacking.unresponsive.iter().map(|shard| shard.0).collect(),
             unannounced_clusters: unannounced.map(ToString::to_string).collect(),
             metadata: Some(self.local_metadata(namespace)),

@@ -187,7 +187,7 @@ async fn scan(
 }
 
 /// The digest of a run, and a hash of the parts of it that must be equal across clusters.
-fn run_digest(run: &ScannedRun) -> Result<(RunDigest, u64), Status> {
+pub(super) fn run_digest(run: &ScannedRun) -> Result<(RunDigest, u64), Status> {
     let summary = Summary::from_record(run.state.clone());
     let summary = summary.map_err(|why| Status::data_loss(format!("run {} of {}: {why}", run.run, run.workflow)))?;
     let mut digest = RunDigest {

@@ -110,6 +110,14 @@ pub async fn connect_now(endpoint: Endpoint, address: &str, tls_client: Option<C
     }
 }
 
+/// Like [`connect_now`], but on first use.
+#[must_use]
+pub fn connect_lazily(endpoint: Endpoint, address: &str, tls_client: Option<Client>) -> Channel {
+    let Some(client) = tls_client else { return endpoint.connect_lazy() };
+    let dialer = TlsDialer { client, address: address.to_owned(), log_limiter: None };
+    dialer.origin(endpoint).connect_with_connector_lazy(dialer.dial())
+}
+
 /// Maximum header bytes of one request or response, as HTTP/2 counts them. Credentials and traces can be long. A
 /// message may be four times as large, so headers are not what fills a host's memory.
 pub const MAX_HEADER_BYTES: u32 = 1 << 20;

@@ -1,21 +1,24 @@
 //! The connection to a Temporal cluster.
 
-use std::{fmt, sync::Arc, time::Duration};
+use std::{fmt, sync::Arc};
 
-use proto::temporal::{
-    api::{
-        operatorservice::v1::operator_service_client::OperatorServiceClient,
-        workflowservice::v1::workflow_service_client::WorkflowServiceClient,
+use channel::Pool;
+use prost::Message as _;
+use proto::{
+    google::rpc,
+    temporal::{
+        api::{
+            operatorservice::v1::operator_service_client::OperatorServiceClient,
+            workflowservice::v1::workflow_service_client::WorkflowServiceClient,
+        },
+        server::api::adminservice::v1::{DescribeClusterResponse, admin_service_client::AdminServiceClient},
     },
-    server::api::adminservice::v1::{DescribeClusterResponse, admin_service_client::AdminServiceClient},
 };
 use replicator_types::version::TemporalServer;
-use tokio::time::{sleep, timeout};
 use tonic::{
-    Code, Request, Response, Status,
+    Code, Request, Status,
     metadata::MetadataMap,
     service::{Interceptor, interceptor::InterceptedService},
-    transport::Channel,
 };
 
 /// A Temporal cluster. Clones share the connection.
@@ -23,7 +26,7 @@ use tonic::{
 pub struct Client(Connection);
 
 /// A channel whose calls carry credentials.
-pub type Connection = InterceptedService<Channel, Credentials>;
+pub type Connection = InterceptedService<Pool, Credentials>;
 
 /// Adds credentials to the headers of a call.
 #[derive(Clone)]
@@ -40,8 +43,14 @@ impl Interceptor for Credentials {
 
 impl Client {
     /// `sign` adds the caller's credentials to each call.
-    pub fn new(channel: Channel, sign: impl Fn(&mut MetadataMap) + Send + Sync + 'static) -> Self {
+    pub fn new(channel: Pool, sign: impl Fn(&mut MetadataMap) + Send + Sync + 'static) -> Self {
         Self(InterceptedService::new(channel, Credentials(Arc::new(sign))))
+    }
+
+    /// The channel, for any other service.
+    #[must_use]
+    pub fn connection(&self) -> Connection {
+        self.0.clone()
     }
 
     /// Its workflow service.
@@ -79,31 +88,13 @@ pub fn server_of(cluster: &DescribeClusterResponse) -> Option<TemporalServer> {
     })
 }
 
-/// Makes an idempotent call. It is retried with backoff for some seconds while the server is rate limiting or unavailable.
-///
-/// # Errors
-///
-/// The error of the last attempt.
-pub async fn with_retries<T, F>(mut call: impl FnMut() -> F) -> Result<T, Status>
-where
-    F: Future<Output = Result<Response<T>, Status>>,
-{
-    let mut backoff = INITIAL_BACKOFF;
-    loop {
-        match timeout(CALL_TIMEOUT, call()).await.map_err(|_| Status::deadline_exceeded("no response"))? {
-            Err(status)
-                if matches!(status.code(), Code::ResourceExhausted | Code::Unavailable) && backoff < MAX_BACKOFF =>
-            {
-                sleep(backoff).await;
-                backoff *= 2;
-            }
-            response => return response.map(Response::into_inner),
-        }
-    }
+/// Whether an error says that a run does not exist. That of a namespace has the same code.
+#[must_use]
+pub fn is_missing_run(status: &Status) -> bool {
+    let details = rpc::Status::decode(status.details()).unwrap_or_default().details;
+    status.code() == Code::NotFound
+        && !details.iter().any(|detail| detail.type_url.ends_with("NamespaceNotFoundFailure"))
 }
 
-const CALL_TIMEOUT: Duration = Duration::from_secs(30);
-const INITIAL_BACKOFF: Duration = Duration::from_millis(50);
-const MAX_BACKOFF: Duration = Duration::from_secs(3);
 /// The largest response that Temporal sends.
 const MAX_RESPONSE_SIZE: usize = 128 << 20;

@@ -1,17 +1,19 @@
 //! Finds what keeps a namespace from moving between Temporal and Meridian.
 
+use channel::with_retries;
 use proto::temporal::{
     api::common::v1::WorkflowExecution,
+    api::enums::v1::NamespaceState,
     api::workflowservice::v1::{
-        DescribeWorkflowExecutionRequest, ListActivityExecutionsRequest, ListNexusOperationExecutionsRequest,
-        ListSchedulesRequest,
+        DescribeNamespaceRequest, DescribeWorkflowExecutionRequest, ListActivityExecutionsRequest,
+        ListNexusOperationExecutionsRequest, ListSchedulesRequest,
     },
     server::api::adminservice::v1::ListQueuesRequest,
 };
 use replicator_types::{batch, schedule};
 use tonic::{Code, Status};
 
-use crate::client::{Client, with_retries};
+use crate::client::Client;
 
 impl Client {
     /// What Meridian cannot take over by replication: one sentence for each kind, which names the first few.
@@ -24,7 +26,11 @@ impl Client {
         let schedules =
             schedules.map(|what| format!("{what}: create them again while Temporal's CHASM scheduler is off"));
         let open = self.open_without_events(namespace).await?.into_iter();
-        Ok(open.map(|what| format!("{what}: wait for them, or terminate them")).chain(schedules).collect())
+        let request = DescribeNamespaceRequest { namespace: namespace.into(), ..Default::default() };
+        let info =
+            with_retries(|| async { self.workflows().describe_namespace(request.clone()).await }).await?.namespace_info;
+        let state = info.filter(|info| info.state() == NamespaceState::Deprecated).map(|_| DEPRECATED.to_owned());
+        Ok(open.map(|what| format!("{what}: wait for them, or terminate them")).chain(schedules).chain(state).collect())
     }
 
     /// The open executions that no history describes: one phrase for each kind, which names the first few.
@@ -128,6 +134,7 @@ fn describe(kind: &str, ids: Result<Vec<String>, Status>) -> Result<Option<Strin
     Ok((!ids.is_empty()).then(|| format!("{kind} ({}{more})", ids[..ids.len().min(MAX_NAMED)].join(", "))))
 }
 
+const DEPRECATED: &str = "the namespace is deprecated, so Temporal refuses to hand it over: use `meridian import`";
 const RUNNING: &str = "ExecutionStatus = 'Running'";
 const SCHEDULER: &str = "temporal-sys-scheduler-workflow";
 const MAX_NAMED: usize = 10;

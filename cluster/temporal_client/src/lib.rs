@@ -7,9 +7,10 @@ mod client;
 mod holdups;
 mod runs;
 mod system_workflows;
+mod visibility_queue;
 
 pub use self::{
-    client::{Client, Connection, Credentials, server_of, with_retries},
+    client::{Client, Connection, Credentials, is_missing_run, server_of},
     runs::{OPEN_RUNS, RunPage, runs_query},
     system_workflows::{HandoverState, HandoverTerms},
 };

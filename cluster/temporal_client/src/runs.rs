@@ -1,6 +1,7 @@
 //! Lists and describes runs.
 
 use bytes::Bytes;
+use channel::with_retries;
 use prost::Message;
 use proto::temporal::{
     api::{
@@ -14,9 +15,9 @@ use proto::temporal::{
     server::api::{adminservice::v1::DescribeMutableStateRequest, persistence::v1::WorkflowMutableState},
 };
 use replicator_types::{schedule::decide::format_time, time::Timestamp};
-use tonic::{Code, Status};
+use tonic::Status;
 
-use crate::client::{Client, with_retries};
+use crate::client::{Client, is_missing_run};
 
 /// Selects the runs that are open. Temporal's own, such as schedules, are listed only if a query names their division.
 pub const OPEN_RUNS: &str =
@@ -94,7 +95,7 @@ impl Client {
         };
         match with_retries(|| async { self.admin().describe_mutable_state(request.clone()).await }).await {
             Ok(response) => Ok(response.database_mutable_state.filter(|state| 1 < state.next_event_id)),
-            Err(status) if status.code() == Code::NotFound => Ok(None),
+            Err(status) if is_missing_run(&status) => Ok(None),
             Err(status) => Err(status),
         }
     }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use channel::with_retries;
 use proto::temporal::api::{
     common::v1::{Payload, Payloads, WorkflowExecution, WorkflowType},
     enums::v1::{ReplicationState, WorkflowIdConflictPolicy},
@@ -9,15 +10,15 @@ use proto::temporal::api::{
     replication::v1::NamespaceReplicationConfig,
     taskqueue::v1::TaskQueue,
     workflowservice::v1::{
-        DescribeNamespaceRequest, StartWorkflowExecutionRequest, TerminateWorkflowExecutionRequest,
-        UpdateNamespaceRequest,
+        DescribeNamespaceRequest, DescribeWorkflowExecutionRequest, StartWorkflowExecutionRequest,
+        TerminateWorkflowExecutionRequest, UpdateNamespaceRequest,
     },
 };
 use replicator_types::time::Timestamp;
 use serde_json::{Value, json};
 use tonic::{Code, Status};
 
-use crate::client::{Client, with_retries};
+use crate::client::Client;
 
 /// The parameters of a handover by Temporal.
 #[derive(Clone, Copy, Debug)]
@@ -100,6 +101,30 @@ impl Client {
         Ok(true)
     }
 
+    /// The error for a handover that does not end. Its workflow is left running, because only that knows whether it has switched.
+    pub async fn stalled_handover(&self, namespace: &str) -> Status {
+        self.stalled(&handover_id(namespace)).await
+    }
+
+    /// The error for a system workflow that does not end, with what it waits for.
+    async fn stalled(&self, id: &str) -> Status {
+        let request =
+            DescribeWorkflowExecutionRequest { namespace: SYSTEM_NAMESPACE.into(), execution: Some(execution(id)) };
+        let described =
+            with_retries(|| async { self.workflows().describe_workflow_execution(request.clone()).await }).await;
+        let reason = match described.map(|described| described.pending_activities.into_iter().next()) {
+            Ok(Some(activity)) => {
+                let name = activity.activity_type.unwrap_or_default().name;
+                activity
+                    .last_failure
+                    .map_or(format!("it waits for {name}"), |it| format!("it retries {name}: {}", it.message))
+            }
+            Ok(None) => "no activity is pending, so check that Temporal's worker service runs".into(),
+            Err(status) => format!("it cannot be described: {}", status.message()),
+        };
+        Status::failed_precondition(format!("workflow {id} in {SYSTEM_NAMESPACE} is still running; {reason}"))
+    }
+
     async fn resume_writes(&self, namespace: &str) -> Result<(), Status> {
         let request = DescribeNamespaceRequest { namespace: namespace.into(), ..Default::default() };
         let described = with_retries(|| async { self.workflows().describe_namespace(request.clone()).await }).await?;
@@ -126,8 +151,10 @@ impl Client {
         let input =
             json!({"Namespace": namespace, "Query": "WorkflowId = ''", "OverallRps": 10, "ConcurrentActivityCount": 1});
         self.start_system_workflow("force-replication", &id, &input).await?;
+        let deadline = tokio::time::Instant::now() + PUBLISH_TIMEOUT;
         loop {
             match self.system_history(&id).await?.last().and_then(outcome) {
+                None if deadline < tokio::time::Instant::now() => return Err(self.stalled(&id).await),
                 None => tokio::time::sleep(POLL_INTERVAL).await,
                 Some(Ok(())) => return Ok(()),
                 Some(Err(reason)) => return Err(Status::failed_precondition(format!("workflow {id}: {reason}"))),
@@ -198,6 +225,7 @@ fn outcome(event: &HistoryEvent) -> Option<Result<(), String>> {
 
 const SYSTEM_NAMESPACE: &str = "temporal-system";
 const IDENTITY: &str = "meridian";
+const PUBLISH_TIMEOUT: Duration = Duration::from_secs(300);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// How long an activity that updates a namespace may still be running after its workflow was terminated.
 const ACTIVITY_TIME: Duration = Duration::from_secs(2);

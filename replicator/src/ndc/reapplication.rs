@@ -27,6 +27,7 @@ use crate::{
     version::FailoverVersion,
     workflow::{
         chains::reset,
+        conflicts::activity_outcomes,
         conflicts::reapplied::is_input,
         request,
         state::execution::Phase,
@@ -135,7 +136,8 @@ fn settle(draft: &mut Draft<'_>, source: RunId, may_wait: bool) -> Result<Reappl
     }
     effects::compensate(draft, source, &events);
     let nexus_changed = current.is_some_and(|current| effects::reapply_nexus(draft, source, &events, current));
-    if let Some(current) = current.filter(|_| reapplied > 0 || nexus_changed) {
+    let has_outcomes = current == Some(source) && activity_outcomes::reapply(draft, source, &events);
+    if let Some(current) = current.filter(|_| reapplied > 0 || nexus_changed || has_outcomes) {
         request::enforce_limit(draft, current);
         request::release_callers(draft, current);
     }
@@ -148,7 +150,7 @@ fn settle(draft: &mut Draft<'_>, source: RunId, may_wait: bool) -> Result<Reappl
     }
     clear_pending(draft, source, &pending);
     let run = draft.runs.get_mut(&source).expect("reapplication removes no run");
-    run.changes.is_bookkeeping |= reapplied == 0 || current != Some(source);
+    run.changes.is_bookkeeping |= reapplied == 0 && !has_outcomes || current != Some(source);
     let expired = events.iter().filter_map(|event| chains::expired_successor(draft, source, event)).collect();
     Ok(ReapplyOutcome::Done { source, target: current, reapplied, duplicates, discarded, expired })
 }

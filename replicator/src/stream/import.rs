@@ -13,7 +13,7 @@ use alloc::{
 };
 
 use proto::{
-    meridian::replication::v1::{ActivityControl, ActivityPause},
+    meridian::replication::v1::{ActivityControl, ActivityPause, TaskExtension},
     temporal::{
         api::{
             common::v1::{DataBlob, WorkflowExecution},
@@ -38,7 +38,10 @@ use crate::{
     namespace::Namespace,
     search::{Names, value},
     time::Timestamp,
-    workflow::MutableState,
+    workflow::{
+        MutableState,
+        comparison::digest::{self, Digest},
+    },
 };
 
 /// A history that is fit to be stored.
@@ -48,6 +51,8 @@ pub struct ImportedRun {
     pub run: RunKey,
     /// The first run of its chain.
     pub first_run: Option<RunId>,
+    /// The request that started it, if that is known.
+    pub start_request_id: String,
     events: Vec<HistoryEvent>,
 }
 
@@ -71,7 +76,10 @@ impl ImportedRun {
         if let Some(event) = events.iter().find(|event| event.attributes.is_none()) {
             return Err(format!("event {} has no attributes", event.event_id));
         }
-        let run_id = run_id(execution, &events);
+        let mut run_id = run_id(execution, &events);
+        if execution.run_id.is_empty() {
+            run_id = own_run_id(&execution.workflow_id, run_id, &mut events);
+        }
         let Some(Attributes::WorkflowExecutionStartedEventAttributes(started)) =
             events.first_mut().and_then(|event| event.attributes.as_mut())
         else {
@@ -90,7 +98,7 @@ impl ImportedRun {
             (event.version, event.task_id) = (0, base + event.event_id);
             adapt(event, namespace, find);
         }
-        Ok(Self { run: RunKey { workflow, run }, first_run, events })
+        Ok(Self { run: RunKey { workflow, run }, first_run, start_request_id: String::new(), events })
     }
 
     /// The id after its last event.
@@ -115,14 +123,17 @@ impl ImportedRun {
             encoding_type: EncodingType::Proto3.into(),
             data: HistoryBatch::from_events(events.to_vec()).bytes().clone(),
         };
-        Some(task(Task::HistoryTaskAttributes(HistoryTaskAttributes {
+        let start_request_id = self.start_request_id.clone();
+        let meridian = Some(TaskExtension { start_request_id, ..TaskExtension::default() });
+        let task = task(Task::HistoryTaskAttributes(HistoryTaskAttributes {
             namespace_id: self.run.workflow.namespace.to_string(),
             workflow_id: self.run.workflow.workflow.to_string(),
             run_id: self.run.run.to_string(),
             version_history_items: self.versions(),
             events_batches: new.chunk_by(is_same_batch).map(blob).collect(),
             ..Default::default()
-        })))
+        }));
+        Some(ReplicationTask { meridian, ..task })
     }
 
     /// The task that stores the attempt of a pending activity; `None` if no event has scheduled it. It supersedes what
@@ -220,6 +231,47 @@ fn run_id(execution: &WorkflowExecution, events: &[HistoryEvent]) -> String {
         _ => None,
     });
     [&execution.run_id].into_iter().chain(named).find(|id| !id.is_empty()).cloned().unwrap_or_default()
+}
+
+/// The run id for a history that comes without one. `named`, that of its events, stays unless it is no UUID, or the run is a
+/// copy under another `workflow` id: visibility knows a run by its id alone. The other runs of a copy's chain are renamed
+/// alike. The original run id is not, because SDKs seed random numbers with it.
+fn own_run_id(workflow: &str, named: String, events: &mut [HistoryEvent]) -> String {
+    let created = creation_time(events);
+    let Some(Attributes::WorkflowExecutionStartedEventAttributes(started)) =
+        events.first().and_then(|it| it.attributes.as_ref())
+    else {
+        return named;
+    };
+    let is_copy = !workflow.is_empty() && !started.workflow_id.is_empty() && started.workflow_id != workflow;
+    if !is_copy && RunId::parse(&named).is_ok() {
+        return named;
+    }
+    let scope = format!("{}/{workflow}", started.workflow_id);
+    let rename = |id: &str| {
+        let half = |name| Digest::new(name).text(&scope).text(id).finish();
+        digest::uuid(half("imported run"), half("imported run again")).to_string()
+    };
+    for event in events {
+        let ids = match &mut event.attributes {
+            Some(Attributes::WorkflowExecutionStartedEventAttributes(it)) => {
+                [Some(&mut it.first_execution_run_id), Some(&mut it.continued_execution_run_id)]
+            }
+            Some(Attributes::WorkflowExecutionContinuedAsNewEventAttributes(it)) => {
+                [Some(&mut it.new_execution_run_id), None]
+            }
+            Some(Attributes::WorkflowExecutionCompletedEventAttributes(it)) => {
+                [Some(&mut it.new_execution_run_id), None]
+            }
+            Some(Attributes::WorkflowExecutionFailedEventAttributes(it)) => [Some(&mut it.new_execution_run_id), None],
+            Some(Attributes::WorkflowExecutionTimedOutEventAttributes(it)) => {
+                [Some(&mut it.new_execution_run_id), None]
+            }
+            _ => continue,
+        };
+        ids.into_iter().flatten().filter(|id| !id.is_empty()).for_each(|id| *id = rename(id));
+    }
+    rename(&if named.is_empty() { created.0.to_string() } else { named })
 }
 
 /// Replaces what an event says of versions and namespace ids, and notes the types of search attributes.

@@ -261,7 +261,7 @@ fn recheck_children(draft: &mut Draft<'_>, id: RunId) {
 /// writer of the later events did not know of the deletion.
 ///
 /// A peer may omit how far the run had progressed. The deletion then applies only to a closed run whose namespace is
-/// not active here.
+/// not active here, or to one of Temporal, which deletes a run without replicating its termination.
 ///
 /// `events_missing`: the task only stands in for events that no longer exist. The deletion itself arrives later.
 fn receive_deletion(
@@ -272,12 +272,17 @@ fn receive_deletion(
 ) -> ReceiveOutcome {
     let run = draft.runs.get(&id);
     let local_last = run.map(|run| run.state.histories.current().versions.last());
+    let active = draft.namespace.failover_version;
+    let is_of_temporal =
+        local_last.is_some_and(|last| draft.topology.follows_removals_of_temporal(active, last.version));
     match (removal, run.zip(local_last)) {
         (Some(removal), Some((_, local_last))) if removal.covers(local_last) => remove_run(draft, id, removal),
         (Some(removal), Some((run, _))) if !events_missing && !survivor::was_removed(&run.state, removal.last()) => {
             ReceiveOutcome::Survives(removal.last())
         }
-        (None, Some((run, local_last))) if !run.state.is_open() && draft.require_active().is_err() => {
+        (None, Some((run, local_last)))
+            if is_of_temporal || !run.state.is_open() && draft.require_active().is_err() =>
+        {
             ReceiveOutcome::Deleted(Removal::from_last_event(local_last))
         }
         _ => ReceiveOutcome::Duplicate,

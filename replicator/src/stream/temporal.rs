@@ -4,7 +4,10 @@
 //! [reference](IncomingKind::Reference) to events. Those that come with it are applied first, and the others are fetched.
 //! Only what no event records is taken from the state.
 
-use alloc::{boxed::Box, string::String};
+use alloc::{
+    boxed::Box,
+    string::{String, ToString},
+};
 
 use bytes::Bytes;
 use prost::Message;
@@ -17,9 +20,10 @@ use proto::{
             taskqueue::v1::TaskQueue,
         },
         server::api::{
+            enums::v1::ReplicationTaskType,
             history::v1 as history,
             persistence::v1::{
-                ActivityInfo, WorkflowExecutionInfo, WorkflowExecutionState, WorkflowMutableState,
+                ActivityInfo, ReplicationTaskInfo, WorkflowExecutionInfo, WorkflowExecutionState, WorkflowMutableState,
                 activity_info::{PauseInfo, pause_info::PausedBy},
             },
             replication::v1::{
@@ -38,7 +42,7 @@ use crate::{
     ids::{EventId, RunId, RunKey, TaskId},
     time::Timestamp,
     version::VersionHistory,
-    workflow::kinds::schedules::SCHEDULED_BY,
+    workflow::{MutableState, kinds::schedules::SCHEDULED_BY},
 };
 
 /// Whether a task concerns an execution without events, such as a standalone activity. Those are not carried.
@@ -59,6 +63,27 @@ pub fn task_for(state: WorkflowMutableState) -> wire::ReplicationTask {
     let attributes = wire::SyncWorkflowStateTaskAttributes { workflow_state: Some(state.into()), ..Default::default() };
     wire::ReplicationTask {
         attributes: Some(Attributes::SyncWorkflowStateTaskAttributes(attributes)),
+        ..Default::default()
+    }
+}
+
+/// The task that removes a run, unless it has gone on beyond this state.
+#[must_use]
+pub fn removal_task(state: &MutableState) -> wire::ReplicationTask {
+    let (RunKey { workflow, run }, last) = (&state.run, state.histories.current().versions.last());
+    let row = ReplicationTaskInfo {
+        namespace_id: workflow.namespace.to_string(),
+        workflow_id: workflow.workflow.to_string(),
+        run_id: run.to_string(),
+        last_version_history_item: Some(history::VersionHistoryItem {
+            event_id: last.event_id.0,
+            version: last.version.0,
+        }),
+        ..Default::default()
+    };
+    wire::ReplicationTask {
+        task_type: ReplicationTaskType::DeleteExecutionTask.into(),
+        raw_task_info: Some(row.into()),
         ..Default::default()
     }
 }

@@ -69,6 +69,16 @@ impl<'a> Translator<'a> {
         is_complete
     }
 
+    /// Leaves out of an imported batch the fields whose alias was removed. Temporal hides those from workers, too.
+    pub fn drop_removed(self, blob: &mut DataBlob) {
+        edit(blob, |event| {
+            let Some(attributes) = search_attributes(event).filter(|_| self.writes_fields) else { return false };
+            let before = attributes.indexed_fields.len();
+            attributes.indexed_fields.retain(|key, _| !self.names.is_unknown_field(key));
+            attributes.indexed_fields.len() < before
+        });
+    }
+
     /// Translates a batch for Temporal.
     pub fn export(self, blob: &mut DataBlob) {
         edit(blob, |event| {

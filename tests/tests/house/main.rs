@@ -24,6 +24,7 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
     ("authorization", &["config"]),
     ("tls", &["config"]),
     ("watch", &[]),
+    ("channel", &[]),
     ("sqlite-vfs", &[]),
     ("matching", &["proto", "replicator-types"]),
     (
@@ -56,15 +57,16 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
     ("archive", &["config", "proto", "replicator", "store", "web"]),
     ("quorum", &["proto", "replicator-types"]),
     ("membership", &["config", "proto", "replicator-types", "store", "watch"]),
-    ("temporal-client", &["proto", "replicator-types"]),
-    ("metadata", &["proto", "replicator-types", "store", "temporal-client", "watch"]),
-    ("history", &["membership", "metadata", "proto", "replicator", "store", "temporal-client", "watch"]),
+    ("temporal-client", &["channel", "proto", "replicator-types"]),
+    ("metadata", &["channel", "proto", "replicator-types", "store", "temporal-client", "watch"]),
+    ("history", &["channel", "membership", "metadata", "proto", "replicator", "store", "watch"]),
     ("hosts", &["membership", "proto", "replicator-types", "watch"]),
     (
         "frontend",
         &[
             "archive",
             "authorization",
+            "channel",
             "config",
             "history",
             "hosts",
@@ -80,13 +82,14 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
     ("http_api", &["proto"]),
     ("nexus", &["proto", "replicator-types"]),
     ("system", &["replicator-types", "tls"]),
-    ("cli", &["config", "proto", "replicator-types", "system", "temporal-client", "tls"]),
+    ("cli", &["channel", "config", "proto", "replicator-types", "system", "temporal-client", "tls"]),
     ("console", &["cli", "proto", "replicator-types"]),
     (
         "cluster",
         &[
             "archive",
             "authorization",
+            "channel",
             "cli",
             "config",
             "console",
@@ -128,7 +131,7 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
     // Everything that parses external input.
     (
         "fuzz-targets",
-        &["authorization", "config", "frontend", "http_api", "membership", "proto", "replicator", "store"],
+        &["authorization", "config", "frontend", "history", "http_api", "membership", "proto", "replicator", "store"],
     ),
 ];
 

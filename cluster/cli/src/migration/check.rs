@@ -2,13 +2,12 @@
 
 use proto::temporal::server::api::adminservice::v1::{DescribeClusterRequest, DescribeClusterResponse};
 use replicator_types::version::TemporalServer;
-use temporal_client::{OPEN_RUNS, runs_query, server_of, with_retries};
+use temporal_client::{OPEN_RUNS, runs_query, server_of};
 use tonic::Code;
 
 use super::{
     report::{NamespaceReport, Problem, Report, Size, Temporal},
-    settings::call,
-    side::{Namespace, Side, Source},
+    side::{Namespace, Side, Source, call},
 };
 use crate::Failed;
 
@@ -63,7 +62,7 @@ impl Clusters {
             );
             report.notes.push(text.into());
         }
-        report.notes.push(FORWARDING.into());
+        report.notes.extend([FORWARDING.into(), REQUEST_IDS.into()]);
         for name in namespaces {
             report.problems.extend(self.namespace_problem(name).await?.map(|text| problem(text, [])));
             if self.temporal.namespace(name).await?.is_some() {
@@ -170,6 +169,8 @@ pub(super) fn problem<const N: usize>(text: impl Into<String>, configuration: [S
 
 const FORWARDING: &str = "Temporal forwards calls to the active cluster only with `dcRedirectionPolicy: {policy: \
                           all-apis-forwarding}`. Without it, give clients and workers Meridian's address before the switch";
+const REQUEST_IDS: &str = "Temporal takes no request IDs from replicated events, so a signal or a start that a client retries \
+    across `back` can count twice. A release whose signal events lack the ID, such as 1.29, has that across `switch`, too";
 const OLDEST_TESTED: u32 = 29;
 const NEWEST_TESTED: u32 = 32;
 

@@ -6,34 +6,42 @@ use std::{
     time::Duration,
 };
 
+use channel::with_retries_for;
 use proto::{
-    meridian::migration::v1::{ImportNamespaceRequest, ImportRunRequest, import_run_request::Events},
+    meridian::migration::v1::{ImportNamespaceRequest, ImportRunRequest, Step, import_run_request::Events},
     temporal::api::{
         common::v1::WorkflowExecution,
+        enums::v1::NamespaceState,
         namespace::v1::UpdateNamespaceInfo,
-        workflowservice::v1::{
-            CreateScheduleRequest, DescribeScheduleRequest, ListSchedulesRequest, RegisterNamespaceRequest,
-            UpdateNamespaceRequest,
-        },
+        workflowservice::v1::{RegisterNamespaceRequest, UpdateNamespaceRequest},
     },
 };
-use replicator_types::{namespace::Namespace as Record, time::Timestamp};
+use replicator_types::{
+    namespace::{Namespace as Record, federation::RetentionBounds},
+    time::{Timestamp, duration, proto_duration},
+};
 use serde::Serialize;
-use temporal_client::with_retries;
-use tonic::Code;
+use tokio::time::{Instant, sleep};
 
 use super::{
     import_runs::{MAX_QUEUES, Pass},
     report::{self, recorded},
-    settings::{self, call},
-    side::{Namespace, Side, Source},
+    settings,
+    side::{Namespace, Side, Source, call},
 };
-use crate::{CommandResult, Failed, Output, connection::Address, text::Text};
+use crate::{
+    CommandResult, Failed, Output,
+    connection::Address,
+    progress::note,
+    text::Text,
+    time::{self, format_duration},
+};
 
 /// Copy a namespace from Temporal through its public API, or load histories from files.
 ///
 /// With --from, the namespace runs nothing here until a pass with --activate. Each pass copies what has changed since the
-/// last. Stop the clients and workers of Temporal before the last one. Nothing is written to Temporal.
+/// last. Stop the clients and workers of Temporal before that one. A pass after it adds the runs that Temporal has listed
+/// late. Nothing is written to Temporal.
 #[derive(Debug, clap::Args)]
 pub struct Import {
     /// The namespace. For files it must exist; otherwise it is created.
@@ -51,6 +59,15 @@ pub struct Import {
     /// Activate the namespace although something is not carried.
     #[arg(long, requires = "activate")]
     force: bool,
+    /// Do without the settings that the caller may not read, such as those of Temporal Cloud's operator service.
+    #[arg(long, conflicts_with = "file")]
+    skip_denied: bool,
+    /// Activate only once Temporal's list has shown no new open run for this long. Choose more than its visibility lags.
+    #[arg(long, value_name = "TIME", default_value = "10s", value_parser = time::parse)]
+    settle: Duration,
+    /// How long to wait for that.
+    #[arg(long, value_name = "TIME", default_value = "5m", value_parser = time::parse)]
+    patience: Duration,
     #[command(flatten)]
     address: Address,
     #[command(flatten)]
@@ -63,11 +80,15 @@ struct Imported {
     /// The runs that were new or had changed.
     copied_runs: i64,
     unchanged_runs: i64,
+    /// The runs that were open here, and that Temporal has removed since.
+    removed_runs: i64,
     /// The schedules that were created.
     schedules: i64,
     /// Whether the namespace runs its workflows.
     is_active: bool,
     not_carried: Vec<Text>,
+    /// What the command cannot know.
+    caveat: Option<&'static str>,
 }
 
 #[derive(Debug, Serialize)]
@@ -76,6 +97,8 @@ struct Loaded {
     run_id: Text,
     events: i64,
     is_open: bool,
+    /// The fields of the file that this release of the API does not have.
+    omitted_fields: Vec<Text>,
 }
 
 impl Import {
@@ -88,24 +111,25 @@ impl Import {
         if let Some(file) = &self.file {
             return self.load(file).await?.write(output);
         }
-        let (meridian, temporal) = (Side::meridian(&self.address).await?, self.source.connect().await?);
+        let (meridian, temporal) =
+            (Side::meridian(&self.address).await?, self.source.connect(Some(&self.namespace)).await?);
         let mut imported = Imported { namespace: self.namespace.clone(), ..Imported::default() };
-        let mut state = self.prepare(&temporal, &meridian).await?;
-        if state == Record::IMPORT_RUNNING {
-            let pass = self.pass(&temporal, &meridian, &mut imported);
-            let step = recorded(&meridian, &self.namespace, PASS, pass).await;
+        imported.is_active = self.prepare(&temporal, &meridian).await? != Record::IMPORT_RUNNING;
+        let mut passes = report::stored(&meridian, &self.namespace).await?.steps;
+        passes.retain(|step| step.name == PASS);
+        let pass = Pass::new([&temporal, &meridian], &self.namespace, &self.source);
+        if imported.is_active {
+            self.add_late_runs(pass, &passes, &mut imported).await?;
+        } else {
+            let step = recorded(&meridian, &self.namespace, PASS, self.pass(pass, &passes, &mut imported)).await;
             if step.failed && imported.not_carried.is_empty() {
                 return Err(Failed(step.outcome.as_str().into()));
             }
             if self.activate && (self.force || imported.not_carried.is_empty()) {
-                state = self.set_state(&meridian, CREATING_SCHEDULES).await?;
+                self.activate(&temporal, &meridian).await?;
+                (imported.is_active, imported.caveat) = (true, Some(LIST_MAY_LAG));
             }
         }
-        if state == CREATING_SCHEDULES {
-            imported.schedules = self.create_schedules(&temporal, &meridian).await?;
-            state = self.set_state(&meridian, FINISHED).await?;
-        }
-        imported.is_active = state == FINISHED;
         imported.write(output)?;
         match self.activate && !imported.is_active {
             true => Err(Failed(
@@ -118,24 +142,26 @@ impl Import {
     async fn load(&self, file: &Path) -> Result<Loaded, Failed> {
         let json =
             fs::read(file).map_err(|error| Failed(format!("--file: cannot read {}: {error}", file.display())))?;
-        let meridian = Side::meridian(&self.address).await?;
+        let (meridian, size) = (Side::meridian(&self.address).await?, json.len());
         let request = ImportRunRequest {
             namespace: self.namespace.clone(),
             execution: self
                 .workflow_id
                 .clone()
                 .map(|workflow_id| WorkflowExecution { workflow_id, run_id: String::new() }),
+            default_workflow_id: file.file_stem().unwrap_or_default().to_string_lossy().into(),
             events: Some(Events::Json(json.into())),
-            pending_activities: Vec::new(),
+            ..Default::default()
         };
-        let stored = meridian.migrations().import_run(request).await;
-        let stored = stored.map_err(meridian.failed(&format!("import {}", file.display())))?.into_inner();
+        let stored = with_retries_for(size, || async { meridian.migrations().import_run(request.clone()).await }).await;
+        let stored = stored.map_err(meridian.failed(&format!("import {}", file.display())))?;
         let run = stored.execution.unwrap_or_default();
         Ok(Loaded {
             workflow_id: run.workflow_id.into(),
             run_id: run.run_id.into(),
             events: stored.new_events,
             is_open: stored.is_open,
+            omitted_fields: stored.omitted_fields.into_iter().map(Into::into).collect(),
         })
     }
 
@@ -150,103 +176,126 @@ impl Import {
                 Failed(format!("Meridian already has a namespace {name}, which is no import of this one"))
             });
         }
+        let (retention, minimum) =
+            (duration(config.workflow_execution_retention_ttl.as_ref()), RetentionBounds::default().local);
+        if retention < minimum {
+            note(&format!("the retention becomes {}, which is the minimum here", format_duration(minimum)));
+        }
         let namespace = RegisterNamespaceRequest {
             namespace: name.clone(),
             description: info.description,
             owner_email: info.owner_email,
             data: info.data,
-            workflow_execution_retention_period: config.workflow_execution_retention_ttl,
+            workflow_execution_retention_period: Some(proto_duration(retention.max(minimum))),
             ..Default::default()
         };
-        let created = meridian
-            .migrations()
-            .import_namespace(ImportNamespaceRequest { id: info.id, namespace: Some(namespace) })
-            .await;
+        let request = ImportNamespaceRequest { id: info.id, namespace: Some(namespace) };
+        let created = call!(meridian, migrations.import_namespace(request));
         created.map_err(meridian.failed(&format!("create namespace {name}")))?;
         Ok(Record::IMPORT_RUNNING.into())
     }
 
-    /// Fails if a run was refused, so that the next pass tries it again.
-    async fn pass(&self, temporal: &Side, meridian: &Side, imported: &mut Imported) -> Result<String, Failed> {
-        let namespace = &self.namespace;
+    /// A pass before the activation. Fails if a run was refused, so that the next one tries it again.
+    async fn pass(&self, pass: Pass<'_>, earlier: &[Step], imported: &mut Imported) -> Result<String, Failed> {
+        let (Pass { temporal, meridian, namespace, .. }, began) = (&pass, system::wall_clock());
         settings::copy_search_attributes(temporal, meridian, namespace).await?;
-        let steps = report::stored(meridian, namespace).await?.steps;
-        let last_pass = steps.iter().rfind(|step| step.name == PASS && !step.has_failed).and_then(|step| step.time);
-        let first_pass = || self.source.closed_within.map(|within| system::wall_clock() - within);
-        let closed_since = last_pass.map(|time| Timestamp::from(time) - OVERLAP).or_else(first_pass);
-        let tally =
-            Pass { temporal, meridian, namespace, tally: Default::default() }.run(&self.source, closed_since).await?;
-        let mut denied = settings::copy_all(temporal, meridian, namespace, &tally.queues).await?;
+        let closed_since = self.closed_since(earlier);
+        pass.update_open_runs().await?;
+        pass.round(closed_since).await?;
+        let mut not_carried = Vec::new();
+        if self.activate {
+            not_carried.extend(self.settle(&pass, closed_since.max(Some(began - OVERLAP))).await?);
+            imported.schedules = pass.copy_schedules().await?;
+        }
+        let (queues, attributes) = (pass.tally.borrow().queues.clone(), pass.tally.borrow().search_attributes.clone());
+        let mut denied = settings::copy_all(temporal, meridian, namespace, &queues).await?;
         if denied.0.remove(settings::SEARCH_ATTRIBUTES) {
-            settings::add_search_attributes(meridian, namespace, tally.search_attributes).await?;
+            settings::add_search_attributes(meridian, namespace, attributes).await?;
             denied.0.insert("the search attributes that no run has");
         }
         let open = temporal.client.open_without_events(namespace).await;
-        let mut not_carried =
-            denied.record(temporal, "standalone executions and batch jobs", open)?.unwrap_or_default();
-        not_carried.extend(denied.0.iter().map(|what| format!("{what}, if there are any: permission denied")));
-        if MAX_QUEUES <= tally.queues.len() {
+        not_carried.extend(denied.record(temporal, "standalone executions and batch jobs", open)?.unwrap_or_default());
+        if !self.skip_denied {
+            not_carried.extend(denied.0.iter().map(|what| format!("{what}, if there are any: permission denied")));
+        }
+        if MAX_QUEUES <= queues.len() {
             not_carried.push(format!("the settings of task queues beyond the first {MAX_QUEUES}"));
         }
-        let (refused, named) = tally.refused;
-        not_carried.extend(
-            (named.len() as i64)
-                .lt(&refused)
-                .then(|| format!("{refused} runs in all, among them these"))
-                .into_iter()
-                .chain(named),
-        );
-        (imported.copied_runs, imported.unchanged_runs) = (tally.copied, tally.unchanged);
         imported.not_carried = not_carried.into_iter().map(Into::into).collect();
-        match refused {
-            0 => Ok(format!("{} runs were copied, and {} were unchanged", tally.copied, tally.unchanged)),
-            _ => Err(Failed(format!("{refused} runs cannot be stored"))),
+        match imported.add(&pass) {
+            0 => {
+                Ok(format!("{} runs were copied, and {} were unchanged", imported.copied_runs, imported.unchanged_runs))
+            }
+            refused => Err(Failed(format!("{refused} runs or schedules cannot be carried"))),
         }
     }
 
-    async fn set_state(&self, meridian: &Side, state: &str) -> Result<String, Failed> {
-        let info =
-            UpdateNamespaceInfo { data: [(Record::IMPORT_KEY.into(), state.into())].into(), ..Default::default() };
+    /// Repeats rounds until one finds nothing amiss. Returns what is not carried if none does in time.
+    async fn settle(&self, pass: &Pass<'_>, closed_since: Option<Timestamp>) -> Result<Option<String>, Failed> {
+        let began = Instant::now();
+        note(&format!("waiting {} for runs that Temporal lists late", format_duration(self.settle)));
+        loop {
+            sleep(self.settle).await;
+            let Some(doubt) = pass.round(closed_since).await? else { return Ok(None) };
+            if self.patience <= began.elapsed() {
+                return Ok(Some(format!("whatever Temporal has not shown within --patience; {doubt}")));
+            }
+            note(&format!("waiting: {doubt}"));
+        }
+    }
+
+    /// A pass after the activation. It must end within the retention period: after that, a run that is missing here may
+    /// have finished here.
+    async fn add_late_runs(&self, mut pass: Pass<'_>, earlier: &[Step], imported: &mut Imported) -> Result<(), Failed> {
+        let config = pass.meridian.existing_namespace(&self.namespace).await?.0.config.unwrap_or_default();
+        let retention = duration(config.workflow_execution_retention_ttl.as_ref());
+        pass.activated =
+            earlier.last().and_then(|step| Some(Timestamp::from(step.time?) + duration(step.took.as_ref())));
+        let left =
+            pass.activated.map(|time| (time + retention).since(system::wall_clock())).filter(|left| !left.is_zero());
+        let add = async {
+            pass.round(self.closed_since(earlier)).await?;
+            pass.copy_schedules().await
+        };
+        let added = match left {
+            Some(left) => tokio::time::timeout(left, add).await.ok().transpose()?,
+            None => None,
+        };
+        (imported.schedules, imported.caveat) = (added.unwrap_or(0), Some(added.map_or(TOO_LATE, |_| LIST_MAY_LAG)));
+        imported.add(&pass);
+        Ok(())
+    }
+
+    /// From when on closed runs are listed; `None`: all.
+    fn closed_since(&self, passes: &[Step]) -> Option<Timestamp> {
+        let last = passes.iter().rfind(|step| !step.has_failed).and_then(|step| step.time);
+        let first_pass = || self.source.closed_within.map(|within| system::wall_clock() - within);
+        last.map(|time| Timestamp::from(time) - OVERLAP).or_else(first_pass)
+    }
+
+    /// Lets the namespace run, in the state that it has in Temporal.
+    async fn activate(&self, temporal: &Side, meridian: &Side) -> Result<(), Failed> {
+        let theirs = temporal.existing_namespace(&self.namespace).await?.0.namespace_info.unwrap_or_default();
+        let mut info =
+            UpdateNamespaceInfo { data: [(Record::IMPORT_KEY.into(), FINISHED.into())].into(), ..Default::default() };
+        if theirs.state() == NamespaceState::Deprecated {
+            info.set_state(NamespaceState::Deprecated);
+        }
         let request =
             UpdateNamespaceRequest { namespace: self.namespace.clone(), update_info: Some(info), ..Default::default() };
-        meridian.update_namespace(request).await.map(|()| state.into())
+        meridian.update_namespace(request).await
     }
+}
 
-    /// Creates each schedule as it is now. Returns their number.
-    async fn create_schedules(&self, temporal: &Side, meridian: &Side) -> Result<i64, Failed> {
-        let namespace = &self.namespace;
-        let (mut request, mut count) = (ListSchedulesRequest { namespace: namespace.clone(), ..Default::default() }, 0);
-        loop {
-            let page =
-                call!(temporal, workflows.list_schedules(request)).map_err(temporal.failed("list the schedules"))?;
-            for schedule_id in page.schedules.into_iter().map(|entry| entry.schedule_id) {
-                let doing = format!("copy schedule {schedule_id}");
-                let describe =
-                    DescribeScheduleRequest { namespace: namespace.clone(), schedule_id: schedule_id.clone() };
-                let described = match call!(temporal, workflows.describe_schedule(describe)) {
-                    Err(status) if status.code() == Code::NotFound => continue,
-                    described => described.map_err(temporal.failed(&doing))?,
-                };
-                let create = CreateScheduleRequest {
-                    namespace: namespace.clone(),
-                    schedule_id,
-                    schedule: described.schedule,
-                    memo: described.memo,
-                    search_attributes: described.search_attributes,
-                    identity: "meridian import".into(),
-                    request_id: "import".into(),
-                    initial_patch: None,
-                };
-                match call!(meridian, workflows.create_schedule(create)) {
-                    Err(status) if status.code() != Code::AlreadyExists => return Err(meridian.failed(&doing)(status)),
-                    _ => count += 1,
-                }
-            }
-            request.next_page_token = page.next_page_token;
-            if request.next_page_token.is_empty() {
-                return Ok(count);
-            }
-        }
+impl Imported {
+    /// Takes over what a pass has found. Returns how many things it has refused.
+    fn add(&mut self, pass: &Pass<'_>) -> i64 {
+        let tally = pass.tally.take();
+        (self.copied_runs, self.unchanged_runs, self.removed_runs) = (tally.copied, tally.unchanged, tally.removed);
+        let (refused, named) = tally.refused;
+        let summary = ((named.len() as i64) < refused).then(|| format!("{refused} runs in all, among them these"));
+        self.not_carried.extend(summary.into_iter().chain(named).map(Text::from));
+        refused
     }
 }
 
@@ -258,6 +307,10 @@ impl fmt::Display for Imported {
             "Namespace {}: {copied_runs} runs were copied, and {unchanged_runs} were unchanged.",
             Text::from(namespace.as_str())
         )?;
+        if 0 < self.removed_runs {
+            writeln!(f, "{} open runs were removed, because Temporal no longer has them.", self.removed_runs)?;
+        }
+        self.caveat.iter().try_for_each(|caveat| writeln!(f, "{caveat}."))?;
         self.not_carried.iter().try_for_each(|what| writeln!(f, "Not carried: {what}."))?;
         match self.is_active {
             true => {
@@ -273,7 +326,14 @@ impl fmt::Display for Imported {
 
 impl fmt::Display for Loaded {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { workflow_id, run_id, events, is_open } = self;
+        let Self { workflow_id, run_id, events, is_open, omitted_fields } = self;
+        if !omitted_fields.is_empty() {
+            writeln!(
+                f,
+                "Left out, because this release of the API lacks them: {}.",
+                Vec::from_iter(omitted_fields.iter().map(Text::to_string)).join(", ")
+            )?;
+        }
         let state = if *is_open { "It is open, and goes on here" } else { "It is closed" };
         write!(f, "Imported workflow {workflow_id}, run {run_id}, with {events} events. {state}.")
     }
@@ -281,8 +341,11 @@ impl fmt::Display for Loaded {
 
 /// The name of a pass in the namespace's report.
 const PASS: &str = "import";
-/// The states of an import after it has stopped running.
-const CREATING_SCHEDULES: &str = "creating-schedules";
+/// The state of an import after its activation.
 const FINISHED: &str = "finished";
+const LIST_MAY_LAG: &str = "Temporal's public API cannot prove that its list is complete. Before you terminate the runs there, \
+    run this again: it adds those that were listed late";
+const TOO_LATE: &str = "No more runs are added: the retention period has passed since the activation, so one that is missing \
+    may have finished here";
 /// How far a pass reaches back before the last one. It allows for clock skew, and for a list that lags.
 const OVERLAP: Duration = Duration::from_secs(600);

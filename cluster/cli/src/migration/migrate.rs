@@ -39,6 +39,9 @@ pub struct Migrate {
     /// Skip the confirmation prompt of `finish`.
     #[arg(long)]
     yes: bool,
+    /// Let `finish` go on without verifying that everything of Temporal has arrived.
+    #[arg(long)]
+    force: bool,
     #[command(flatten)]
     limits: HandoverLimits,
     #[command(flatten)]
@@ -59,7 +62,7 @@ enum Step {
     Switch,
     /// Make Temporal active again.
     Back,
-    /// Remove Temporal from the namespaces. There is no way back afterwards.
+    /// Verify, and remove Temporal from the namespaces. There is no way back afterwards.
     Finish,
     /// Show all steps so far. Needs no --from.
     Report,
@@ -76,7 +79,7 @@ impl Migrate {
         if self.step == Some(Step::Report) {
             return self.write(&self.stored_report(&meridian).await?, output).map(|()| ExitCode::SUCCESS);
         }
-        let clusters = Clusters::describe(self.source.connect().await?, meridian).await?;
+        let clusters = Clusters::describe(self.source.connect(None).await?, meridian).await?;
         let namespaces = self.namespaces(&clusters).await?;
         let steps = self.step.map_or_else(|| vec![Step::Copy, Step::Verify, Step::Switch], |step| vec![step]);
         let mut report = match steps[0] {
@@ -133,7 +136,7 @@ impl Migrate {
             Step::Verify => clusters.verify(name, true).await,
             Step::Switch => clusters.switch(name, self.limits).await,
             Step::Back => clusters.back(name, self.limits).await,
-            Step::Finish => clusters.finish(name).await,
+            Step::Finish => clusters.finish(name, self.force).await,
             Step::Check | Step::Report => unreachable!("they change nothing, and are not recorded"),
         }
     }

@@ -11,8 +11,10 @@ mod check;
 mod reachability;
 mod steps;
 
-mod import;
 mod import_runs;
+mod import_schedules;
+
+mod import;
 mod migrate;
 
 pub use self::{import::Import, migrate::Migrate};

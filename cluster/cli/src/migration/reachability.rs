@@ -7,6 +7,7 @@ use tonic::Code;
 use super::{
     check::{Clusters, problem},
     report::{Problem, Report},
+    side::call,
 };
 use crate::Failed;
 
@@ -24,10 +25,10 @@ impl Clusters {
         report: &mut Report,
     ) -> Result<(), Failed> {
         let request = DescribeSourceRequest { address: addresses.temporal.clone() };
-        match self.meridian.migrations().describe_source(request).await {
+        match call!(self.meridian, migrations.describe_source(request)) {
             Ok(response) => {
                 let (id, uses_tls) = (&self.theirs.cluster_id, self.temporal.address.encryption.is_enabled());
-                let outcome = response.into_inner().outcome;
+                let outcome = response.outcome;
                 report.problems.extend(outcome.and_then(|it| source_problem(it, &addresses.temporal, id, uses_tls)));
             }
             Err(status) if matches!(status.code(), Code::PermissionDenied | Code::Unimplemented) => {

@@ -7,7 +7,7 @@ use replicator_types::time::{Timestamp, duration, proto_duration};
 use serde::Serialize;
 use tonic::Code;
 
-use super::side::Side;
+use super::side::{Side, call};
 use crate::{
     Failed,
     progress::note,
@@ -95,7 +95,7 @@ pub(super) async fn recorded(
     };
     let request = RecordStepRequest { namespace: namespace.into(), step: Some(step.clone()) };
     // A step may fail before the namespace exists there.
-    if let Err(status) = meridian.migrations().record_step(request).await
+    if let Err(status) = call!(meridian, migrations.record_step(request))
         && status.code() != Code::NotFound
     {
         note(&meridian.failed("add the step to the report")(status).0);
@@ -105,8 +105,8 @@ pub(super) async fn recorded(
 
 /// What the server has kept of a namespace's migration.
 pub(super) async fn stored(meridian: &Side, namespace: &str) -> Result<wire::Migration, Failed> {
-    let stored = meridian.migrations().get_migration(GetMigrationRequest { namespace: namespace.into() }).await;
-    Ok(stored.map_err(meridian.failed(&format!("read the migration of namespace {namespace}")))?.into_inner())
+    let stored = call!(meridian, migrations.get_migration(GetMigrationRequest { namespace: namespace.into() }));
+    stored.map_err(meridian.failed(&format!("read the migration of namespace {namespace}")))
 }
 
 impl NamespaceReport {

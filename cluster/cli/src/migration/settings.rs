@@ -16,19 +16,10 @@ use proto::{
         workflowservice::v1 as api,
     },
 };
-use temporal_client::with_retries;
 use tonic::{Code, Status};
 
-use super::side::Side;
+use super::side::{Side, call};
 use crate::Failed;
-
-/// Calls a method of a side's workflow service or operator service, with retries.
-macro_rules! call {
-    ($side:expr, $service:ident . $method:ident ($request:expr)) => {
-        with_retries(|| async { $side.client.$service().$method($request.clone()).await }).await
-    };
-}
-pub(super) use call;
 
 /// Treats a feature that a server lacks, or has switched off, as unused.
 fn or_unused<T: Default>(result: Result<T, Status>) -> Result<T, Status> {
@@ -191,7 +182,7 @@ pub(super) async fn copy_all(
             denied.record(temporal, "the task queue settings", task_queue(temporal, namespace, name).await)?;
         request.queues.extend(settings.filter(|it| *it != Queues::default()).map(|it| (name.clone(), it)));
     }
-    meridian.migrations().import_settings(request).await.map_err(meridian.failed("store the settings"))?;
+    call!(meridian, migrations.import_settings(request)).map_err(meridian.failed("store the settings"))?;
     Ok(denied)
 }
 

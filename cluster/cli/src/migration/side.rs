@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use channel::with_retries;
 use proto::{
     meridian::migration::v1::migration_service_client::MigrationServiceClient,
     temporal::api::{
@@ -12,15 +13,26 @@ use proto::{
         },
     },
 };
-use temporal_client::{Client, with_retries};
+use temporal_client::{Client, Connection};
 use tonic::{Code, Status};
 
 use crate::{
     Failed,
-    connection::{Address, Connection},
+    connection::{Address, as_operator},
     encryption::SourceEncryption,
     time,
 };
+
+/// Calls a method of one of a side's services, with retries.
+macro_rules! call {
+    ($side:expr, migrations . $method:ident ($request:expr)) => {
+        channel::with_retries(|| async { $side.migrations().$method($request.clone()).await }).await
+    };
+    ($side:expr, $service:ident . $method:ident ($request:expr)) => {
+        channel::with_retries(|| async { $side.client.$service().$method($request.clone()).await }).await
+    };
+}
+pub(super) use call;
 
 /// How to reach Temporal, and how much to ask of it.
 #[derive(Debug, clap::Args)]
@@ -44,19 +56,22 @@ pub(super) struct Source {
 /// A connected cluster.
 pub(super) struct Side {
     pub(super) address: Address,
-    pub(super) channel: Connection,
     pub(super) client: Client,
     is_source: bool,
 }
 
 impl Source {
-    pub(super) async fn connect(&self) -> Result<Side, Failed> {
+    /// Temporal Cloud routes by a header with the `namespace`. The calls are not marked as an operator's: those would rank
+    /// above the application's, and get only a fifth of each rate limit.
+    pub(super) async fn connect(&self, namespace: Option<&str>) -> Result<Side, Failed> {
         let address =
             self.from.clone().ok_or_else(|| Failed("--from is missing: name the address of Temporal".into()))?;
         let address =
             Address { address, api_key: self.from_api_key.clone(), encryption: self.encryption.clone().into() };
-        let (channel, client) = address.connect_with_client().await.map_err(with_source_options)?;
-        Ok(Side { address, channel, client, is_source: true })
+        let header =
+            namespace.filter(|name| name.is_ascii()).and_then(|name| Some(("temporal-namespace", name.parse().ok()?)));
+        let client = address.migration_client(Vec::from_iter(header)).await.map_err(with_source_options)?;
+        Ok(Side { address, client, is_source: true })
     }
 
     /// The size of a page of runs: at most a second's worth.
@@ -78,12 +93,12 @@ fn with_source_options(failed: Failed) -> Failed {
 
 impl Side {
     pub(super) async fn meridian(address: &Address) -> Result<Self, Failed> {
-        let (channel, client) = address.connect_with_client().await?;
-        Ok(Self { address: address.clone(), channel, client, is_source: false })
+        let client = address.migration_client(vec![as_operator()]).await?;
+        Ok(Self { address: address.clone(), client, is_source: false })
     }
 
     pub(super) fn migrations(&self) -> MigrationServiceClient<Connection> {
-        MigrationServiceClient::new(self.channel.clone())
+        MigrationServiceClient::new(self.client.connection())
     }
 
     /// Converts the error of a call. `doing` completes the phrase "cannot ...".

@@ -14,15 +14,13 @@ use proto::{
     },
 };
 use replicator_types::time::{duration, proto_duration};
-use temporal_client::with_retries;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::{
     check::Clusters,
     reachability::PeerAddresses,
-    report,
-    settings::{self, call},
-    side::{Side, Source},
+    report, settings,
+    side::{Side, Source, call},
 };
 use crate::{
     Failed,
@@ -50,10 +48,10 @@ impl Clusters {
                 set_connection(side, address, true).await?;
             }
         }
+        let channel = self.meridian.address.connect().await?;
         let streams = async || {
-            let status = StatusServiceClient::new(self.meridian.channel.clone())
-                .get_replication_status(GetReplicationStatusRequest {})
-                .await;
+            let status =
+                StatusServiceClient::new(channel.clone()).get_replication_status(GetReplicationStatusRequest {}).await;
             let peers = status.map_err(self.meridian.failed("show the status"))?.into_inner().peers;
             let is_open = peers.iter().any(|peer| {
                 peer.cluster_name == self.temporal_name()
@@ -78,6 +76,9 @@ impl Clusters {
             published.map_err(self.temporal.failed("publish the settings of the task queues"))?;
             settings::copy_all(&self.temporal, &self.meridian, name, &BTreeSet::new()).await?.check()?;
         }
+        if resumed.is_none() {
+            self.copy_unlisted(name, source).await?;
+        }
         let mut request = CopyNextRunsRequest {
             namespace: name.into(),
             page_size: source.page_size(),
@@ -89,8 +90,7 @@ impl Clusters {
         let before = copy.runs;
         while !copy.is_complete {
             let earliest = Instant::now() + source.time_for(request.page_size.cast_unsigned() as usize);
-            let page =
-                with_retries(|| async { self.meridian.migrations().copy_next_runs(request.clone()).await }).await;
+            let page = call!(self.meridian, migrations.copy_next_runs(request));
             copy = page.map_err(self.meridian.failed("copy the runs"))?.copy.unwrap_or_default();
             request.restart = false;
             bar.show(copy.runs, copy.total_runs);
@@ -105,6 +105,41 @@ impl Clusters {
             (runs, _) if runs == before => format!("{runs} runs had been copied before"),
             (runs, _) => format!("{runs} runs were copied, {before} of them before; {rate:.0} a second"),
         })
+    }
+
+    /// Copies the runs that Temporal's list may not show yet. Those that start later come by replication.
+    async fn copy_unlisted(&self, name: &str, source: &Source) -> Result<(), Failed> {
+        let (namespace, shards) = (self.temporal.existing_namespace(name).await?, self.theirs.history_shard_count);
+        let mut bar = Bar::new(format!("copying what {name} has not listed yet"), "shards");
+        for shard in 1..=shards {
+            let mut next = Some(Default::default());
+            while let Some(token) = next {
+                let page =
+                    self.temporal.client.runs_awaiting_visibility(namespace.id(), shard.cast_unsigned(), token).await;
+                let (runs, token) = page.map_err(self.temporal.failed("read the visibility queues"))?;
+                let earliest = Instant::now() + source.time_for(runs.len());
+                // One that cannot be copied must not block the others. It is named once it is listed.
+                self.copy_runs(name, &runs).await?;
+                sleep_until(earliest).await;
+                next = Some(token).filter(|token| !token.is_empty());
+            }
+            bar.show(shard.into(), shards.into());
+        }
+        Ok(())
+    }
+
+    /// Makes runs here what they are in Temporal. Returns those for which that fails.
+    async fn copy_runs(&self, name: &str, runs: &[WorkflowExecution]) -> Result<Vec<FailedRun>, Failed> {
+        let mut failed = Vec::new();
+        for runs in runs.chunks(RUNS_PER_CALL) {
+            let request = CopyRunsRequest { namespace: name.into(), runs: runs.to_vec() };
+            failed.extend(
+                call!(self.meridian, migrations.copy_runs(request))
+                    .map_err(self.meridian.failed("copy the runs"))?
+                    .failed,
+            );
+        }
+        Ok(failed)
     }
 
     /// Makes a namespace global, and Meridian one of its clusters. Returns whether it was not one before.
@@ -130,32 +165,33 @@ impl Clusters {
         wait_for(PATIENCE, is_known).await.map(|()| is_new)
     }
 
-    /// Compares every run. With `repairs`, those that differ are first copied again.
+    /// Compares every run. With `repairs`, those that differ are first copied again. That is repeated while others
+    /// turn up, as deleted ones do.
     pub(super) async fn verify(&self, name: &str, repairs: bool) -> Result<String, Failed> {
         let compare = || Verify::with_peer(&self.meridian.address, name, self.temporal_name());
         let mut verified = compare().await?;
-        if repairs && verified.check().is_err() {
+        let (mut repaired, deadline) = (Vec::new(), Instant::now() + PATIENCE);
+        while repairs && verified.check().is_err() && Instant::now() < deadline {
             let execution =
                 |(workflow, run): (&str, &str)| WorkflowExecution { workflow_id: workflow.into(), run_id: run.into() };
             let different: Vec<_> = verified.different_runs().map(execution).collect();
-            note(&format!("{} runs differ, and are copied again", different.len()));
-            for runs in different.chunks(REPAIRS_PER_CALL) {
-                let request = CopyRunsRequest { namespace: name.into(), runs: runs.to_vec() };
-                let failed = self
-                    .meridian
-                    .migrations()
-                    .copy_runs(request)
-                    .await
-                    .map_err(self.meridian.failed("copy the runs"))?;
-                check_copied(&failed.get_ref().failed, failed.get_ref().failed.len() as i64)?;
+            if different == repaired {
+                break;
             }
-            verified = compare().await?;
+            note(&format!("{} runs differ, and are copied again or removed", different.len()));
+            let failed = self.copy_runs(name, &different).await?;
+            check_copied(&failed, failed.len() as i64)?;
+            (repaired, verified) = (different, compare().await?);
         }
         let Err(failed) = verified.check() else {
             return Ok(format!("{} runs are the same in both clusters", verified.runs()));
         };
         let named: Vec<_> = verified.different_runs().take(5).map(|(workflow, _)| workflow).collect();
-        Err(Failed(format!("{failed}, of the workflows {}; `meridian replication verify` shows how", named.join(", "))))
+        let cause = verified.first_cause().map(|cause| format!(" ({cause})")).unwrap_or_default();
+        Err(Failed(format!(
+            "{failed}, of the workflows {}{cause}; `meridian replication verify` shows how",
+            named.join(", ")
+        )))
     }
 
     pub(super) async fn switch(&self, name: &str, limits: HandoverLimits) -> Result<String, Failed> {
@@ -192,12 +228,17 @@ impl Clusters {
         Ok(format!("it is active in {}; writes paused for {}", clusters[1], format_duration(moved.writes_paused())))
     }
 
-    pub(super) async fn finish(&self, name: &str) -> Result<String, Failed> {
+    pub(super) async fn finish(&self, name: &str, is_forced: bool) -> Result<String, Failed> {
         let namespace = self.meridian.existing_namespace(name).await?;
         if namespace.active() == self.temporal_name() {
             return Err(Failed("it is active in Temporal: run `meridian migrate switch` first".into()));
         }
         if namespace.clusters().contains(&self.temporal_name()) {
+            if !is_forced {
+                // The last chance for what Temporal has buffered, or has listed late.
+                let advice = "try again, or accept with --force the loss of what only Temporal has";
+                self.verify(name, true).await.map_err(|failed| Failed(format!("{failed}; {advice}")))?;
+            }
             let others = namespace.clusters().into_iter().filter(|cluster| *cluster != self.temporal_name());
             self.meridian.set_clusters(name, others.collect()).await?;
         }
@@ -297,7 +338,7 @@ fn check_copied(failed: &[FailedRun], count: i64) -> Result<(), Failed> {
 const PATIENCE: Duration = Duration::from_secs(150);
 /// More than twice the default interval at which Temporal's hosts reload namespaces.
 const NAMESPACE_CACHE_TIME: Duration = Duration::from_secs(5);
-const REPAIRS_PER_CALL: usize = 100;
+const RUNS_PER_CALL: usize = 100;
 /// The workflows with which Temporal manages worker deployments. Meridian never runs them.
 const DEPLOYMENT_WORKFLOWS: &str =
     "TemporalNamespaceDivision = 'TemporalWorkerDeployment' AND ExecutionStatus = 'Running'";

@@ -49,6 +49,7 @@ impl Add {
     pub(super) async fn run(&self, output: Output) -> Result<(), Failed> {
         let here = Survey::take(&self.address).await?;
         let new = Survey::take(&Address { address: self.new.clone(), ..self.address.clone() }).await?;
+        [&here, &new].iter().try_for_each(|cluster| cluster.require_meridian("copy"))?;
         if new.name == here.name {
             return Err(Failed(format!("{} is the queried cluster {}, or has its name", self.new, here.name)));
         }

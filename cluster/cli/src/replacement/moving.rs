@@ -44,6 +44,7 @@ impl Move {
         }
         // Only that cluster is sure to know all of its namespaces.
         let source = here.of(from).await?;
+        source.require_meridian("switch")?;
         let active: Vec<_> = source.namespaces.iter().filter(|namespace| namespace.active == *from).collect();
         if let Some(absent) = active.iter().find(|namespace| !namespace.is_on(to)) {
             let name = &absent.name;

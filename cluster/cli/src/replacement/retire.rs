@@ -77,12 +77,21 @@ impl Retire {
             wait_for(self.patience, async || self.still_shared(other).await).await?;
         }
         for other in &remaining {
-            let request = RetireClusterRequest { cluster_name: name.clone() };
-            let retired = LifecycleServiceClient::new(other.channel.clone()).retire_cluster(request).await;
+            let (channel, cluster_name) = (other.channel.clone(), name.clone());
+            if other.is_temporal {
+                note(&format!(
+                    "{} is Temporal, and keeps its record of {name}, whose versions its histories have",
+                    other.name
+                ));
+                continue;
+            }
+            let retired =
+                LifecycleServiceClient::new(channel).retire_cluster(RetireClusterRequest { cluster_name }).await;
             retired.map_err(|status| other.address.failed(&format!("retire {name} in {}", other.name), &status))?;
             note(&format!("{} has removed {name}", other.name));
         }
-        let removed_from = remaining.iter().map(|other| other.name.as_str().into()).collect();
+        let removed_from =
+            remaining.iter().filter(|other| !other.is_temporal).map(|other| other.name.as_str().into()).collect();
         Retired { cluster: name.as_str().into(), removed_from }.write(output)
     }
 
@@ -111,6 +120,7 @@ impl Retire {
     async fn contact(&self, here: &Survey) -> Result<Survey, Failed> {
         let own =
             here.of(&self.cluster).await.map_err(|failed| Failed(format!("{failed}; use --force if it is lost")))?;
+        own.require_meridian("finish")?;
         self.check(&own).map(|()| own)
     }
 

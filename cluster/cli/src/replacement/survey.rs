@@ -7,9 +7,13 @@ use proto::{
         quorum::v1::{
             Decisions, GetQuorumRequest, Policy, SetPolicyRequest, quorum_service_client::QuorumServiceClient,
         },
-        status::v1::{GetReplicationStatusRequest, PeerStatus, status_service_client::StatusServiceClient},
+        status::v1::{
+            GetReplicationStatusRequest, GetReplicationStatusResponse, PeerStatus,
+            status_service_client::StatusServiceClient,
+        },
     },
     temporal::api::{
+        operatorservice::v1::{ListClustersRequest, operator_service_client::OperatorServiceClient},
         replication::v1::{ClusterReplicationConfig, NamespaceReplicationConfig},
         workflowservice::v1::{
             GetClusterInfoRequest, ListNamespacesRequest, UpdateNamespaceRequest,
@@ -17,6 +21,7 @@ use proto::{
         },
     },
 };
+use tonic::Code;
 
 use crate::{
     Failed,
@@ -37,6 +42,8 @@ pub(super) struct Survey {
     pub(super) namespaces: Vec<GlobalNamespace>,
     /// The names of the queried cluster's local namespaces.
     pub(super) local_namespaces: Vec<String>,
+    /// Whether the queried cluster is Temporal, which tells nothing of its peers.
+    pub(super) is_temporal: bool,
     /// Empty if the queried cluster is in no quorum.
     pub(super) quorum: Decisions,
 }
@@ -62,8 +69,15 @@ impl Survey {
             workflows.get_cluster_info(GetClusterInfoRequest {}).await.map_err(failed)?.into_inner().cluster_name;
         let status =
             StatusServiceClient::new(channel.clone()).get_replication_status(GetReplicationStatusRequest {}).await;
-        let status = status.map_err(failed)?.into_inner();
-        let quorum = QuorumServiceClient::new(channel.clone()).get_quorum(GetQuorumRequest {}).await.map_err(failed)?;
+        let is_temporal = status.as_ref().is_err_and(|status| status.code() == Code::Unimplemented);
+        let (status, quorum) = if is_temporal {
+            let request = ListClustersRequest { page_size: PAGE_SIZE, ..Default::default() };
+            let listed = OperatorServiceClient::new(channel.clone()).list_clusters(request).await.map_err(failed)?;
+            (GetReplicationStatusResponse { clusters: listed.into_inner().clusters, ..Default::default() }, None)
+        } else {
+            let quorum = QuorumServiceClient::new(channel.clone()).get_quorum(GetQuorumRequest {}).await;
+            (status.map_err(failed)?.into_inner(), quorum.map_err(failed)?.into_inner().decisions)
+        };
         let mut survey = Self {
             address: address.clone(),
             channel,
@@ -72,7 +86,8 @@ impl Survey {
             peers: status.peers,
             namespaces: Vec::new(),
             local_namespaces: Vec::new(),
-            quorum: quorum.into_inner().decisions.unwrap_or_default(),
+            is_temporal,
+            quorum: quorum.unwrap_or_default(),
         };
         if survey.clusters.is_empty() {
             return Err(Failed(format!(
@@ -112,7 +127,22 @@ impl Survey {
 
     /// The survey of another cluster.
     pub(super) async fn of(&self, cluster: &str) -> Result<Self, Failed> {
-        Self::take(&self.address_of(cluster)?).await
+        let survey = Self::take(&self.address_of(cluster)?).await;
+        let is_temporal = self.peers.iter().any(|peer| peer.cluster_name == cluster && peer.temporal.is_some());
+        survey.map_err(|failed| match is_temporal {
+            true => Failed(format!(
+                "{failed}; {cluster} is Temporal: use credentials that it accepts too, or finish the migration first"
+            )),
+            false => failed,
+        })
+    }
+
+    /// Fails for a Temporal cluster, which joins and leaves by a step of `meridian migrate`.
+    pub(super) fn require_meridian(&self, step: &str) -> Result<(), Failed> {
+        match self.is_temporal {
+            true => Err(Failed(format!("cluster {} is Temporal: use `meridian migrate {step}`", self.name))),
+            false => Ok(()),
+        }
     }
 
     pub(super) fn is_in_quorum(&self, cluster: &str) -> bool {

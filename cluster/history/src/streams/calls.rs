@@ -25,7 +25,7 @@ use tokio::{
     time::timeout,
 };
 use tokio_stream::{StreamExt, wrappers::UnboundedReceiverStream};
-use tonic::{Request, Status, Streaming};
+use tonic::{Code, Request, Status, Streaming};
 
 use super::{
     checkpoints, compression,
@@ -186,7 +186,7 @@ impl Call {
         let ends = [me.0.into(), pair.ours.0.into(), pair.peer.id.0.into(), pair.theirs.0.into()];
         wire::write_ends(request.metadata_mut(), ends);
         let response = match &edge {
-            Some(edge) => edge.peer.streams.admin().stream_workflow_replication_messages(request).await?,
+            Some(edge) => edge.peer.client.admin().stream_workflow_replication_messages(request).await?,
             None => pair.peer.admin().stream_workflow_replication_messages(request).await?,
         };
         let shards = ShardSet::read(response.metadata());
@@ -237,7 +237,7 @@ impl Call {
             };
             let Some(call) = call.upgrade() else { return };
             let mut state = lock(&call.state);
-            let response = response.inspect_err(|status| tracing::debug!(reason = status.message(), "a stream broke"));
+            let response = response.inspect_err(log_break);
             let Ok(Some(unpacked)) = response else {
                 *state = State::default();
                 return;
@@ -267,6 +267,16 @@ impl Attachment {
 impl Drop for Attachment {
     fn drop(&mut self) {
         lock(&self.call.state).streams.remove(&self.id);
+    }
+}
+
+/// A broken connection is routine, and `status` shows it. A frame that cannot be read would look like one.
+fn log_break(status: &Status) {
+    let is_transport_error = std::error::Error::source(status).is_some();
+    if !is_transport_error && matches!(status.code(), Code::Internal | Code::InvalidArgument | Code::OutOfRange) {
+        tracing::warn!(reason = status.message(), "a replication stream cannot be read");
+    } else {
+        tracing::debug!(reason = status.message(), "a stream broke");
     }
 }
 

@@ -68,7 +68,10 @@ impl Evacuator {
             join(self.failovers.survey(&asked), join_all(peers.map(|peer| self.survey_of(peer, &asked)))).await;
         let surveys: BTreeMap<String, Survey> =
             others.into_iter().flatten().chain([(view.current().to_string(), own)]).collect();
-        let plan = Planner::new(request, &self.document.get(), &surveys).plan();
+        let known = self.document.get();
+        let mut planner = Planner::new(request, &known, &surveys);
+        planner.temporal.extend(view.peers.values().filter(|it| it.temporal.is_some()).map(|it| it.name.to_string()));
+        let plan = planner.plan();
         if MAX_MOVES < plan.moves.len() {
             return Err(Status::invalid_argument(format!("selector: it selects more than {MAX_MOVES} namespaces")));
         }

@@ -19,6 +19,8 @@ pub(super) struct Planner<'a> {
     surveys: &'a BTreeMap<String, Survey>,
     /// By cluster and namespace.
     index: BTreeMap<(&'a str, &'a str), &'a SurveyedNamespace>,
+    /// The Temporal clusters, which are not surveyed.
+    pub(super) temporal: BTreeSet<String>,
 }
 
 impl<'a> Planner<'a> {
@@ -30,7 +32,15 @@ impl<'a> Planner<'a> {
         let all = surveys.iter().flat_map(|(cluster, survey)| {
             survey.namespaces.iter().map(|it| ((cluster.as_str(), it.name.as_str()), it))
         });
-        Self { request, known, surveys, index: all.collect() }
+        Self { request, known, surveys, index: all.collect(), temporal: BTreeSet::new() }
+    }
+
+    /// Why there is no survey of a cluster.
+    fn not_surveyed(&self, cluster: &str) -> String {
+        match self.temporal.contains(cluster) {
+            true => format!("cluster {cluster} is Temporal: use `meridian migrate switch` or `back`"),
+            false => format!("cluster {cluster} does not respond"),
+        }
     }
 
     /// The plan, without its number, time and author.
@@ -104,11 +114,7 @@ impl<'a> Planner<'a> {
                 ..planned
             };
             match outage.is_some() && !self.request.is_forced {
-                true => Move {
-                    state: MoveState::Failed.into(),
-                    reason: format!("cluster {from} does not respond"),
-                    ..planned
-                },
+                true => Move { state: MoveState::Failed.into(), reason: self.not_surveyed(from), ..planned },
                 false => planned,
             }
         };
@@ -121,7 +127,7 @@ impl<'a> Planner<'a> {
         if !namespace.clusters.contains(to) {
             Some(format!("namespace {} is not replicated to {to}", namespace.name))
         } else if !self.surveys.contains_key(to) {
-            Some(format!("cluster {to} does not respond"))
+            Some(self.not_surveyed(to))
         } else {
             let is_evacuated = evacuated_clusters(self.known, &namespace.name).iter().any(|it| it.as_str() == to);
             (is_evacuated && !is_named).then(|| format!("cluster {to} is evacuated"))

@@ -199,6 +199,9 @@ impl QuorumService for Service {
                 let view = self.metadata()?.clusters().view();
                 let peer = view.peers.get(&name.into());
                 let peer = peer.ok_or_else(|| Status::not_found(format!("cluster {name} is not connected here")))?;
+                if peer.temporal.is_some() {
+                    return Err(Status::failed_precondition(format!("cluster {name} is Temporal, which cannot vote")));
+                }
                 (self.transport.greet(name, &peer.address).await, peer.address.clone())
             }
             _ => return Err(Status::invalid_argument("cluster and address are mutually exclusive")),

@@ -6,6 +6,7 @@ use std::{
     time::Duration,
 };
 
+use channel::Pool;
 use metadata::{Clusters, PeerChannel, Sign, Signature};
 use proto::meridian::quorum::v1::{
     GreetRequest, GreetResponse, Packet, TellRequest, member_service_client::MemberServiceClient,
@@ -128,7 +129,9 @@ impl Transport {
         if let Some(known) = connections.get(name).filter(|known| known.address == address) {
             return known.clone();
         }
-        let channel = PeerChannel::new((self.connect)(&address), Signature::new(name.into(), self.sign.clone()));
+        let (connect, dialled) = (self.connect.clone(), address.clone());
+        let channel =
+            PeerChannel::new(Pool::new(move || connect(&dialled)), Signature::new(name.into(), self.sign.clone()));
         let connection = Arc::new(Connection { address, channel });
         connections.insert(name.to_owned(), connection.clone());
         connection

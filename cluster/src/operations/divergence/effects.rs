@@ -411,7 +411,7 @@ pub(super) fn explanation(kind: EffectKind, state: EffectState) -> String {
         K::NexusOperation if is_certain => "the handler ran it, and its response is discarded",
         K::NexusOperation => "the handler may have run it; the winner may call it again",
         K::NexusCancelRequest => "the handler may have canceled the operation",
-        K::Activity if is_certain => "a worker ran it, and its result is discarded; the winner may run it again",
+        K::Activity if is_certain => "a worker ran it; unless the winner has its result, it may run it again",
         K::Activity => "a worker may have run it; the winner may run it again",
         K::UpdateResult => "a caller may have seen this result; the winner's may differ",
         K::CloseToClient => "a client that waited for the result may have been given the close that lost",

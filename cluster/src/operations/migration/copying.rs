@@ -1,22 +1,27 @@
 //! Copies runs from a Temporal peer: its streams carry only the runs that change.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use proto::{
-    meridian::migration::v1::{Copy, CopyNextRunsRequest, CopyRunsRequest, CopyRunsResponse, FailedRun, Migration},
+    meridian::migration::v1::{
+        Copy, CopyNextRunsRequest, CopyRunsRequest, CopyRunsResponse, FailedRun, ListOpenRunsResponse, Migration,
+    },
     temporal::api::common::v1::WorkflowExecution,
 };
 use replicator::{
-    ids::RunKey,
+    ids::{NamespaceId, RunId, RunKey},
     io::{Load, Loaded},
-    stream::temporal::task_for,
+    stream::temporal::{removal_task, task_for},
     time::duration,
     workflow::MutableState,
 };
 use temporal_client::{OPEN_RUNS, runs_query};
 use tonic::{Code, Status};
 
-use super::{MAX_RUNS, Operations, Source, not_applied, run_key};
+use super::{MAX_RUNS, Operations, Source, not_applied, run_key, verifying::CLOSED};
+use crate::operations::digests;
 
 /// Copies the page at which the stored progress stands, and advances it.
 pub(super) async fn copy_next_page(here: &Operations, request: CopyNextRunsRequest) -> Result<Migration, Status> {
@@ -54,17 +59,60 @@ pub(super) async fn copy_next_page(here: &Operations, request: CopyNextRunsReque
 }
 
 impl Operations {
-    /// Copies every open run that this cluster does not have at all. Returns those that cannot be copied.
-    pub(crate) async fn copy_missing_open_runs(&self, source: &Source) -> Result<Vec<FailedRun>, Status> {
-        let mut token = Bytes::new();
-        loop {
+    /// Makes the open runs here those of Temporal: copies the missing ones, and removes those that it has deleted. Returns
+    /// runs that cannot be copied.
+    pub(crate) async fn reconcile_open_runs(&self, source: &Source) -> Result<Vec<FailedRun>, Status> {
+        let (mut listed, mut next) = (BTreeSet::new(), Some(Bytes::new()));
+        while let Some(token) = next {
             let page = source.peer.client.list_runs(&source.namespace.name, OPEN_RUNS, PAGE_SIZE, token).await?;
+            listed.extend(page.executions().iter().filter_map(|run| RunId::parse(&run.run_id).ok()));
             let failed = self.copy_all(source, self.missing(source, page.executions()).await?).await?;
-            token = page.next_page_token;
-            if token.is_empty() || !failed.is_empty() {
+            if !failed.is_empty() {
+                return Ok(failed);
+            }
+            next = Some(page.next_page_token).filter(|token| !token.is_empty());
+        }
+        let mut after = None;
+        loop {
+            let mut page = self.open_runs(source.namespace.id, after).await?;
+            page.runs.retain(|run| RunId::parse(&run.run_id).is_ok_and(|id| !listed.contains(&id)));
+            let failed = self.copy_all(source, page.runs).await?;
+            after = page.after;
+            if after.is_none() || !failed.is_empty() {
                 return Ok(failed);
             }
         }
+    }
+
+    /// The open runs, zombies too, among the next page of all stored runs.
+    pub(super) async fn open_runs(
+        &self,
+        namespace: NamespaceId,
+        after: Option<WorkflowExecution>,
+    ) -> Result<ListOpenRunsResponse, Status> {
+        let after = after.map(|run| run_key(namespace, &run)).transpose()?;
+        let page =
+            self.store.scan(namespace, after.as_ref().map(|key| (&key.workflow.workflow, key.run)), MAX_RUNS).await;
+        let mut response = ListOpenRunsResponse::default();
+        for run in page.map_err(|cause| Status::unavailable(cause.0))? {
+            let execution = WorkflowExecution { workflow_id: run.workflow.to_string(), run_id: run.run.to_string() };
+            if digests::run_digest(&run)?.0.phase != CLOSED {
+                response.runs.push(execution.clone());
+            }
+            response.after = Some(execution);
+        }
+        Ok(response)
+    }
+
+    /// Removes a run that Temporal lacks, if that proves its removal. Before 1.32 Temporal replicates no deletion.
+    async fn follow_removal(&self, source: &Source, run: &RunKey) -> Result<(), Status> {
+        let Some(state) = self.stored_state(run).await? else { return Ok(()) };
+        let (view, active) =
+            (self.metadata.clusters().view(), self.namespace(&source.namespace.name)?.failover_version);
+        if view.federation.topology.follows_removals_of_temporal(active, state.last_write_version()) {
+            self.history.apply(&run.workflow, source.id, removal_task(&state)).await.map_err(not_applied)?;
+        }
+        Ok(())
     }
 
     /// Those of some runs that this cluster has not stored.
@@ -110,7 +158,7 @@ impl Operations {
         let key = run_key(source.namespace.id, &run)?;
         let here = || async {
             let Some(state) = source.peer.client.run_state(&source.namespace.name, &run).await? else {
-                return Ok(CopyRunsResponse::default());
+                return self.follow_removal(source, &key).await.map(|()| CopyRunsResponse::default());
             };
             match self.history.apply(&key.workflow, source.id, task_for(state)).await.map_err(not_applied) {
                 Err(status) if matches!(status.code(), Code::FailedPrecondition | Code::InvalidArgument) => {

@@ -1,20 +1,23 @@
 //! Stores a run from a history that the public API has returned.
 
 use proto::{
-    meridian::migration::v1::{ImportRunRequest, ImportRunResponse, import_run_request::Events},
+    meridian::migration::v1::{
+        ImportRunRequest, ImportRunResponse, RemoveImportedRunRequest, RemoveImportedRunResponse,
+        import_run_request::Events,
+    },
     temporal::api::{common::v1::WorkflowExecution, history::v1::HistoryEvent},
 };
 use replicator::{
-    history::HistoryBatch,
+    history::{HistoryBatch, event::Attributes},
     ids::EventId,
     io::{Load, Loaded},
     namespace::Namespace,
-    stream::import::ImportedRun,
+    stream::{import::ImportedRun, temporal::removal_task},
     workflow::MutableState,
 };
 use tonic::Status;
 
-use super::{Operations, not_applied};
+use super::{Operations, not_applied, run_key};
 
 pub(super) async fn import(here: &Operations, request: ImportRunRequest) -> Result<ImportRunResponse, Status> {
     let namespace = here.namespace(&request.namespace)?;
@@ -25,17 +28,49 @@ pub(super) async fn import(here: &Operations, request: ImportRunRequest) -> Resu
         );
         return Err(Status::failed_precondition(text));
     }
-    let events = match request.events.clone() {
-        Some(Events::History(history)) => history.events,
-        Some(Events::Json(json)) => http_api::read_history_file(&json).map_err(Status::invalid_argument)?,
+    let (mut events, omitted_fields) = match request.events.clone() {
+        Some(Events::History(history)) => (history.events, Vec::new()),
+        Some(Events::Json(json)) => {
+            let file = http_api::read_history_file(&json).map_err(Status::invalid_argument)?;
+            (file.events, file.omitted_fields)
+        }
         None => return Err(Status::invalid_argument("history is missing")),
     };
+    let execution = request.execution.clone().unwrap_or_default();
+    if let Some(Attributes::WorkflowExecutionStartedEventAttributes(started)) =
+        events.first_mut().and_then(|it| it.attributes.as_mut())
+        && started.workflow_id.is_empty()
+    {
+        started.workflow_id.clone_from(&request.default_workflow_id);
+    }
     let find = |name: &str| here.metadata.namespaces().get(name).map(|namespace| namespace.id);
-    let run = ImportedRun::new(&namespace, &request.execution.clone().unwrap_or_default(), events, &find);
-    let run = run.map_err(Status::invalid_argument)?;
+    let mut run = ImportedRun::new(&namespace, &execution, events, &find).map_err(Status::invalid_argument)?;
+    run.start_request_id.clone_from(&request.start_request_id);
     let request = &request;
     let store_here = || store(here, &namespace, &run, request);
-    here.on_owner(&run.run.workflow, store_here, |mut host| async move { host.import_run(request.clone()).await }).await
+    let stored =
+        here.on_owner(&run.run.workflow, store_here, |mut host| async move { host.import_run(request.clone()).await });
+    Ok(ImportRunResponse { omitted_fields, ..stored.await? })
+}
+
+pub(super) async fn remove(
+    here: &Operations,
+    request: &RemoveImportedRunRequest,
+) -> Result<RemoveImportedRunResponse, Status> {
+    let namespace = here.namespace(&request.namespace)?;
+    if !namespace.is_importing() {
+        return Err(Status::failed_precondition(format!("namespace {} is not being imported", namespace.name)));
+    }
+    let key = run_key(namespace.id, &request.run.clone().unwrap_or_default())?;
+    let own = here.metadata.clusters().view().federation.topology.current_id();
+    let remove_here = || async {
+        if let Some(state) = here.stored_state(&key).await? {
+            here.history.apply(&key.workflow, own, removal_task(&state)).await.map_err(not_applied)?;
+        }
+        Ok(RemoveImportedRunResponse {})
+    };
+    here.on_owner(&key.workflow, remove_here, |mut host| async move { host.remove_imported_run(request.clone()).await })
+        .await
 }
 
 async fn store(
@@ -67,7 +102,7 @@ async fn store(
         here.history.apply(&key.workflow, own, task).await.map_err(not_applied)?;
     }
     let Some(stored) = here.stored_state(key).await? else {
-        return Err(Status::failed_precondition(format!("run {} was deleted here", key.run)));
+        return Err(Status::not_found(format!("run {} was deleted here, or its retention has ended", key.run)));
     };
     Ok(ImportRunResponse {
         execution: Some(WorkflowExecution {
@@ -76,6 +111,7 @@ async fn store(
         }),
         new_events: (run.next_event_id().0 - first.0).max(0),
         is_open: stored.is_open(),
+        omitted_fields: Vec::new(),
     })
 }
 

@@ -8,7 +8,9 @@ use std::{sync::Arc, time::Duration};
 
 use hosts::is_moved;
 use metadata::TemporalPeer;
+use prost::Message as _;
 use proto::{
+    limits::Limits,
     meridian::{
         migration::v1::{
             self as wire, describe_source_response::Outcome, migration_service_client::MigrationServiceClient,
@@ -145,12 +147,33 @@ impl MigrationService for Operations {
         Ok(Response::new(wire::ListImportedRunsResponse { events }))
     }
 
+    async fn list_open_runs(
+        &self,
+        request: Request<wire::ListOpenRunsRequest>,
+    ) -> Result<Response<wire::ListOpenRunsResponse>, Status> {
+        let request = request.into_inner();
+        self.open_runs(self.namespace(&request.namespace)?.id, request.after).await.map(Response::new)
+    }
+
+    async fn remove_imported_run(
+        &self,
+        request: Request<wire::RemoveImportedRunRequest>,
+    ) -> Result<Response<wire::RemoveImportedRunResponse>, Status> {
+        importing::remove(self, request.get_ref()).await.map(Response::new)
+    }
+
     async fn import_settings(
         &self,
         request: Request<wire::ImportSettingsRequest>,
     ) -> Result<Response<wire::ImportSettingsResponse>, Status> {
         let mut request = request.into_inner();
         let (namespace, now) = (self.namespace(&request.namespace)?.id, (self.now)());
+        // What is stored from it must fit into a request of a peer.
+        let checked = Limits::PUBLIC.check::<wire::ImportSettingsRequest>(&request.encode_to_vec());
+        checked.map_err(|violation| Status::invalid_argument(violation.to_string()))?;
+        if request.endpoints.iter().any(|endpoint| endpoint.id.is_empty() || endpoint.spec.is_none()) {
+            return Err(Status::invalid_argument("endpoints has one without an id or a spec"));
+        }
         self.metadata.nexus_endpoints().import(std::mem::take(&mut request.endpoints)).await?;
         if !request.deployments.is_empty() || !request.queues.is_empty() {
             let import = move |record: &mut Record| {
@@ -188,6 +211,8 @@ impl MigrationService for Operations {
             text.truncate(text.floor_char_boundary(MAX_STEP_BYTES));
         }
         let record = |migration: &mut wire::Migration| {
+            // The request may be a retry.
+            migration.steps.retain(|known| *known != step);
             migration.steps.drain(..migration.steps.len().saturating_sub(MAX_STEPS - 1));
             migration.steps.push(step.clone());
             Ok(())

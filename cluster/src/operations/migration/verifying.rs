@@ -2,7 +2,7 @@
 //!
 //! First every run of this cluster is compared with Temporal's: its current branch and its status. Then Temporal's list is
 //! searched for runs that are missing here. A run that differs is checked again, until the side that was behind has what
-//! the other had.
+//! the other had. Each side removes closed runs by its own timer, so those past their retention are not compared.
 
 use std::time::Duration;
 
@@ -19,8 +19,8 @@ use proto::{
     },
 };
 use replicator::{
-    stream::temporal::current_versions,
-    time::{duration, proto_duration},
+    stream::{incoming::parse_versions, temporal::current_versions},
+    time::{Timestamp, duration, proto_duration},
     version::VersionHistory,
     workflow::{MutableState, state::execution::Phase},
 };
@@ -54,6 +54,8 @@ struct Head {
 struct Pair {
     run: WorkflowExecution,
     sides: [Option<Head>; 2],
+    /// What Temporal accepted before it became a standby, and has not sent.
+    unsent: Option<String>,
 }
 
 impl Comparison {
@@ -134,7 +136,42 @@ impl Comparison {
     async fn read(&self, run: WorkflowExecution) -> Result<Pair, Status> {
         let theirs = self.source.peer.client.run_state(&self.source.namespace.name, &run).await?;
         let ours = self.here.stored_state(&run_key(self.source.namespace.id, &run)?).await?;
-        Ok(Pair { run, sides: [ours.as_ref().map(Head::ours), theirs.as_ref().and_then(Head::theirs)] })
+        let closed_alone = match (&ours, &theirs) {
+            (Some(ours), None) => ours.execution.close().map(|close| close.time),
+            (None, Some(theirs)) => close_time(theirs),
+            _ => None,
+        };
+        if closed_alone.is_some_and(|time| time + self.source.namespace.retention <= (self.here.now)()) {
+            return Ok(Pair { run, sides: [None, None], unsent: None });
+        }
+        let unsent = ours.as_ref().zip(theirs.as_ref()).and_then(|(ours, theirs)| self.unsent(ours, theirs));
+        Ok(Pair { run, sides: [ours.as_ref().map(Head::ours), theirs.as_ref().and_then(Head::theirs)], unsent })
+    }
+
+    /// Temporal keeps buffered events through a handover, until it next loads their run, as it does for this read. It then flushes them
+    /// to a losing branch, from which they are reapplied here.
+    fn unsent(&self, ours: &MutableState, theirs: &WorkflowMutableState) -> Option<String> {
+        let view = self.here.metadata.clusters().view();
+        let topology = &view.federation.topology;
+        if topology.is_of_temporal(self.source.namespace.failover_version) {
+            return None;
+        }
+        if !theirs.buffered_events.is_empty() {
+            return Some(format!("{} events that are buffered behind a workflow task", theirs.buffered_events.len()));
+        }
+        // The branches of conflicts among Temporal clusters are not copied.
+        let current = &ours.histories.current().versions;
+        let has_lost_to_meridian = |branch: &VersionHistory| {
+            let winner =
+                branch.lowest_common_ancestor(current).and_then(|fork| current.version_of(fork.event_id.next()));
+            let owner = winner.and_then(|version| topology.owner(version));
+            owner.is_some_and(|owner| topology.name_of(owner).is_some() && !topology.is_temporal(owner))
+        };
+        let branches = theirs.execution_info.as_ref()?.version_histories.as_ref()?.histories.iter();
+        let mut branches = branches.filter_map(|branch| parse_versions(&branch.items).ok());
+        let missing =
+            branches.find(|branch| ours.histories.containing(branch.last()).is_none() && has_lost_to_meridian(branch));
+        missing.map(|branch| format!("the losing branch {branch}"))
     }
 
     /// The runs that do not converge in time, each with whether it was still changing.
@@ -160,7 +197,8 @@ impl Comparison {
         let (aspects, WorkflowExecution { workflow_id, run_id }) = (pair.aspects(), pair.run);
         let quarantined = self.here.quarantine_cause(&self.source.namespace.name, &workflow_id, &run_id).await?;
         let here = self.here.metadata.clusters().own().name.clone();
-        let cause = quarantined.map(|cause| format!("in quarantine in {here}: {cause}")).unwrap_or_default();
+        let unsent = pair.unsent.map(|what| format!("Temporal has not sent {what}"));
+        let cause = quarantined.map(|cause| format!("in quarantine in {here}: {cause}")).or(unsent).unwrap_or_default();
         Ok(Difference { workflow_id, run_id, aspects, moving, cause })
     }
 }
@@ -175,6 +213,11 @@ impl Pair {
         let mut aspects = compare(here.as_ref(), there.as_ref());
         // Only the current branches are compared.
         aspects.retain(|aspect| aspect.kind() != Kind::Branch);
+        aspects.extend(self.unsent.clone().map(|there| Aspect {
+            kind: Kind::Branch.into(),
+            there,
+            ..Aspect::default()
+        }));
         aspects
     }
 
@@ -185,7 +228,10 @@ impl Pair {
                 .as_ref()
                 .is_none_or(|before| now.as_ref().is_some_and(|now| now.versions.contains(before.versions.last())))
         };
-        self.sides != before.sides && has(&self.sides[0], &before.sides[1]) && has(&self.sides[1], &before.sides[0])
+        self.unsent.is_none()
+            && self.sides != before.sides
+            && has(&self.sides[0], &before.sides[1])
+            && has(&self.sides[1], &before.sides[0])
     }
 }
 
@@ -215,13 +261,18 @@ impl Head {
     }
 }
 
+fn close_time(state: &WorkflowMutableState) -> Option<Timestamp> {
+    let is_closed = state.execution_state.as_ref()?.state() == WorkflowExecutionState::Completed;
+    state.execution_info.as_ref()?.close_time.filter(|_| is_closed).map(Timestamp::from)
+}
+
 /// The phases of a comparison.
 const OURS: u8 = 0;
 const THEIRS: u8 = 1;
 /// The phases of a run, as digests number them.
 const RUNNING: i32 = 1;
 const ZOMBIE: i32 = 2;
-const CLOSED: i32 = 3;
+pub(super) const CLOSED: i32 = 3;
 const PAGE_SIZE: i32 = 1000;
 const CONCURRENT_READS: usize = 16;
 const RECHECK_INTERVAL: Duration = Duration::from_millis(250);

@@ -97,8 +97,8 @@ impl Shard {
         let is_obsolete = !is_other_run && gap.0.is_some() && is_on_dropped_branch(&first.incoming, gap, &loaded);
         let has_arrived =
             gap.0.is_none() && self.workflows.get(workflow).is_some_and(|slot| slot.runs.contains_key(&run));
-        let is_unknown = gap.0.is_none() && !has_arrived && !is_other_run && matches!(loaded, Loaded::PeerNotFound);
-        let removal = is_unknown.then(|| self.implied_removal(now, first)).flatten();
+        let is_gone = !has_arrived && !is_other_run && matches!(loaded, Loaded::PeerNotFound);
+        let removal = is_gone.then(|| self.implied_removal(now, first, gap.0.is_none())).flatten();
         let missing = match loaded {
             _ if is_obsolete => Err(String::new()),
             _ if removal.is_some() => Ok(None),
@@ -183,18 +183,23 @@ impl Shard {
             .is_none_or(|(run, namespace)| now.since(run.state.execution.start.time) >= namespace.retention / 2)
     }
 
-    /// The removal that a task implies if neither cluster has its run and the task is older than the retention period.
+    /// The removal that a task implies if its source lacks the run. That is so if the run `is_unknown` here, too, and the task
+    /// is older than the retention period; or if the source is an active Temporal, which does not replicate every removal.
     /// Dropping the task is not enough: without a tombstone, an earlier task that is retried later would create the run.
     /// `None` while a peer is restored from a backup, because it may still get the run back.
-    fn implied_removal(&self, now: Timestamp, task: &InboundTask) -> Option<InboundTask> {
+    fn implied_removal(&self, now: Timestamp, task: &InboundTask, is_unknown: bool) -> Option<InboundTask> {
         let incoming = &task.incoming;
-        let retention = self.namespaces.get(&incoming.run.workflow.namespace)?.retention;
-        if now.since(incoming.written_at) < retention || self.receiver.has_restored_peer() {
+        let namespace = self.namespaces.get(&incoming.run.workflow.namespace)?;
+        let is_of_temporal = self.topology.is_temporal(task.stream.cluster)
+            && self.topology.follows_removals_of_temporal(namespace.failover_version, incoming.version());
+        let is_expired = is_unknown && namespace.retention <= now.since(incoming.written_at);
+        if !is_of_temporal && !is_expired || self.receiver.has_restored_peer() {
             return None;
         }
         let versions = match &incoming.kind {
             IncomingKind::History(history) => &history.versions,
             IncomingKind::Reference { versions, .. } => versions,
+            IncomingKind::Activity { versions, .. } if is_of_temporal => versions,
             IncomingKind::Activity { .. } | IncomingKind::Deletion { .. } => return None,
         };
         let removal = Some(Box::new(Removal::from_versions(versions.clone())));

@@ -21,16 +21,16 @@ use crate::{
 
 /// 64-bit FNV-1a, with a final mixing step so that sums of digests do not cancel out.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::workflow) struct Digest(u64);
+pub(crate) struct Digest(u64);
 
 /// A UUID derived from two digests of the same value.
-pub(in crate::workflow) fn uuid(high: u64, low: u64) -> uuid::Uuid {
+pub(crate) fn uuid(high: u64, low: u64) -> uuid::Uuid {
     uuid::Builder::from_custom_bytes((u128::from(high) << 64 | u128::from(low)).to_be_bytes()).into_uuid()
 }
 
 impl Digest {
     /// A new digest, seeded with a tag for the type of value.
-    pub(in crate::workflow) fn new(tag: &str) -> Self {
+    pub(crate) fn new(tag: &str) -> Self {
         Self(OFFSET).text(tag)
     }
 
@@ -43,7 +43,7 @@ impl Digest {
         bytes.iter().fold(length, |digest, byte| digest.byte(*byte))
     }
 
-    pub(in crate::workflow) fn text(self, text: &str) -> Self {
+    pub(crate) fn text(self, text: &str) -> Self {
         self.bytes(text.as_bytes())
     }
 
@@ -77,7 +77,7 @@ impl Digest {
     }
 
     /// The final hash value.
-    pub(in crate::workflow) fn finish(self) -> u64 {
+    pub(crate) fn finish(self) -> u64 {
         let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
         mixed ^ (mixed >> 31)

@@ -1,5 +1,6 @@
 //! The effects of failovers and of conflicts between clusters on a run.
 
+pub(crate) mod activity_outcomes;
 pub mod buffered_events;
 pub mod clock;
 pub mod compensations;

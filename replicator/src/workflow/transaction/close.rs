@@ -124,6 +124,10 @@ impl Draft<'_> {
     /// deletion time.
     fn finish(&mut self, id: RunId) {
         let retention = self.namespace.retention;
+        // A history file may be older than the retention period, which therefore counts from its import.
+        let is_imported = self.runs[&id].state.last_event_task_id.0 < 0;
+        let loaded_at =
+            (is_imported && !self.namespace.is_importing() && !self.namespace.is_replicated()).then_some(self.now);
         let archive_at = archival::due(self.namespace, self.topology.current(), &self.key.workflow, self.now);
         self.drop_obsolete_peer_events(id);
         let mut transition = self.transition(id).expect("a key of the map");
@@ -145,7 +149,7 @@ impl Draft<'_> {
         if let Phase::Closed(close) = &mut run.state.execution.phase
             && close.delete_after == Timestamp::MAX
         {
-            close.delete_after = close.retention_end(run.state.local.conflict_resolved_at, retention);
+            close.delete_after = close.retention_end(run.state.local.conflict_resolved_at.max(loaded_at), retention);
             run.changes.archive_at = archive_at;
             run.changes.changed = true;
         }

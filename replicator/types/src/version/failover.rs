@@ -300,6 +300,19 @@ impl Topology {
     pub fn is_mine(&self, version: FailoverVersion) -> bool {
         self.owner(version).is_none_or(|owner| owner == self.current_id())
     }
+
+    /// Whether a Temporal cluster writes under a version.
+    #[must_use]
+    pub fn is_of_temporal(&self, version: FailoverVersion) -> bool {
+        self.owner(version).is_some_and(|owner| self.is_temporal(owner))
+    }
+
+    /// Whether a run was removed if Temporal lacks it: Temporal is `active`, and has written the run's `last` event, perhaps
+    /// before the namespace became global.
+    #[must_use]
+    pub fn follows_removals_of_temporal(&self, active: FailoverVersion, last: FailoverVersion) -> bool {
+        self.is_of_temporal(active) && (last == FailoverVersion::EMPTY || self.is_of_temporal(last))
+    }
 }
 
 /// The smallest version of the cluster `id` that is not below `version`, where clusters count in steps of `increment`.

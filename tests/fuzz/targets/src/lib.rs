@@ -2,9 +2,9 @@
 //! measure, and depends on no fuzzer. A target must return for any input; a panic is a finding.
 //!
 //! - [`caller`]: caller credentials, and the responses of key sources and authorization services.
-//! - [`token`], [`filter`], [`http`], [`config`]: input from callers and operators.
+//! - [`token`], [`filter`], [`http`], [`config`], [`history_file`]: input from callers and operators.
 //! - [`gossip`]: input from other hosts, and from anyone else who can reach their port.
-//! - [`frame`], [`shard`], [`namespace_task`]: input from peers, the second within a [`world`].
+//! - [`frame`], [`shard`], [`namespace_task`], [`compressed_frame`]: input from peers, the second within a [`world`].
 //! - [`history`], [`branch`]: data that peers send and the store keeps.
 //! - [`run_row`], [`task_row`], [`namespace_row`]: data that only the store keeps.
 //!
@@ -15,6 +15,7 @@ pub mod chunks;
 pub mod world;
 
 mod caller;
+mod containers;
 mod frames;
 mod gossip;
 mod history;
@@ -25,6 +26,7 @@ mod token;
 
 pub use self::{
     caller::caller,
+    containers::{compressed_frame, history_file},
     frames::{Step, frame, namespace_task, shard},
     gossip::{CLUSTER, gossip, member},
     history::history,
@@ -38,14 +40,16 @@ pub use self::{
 pub type Target = fn(&[u8]);
 
 /// All targets by name. A target's fuzzer and its folder in `tests/fuzz/corpus` have the same name.
-pub const TARGETS: [(&str, Target); 14] = [
+pub const TARGETS: [(&str, Target); 16] = [
     ("branch", branch),
     ("caller", caller),
+    ("compressed_frame", compressed_frame),
     ("config", config),
     ("filter", filter),
     ("frame", frame),
     ("gossip", gossip),
     ("history", history),
+    ("history_file", history_file),
     ("http", http),
     ("namespace_row", namespace_row),
     ("namespace_task", namespace_task),

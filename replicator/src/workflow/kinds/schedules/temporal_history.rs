@@ -10,12 +10,14 @@ use proto::{
     meridian::schedule::v1::{Action, Backfill, State},
     temporal::{
         api::{
-            common::v1::{Payload, WorkflowExecution},
+            common::v1::{Payload, Payloads, WorkflowExecution},
             enums::v1::{ScheduleOverlapPolicy as Overlap, WorkflowExecutionStatus as Status},
             history::v1::WorkflowExecutionSignaledEventAttributes,
             schedule::v1::{ScheduleActionResult, ScheduleListInfo, SchedulePatch},
         },
-        server::api::schedule::v1::{FullUpdateRequest, StartScheduleArgs},
+        server::api::schedule::v1::{
+            FullUpdateRequest, StartScheduleArgs, WatchWorkflowResponse, watch_workflow_response::ResultFailure,
+        },
     },
 };
 
@@ -48,6 +50,10 @@ pub(super) fn replay(batches: &[HistoryBatch], seed: u64) -> SchedulerState {
                     replay.decide(task_started);
                     has_completed = true;
                 }
+                Some(Attributes::MarkerRecordedEventAttributes(marker)) => {
+                    replay.note_end(marker.details.get("result"))
+                }
+                Some(Attributes::ActivityTaskCompletedEventAttributes(it)) => replay.note_end(it.result.as_ref()),
                 Some(Attributes::WorkflowPropertiesModifiedEventAttributes(modified)) => {
                     let info = modified.upserted_memo.as_ref().and_then(|memo| list_info(memo.fields.get(LIST_INFO)?));
                     info.into_iter().for_each(|info| replay.observe(info));
@@ -146,6 +152,17 @@ impl Replay {
         Decision { schedule, state, now, seed: self.seed, max_starting: 0 }.decide(core::mem::take(&mut self.inputs));
         if let Some(spec) = schedule.spec.as_mut().filter(|_| !is_updated) {
             spec.jitter = jitter;
+        }
+    }
+
+    /// Keeps the result or failure of a workflow, if this is the result of the activity that has watched it.
+    fn note_end(&mut self, result: Option<&Payloads>) {
+        let watched = result.and_then(|result| read::<WatchWorkflowResponse>(result.payloads.first()?));
+        let state = &mut self.scheduler.state;
+        match watched.and_then(|watched| watched.result_failure) {
+            Some(ResultFailure::Result(result)) => (state.last_result, state.last_failure) = (Some(result), None),
+            Some(ResultFailure::Failure(failure)) => state.last_failure = Some(failure),
+            None => {}
         }
     }
 

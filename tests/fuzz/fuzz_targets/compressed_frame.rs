@@ -1,0 +1,5 @@
+//! See `fuzz_targets::compressed_frame`.
+
+#![no_main]
+
+libfuzzer_sys::fuzz_target!(|data: &[u8]| fuzz_targets::compressed_frame(data));
