@@ -1,7 +1,7 @@
 #!/bin/sh
 # Provisions what the tests drive: the published Python SDK, CLI and dev server below tests/.provision, the published
-# TypeScript SDK in tests/sdk/typescript/node_modules, and a program with the published Go SDK. The test run calls it by
-# itself. Does nothing when nothing changed.
+# TypeScript SDK in tests/sdk/typescript/node_modules, and programs with the published Go and Java SDKs. The test run
+# calls it by itself. Does nothing when nothing changed.
 # As root, it installs Debian's packages of missing system tools. It leaves out whatever needs a tool that is still
 # missing, and those tests are skipped.
 set -eu
@@ -50,12 +50,18 @@ go_sdk() {
     (cd sdk/go && go build -buildvcs=false -mod=readonly -o "../../$provision/go/driver" .)
 }
 
+java_sdk() {
+    rm -rf "$provision/java"
+    mvn -q -B -f sdk/java/pom.xml dependency:copy-dependencies "-DoutputDirectory=$PWD/$provision/java"
+    javac -Xlint:all,-classfile -Werror -proc:none -cp "$provision/java/*" -d "$provision/java" sdk/java/*.java
+}
+
 has() {
     requirements/check "$@" >/dev/null
 }
 
 mkdir -p "$provision"
-requirements/check --install postgresql mariadb faketime java chromium iproute2 curl openssl >&2 || true
+requirements/check --install postgresql mariadb faketime java chromium iproute2 curl openssl haproxy nginx >&2 || true
 once python python_sdk "$python" "$compatibility"
 once temporal-1.29 old_temporal "$python"
 if has node; then
@@ -63,6 +69,7 @@ if has node; then
     once workflows typescript_workflows "$typescript"/*.js "$typescript/package-lock.json"
 fi
 if has go; then once go go_sdk sdk/go/*; fi
+if has java; then once java java_sdk sdk/java/pom.xml sdk/java/*.java; fi
 for server in s3 $(has java && echo cassandra opensearch) $(has micromamba && echo mysql); do
     mkdir -p "$provision/$server"
     flock "$provision/$server" "servers/$server" provision "$provision/$server"

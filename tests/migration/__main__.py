@@ -10,7 +10,7 @@ import tempfile
 import traceback
 from pathlib import Path
 
-from . import activities, faults, moves, schedules, secured
+from . import activities, busy, faults, leftovers, moves, schedules, second_region, secured
 from .pair import Pair
 from .temporal import PROGRAMS
 
@@ -25,6 +25,11 @@ SCENARIOS = {
     "imported-activities": activities.imported_activities,
     "schedules": schedules.schedules,
     "partition": faults.partition,
+    "leftovers": leftovers.migrated,
+    "imported-state": leftovers.imported,
+    "busy": busy.there_and_back,
+    "busy-import": busy.imported,
+    "second-region": second_region.second_region,
     "bulk": faults.bulk,
     "credentials": secured.credentials,
 }
@@ -59,6 +64,7 @@ def main():
     parser.add_argument("--lanes", type=int, choices=(1, 2), default=1, help="of Temporal's streams")
     parser.add_argument("--several-processes", action="store_true", help="run Meridian as four processes on PostgreSQL")
     parser.add_argument("--secured", action="store_true", help="require mTLS and tokens; only 1.32 and one process")
+    parser.add_argument("--proxy", choices=("haproxy", "nginx"), default="haproxy", help="for busy and busy-import")
     parser.add_argument("--runs", type=int, default=300, help="for bulk")
     parser.add_argument(
         "--inputs-per-run", type=int, default=1000, help="for partition: when a ledger continues as new"

@@ -195,6 +195,13 @@ async def bulk(pair):
         return listed
 
     await until("Temporal's list", lambda: has_listed(TEMPORAL, count))
+
+    async def has_trimmed():
+        with closing(sqlite3.connect(pair.temporal.database, timeout=60)) as database:
+            expect_equal(database.execute("select count(*) from visibility_tasks").fetchone(), (0,), "its tasks")
+
+    # Only the copy of the list resumes, and runs with a visibility task are copied before it.
+    await until("Temporal's visibility queues", has_trimmed)
     first = await pair.spawn(*pair.migration(f"--rate={max(count // 30, 10)}"))
     copied = await until("a part of the copy", lambda: has_listed(MERIDIAN, count // 5))
     await machine.kill(first)

@@ -100,7 +100,7 @@ async def import_namespace(pair):
     await load.send_more(TEMPORAL)
     await load.stop()
     await application.stop_workers()
-    last = await pair.json("import", *pair.source(), "--activate")
+    last = await pair.json("import", *pair.source(), "--activate", "--settle=1s")
     print(f"first pass: {first}\nlast pass: {last}", flush=True)
     expect(last["is_active"] and last["unchanged_runs"] > 5 and last["not_carried"] == [], f"the last pass: {last}")
     await pair.temporal.stop()

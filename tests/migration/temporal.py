@@ -45,6 +45,7 @@ class Temporal:
         self.address = f"127.0.0.1:{self.port}"
         self.database = folder / "temporal.db"
         self.process = None
+        self.more_settings = {}
 
     async def create(self, is_global):
         await self.start()
@@ -94,7 +95,8 @@ class Temporal:
         return await until("Temporal", lambda: connect(self.address))
 
     def settings(self):
-        return {**SETTINGS, "history.EnableReplicationTaskTieredProcessing": self.options.lanes == 2}
+        lanes = {"history.EnableReplicationTaskTieredProcessing": self.options.lanes == 2}
+        return {**SETTINGS, **lanes, **self.more_settings}
 
     async def launch(self, command):
         with (self.folder / "temporal.log").open("ab") as log:

@@ -18,7 +18,15 @@ RELEASES_THAT_NEED_A_STOP = ("4c97147", "250960a6")
 # Inputs a second. At the default rate, eight unoptimised servers saturate two cores.
 UPGRADE_RATE = 3
 
+ELASTICSEARCH_RELEASES = ("7.10.2", "8.15.3")
+OLDEST_POSTGRES = 13
+
 MIGRATIONS = (
+    "busy --proxy=haproxy",
+    "busy --proxy=nginx",
+    "busy-import --proxy=haproxy",
+    "busy-import --proxy=nginx",
+    "leftovers --release=1.29",
     "move --release=1.29",
     "back --release=1.29",
     "back --shards=512",
@@ -27,6 +35,7 @@ MIGRATIONS = (
     "back --secured",
     "import --secured",
     "credentials",
+    "second-region",
     "schedules",
     "schedules --release=1.29",
     "partition",
@@ -47,7 +56,7 @@ Wanted = Callable[[Step], bool]
 
 
 def run(build: cargo.Build, report: Report, is_wanted: Wanted) -> None:
-    for part in (packaging, cassandra, upgrades, chaos, migrations, mutants, fuzzing):
+    for part in (packaging, cassandra, elasticsearch, oldest_postgres, upgrades, chaos, migrations, mutants, fuzzing):
         part(build, report, is_wanted)
 
 
@@ -68,6 +77,30 @@ def cassandra(build: cargo.Build, report: Report, is_wanted: Wanted) -> None:
     step = Step("three nodes of cassandra", command, libtest.read, "tests", ROOT / "tests", suites.under_test(build))
     if is_wanted(step):
         report.run(step)
+
+
+def elasticsearch(build: cargo.Build, report: Report, is_wanted: Wanted) -> None:
+    (indexes,) = (step for step in suites.rust(build) if step.name == "visibility indexes")
+    for release in ELASTICSEARCH_RELEASES:
+        variables = {**indexes.variables, "ELASTICSEARCH_RELEASE": release}
+        command = [*indexes.command, "cassandra_and_opensearch", "limits"]
+        step = replace(indexes, name=f"elasticsearch {release}", command=command, variables=variables)
+        if is_wanted(step):
+            report.run(step)
+
+
+def oldest_postgres(build: cargo.Build, report: Report, is_wanted: Wanted) -> None:
+    (step,) = (step for step in suites.rust(build) if step.name == "store postgres")
+    step = replace(step, name=f"postgresql {OLDEST_POSTGRES}")
+    if not is_wanted(step):
+        return
+    # Outside the repository, where the server's user can read it.
+    with tempfile.TemporaryDirectory() as folder:
+        Path(folder).chmod(0o755)
+        command = ["micromamba", "create", "--yes", f"--root-prefix={folder}/cache", f"--prefix={folder}/server"]
+        command += ["--channel=conda-forge", f"postgresql={OLDEST_POSTGRES}"]
+        report.require(Step(f"provision {step.name}", command))
+        report.run(replace(step, variables={**step.variables, "POSTGRES_BIN": f"{folder}/server/bin"}))
 
 
 def upgrades(build: cargo.Build, report: Report, is_wanted: Wanted) -> None:

@@ -13,7 +13,7 @@ from .steps import PYTHON_TOOLS, ROOT, Finished, Outcome, Step, by_exit_code, ou
 IGNORED_BY_CARGO = ("simulations browser",)
 
 # The other scenarios also have workers of the Go SDK.
-PYTHON_ONLY_MIGRATIONS = ("blocked", "holdups", "activities", "imported-activities")
+PYTHON_ONLY_MIGRATIONS = ("blocked", "holdups", "activities", "imported-activities", "leftovers", "imported-state")
 
 # The steps that take longest start first, so that none of them runs alone in the end.
 LONGEST = (
@@ -83,7 +83,7 @@ def migration(build: Build, *words: str) -> Step:
 
 
 def short_migrations(build: Build) -> Iterator[Step]:
-    scenarios = ("move", "back", "import", "file", "blocked", "holdups", "activities", "imported-activities")
+    scenarios = ("move", "back", "import", "file", *PYTHON_ONLY_MIGRATIONS)
     return (migration(build, scenario) for scenario in scenarios)
 
 

@@ -65,6 +65,15 @@ pub fn go() -> Command {
     Command::new(provisioned(".provision/go/driver"))
 }
 
+/// The application of the Java SDK.
+#[must_use]
+pub fn java() -> Command {
+    require("java");
+    let mut java = Command::new("java");
+    java.args(["-XX:TieredStopAtLevel=1", "-cp", ".:*", "Orders"]).current_dir(provisioned(".provision/java"));
+    java
+}
+
 /// The binary under test: `MERIDIAN_BIN`, else the newest of the profiles dist, release and dev.
 ///
 /// # Panics

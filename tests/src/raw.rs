@@ -176,8 +176,16 @@ impl Client {
             let field = method.input().get_field_by_name("namespace").expect("a method on a namespace names it");
             request.set_field(&field, prost_reflect::Value::String(namespace.to_owned()));
         }
-        let response = self.send(method, request.encode_to_vec().into()).await;
-        response.map(drop).map_err(|status| Refusal::of(&status))
+        self.call_method_with(method, request.encode_to_vec().into()).await
+    }
+
+    /// Calls a method of any service with an encoded request, and ignores the response.
+    ///
+    /// # Errors
+    ///
+    /// The server's refusal.
+    pub async fn call_method_with(&self, method: &MethodDescriptor, request: Bytes) -> Result<(), Refusal> {
+        self.send(method, request).await.map(drop).map_err(|status| Refusal::of(&status))
     }
 
     async fn send(&self, method: &MethodDescriptor, message: Bytes) -> Result<Bytes, Status> {

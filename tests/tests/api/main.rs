@@ -5,6 +5,7 @@ mod cli;
 mod dev_server;
 mod differential;
 mod dynamic;
+mod history_files;
 mod http_api;
 mod nexus;
 mod rollouts;
