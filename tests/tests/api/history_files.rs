@@ -34,8 +34,10 @@ async fn old_runs_and_their_copies_stay_for_a_retention_period_from_the_import()
         let client = Client::connect(server.address(0)).await.expect("connect");
         client.call_with_retries("CountWorkflowExecutions", json!({"namespace": "default"})).await.expect("a count")["count"].take()
     };
+    server.kill();
     server.restart();
     assert_eq!(count(&server).await, "3");
+    server.kill();
     server.restart_after(40);
     wait::until_async("the retention", async || count(&server).await.as_null().ok_or("they stay")).await;
 }
