@@ -1,10 +1,12 @@
 //! What callers are shown of a run's requests, pause, reset and workflow task matches its history, as do the outcomes
 //! of its inputs.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use proto::temporal::api::{
-    enums::v1::EventType as Kind, history::v1::history_event::Attributes as E,
+    common::v1::Callback,
+    enums::v1::EventType as Kind,
+    history::v1::{HistoryEvent, history_event::Attributes as E},
     workflowservice::v1::DescribeWorkflowExecutionResponse as Description,
 };
 use replicator::{
@@ -76,6 +78,16 @@ fn check_description(context: Context<'_>, run: &MutableState, description: &Des
             _ => {}
         }
     }
+    for (id, event) in update_requests(context.events(run, EventId::FIRST)) {
+        // An entry describes one request. If callers use an ID twice, a start or a buffered attachment comes first.
+        let attaches = |event: &HistoryEvent| {
+            matches!(&event.attributes, Some(E::WorkflowExecutionOptionsUpdatedEventAttributes(it))
+                if it.attached_request_id == *id)
+        };
+        if *id != run.execution.start.public_request_id() && !run.local.buffered.iter().any(attaches) {
+            requests.insert(id, (event, false));
+        }
+    }
     let joined = more.request_id_infos.iter().filter(|(_, it)| it.event_type() != Kind::WorkflowExecutionStarted);
     same(
         "the requests that attached to it",
@@ -95,6 +107,53 @@ fn check_description(context: Context<'_>, run: &MutableState, description: &Des
             .map(|it| (it.attempt, [it.scheduled_time, it.original_scheduled_time, it.started_time])),
         Some((task.attempt, times.map(|time| time.map(Into::into)))),
     )
+}
+
+/// The requests that added a callback to an update, each with the event that accepted the update or attached the callback.
+fn update_requests<'a>(events: impl Iterator<Item = &'a HistoryEvent>) -> impl Iterator<Item = (&'a String, i64)> {
+    let (mut added, mut open, mut accepted) = (Vec::new(), BTreeSet::new(), BTreeMap::new());
+    let mut add = |update: &'a String, callbacks: &'a [Callback], request: &'a String, attached_at: Option<i64>| {
+        for callback in callbacks {
+            if added.iter().all(|(known, _, _)| *known != (update, callback)) {
+                added.push(((update, callback), request, attached_at));
+            }
+        }
+    };
+    for event in events {
+        let request = match &event.attributes {
+            Some(E::WorkflowExecutionUpdateAdmittedEventAttributes(it)) => it.request.as_ref(),
+            Some(E::WorkflowExecutionUpdateAcceptedEventAttributes(it)) => {
+                open.insert(&it.protocol_instance_id);
+                accepted.insert(&it.protocol_instance_id, event.event_id);
+                it.accepted_request.as_ref()
+            }
+            Some(E::WorkflowExecutionOptionsUpdatedEventAttributes(it)) => {
+                for it in it.workflow_update_options.iter().filter(|it| open.contains(&it.update_id)) {
+                    add(
+                        &it.update_id,
+                        &it.attached_completion_callbacks,
+                        &it.attached_request_id,
+                        Some(event.event_id),
+                    );
+                }
+                None
+            }
+            Some(E::WorkflowExecutionUpdateCompletedEventAttributes(it)) => {
+                open.retain(|id| it.meta.as_ref().is_none_or(|meta| meta.update_id != **id));
+                None
+            }
+            _ => None,
+        };
+        if let Some(request) = request
+            && let Some(meta) = &request.meta
+        {
+            open.insert(&meta.update_id);
+            add(&meta.update_id, &request.completion_callbacks, &request.request_id, None);
+        }
+    }
+    added.into_iter().filter_map(move |((update, _), request, attached_at)| {
+        Some((request, attached_at.or_else(|| accepted.get(update).copied())?))
+    })
 }
 
 /// Every input that the current run has must have an outcome.
