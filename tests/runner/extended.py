@@ -19,6 +19,7 @@ RELEASES_THAT_NEED_A_STOP = ("4c97147", "250960a6")
 UPGRADE_RATE = 3
 
 ELASTICSEARCH_RELEASES = ("7.10.2", "8.15.3")
+NEEDS_PAINLESS = "limits::long_texts_are_compared_and_a_closed_index_is_unavailable"
 OLDEST_POSTGRES = 13
 
 MIGRATIONS = (
@@ -83,10 +84,11 @@ def elasticsearch(build: cargo.Build, report: Report, is_wanted: Wanted) -> None
     (indexes,) = (step for step in suites.rust(build) if step.name == "visibility indexes")
     for release in ELASTICSEARCH_RELEASES:
         variables = {**indexes.variables, "ELASTICSEARCH_RELEASE": release}
-        command = [*indexes.command, "cassandra_and_opensearch", "limits"]
+        command = [*indexes.command, "cassandra_and_opensearch", "limits", "--skip", NEEDS_PAINLESS]
         step = replace(indexes, name=f"elasticsearch {release}", command=command, variables=variables)
         if is_wanted(step):
             report.run(step)
+            report.count(step.name, Outcome(skipped=[(NEEDS_PAINLESS, "the minimal distribution has no Painless")]))
 
 
 def oldest_postgres(build: cargo.Build, report: Report, is_wanted: Wanted) -> None:
