@@ -29,6 +29,7 @@ async def second_region(pair):
     address = await start_cluster(pair, "second")
     second = Raw(await until("the cluster", lambda: temporal.connect(address)))
     await pair.meridian("cluster", "add", address)
+    await pair.meridian("drill", "run", NAMESPACE, "--to=second")
     await pair.meridian("failover", NAMESPACE, "--to=second")
     await second.signal("order", "paid")
 
