@@ -184,11 +184,13 @@ fn lose_current_branch(draft: &mut Draft<'_>, id: RunId) -> Result<(), Need> {
 }
 
 /// Whether a reset of the run may have seen this event of its current branch, and so has reapplied or excluded its inputs.
-/// The surviving reset has not if it was made under a lower version.
+/// The surviving reset has not if it was made under a lower version, or here while another branch was current.
 fn may_reset_have_seen(draft: &Draft<'_>, state: &MutableState, event: EventId) -> Result<bool, Need> {
     let Some(id) = state.local.reset_run else { return Ok(false) };
     let Some(reset) = load(draft, id)? else { return Ok(true) };
-    let is_earlier = Some(reset.start_clock().0) < state.histories.current().versions.version_of(event);
+    let own = reset.lineage.reset_that_created(id).filter(|it| draft.topology.is_mine(it.version));
+    let is_earlier = Some(reset.start_clock().0) < state.histories.current().versions.version_of(event)
+        || own.is_some_and(|it| Some(it.time) < state.local.conflict_resolved_at);
     let survives = *draft.current == Some(id) || is_ancestor_of_current(draft, reset)? == Some(true);
     Ok(!(is_earlier && survives))
 }
