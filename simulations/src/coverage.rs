@@ -73,6 +73,7 @@ pub const EXPECTED: &[&str] = &[
     "path: quorum moves a group",
     "path: run copied from Temporal",
     "path: runs imported",
+    "path: activity attempt lost",
     "path: activity cancelled",
     "path: activity goes on after a heartbeat",
     "path: queried",

@@ -61,6 +61,9 @@ pub struct Plan {
     /// Whether namespaces archive their closed runs, to an archive that often fails.
     #[serde(default)]
     pub archives: bool,
+    /// Whether a failover retries the activity attempts that a lost cluster has started.
+    #[serde(default)]
+    pub retries_activities: bool,
     /// Whether workers and operators use more of the API, and make mistakes with it.
     #[serde(default)]
     pub is_varied: bool,

@@ -16,6 +16,7 @@ mod lane;
 mod sweep;
 mod timers;
 
+mod lost_tasks;
 mod queues;
 
 pub use self::{

@@ -21,6 +21,7 @@ use crate::{
     routing::Routings,
     task::{Category, HistoryTask, TaskKey, TaskKind},
     time::Timestamp,
+    version::FailoverVersion,
 };
 
 /// The position in the transfer queue of the tasks that cover calls to other workflows. Every parent of a running child
@@ -243,6 +244,21 @@ impl Queues {
     /// Returns the namespace's runs that have a started workflow task, found by its start-to-close timer.
     pub fn runs_with_started_task(&self, namespace: NamespaceId) -> impl Iterator<Item = &RunKey> {
         self.timers.runs_with_started_task().filter(move |run| run.workflow.namespace == namespace)
+    }
+
+    /// Queues runs for [`Self::next_lost`], by the version under which their workflow task was started.
+    pub fn find_lost_workflow_tasks(&mut self, is_lost: impl Fn(NamespaceId, FailoverVersion) -> bool) {
+        self.timers.find_lost_workflow_tasks(is_lost);
+    }
+
+    /// Queues the namespace's runs that have a pending activity for [`Self::next_lost`].
+    pub fn scan_activities(&mut self, namespace: NamespaceId) {
+        self.timers.lost.scan_activities(namespace);
+    }
+
+    /// The next run whose started tasks a failover may have lost.
+    pub fn next_lost(&mut self) -> Option<RunKey> {
+        self.timers.lost.runs.pop_first()
     }
 
     /// Whether [`Self::runs_with_started_task`] is complete.

@@ -8,6 +8,7 @@ use alloc::collections::BTreeMap;
 
 use super::{
     limits::QueueLimits,
+    lost_tasks::LostTasks,
     reader::{Page, Reader},
 };
 use crate::{
@@ -16,6 +17,7 @@ use crate::{
     io::Load,
     task::{Category, HistoryTask, TaskKey, TaskKind, TimerTask},
     time::Timestamp,
+    version::FailoverVersion,
 };
 
 /// Timers that can all run, or must all wait.
@@ -62,11 +64,12 @@ pub(super) struct TimerQueue {
     fired: BTreeMap<TaskKey, (HistoryTask, bool)>,
     deferred: BTreeMap<TimerGroup, Deferred>,
     /// The start-to-close timers of workflow tasks, whether or not they are in the window. Workers hold these tasks.
-    started: BTreeMap<TaskKey, RunKey>,
+    started: BTreeMap<TaskKey, (RunKey, FailoverVersion)>,
     /// `started` has the stored ones up to this key.
     scanned: TaskKey,
     /// No workflow task that an earlier owner of the shard started times out later.
     scan_end: TaskKey,
+    pub(super) lost: LostTasks,
     reader: Reader<Option<TimerGroup>>,
 }
 
@@ -90,6 +93,7 @@ impl Default for TimerQueue {
             started: BTreeMap::new(),
             scanned: TaskKey::MIN,
             scan_end: TaskKey::MAX,
+            lost: LostTasks::default(),
             reader: Reader::default(),
         }
     }
@@ -121,7 +125,7 @@ impl TimerQueue {
 
     fn index(&mut self, task: &HistoryTask) {
         if let TaskKind::Timer(TimerTask::WorkflowTaskStartToClose { .. }) = task.kind {
-            self.started.insert(task.key, task.run.clone());
+            self.started.insert(task.key, (task.run.clone(), task.version));
         }
     }
 
@@ -190,7 +194,12 @@ impl TimerQueue {
     }
 
     pub(super) fn runs_with_started_task(&self) -> impl Iterator<Item = &RunKey> {
-        self.started.values()
+        self.started.values().map(|(run, _)| run)
+    }
+
+    pub(super) fn find_lost_workflow_tasks(&mut self, is_lost: impl Fn(NamespaceId, FailoverVersion) -> bool) {
+        let lost = self.started.values().filter(|(run, version)| is_lost(run.workflow.namespace, *version));
+        self.lost.runs.extend(lost.map(|(run, _)| run.clone()));
     }
 
     pub(super) fn knows_started_tasks(&self) -> bool {
@@ -223,7 +232,7 @@ impl TimerQueue {
             _ if is_running_low => (None, self.horizon, true),
             Some((group, deferred)) => (Some(*group), deferred.after, true),
             None if !self.knows_started_tasks() => (None, self.scanned, false),
-            None => return None,
+            None => (None, self.lost.needs_page()?, false),
         };
         Some((self.reader.begin(group, Category::Timer, after, limits.page), is_urgent))
     }
@@ -235,6 +244,7 @@ impl TimerQueue {
     /// Takes a page, which was read for the window, for the scan, or for the deferred timers of a group.
     pub(super) fn on_page(&mut self, group: Option<TimerGroup>, page: &Page, limits: QueueLimits) {
         page.tasks.iter().for_each(|task| self.index(task));
+        self.lost.on_page(page);
         if page.continues(self.scanned) {
             self.scanned = page.through;
         }

@@ -10,7 +10,7 @@ use super::{
     work::Work,
 };
 use crate::{
-    ids::NamespaceId,
+    ids::{NamespaceId, WorkflowKey},
     io::Loaded,
     namespace::Namespace,
     queue::{TimerClass, TimerGroup},
@@ -43,9 +43,20 @@ impl Shard {
     pub(super) fn reprocess_tasks(&mut self, now: Timestamp, ids: impl IntoIterator<Item = NamespaceId>) {
         let speculative: Vec<HistoryTask> = ids.into_iter().flat_map(|id| self.queues.reprocess(id)).collect();
         speculative.into_iter().for_each(|task| self.execute_task(now, task));
+        self.find_lost_workflow_tasks();
         self.advance_queues(now);
         self.fire_timers(now);
         self.advance_queues(now);
+    }
+
+    /// A workflow task that was started before a failover cannot be completed, so it need not wait for its timeout.
+    pub(super) fn find_lost_workflow_tasks(&mut self) {
+        self.queues.find_lost_workflow_tasks(|id, version| {
+            let namespace = self.namespaces.get(&id).filter(|it| it.is_active_in(self.topology.current()));
+            namespace.is_some_and(|it| version < it.failover_version)
+                && !self.failover.holds_tasks(id)
+                && !self.failover.is_unanswered(id)
+        });
     }
 
     /// Routes a task to its workflow, if this cluster executes it now.
@@ -54,8 +65,11 @@ impl Shard {
         {
             return;
         }
-        let workflow = task.run.workflow.clone();
-        self.park_and_advance(now, workflow.clone(), Work::Task(Box::new(task)));
+        self.run_in_background(now, task.run.workflow.clone(), Work::Task(Box::new(task)));
+    }
+
+    fn run_in_background(&mut self, now: Timestamp, workflow: WorkflowKey, work: Work) {
+        self.park_and_advance(now, workflow.clone(), work);
         let is_looking_up = self.tombstones.is_looking_up(&workflow);
         self.workflows.count_as_background(workflow, is_looking_up);
     }
@@ -79,6 +93,14 @@ impl Shard {
             && let Some(task) = self.queues.next_swept()
         {
             self.execute_task(now, task);
+        }
+        while self.is_ready()
+            && self.has_capacity()
+            && let Some(run) = self.queues.next_lost()
+        {
+            if self.is_active(run.workflow.namespace) {
+                self.run_in_background(now, run.workflow.clone(), Work::RetryLostTasks(run));
+            }
         }
         self.read_queues(now);
         self.advance_quarantine_window(now);
@@ -129,6 +151,7 @@ impl Shard {
         let knew_started_tasks = self.queues.knows_started_tasks();
         self.queues.on_read(category, tasks, &self.uncommitted_tasks());
         if !knew_started_tasks && self.queues.knows_started_tasks() {
+            self.find_lost_workflow_tasks();
             self.on_started_tasks_known(now);
         }
     }

@@ -23,6 +23,8 @@ pub(super) enum Work {
     Incoming(Box<InboundTask>),
     /// Flush the run's buffered events, because the namespace is active elsewhere or is being handed over.
     FlushBuffer(RunKey),
+    /// Retry the run's tasks that were started before a failover, and are lost.
+    RetryLostTasks(RunKey),
     /// The outcome of a call to another workflow.
     CallCompleted(CallId, CallOutcome),
     /// The result of a request to a Nexus handler or callback receiver.
@@ -87,7 +89,9 @@ impl Work {
             Self::CheckBuffer | Self::RevertStart(_) => Vec::new(),
             Self::CallCompleted(id, _) => [id.run.run].into(),
             Self::DeliveryCompleted(id, _) => [id.run.run].into(),
-            Self::FlushBuffer(run) | Self::CheckOutbound(run) | Self::Resync(run, _) => [run.run].into(),
+            Self::FlushBuffer(run) | Self::RetryLostTasks(run) | Self::CheckOutbound(run) | Self::Resync(run, _) => {
+                [run.run].into()
+            }
         }
     }
 }

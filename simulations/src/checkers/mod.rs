@@ -567,3 +567,6 @@ impl Checkers {
         })
     }
 }
+
+/// The failure of an activity attempt that a failover retries without backoff.
+pub(crate) const LOST_ATTEMPT: &str = "the cluster that started this attempt was lost";

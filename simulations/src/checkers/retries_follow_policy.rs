@@ -14,7 +14,7 @@ use proto::temporal::api::{
 use replicator::{ids::RunId, time::Timestamp, workflow::activities::activity::Activity};
 
 use super::{
-    Checker, Finding, Observation,
+    Checker, Finding, LOST_ATTEMPT, Observation,
     defaults::duration_or_zero,
     no_stuck_runs::deadlines,
     verdict::{Verdict, require, same},
@@ -71,6 +71,10 @@ fn check(old: &Activity, new: &Activity, exemptions: &mut Exemptions) -> Verdict
     let (policy, attempt) = (old.attributes.retry_policy.as_ref(), old.attempt - old.control.attempt_offset);
     let delay = retry_backoff(policy, attempt, Some(failure), ended, expiration_of(old))
         .map_err(|why| format!("a retry after {why:?}"))?;
+    let is_lost = failure.message == LOST_ATTEMPT;
+    let is_after_failover = old.started.as_ref().is_some_and(|start| start.version < new.version);
+    require(!is_lost || is_after_failover, "only an attempt that started before a failover is lost")?;
+    let delay = if is_lost { Duration::ZERO } else { delay };
     let is_timely = is_nearly_equal(new.scheduled_time.since(ended), delay);
     let result = require(is_timely || new.control.pause.is_some(), "a retry waits for as long as its policy says");
     // A truncated failure loses its requested retry delay.

@@ -91,6 +91,7 @@ impl Script {
             memory: None,
             window: None,
             archives: false,
+            retries_activities: false,
             duration: Duration::from_secs(1),
             steps: vec![Step { at: Duration::ZERO, what: StepKind::Register(0) }],
         };

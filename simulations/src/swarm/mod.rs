@@ -72,6 +72,7 @@ fn empty(seed: u64, clusters: &[usize], random: &mut Random) -> Plan {
         is_eager: false,
         has_rule: false,
         archives: false,
+        retries_activities: Random::of(seed, "lost attempts", 0).chance(300_000),
         is_varied: false,
         memory: None,
         window: generate_window(seed),

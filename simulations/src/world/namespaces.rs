@@ -47,6 +47,9 @@ impl World {
         if self.plan.archives {
             record.extra_config.history_archival = super::archive::enabled();
         }
+        if self.plan.retries_activities {
+            record.data.insert(Namespace::RETRY_ACTIVITIES_KEY.into(), "true".into());
+        }
         // As in the server, a new namespace needs no recovery.
         let store_incarnation = self.clusters[first_cluster].store.store_incarnation();
         record.resumed_in = Some(store_incarnation).filter(|it| *it != StoreIncarnation::FIRST);

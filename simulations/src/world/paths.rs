@@ -9,15 +9,19 @@ use replicator::{
 };
 
 use super::{RunPhase, RunSummary};
-use crate::{coverage::Coverage, store::Events};
+use crate::{checkers::LOST_ATTEMPT, coverage::Coverage, store::Events};
 
-/// Counts timeouts. An event records that of a workflow task; only the state records that of a retried activity.
+/// Counts timeouts and lost attempts. An event records those of a workflow task, only the state those of an activity.
 pub(super) fn count_timeouts(
     coverage: &mut Coverage,
     transaction: &Transaction,
     written: impl Iterator<Item = Events>,
     state: &MutableState,
 ) {
+    let is_lost = |activity: &Activity| activity.last_failure.as_ref().is_some_and(|it| it.message == LOST_ATTEMPT);
+    if state.activities.table.iter().any(|(_, activity)| is_lost(activity)) {
+        coverage.hit("path: activity attempt lost");
+    }
     // Only the cluster whose timer fired counts; the others merely replicate the timeout.
     if !transaction.completed.iter().any(|(category, _)| *category == Category::Timer) {
         return;

@@ -6,7 +6,7 @@ use alloc::{
 };
 
 use crate::{
-    ids::NamespaceId,
+    ids::{ClusterId, NamespaceId},
     io::{StreamKey, TransactionId},
     time::Timestamp,
     version::FailoverVersion,
@@ -19,6 +19,8 @@ pub(super) struct Gates {
     closed: BTreeMap<NamespaceId, Gate>,
     /// Namespaces that are active elsewhere and that this shard has not yet announced as quiesced.
     quiescing: BTreeMap<NamespaceId, FailoverVersion>,
+    /// Clusters that were connected when a gate opened without them. If their streams close, they count as lost.
+    pub(super) unanswered: BTreeSet<(NamespaceId, ClusterId)>,
     /// The announcements wait until this write or a later one has committed. A former owner of the shard does not know
     /// what the present one has written.
     pub(super) ownership_proof: Option<TransactionId>,
@@ -68,6 +70,11 @@ impl Gates {
             gate.awaited_streams.is_empty().then_some(*id)
         });
         ready.collect()
+    }
+
+    /// Takes the namespaces whose failover a cluster has not answered.
+    pub(super) fn take_unanswered(&mut self, cluster: ClusterId) -> Vec<NamespaceId> {
+        self.unanswered.extract_if(.., |(_, peer)| *peer == cluster).map(|(id, _)| id).collect()
     }
 
     /// Marks a namespace that is active elsewhere, so that it is announced to peers once this shard has stopped writing

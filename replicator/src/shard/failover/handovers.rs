@@ -78,6 +78,7 @@ pub(crate) fn is_allowed_while_paused(work: &Work) -> bool {
         | Work::CallCompleted(..)
         | Work::DeliveryCompleted(..)
         | Work::CheckOutbound(_)
+        | Work::RetryLostTasks(_)
         | Work::RevertStart(_) => false,
     }
 }

@@ -84,6 +84,11 @@ impl Failover {
         self.is_recovering(namespace) || self.gates.is_closed(namespace) || self.is_paused(namespace)
     }
 
+    /// Whether a connected cluster has yet to react to the namespace's failover.
+    pub(crate) fn is_unanswered(&self, namespace: NamespaceId) -> bool {
+        self.gates.unanswered.range((namespace, ClusterId(0))..).next().is_some_and(|(id, _)| *id == namespace)
+    }
+
     /// Whether the namespace's decisions are suspended because the store was restored.
     pub(crate) fn is_recovering(&self, namespace: NamespaceId) -> bool {
         self.recoveries.is_recovering(namespace)

@@ -98,6 +98,12 @@ impl Shard {
         if self.namespaces.get(&id).is_some_and(|known| version > known.failover_version) {
             self.storage.emit(Output::RefreshNamespace { namespace: id, from: stream.cluster });
         }
+        if self.namespaces.get(&id).is_some_and(|known| self.has_answered(stream.cluster, known))
+            && self.failover.gates.unanswered.remove(&(id, stream.cluster))
+        {
+            self.find_lost_workflow_tasks();
+            self.advance_queues(now);
+        }
         self.resume_waits_for_writer(now, id);
         if !self.is_resync_pending(stream, id) && self.failover.gates.on_quiesced(stream, id, version) {
             self.open_gate(now, id);
@@ -120,6 +126,33 @@ impl Shard {
     pub(in crate::shard) fn on_inbound_stream_closed(&mut self, now: Timestamp, stream: StreamKey) {
         for id in self.failover.gates.on_stream_closed(stream) {
             self.open_gate(now, id);
+        }
+        // The stream of a frozen cluster may outlast the failover.
+        let unanswered = self.failover.gates.take_unanswered(stream.cluster);
+        if !unanswered.is_empty() {
+            unanswered.into_iter().for_each(|id| self.check_unquiesced_peers(id));
+            self.find_lost_workflow_tasks();
+            self.advance_queues(now);
+        }
+    }
+
+    /// Whether everything that a cluster wrote before the failover has arrived.
+    fn has_answered(&self, cluster: ClusterId, namespace: &Namespace) -> bool {
+        self.has_quiesced(cluster, namespace)
+            && self.receiver.resyncs().pending_streams(namespace.id).all(|stream| stream.cluster != cluster)
+    }
+
+    /// A cluster that has not reacted to a failover is lost, unless it is connected. Then the results of its tasks may
+    /// still arrive, and a retry would conflict with them.
+    fn check_unquiesced_peers(&mut self, id: NamespaceId) {
+        let Some(namespace) = self.namespaces.get(&id).filter(|_| self.is_active(id)) else { return };
+        let peers = namespace.members().filter(|it| **it != namespace.active).filter_map(|it| self.topology.id_of(it));
+        for cluster in Vec::from_iter(peers.filter(|it| !self.has_answered(*it, namespace))) {
+            if self.receiver.targets().any(|target| target.is_open && target.key.cluster == cluster) {
+                self.failover.gates.unanswered.insert((id, cluster));
+            } else if namespace.retries_lost_activities() {
+                self.queues.scan_activities(id);
+            }
         }
     }
 
@@ -207,6 +240,7 @@ impl Shard {
     fn open_gate(&mut self, now: Timestamp, id: NamespaceId) {
         let Some(gate) = self.failover.gates.open(id) else { return };
         self.report(Report::Promoted { namespace: id, version: gate.version, unheard: gate.awaited_streams.len() });
+        self.check_unquiesced_peers(id);
         if !planted(Defect::PromotionOffersNothing) {
             self.reprocess_tasks(now, [id]);
         }

@@ -52,6 +52,10 @@ impl Quiescence for WorkflowStreams<'_> {
             && resyncing.all(|stream| stream.cluster != peer)
     }
 
+    fn is_connected(&self, peer: ClusterId) -> bool {
+        self.streams.receiver.targets().any(|target| target.is_open && target.key.cluster == peer)
+    }
+
     fn has_restored_peer(&self) -> bool {
         self.streams.receiver.has_restored_peer()
     }

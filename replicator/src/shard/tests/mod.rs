@@ -13,6 +13,7 @@ mod frames;
 mod handovers;
 mod limits;
 mod long_outages;
+mod lost_tasks;
 mod memory;
 mod nexus;
 mod old_backups;

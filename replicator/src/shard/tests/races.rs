@@ -34,8 +34,10 @@ fn buffered_events_are_flushed_although_their_run_is_not_cached() {
             world.failover(B, &[A, B]);
         }
         world.deliver_all();
-        assert_eq!(world.signals(B, run), "kept", "heard late: {learns_late}");
-        assert_eq!(world.tree(B, run).matches('|').count(), 0, "nothing diverged");
+        // If `a` dies before it answers the failover, `b` retries the task, and so has to reapply the signal.
+        let (signals, forks) = if learns_late { ("kept~", 1) } else { ("kept", 0) };
+        assert_eq!(world.signals(B, run), signals);
+        assert_eq!(world.tree(B, run).matches('|').count(), forks);
         world.assert_converged();
     }
 }

@@ -15,7 +15,8 @@ use crate::{
     defects::{Defect, planted},
     ids::{ClusterId, RunId, RunKey, TaskId},
     io::{
-        BacklogTask, CallId, CallOutcome, Dispatch, OutboundId, Output, Reply, Report, RequestId, Response, StreamKey,
+        BacklogTask, CallId, CallOutcome, Dispatch, OutboundId, Output, Reply, Report, Request, RequestId, Response,
+        StreamKey,
     },
     ndc::{
         RunClock, placement,
@@ -334,25 +335,7 @@ impl Turn {
         match work {
             Work::Request(id, request) => {
                 self.mode = mode;
-                if let Some(run) = request::quietly_deleted(draft, &request) {
-                    self.deletions.push(Deletion {
-                        run,
-                        completed_task: None,
-                        removal: None,
-                        reason: RemovalReason::NamespaceRemoved,
-                    });
-                    self.replies.push((id, Ok(Response::Done)));
-                    return;
-                }
-                match request::handle(draft, id, &request) {
-                    Ok(Handled::Replied(response)) => self.replies.push((id, Ok(response))),
-                    Ok(Handled::Deferred) => {}
-                    Ok(Handled::Needs(need)) => {
-                        self.stop = Some(StopReason::NeedsRead(Work::Request(id, request), need))
-                    }
-                    Ok(Handled::AfterWrite) => self.stop = Some(StopReason::NeedsWrite(Work::Request(id, request))),
-                    Err(failure) => self.replies.push((id, Err(failure))),
-                }
+                self.decide_request(draft, id, request);
             }
             Work::Task(task) => {
                 self.mode = mode;
@@ -375,6 +358,11 @@ impl Turn {
                 self.completed_deliveries.push(id.clone());
                 self.work_to_retry.push(Work::DeliveryCompleted(id, delivery));
             }
+            Work::RetryLostTasks(run) => {
+                self.mode = mode;
+                due::retry_lost_tasks(draft, run.run);
+                self.work_to_retry.push(Work::RetryLostTasks(run));
+            }
             Work::RevertStart(start) => self.revert_start(draft, start),
             // Outbound requests are checked after every turn.
             Work::CheckOutbound(_) | Work::CheckBuffer => {}
@@ -387,6 +375,26 @@ impl Turn {
                 placement::terminate_own_zombie(draft, run.run);
                 self.resync_run(draft, run, to, mode);
             }
+        }
+    }
+
+    fn decide_request(&mut self, draft: &mut Draft<'_>, id: RequestId, request: Box<Request>) {
+        if let Some(run) = request::quietly_deleted(draft, &request) {
+            self.deletions.push(Deletion {
+                run,
+                completed_task: None,
+                removal: None,
+                reason: RemovalReason::NamespaceRemoved,
+            });
+            self.replies.push((id, Ok(Response::Done)));
+            return;
+        }
+        match request::handle(draft, id, &request) {
+            Ok(Handled::Replied(response)) => self.replies.push((id, Ok(response))),
+            Ok(Handled::Deferred) => {}
+            Ok(Handled::Needs(need)) => self.stop = Some(StopReason::NeedsRead(Work::Request(id, request), need)),
+            Ok(Handled::AfterWrite) => self.stop = Some(StopReason::NeedsWrite(Work::Request(id, request))),
+            Err(failure) => self.replies.push((id, Err(failure))),
         }
     }
 

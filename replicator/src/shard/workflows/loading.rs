@@ -130,6 +130,7 @@ impl Shard {
                 | Work::CallCompleted(..)
                 | Work::DeliveryCompleted(..)
                 | Work::CheckOutbound(_)
+                | Work::RetryLostTasks(_)
                 | Work::RevertStart(_)
                 | Work::CheckBuffer => {}
             }

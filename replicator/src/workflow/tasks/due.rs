@@ -3,7 +3,7 @@
 //! A task only says what to check; the mutable state determines what is due. A task that finds nothing due changes
 //! nothing, except that it is no longer outstanding. If the state still needs a task, a new one is generated.
 
-use alloc::string::String;
+use alloc::{string::String, vec::Vec};
 use core::time::Duration;
 
 use proto::temporal::api::{
@@ -111,6 +111,42 @@ pub fn fire(draft: &mut Draft<'_>, task: &HistoryTask) -> TimerOutcome {
     request::enforce_limit(draft, run);
     request::release_callers(draft, run);
     if changed || failed_over { TimerOutcome::Changed } else { TimerOutcome::Stale }
+}
+
+/// Retries the tasks that a failover has lost, ahead of their timeouts: a workflow task of an older version and, if the
+/// namespace asks for it, the activity attempts that a lost cluster has started.
+pub fn retry_lost_tasks(draft: &mut Draft<'_>, run: RunId) {
+    let may_decide = draft.require_active_for(run).is_ok() && !draft.namespace.is_removed();
+    let Some(entry) = draft.runs.get(&run).filter(|it| may_decide && it.state.execution.is_running()) else { return };
+    let (version, activities) = (draft.namespace.failover_version, &entry.state.activities.table);
+    let failure = failure::server(LOST_ATTEMPT.into());
+    let can_retry = |it: &Activity| matches!(request::decide_activity(it, &failure, draft.now), Decision::Retry(_));
+    let is_lost = |key: &EventId| activities.get(key).is_some_and(|it| is_attempt_lost(draft, it) && can_retry(it));
+    let lost = Vec::from_iter(activities.keys().copied().filter(is_lost));
+    let task = entry.state.workflow_task.pending.as_ref();
+    if lost.is_empty() && !task.is_some_and(|task| task.started.is_some() && task.version < version) {
+        return;
+    }
+
+    let mut transition = draft.transition(run).expect("the run is loaded");
+    failover::on_version_change(&mut transition);
+    lost.into_iter().for_each(|scheduled| transition.retry_attempt(scheduled, &failure, Duration::ZERO));
+    request::enforce_limit(draft, run);
+    request::release_callers(draft, run);
+}
+
+/// Whether the cluster that last heard from an attempt's worker is lost. A heartbeat after the failover gives the
+/// activity this cluster's version, and so keeps the attempt.
+fn is_attempt_lost(draft: &Draft<'_>, activity: &Activity) -> bool {
+    let cluster = draft.topology.owner(activity.version).filter(|it| *it != draft.topology.current_id());
+    draft.namespace.retries_lost_activities()
+        && activity.started.is_some()
+        && activity.version < draft.namespace.failover_version
+        && activity.cancel_requested.is_none()
+        && !activity.is_closing
+        && cluster.is_some_and(|cluster| {
+            !draft.peers.is_quiesced(cluster, draft.namespace) && !draft.peers.is_connected(cluster)
+        })
 }
 
 /// The retention timer fired: delete the run, or postpone its deletion.
@@ -251,3 +287,6 @@ const DELETION_RETRY_INTERVAL: Duration = Duration::from_secs(60);
 /// A standby does not learn whether a parent or child was notified, or that a callback failed. Instead it retains the
 /// run for this long after the close.
 const STANDBY_GRACE_PERIOD: Duration = Duration::from_secs(120);
+
+/// The failure of an attempt that is retried after a failover.
+const LOST_ATTEMPT: &str = "the cluster that started this attempt was lost";

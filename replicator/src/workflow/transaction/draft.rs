@@ -106,6 +106,11 @@ pub trait Quiescence: core::fmt::Debug {
         true
     }
 
+    /// Whether a stream from the peer is open.
+    fn is_connected(&self, _peer: ClusterId) -> bool {
+        true
+    }
+
     /// Whether a peer is known to have been restored from a backup. It has quiesced without the writes that it lost.
     fn has_restored_peer(&self) -> bool {
         false

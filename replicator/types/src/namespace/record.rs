@@ -115,6 +115,16 @@ pub struct Pause {
 }
 
 impl Namespace {
+    /// The entry of the data for [`Self::retries_lost_activities`]. It is not in the quorum's log, because a forced
+    /// failover needs no quorum.
+    pub const RETRY_ACTIVITIES_KEY: &str = "meridian.retry-activities";
+
+    /// Whether a failover retries the activity attempts that a lost cluster had started.
+    #[must_use]
+    pub fn retries_lost_activities(&self) -> bool {
+        self.data.get(Self::RETRY_ACTIVITIES_KEY).is_some_and(|value| value == "true")
+    }
+
     /// The maximum length of the failover history.
     pub const MAX_FAILOVER_HISTORY: usize = 10;
 
