@@ -174,6 +174,11 @@ pub trait Store: Send + Sync + 'static {
     /// Remove a cluster record. Returns whether it existed.
     fn delete_cluster<'a>(&'a self, name: &'a str) -> StoreFuture<'a, Result<bool, Unavailable>>;
 
+    /// The size of the tables and their indexes in bytes, if the database tells it.
+    fn size(&self) -> StoreFuture<'_, Result<Option<i64>, Unavailable>> {
+        Box::pin(async { Ok(None) })
+    }
+
     /// A document of the cluster, with its version; `None` if it does not exist.
     fn document<'a>(&'a self, name: &'a str) -> StoreFuture<'a, Result<Option<(i64, Bytes)>, Unavailable>>;
 

@@ -27,6 +27,7 @@ macro_rules! forward {
             delete_cluster(name: &'a str) -> bool;
             document(name: &'a str) -> Option<(i64, bytes::Bytes)>;
             put_document(name: &'a str, expected: Option<i64>, record: bytes::Bytes) -> Option<i64>;
+            size() -> Option<i64>;
             members() -> Vec<$crate::MemberRecord>;
             put_member(member: $crate::MemberRecord) -> ();
             remove_members(ids: Vec<uuid::Uuid>) -> ();

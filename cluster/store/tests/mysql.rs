@@ -58,6 +58,11 @@ mod on_mysql {
     store::suite!(scratch());
 }
 
+#[tokio::test]
+async fn the_database_tells_its_size() {
+    assert!(Some(0) < Scratch::new().open().await.size().await.unwrap());
+}
+
 /// Earlier releases had no table for search attributes.
 #[tokio::test]
 async fn runs_of_earlier_releases_are_found_by_their_search_attributes() {

@@ -63,6 +63,8 @@ impl Database for Pool {
     type Row = MySqlRow;
 
     const DIALECT: &'static Dialect = &DIALECT;
+    const SIZE: &'static str = "SELECT CAST(COALESCE(SUM(data_length + index_length), 0) AS SIGNED) \
+        FROM information_schema.tables WHERE table_schema = DATABASE()";
 
     async fn query<T: Send>(
         &self,

@@ -56,6 +56,7 @@ impl Database for Pool {
     type Row = PgRow;
 
     const DIALECT: &'static Dialect = &DIALECT;
+    const SIZE: &'static str = "SELECT pg_database_size(current_database())";
 
     async fn query<T: Send>(
         &self,

@@ -54,6 +54,8 @@ pub(crate) trait Database: Clone + Send + Sync + 'static {
 
     /// The SQL dialect for filters.
     const DIALECT: &'static Dialect;
+    /// The statement that reads the size of the database, in bytes.
+    const SIZE: &'static str;
 
     /// Read rows with one statement, which sees a consistent snapshot.
     fn query<T: Send>(
@@ -240,6 +242,10 @@ impl<D: Database> Store for ServerStore<D> {
         record: Bytes,
     ) -> StoreFuture<'a, Result<Option<i64>, Unavailable>> {
         Box::pin(shared::put_cluster(&self.database, name, expected, record))
+    }
+
+    fn size(&self) -> StoreFuture<'_, Result<Option<i64>, Unavailable>> {
+        Box::pin(shared::size(&self.database))
     }
 
     fn document<'a>(&'a self, name: &'a str) -> StoreFuture<'a, Result<Option<(i64, Bytes)>, Unavailable>> {

@@ -248,6 +248,11 @@ pub(crate) async fn put_cluster<D: Database>(
     compare_and_put(database, &CLUSTER, name, expected, record).await
 }
 
+/// The size of the database, in bytes.
+pub(crate) async fn size<D: Database>(database: &D) -> Result<Option<i64>, Unavailable> {
+    Ok(database.query(D::SIZE, Values::default(), |row| column(row, 0)).await?.pop())
+}
+
 /// One document.
 pub(crate) async fn document<D: Database>(database: &D, name: &str) -> Result<Option<(i64, Bytes)>, Unavailable> {
     let mut values = Values::default();

@@ -77,6 +77,7 @@ impl<D: Database> Database for Snapshot<D> {
     type Row = <D::Connection as Connection>::Row;
 
     const DIALECT: &'static Dialect = D::DIALECT;
+    const SIZE: &'static str = D::SIZE;
 
     async fn query<T: Send>(
         &self,

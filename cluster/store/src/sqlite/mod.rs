@@ -544,6 +544,13 @@ impl Store for SqliteStore {
         Box::pin(self.compare_and_put(text, name, expected, |name, version| ClusterRecord { name, version, record }))
     }
 
+    fn size(&self) -> StoreFuture<'_, Result<Option<i64>, Unavailable>> {
+        let text = "SELECT page_count * page_size FROM pragma_page_count(), pragma_page_size()";
+        Box::pin(
+            async move { Ok(read::table(&self.readers, text, Values::default(), |row| column(row, 0)).await?.pop()) },
+        )
+    }
+
     fn document<'a>(&'a self, name: &'a str) -> StoreFuture<'a, Result<Option<(i64, Bytes)>, Unavailable>> {
         Box::pin(async move {
             let (text, mut values) = ("SELECT name, version, record FROM document WHERE name = ?", Values::default());
