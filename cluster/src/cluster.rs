@@ -31,6 +31,7 @@ use crate::{
     observability::{metrics::Metrics, telemetry, timeline::Timeline},
     operations::{
         Operations,
+        doctor::Doctor,
         status::{Lags, count},
     },
     services::Health,
@@ -56,6 +57,7 @@ pub struct Cluster {
     pub(crate) operations: Operations,
     pub(crate) metrics: Metrics,
     pub(crate) timeline: Timeline,
+    pub(crate) doctor: Doctor,
     pub(crate) health: Health,
     pub(crate) quorum: Quorum,
     pub(crate) is_serving: AtomicBool,
@@ -66,17 +68,6 @@ pub struct Cluster {
     pub(crate) routes: Routes,
     /// The services for the other processes of the cluster.
     pub(crate) internal_routes: Routes,
-}
-
-/// Where a cluster routes the calls that it receives for a namespace.
-#[derive(Clone, Debug, Eq, PartialEq)]
-pub enum NamespaceRoute {
-    /// This cluster serves them.
-    Local,
-    /// They are forwarded to this other cluster.
-    Forwarded(ClusterName),
-    /// They cannot be served at the moment, for this reason.
-    Unavailable(String),
 }
 
 impl Cluster {
@@ -90,26 +81,6 @@ impl Cluster {
     /// far as this host knows.
     pub async fn catching_up(&self) -> BTreeMap<String, BTreeSet<ClusterName>> {
         self.lags.catching_up().await
-    }
-
-    /// Where calls for a namespace are routed; `None` if the namespace does not exist.
-    pub async fn namespace_route(&self, namespace: &str) -> Option<NamespaceRoute> {
-        let namespace = self.metadata.namespaces().get(namespace)?;
-        let (view, active) = (self.metadata.clusters().view(), &namespace.active);
-        let unavailable = |why: String| Some(NamespaceRoute::Unavailable(why));
-        if namespace.is_active_in(view.current()) {
-            return match self.quorum.lease(self.metadata.namespaces())(&namespace) {
-                _ if !self.is_ready() => unavailable("this cluster is stopping".into()),
-                Ok(()) => Some(NamespaceRoute::Local),
-                Err(refusal) => unavailable(refusal.text),
-            };
-        }
-        let is_connected = self.lags.by_peer().await.get(active.as_str()).is_some_and(|lag| lag.is_connected);
-        match (self.frontend.policy_of(&namespace) == frontend::Policy::AllApis, is_connected) {
-            (false, _) => unavailable(format!("it is active in cluster {active}, and calls are not forwarded")),
-            (true, false) => unavailable(format!("its active cluster {active} is unreachable")),
-            (true, true) => Some(NamespaceRoute::Forwarded(active.clone())),
-        }
     }
 
     /// The cluster's name.
@@ -186,6 +157,7 @@ impl Cluster {
         families.shard_panics.inc_by(self.history.panic_count().saturating_sub(families.shard_panics.get()));
         families.memory(&self.history.memory());
         self.measure_replication().await;
+        self.doctor.measure(&self.metrics).await;
         self.visibility.measure();
         if let Some(archiving) = &self.archiving {
             archiving.measure(&self.history).await;

@@ -107,6 +107,7 @@ impl Plan {
                 audit: None,
                 cluster_tokens: BTreeMap::new(),
                 temporal_api_keys: BTreeMap::new(),
+                deployment: None,
                 notifications: Vec::new(),
                 cluster: Cluster {
                     name,

@@ -42,6 +42,7 @@ async fn run(cli: &Cli) -> Result<ExitCode, Failed> {
     match &cli.command {
         Command::Dev(command) => command.run(cli.output).await?,
         Command::Demo(command) => command.run(cli.output).await?,
+        Command::Init(command) => command.run(cli.output)?,
         Command::Server(command) => command.run(cli.output).await?,
         Command::Witness(command) => command.run().await?,
         Command::ValidateConfig(command) => command.run(cli.output)?,

@@ -18,6 +18,7 @@ mod upgrades;
 
 mod cluster;
 mod dynamic;
+mod pages;
 mod services;
 mod starting;
 

@@ -4,28 +4,31 @@
 //! of the cluster. Polls return empty, and streams to peers end. No new connections are accepted. Then in-flight calls
 //! and writes complete.
 
-use std::{collections::BTreeSet, future::ready, io, sync::Arc, time::Duration};
+use std::{
+    io,
+    sync::{Arc, Mutex, PoisonError},
+    time::Duration,
+};
 
 use cli::Transport;
 use config::{Config, Setting};
 use console::Console;
 use frontend::{Limits, SERVER_VERSION};
 use futures_util::{
-    FutureExt, Stream, TryStreamExt as _,
-    future::{BoxFuture, join, join_all},
+    FutureExt, Stream, StreamExt as _, TryStreamExt as _,
+    future::{join, join_all},
+    stream::{self, FuturesUnordered},
 };
-use http::StatusCode;
 use http_api::{HttpApi, Policy};
 use metadata::service::Operator;
-use percent_encoding::percent_decode_str;
 use proto::temporal::api::operatorservice::v1::{
     AddSearchAttributesRequest, operator_service_server::OperatorService as _,
 };
-use replicator::version::ClusterName;
 use system::{Failed, Signals};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     select,
+    sync::Notify,
     time::timeout,
 };
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
@@ -38,18 +41,19 @@ use tower::util::MapRequestLayer;
 use tracing::{Instrument, Span, info, info_span, warn};
 
 use crate::{
-    cluster::{Cluster, NamespaceRoute},
+    cluster::Cluster,
     dev::{self, Contents, Overrides},
     dynamic::DynamicConfig,
     network::{
         access_control,
         coalescing::Coalescing,
         deadlines::{self, TimedPreface},
-        http::{self as pages, Api, Pages, Site, TEXT},
+        http::{self as pages, Api, Site},
         listen::Listeners,
         security::{self, Security},
     },
     outbound::nexus_calls::NexusService,
+    pages::{health_pages, metrics_pages},
     ports::{CONNECTION_WINDOW_BYTES, MAX_HEADER_BYTES, Ports, STREAM_WINDOW_BYTES},
     storage::promotion,
 };
@@ -246,25 +250,27 @@ impl Member {
             }
         }
         (ports.spawn)(Box::pin(cluster.timeline.clone().sample()));
+        (ports.spawn)(Box::pin(cluster.timeline.clone().persist()));
         span.in_scope(|| security.watch(&ports, cluster.counters()));
         dynamic.watch(&ports.spawn, cluster.counters(), cluster.history(), cluster.matching());
         let frontend = listeners.grpc.is_some().then(|| ports.limits.clone());
-        let age = duration_setting(&ports.limits, Setting::ConnectionAge);
+        let (max_age, signal) =
+            (duration_setting(&ports.limits, Setting::ConnectionAge), cluster.doctor.monitor.go_away.clone());
         let sockets = [
-            (listeners.grpc, cluster.routes(), security.frontend, "frontend", age),
-            (listeners.internal, cluster.internal_routes(), security.internode, "internode", None),
+            (listeners.grpc, cluster.routes(), security.frontend, "frontend", GoAway { max_age, signal }),
+            (listeners.internal, cluster.internal_routes(), security.internode, "internode", GoAway::default()),
         ];
-        let servers = sockets.into_iter().filter_map(|(listener, routes, server, port, age)| {
+        let servers = sockets.into_iter().filter_map(|(listener, routes, server, port, go_away)| {
             let (listener, closing, marked) = (listener?, closing.clone(), span.clone());
             Some(match server {
                 None => {
                     let incoming = TcpIncoming::from(listener).with_nodelay(Some(true));
-                    serve_grpc(routes, incoming, age, closing, marked).left_future()
+                    serve_grpc(routes, incoming, go_away, closing, marked).left_future()
                 }
                 Some(server) => {
                     let spawn = ports.spawn.clone();
                     let incoming = security::accept(listener, server, port, spawn, cluster.counters(), span.clone());
-                    serve_grpc(routes, incoming, age, closing, marked).right_future()
+                    serve_grpc(routes, incoming, go_away, closing, marked).right_future()
                 }
             })
         });
@@ -287,7 +293,7 @@ impl Member {
             self.cluster.fail_health_checks().await;
             tokio::time::sleep(time).await;
         }
-        self.cluster.drain().await;
+        join(self.cluster.timeline.save(), self.cluster.drain()).await;
     }
 
     async fn finish(&self) {
@@ -299,110 +305,52 @@ impl Member {
     }
 }
 
-/// Serves gRPC until `closing`, then completes the in-flight calls. Calls log within `span`. A connection older than
-/// `age` accepts no new calls.
+/// When a connection gets a GOAWAY. Its calls go on, and the client opens another for new ones.
+#[derive(Default)]
+pub(crate) struct GoAway {
+    max_age: Option<Duration>,
+    /// For all connections that are open then.
+    signal: Arc<Notify>,
+}
+
+/// Serves gRPC until `closing`, then completes the in-flight calls. Calls log within `span`.
 pub(crate) async fn serve_grpc<S>(
     routes: Routes,
     incoming: impl Stream<Item = io::Result<S>>,
-    age: Option<Duration>,
+    go_away: GoAway,
     closing: CancellationToken,
     span: Span,
 ) where
     S: AsyncRead + AsyncWrite + Connected + Unpin + Send + 'static,
 {
-    let server = age
-        .map_or_else(Server::builder, |age| Server::builder().max_connection_age(age))
-        .trace_fn(move |_| span.clone())
-        .tcp_nodelay(true)
-        .http2_keepalive_interval(Some(KEEP_ALIVE))
-        .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
-        .initial_stream_window_size(STREAM_WINDOW_BYTES)
-        .http2_max_header_list_size(MAX_HEADER_BYTES)
-        .layer(MapRequestLayer::new(deadlines::limit_body))
-        .add_routes(routes);
-    let incoming = incoming.map_ok(Coalescing::new).map_ok(TimedPreface::new);
-    if let Err(error) = server.serve_with_incoming_shutdown(incoming, closing.cancelled_owned()).await {
-        warn!(%error, "the gRPC server has stopped");
+    let incoming = Mutex::new(Box::pin(incoming.map_ok(Coalescing::new).map_ok(TimedPreface::new)));
+    // Only the shutdown of a server sends GOAWAY to all its connections, so a new one takes the socket over.
+    let mut servers = FuturesUnordered::new();
+    while !closing.is_cancelled() {
+        let (shutdown, span) = (closing.child_token(), span.clone());
+        let server = go_away
+            .max_age
+            .map_or_else(Server::builder, |age| Server::builder().max_connection_age(age))
+            .trace_fn(move |_| span.clone())
+            .tcp_nodelay(true)
+            .http2_keepalive_interval(Some(KEEP_ALIVE))
+            .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
+            .initial_stream_window_size(STREAM_WINDOW_BYTES)
+            .http2_max_header_list_size(MAX_HEADER_BYTES)
+            .layer(MapRequestLayer::new(deadlines::limit_body))
+            .add_routes(routes.clone());
+        let accepted =
+            stream::poll_fn(|context| incoming.lock().unwrap_or_else(PoisonError::into_inner).poll_next_unpin(context));
+        // A server that is shutting down must not take the wakeup of its successor.
+        let accepted = accepted.take_until(shutdown.clone().cancelled_owned());
+        let served = server.serve_with_incoming_shutdown(accepted, shutdown.clone().cancelled_owned());
+        servers.push(served.map(|result| result.unwrap_or_else(|error| warn!(%error, "the gRPC server has stopped"))));
+        select! {
+            () = go_away.signal.notified() => shutdown.cancel(),
+            () = servers.by_ref().collect() => return,
+        }
     }
-}
-
-/// `is_guarded`: callers need tokens, so these pages do not reveal which namespaces exist.
-fn health_pages(cluster: &Arc<Cluster>, is_guarded: bool) -> Pages {
-    let cluster = Arc::clone(cluster);
-    Arc::new(move |path| {
-        if let Some(subpath) = path.strip_prefix("/namespaces/") {
-            return namespace_page(&cluster, subpath, is_guarded);
-        }
-        let (is_healthy, problem) = match path {
-            "/healthz" => (cluster.is_serving(), "stopping\n"),
-            "/readyz" => (cluster.is_ready(), "draining\n"),
-            _ => return None,
-        };
-        if !is_healthy {
-            return Some(ready((StatusCode::SERVICE_UNAVAILABLE, TEXT, problem.to_owned())).boxed());
-        }
-        // Readiness is unaffected: without this process, its other shards would be unreachable too.
-        if let Some(problem) = cluster.fault().filter(|_| path == "/healthz") {
-            return Some(ready((StatusCode::SERVICE_UNAVAILABLE, TEXT, format!("{problem}\n"))).boxed());
-        }
-        let (cluster, is_readiness) = (Arc::clone(&cluster), path == "/readyz");
-        let page = async move {
-            let more = if is_readiness { catching_up_lines(&cluster).await } else { String::new() };
-            (StatusCode::OK, TEXT, format!("ok\n{more}"))
-        };
-        Some(page.boxed())
-    })
-}
-
-/// `NAME/active` and `NAME/served`: whether a load balancer should send calls for a namespace here.
-fn namespace_page(
-    cluster: &Arc<Cluster>,
-    subpath: &str,
-    is_guarded: bool,
-) -> Option<BoxFuture<'static, (StatusCode, &'static str, String)>> {
-    let (name, check) = subpath.rsplit_once('/')?;
-    let accepts_forwarding = match check {
-        "active" => false,
-        "served" => true,
-        _ => return None,
-    };
-    let name = percent_decode_str(name).decode_utf8().ok()?.into_owned();
-    let cluster = Arc::clone(cluster);
-    Some(Box::pin(async move {
-        let (status, text) = match cluster.namespace_route(&name).await {
-            Some(NamespaceRoute::Local) => (StatusCode::OK, "active here\n".to_owned()),
-            Some(NamespaceRoute::Forwarded(active)) if accepts_forwarding => {
-                (StatusCode::OK, format!("passes on to {active}\n"))
-            }
-            _ if is_guarded => (StatusCode::SERVICE_UNAVAILABLE, "not here\n".to_owned()),
-            Some(NamespaceRoute::Forwarded(active)) => {
-                (StatusCode::SERVICE_UNAVAILABLE, format!("passes on to {active}\n"))
-            }
-            Some(NamespaceRoute::Unavailable(why)) => (StatusCode::SERVICE_UNAVAILABLE, format!("not now: {why}\n")),
-            None => (StatusCode::NOT_FOUND, "there is no such namespace\n".to_owned()),
-        };
-        (status, TEXT, text)
-    }))
-}
-
-/// The namespaces that are catching up after a restore, one per line. The process still counts as ready, because
-/// operators and the clusters that it waits for must be able to reach it.
-async fn catching_up_lines(cluster: &Cluster) -> String {
-    let line = |(namespace, others): (String, BTreeSet<ClusterName>)| {
-        let others: Vec<&str> = others.iter().map(ClusterName::as_str).collect();
-        let others = if others.is_empty() { String::new() } else { format!(", waits for {}", others.join(", ")) };
-        format!("catching up after a restore: namespace {namespace}{others}\n")
-    };
-    cluster.catching_up().await.into_iter().map(line).collect()
-}
-
-fn metrics_pages(cluster: &Arc<Cluster>) -> Pages {
-    let cluster = Arc::clone(cluster);
-    Arc::new(move |path| {
-        let cluster = Arc::clone(&cluster);
-        let page = async move { (StatusCode::OK, "text/plain; version=0.0.4", cluster.metrics().await) };
-        (path == "/metrics").then(|| page.boxed())
-    })
+    servers.collect::<()>().await;
 }
 
 /// How long in-flight calls may take once the process is stopping.

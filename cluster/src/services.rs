@@ -58,9 +58,10 @@ use crate::{
     observability::timeline::Timeline,
     operations::{
         Operations,
-        doctor::{self, Doctor},
+        doctor::{self, Doctor, Monitor, SlowFindings},
         drill_schedules::Scheduler,
         drills::Drills,
+        setup::Setup,
         status::Lags,
     },
     outbound::{external_requests::ExternalRequests, nexus_calls::NexusService, notifications::Notifications},
@@ -79,6 +80,7 @@ pub(crate) struct Services {
     pub(crate) lags: Lags,
     pub(crate) operations: Operations,
     pub(crate) timeline: Timeline,
+    pub(crate) doctor: Doctor,
     /// Ends streams to peers.
     pub(crate) draining: CancellationToken,
 }
@@ -108,6 +110,7 @@ impl Services {
             shards,
             metadata: metadata.clone(),
             removals: engine.removals.clone(),
+            heartbeats: base.heartbeats.clone(),
             now: ports.now.clone(),
         };
         let (measured, lags) = (lags_of(here.clone()), lags_of(shards.clone()));
@@ -157,6 +160,8 @@ impl Services {
         };
         (ports.spawn)(Box::pin(quorum.clone().readmit_restored_members()));
 
+        let monitor = start_monitor(parts, &quorum);
+        let failovers = Failovers { driver, hosts: hosts.clone(), operations: Arc::new(operations.clone()), monitor };
         let internal = HostHandler {
             frontend: frontend.clone(),
             history: history.clone(),
@@ -172,11 +177,7 @@ impl Services {
             .add_service(AuthMiddleware::internal(admin(runs.clone())))
             .add_service(ShardServiceServer::new(shards_here))
             .add_service(StatusServiceServer::new(measured.clone()))
-            .add_service(FailoverServiceServer::new(Failovers {
-                driver: driver.clone(),
-                hosts: None,
-                operations: Arc::new(operations.clone()),
-            }))
+            .add_service(FailoverServiceServer::new(Failovers { hosts: None, ..failovers.clone() }))
             .add_service(DivergenceServiceServer::new(operations_here.clone()))
             .add_service(LookupServiceServer::new(operations_here.clone()))
             .add_service(migration(operations_here.clone()))
@@ -206,7 +207,6 @@ impl Services {
             clusters: frontend.cluster_tokens().clone(),
         };
         let of_peers = doors.wrap(StreamProxy { local: admin(Arc::new(everywhere)), hosts: hosts.clone() });
-        let failovers = Failovers { driver, hosts: hosts.clone(), operations: Arc::new(operations.clone()) };
         // The quorum requests no handover before the first call.
         let _ = engine.handover_service.set(failovers.clone());
         let recovery = Recovery::start(parts, &failovers, notifications).await;
@@ -235,9 +235,41 @@ impl Services {
             .add_service(health_service);
         let (public, internal) = recovery.add_to(public, internal, &doors);
         (ports.spawn)(Box::pin(recovery.scheduler.run(public.clone())));
-        let timeline = recovery.timeline;
-        Self { public: reflection::add_to(public), internal, health, lags: measured, operations, timeline, draining }
+        let (timeline, doctor) = (recovery.timeline, recovery.doctor);
+        Self {
+            public: reflection::add_to(public),
+            internal,
+            health,
+            lags: measured,
+            operations,
+            timeline,
+            doctor,
+            draining,
+        }
     }
+}
+
+/// Starts observing the cluster's health, and setting up the deployment that its configuration declares.
+fn start_monitor(parts: &Parts<'_>, quorum: &quorum_member::Service) -> Monitor {
+    let Parts { base, frontend, namespaces, config, ports, .. } = *parts;
+    let monitor = Monitor {
+        metadata: base.metadata.clone(),
+        frontend: frontend.clone(),
+        quorum: quorum.quorum.clone(),
+        heartbeats: base.heartbeats.clone(),
+        writability: base.writability.clone(),
+        documents: base.documents.clone(),
+        forwarding: config.redirection.as_str(),
+        go_away: Arc::default(),
+        state: Arc::default(),
+    };
+    (ports.spawn)(Box::pin(monitor.clone().run()));
+    if let Some(declared) = config.deployment.clone() {
+        monitor.set_setup_obstacle(Some("this process has just started".into()));
+        let (store, namespaces, quorum) = (base.store.clone(), namespaces.clone(), quorum.clone());
+        (ports.spawn)(Box::pin(Setup { declared, store, namespaces, quorum, monitor: monitor.clone() }.run()));
+    }
+    monitor
 }
 
 /// The services for disaster recovery, beyond the failover of one namespace.
@@ -252,9 +284,9 @@ struct Recovery {
 
 impl Recovery {
     async fn start(parts: &Parts<'_>, failovers: &Failovers, notifications: Notifications) -> Self {
-        let Parts { base, engine, frontend, namespaces, config, ports } = *parts;
+        let Parts { base, engine, namespaces, config, ports, .. } = *parts;
         let (documents, log, lags) = (&base.documents, &base.failover_log, &failovers.operations.lags);
-        log.start(lags.clone(), &ports.spawn).await;
+        log.start(lags.clone(), engine.quorum.clone(), &ports.spawn).await;
         let document = documents.evacuations.clone();
         let evacuator =
             Evacuator { document, failovers: failovers.clone(), namespaces: namespaces.clone(), log: log.clone() };
@@ -269,17 +301,23 @@ impl Recovery {
         let doctor = Doctor {
             lags: lags.clone(),
             hosts: base.hosts.clone(),
-            frontend: frontend.clone(),
-            quorum: engine.quorum.clone(),
+            monitor: failovers.monitor.clone(),
+            slow_findings: SlowFindings::default(),
             transport: base.transport.clone(),
-            evacuations: documents.evacuations.clone(),
             drills: drills.clone(),
             settings: doctor::static_settings(config),
             ports: ports.clone(),
         };
         let here = Lags { shards: AllShards { hosts: None, ..lags.shards.clone() }, ..lags.clone() };
-        let timeline =
-            Timeline::new(here, base.metrics.clone(), engine.matching.clone(), base.hosts.clone(), log.clone());
+        let timeline = Timeline::new(
+            here,
+            base.metrics.clone(),
+            engine.matching.clone(),
+            base.hosts.clone(),
+            log.clone(),
+            base.store.clone(),
+            base.top_runs.clone(),
+        );
         Self { documents: documents.clone(), evacuator, drills, scheduler, doctor, timeline }
     }
 

@@ -43,8 +43,8 @@ use crate::{
         settings,
     },
     multi_host::{self as inside, Claims, DemandAnnouncer, Follower, Offers, joining},
-    network::access_control,
-    observability::metrics::Metrics,
+    network::{access_control, heartbeats::Heartbeats},
+    observability::{metrics::Metrics, usage::TopRuns},
     outbound::{
         external_requests::call_elsewhere,
         nexus_calls::NexusDispatcher,
@@ -59,6 +59,7 @@ use crate::{
         documents::{self, Documents},
         removals::{self, Removals},
         visibility_stores::VisibilityStores,
+        writability::Writability,
     },
     upgrades::{self, Upgrades},
 };
@@ -126,6 +127,7 @@ impl Cluster {
             operations: services.operations,
             metrics: base.metrics,
             timeline: services.timeline,
+            doctor: services.doctor,
             health: services.health,
             quorum: engine.quorum,
             is_serving: AtomicBool::new(true),
@@ -153,6 +155,9 @@ pub(crate) struct Base {
     pub(crate) documents: Documents,
     pub(crate) failover_log: FailoverRecorder,
     pub(crate) rollbacks: RollbackDetector,
+    pub(crate) heartbeats: Heartbeats,
+    pub(crate) writability: Writability,
+    pub(crate) top_runs: TopRuns,
     /// To the other members of the quorum.
     pub(crate) transport: Transport,
 }
@@ -179,7 +184,15 @@ impl Base {
         let store = visibility.queued.clone().map_or(store, |queued| queued);
         let counts = Counts::new(&metrics);
         let throttle = Throttle::new(ports.limits.clone());
-        let store: Arc<dyn Store> = Arc::new(Counted { store, counts: counts.clone(), throttle });
+        let (writability, top_runs) = (Writability::default(), TopRuns::default());
+        let probe = writability.clone().probe(store.clone());
+        let store: Arc<dyn Store> = Arc::new(Counted {
+            store,
+            counts: counts.clone(),
+            throttle,
+            writability: writability.clone(),
+            top_runs: top_runs.clone(),
+        });
         let cluster_id = store.begin_incarnation(entropy.uuid()).await.map_err(StartError::Unavailable)?.id;
         let sign = sign(&config.cluster.name, ports.access_control.cluster_tokens.clone());
         let transport = Transport::new(ports.connect.clone(), sign.clone(), ports.spawn.clone());
@@ -218,7 +231,13 @@ impl Base {
         let parts = documents::Parts { store: store.clone(), clusters, hosts: hosts.clone(), spawn };
         let documents = Documents::open(&parts).await.map_err(StartError::Unavailable)?;
         let failover_log = FailoverRecorder::new(documents.failovers.clone(), metadata.clone(), ports.now.clone());
+        let heartbeats = Heartbeats::new(metadata.clusters().clone());
+        (ports.spawn)(Box::pin(heartbeats.clone().run()));
+        (ports.spawn)(Box::pin(probe));
         Ok(Self {
+            heartbeats,
+            writability,
+            top_runs,
             rollbacks,
             transport: transport.with_clusters(metadata.clusters().clone()),
             store,
@@ -600,7 +619,11 @@ fn refresher(
         let metadata = metadata.clone();
         spawn(Box::pin(async move {
             if let Err(status) = metadata.refresh(namespace, peer).await {
-                warn!(%namespace, cluster = %from, status = status.message(), "cannot fetch a namespace from a peer");
+                let namespace = metadata
+                    .namespaces()
+                    .get_by_id(namespace)
+                    .map_or_else(|| namespace.to_string(), |it| it.name.clone());
+                warn!(namespace, cluster = %from, status = status.message(), "cannot fetch a namespace from a peer");
             }
         }));
     })

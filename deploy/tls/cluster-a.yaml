@@ -10,7 +10,6 @@ persistence:
     default:
       sql: {pluginName: sqlite, databaseName: cluster-a.db, connectAttributes: {mode: rwc}} # mode: memory keeps nothing
 global:
-  membership: {maxJoinDuration: 30s, broadcastAddress: 127.0.0.1}
   tls:
     frontend:
       server: {certFile: a.pem, keyFile: a.key, clientCaFiles: [ca.pem], requireClientAuth: true}
@@ -24,18 +23,12 @@ global:
     prometheus: {listenAddress: "127.0.0.1:7253"}
 services:
   frontend:
-    rpc: {grpcPort: 7233, membershipPort: 6933, bindOnLocalHost: true, httpPort: 7243}
-  history:
-    rpc: {grpcPort: 7234, membershipPort: 6934, bindOnLocalHost: true}
-  matching:
-    rpc: {grpcPort: 7235, membershipPort: 6935, bindOnLocalHost: true}
-  worker:
-    rpc: {grpcPort: 7239, membershipPort: 6939, bindOnLocalHost: true}
+    rpc: {grpcPort: 7233, bindOnLocalHost: true, httpPort: 7243}
 clusterMetadata:
   enableGlobalNamespace: true
   failoverVersionIncrement: 10
   masterClusterName: a
   currentClusterName: a
   clusterInformation:
-    a: {enabled: true, initialFailoverVersion: 1, rpcName: frontend, rpcAddress: "127.0.0.1:7233", httpAddress: "127.0.0.1:7243"}
+    a: {enabled: true, initialFailoverVersion: 1, rpcAddress: "127.0.0.1:7233", httpAddress: "127.0.0.1:7243"}
 dcRedirectionPolicy: {policy: all-apis-forwarding}

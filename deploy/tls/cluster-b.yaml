@@ -10,7 +10,6 @@ persistence:
     default:
       sql: {pluginName: sqlite, databaseName: cluster-b.db, connectAttributes: {mode: rwc}} # mode: memory keeps nothing
 global:
-  membership: {maxJoinDuration: 30s, broadcastAddress: 127.0.0.1}
   tls:
     frontend:
       server: {certFile: b.pem, keyFile: b.key, clientCaFiles: [ca.pem], requireClientAuth: true}
@@ -24,18 +23,12 @@ global:
     prometheus: {listenAddress: "127.0.0.1:8253"}
 services:
   frontend:
-    rpc: {grpcPort: 8233, membershipPort: 7933, bindOnLocalHost: true, httpPort: 8243}
-  history:
-    rpc: {grpcPort: 8234, membershipPort: 7934, bindOnLocalHost: true}
-  matching:
-    rpc: {grpcPort: 8235, membershipPort: 7935, bindOnLocalHost: true}
-  worker:
-    rpc: {grpcPort: 8239, membershipPort: 7939, bindOnLocalHost: true}
+    rpc: {grpcPort: 8233, bindOnLocalHost: true, httpPort: 8243}
 clusterMetadata:
   enableGlobalNamespace: true
   failoverVersionIncrement: 10
   masterClusterName: b
   currentClusterName: b
   clusterInformation:
-    b: {enabled: true, initialFailoverVersion: 2, rpcName: frontend, rpcAddress: "127.0.0.1:8233", httpAddress: "127.0.0.1:8243"}
+    b: {enabled: true, initialFailoverVersion: 2, rpcAddress: "127.0.0.1:8233", httpAddress: "127.0.0.1:8243"}
 dcRedirectionPolicy: {policy: all-apis-forwarding}

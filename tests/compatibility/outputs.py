@@ -330,7 +330,9 @@ class Outputs:
         file = folder / "config.yaml"
         file.write_text(json.dumps(self.a.config | {"services": {}, "dynamicConfigClient": {}}, indent=1))
         self.run("validate-config", file, exit_code=1)
-        self.run("validate-config", machine.REPOSITORY / "deploy/cluster-a.yaml")
+        example = (machine.REPOSITORY / "deploy/cluster-a.yaml").read_text()
+        file.write_text(example + "publicClient: {hostPort: 'a:7233'}\n")
+        self.run("validate-config", file)
 
         port = free_port(self.owner, [0, 10, 20])
         options = ["--clusters", 1, "--port", port, "--db-dir", ".", "--log-level", "error", "-o", "json"]

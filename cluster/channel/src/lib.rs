@@ -6,6 +6,8 @@ mod method;
 
 mod retry;
 
+mod connection;
+
 mod pool;
 
 pub use self::{

@@ -2,6 +2,9 @@
 //!
 //! A proxy limits the concurrent streams of a connection, and further calls wait without an error. So no connection gets
 //! more calls than the usual proxies allow, and others are opened as needed.
+//!
+//! A firewall or a frozen machine leaves connections open and silent. The owner of the pool sends heartbeats, and has
+//! those connections closed when one times out.
 
 use std::{
     collections::BTreeMap,
@@ -21,6 +24,7 @@ use tonic::{
 use tower::{Service, ServiceExt as _};
 
 use crate::{
+    connection::Connection,
     method::{Class, Method},
     retry::may_resend,
 };
@@ -31,11 +35,9 @@ pub struct Pool(Arc<Shared>);
 
 struct Shared {
     dial: Box<dyn Fn() -> Channel + Send + Sync>,
-    connections: Mutex<BTreeMap<Class, Vec<Connection>>>,
+    /// Each call holds a reference until its response has ended.
+    connections: Mutex<BTreeMap<Class, Vec<Arc<Connection>>>>,
 }
-
-/// Each call holds a reference until its response has ended.
-type Connection = Arc<Channel>;
 
 impl Pool {
     /// `dial` returns a new channel, which connects on first use.
@@ -43,11 +45,32 @@ impl Pool {
         Self(Arc::new(Shared { dial: Box::new(dial), connections: Mutex::default() }))
     }
 
+    /// Begins a period of observation for [`Self::close_silent`].
+    pub fn expect_traffic(&self) {
+        self.0
+            .connections
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .values()
+            .flatten()
+            .for_each(|it| it.expect_traffic());
+    }
+
+    /// Closes the connections that have received nothing in that period. Their calls fail, and later ones get new
+    /// connections. If any other has received something, the peer is alive, and only that of the heartbeat is closed.
+    pub fn close_silent(&self) {
+        let mut all = self.0.connections.lock().unwrap_or_else(PoisonError::into_inner);
+        let is_alive = all.values().flatten().any(|it| it.has_received());
+        for (_, connections) in all.iter_mut().filter(|(class, _)| !is_alive || **class == Class::Control) {
+            connections.extract_if(.., |it| !it.has_received()).for_each(|it| it.close());
+        }
+    }
+
     /// The first connection that has room, so that the last ones fall idle and are closed.
-    fn connection(&self, class: Class) -> Connection {
+    fn connection(&self, class: Class) -> Arc<Connection> {
         let mut all = self.0.connections.lock().unwrap_or_else(PoisonError::into_inner);
         let connections = all.entry(class).or_default();
-        let calls = |connection: &Connection| Arc::strong_count(connection) - 1;
+        let calls = |connection: &Arc<Connection>| Arc::strong_count(connection) - 1;
         while matches!(&connections[..], [.., before, last] if calls(last) == 0 && calls(before) < MAX_CALLS / 2) {
             connections.pop();
         }
@@ -57,7 +80,7 @@ impl Pool {
         if let Some(found) = with_room.or_else(least_busy) {
             return found.clone();
         }
-        let new = Arc::new((self.0.dial)());
+        let new = Arc::new(Connection::new((self.0.dial)()));
         connections.push(new.clone());
         new
     }
@@ -66,19 +89,15 @@ impl Pool {
         let method = Method(request.uri().path());
         let (class, is_read) = (method.class(), method.is_read());
         let connection = self.connection(class);
-        let response = match class {
-            // Its requests are a stream. It is opened again from the last acknowledgement.
-            Class::Replication => Channel::clone(&connection).oneshot(request).await?,
-            _ => send_single(&connection, request, is_read).await?,
+        let call = async {
+            match class {
+                // Its requests are a stream. It is opened again from the last acknowledgement.
+                Class::Replication => Ok(connection.channel.clone().oneshot(request).await?),
+                _ => send_single(&connection.channel, request, is_read).await,
+            }
         };
-        if let Some(status) = proxy_error(&response) {
-            return Ok(status.into_http());
-        }
-        let hold = move |error| {
-            let _held = &connection;
-            error
-        };
-        Ok(response.map(|body| Body::new(body.map_err(hold))))
+        let response = connection.while_open(call).await?;
+        Ok(proxy_error(&response).map_or_else(|| response.map(|body| connection.observe(body)), Status::into_http))
     }
 }
 

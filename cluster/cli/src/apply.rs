@@ -60,25 +60,15 @@ impl Apply {
         let known = client.get_quorum(GetQuorumRequest {}).await;
         let known = known.map_err(|status| self.address.failed("read the policies", &status))?.into_inner();
         let known = known.decisions.unwrap_or_default().namespaces;
+        let retrying = super::policy::retrying(&self.address, None).await?;
         let mut applied = Applied { dry_run: self.dry_run, policies: Vec::new() };
         for policy in policies {
             let desired = to_proto(&policy);
             let mode = desired.mode();
             let before = known.iter().find(|managed| managed.name == policy.namespace);
-            let is_same = match before.and_then(|managed| managed.policy.as_ref()) {
-                // An omitted order keeps its current value.
-                Some(before) => {
-                    let order = if desired.order.is_empty() { before.order.clone() } else { desired.order.clone() };
-                    let [replica_timeout, max_lag] = [desired.replica_timeout, desired.max_lag]
-                        .map(|time| time.filter(|it| *it != Default::default()));
-                    *before == wire::Policy { order, replica_timeout, max_lag, ..desired.clone() }
-                }
-                None => policy.mode == Mode::Manual,
-            };
+            let is_same = is_applied(&policy, before.and_then(|managed| managed.policy.as_ref()));
             if !is_same && !self.dry_run {
-                let (namespace, reason) = (policy.namespace.clone(), self.reason.clone());
-                let keep = if desired.order.is_empty() { vec!["order".to_owned()] } else { Vec::new() };
-                let request = SetPolicyRequest { namespace, policy: Some(desired.clone()), reason, keep };
+                let request = SetPolicyRequest { reason: self.reason.clone(), ..request(&policy) };
                 let doing = format!("set the policy of namespace {}", policy.namespace);
                 let set = client.set_policy(request).await.map_err(|status| self.address.failed(&doing, &status))?;
                 super::policy::check_supported(&desired, set.get_ref().policy.as_ref())?;
@@ -86,13 +76,43 @@ impl Apply {
                     write_note(&format!("meridian: namespace {}: {}", policy.namespace, set.get_ref().notice));
                 }
             }
-            applied.policies.push(Line { namespace: policy.namespace.into(), mode: name(mode), changed: !is_same });
+            let changes_retries = retrying.contains_key(&policy.namespace) != policy.retries_activities;
+            if changes_retries && !self.dry_run {
+                super::policy::set_retries(&self.address, &policy.namespace, policy.retries_activities).await?;
+            }
+            applied.policies.push(Line {
+                namespace: policy.namespace.into(),
+                mode: name(mode),
+                changed: !is_same || changes_retries,
+            });
         }
         applied.write(output)
     }
 }
 
-fn to_proto(policy: &config::Policy) -> wire::Policy {
+/// Whether the quorum's policy of a namespace is the declared one.
+pub fn is_applied(declared: &config::Policy, current: Option<&wire::Policy>) -> bool {
+    let Some(current) = current else { return declared.mode == Mode::Manual };
+    let desired = to_proto(declared);
+    let order = if desired.order.is_empty() { current.order.clone() } else { desired.order.clone() };
+    let [replica_timeout, max_lag] =
+        [desired.replica_timeout, desired.max_lag].map(|time| time.filter(|it| *it != Default::default()));
+    *current == wire::Policy { order, replica_timeout, max_lag, ..desired }
+}
+
+/// The request that sets a declared policy. An omitted order keeps its current value.
+pub fn request(declared: &config::Policy) -> SetPolicyRequest {
+    let keep = Vec::from_iter(declared.order.is_empty().then(|| "order".to_owned()));
+    SetPolicyRequest {
+        namespace: declared.namespace.clone(),
+        policy: Some(to_proto(declared)),
+        reason: String::new(),
+        keep,
+    }
+}
+
+/// The part of a declared policy that the quorum keeps.
+pub fn to_proto(policy: &config::Policy) -> wire::Policy {
     wire::Policy {
         mode: match policy.mode {
             Mode::Manual => wire::Mode::Unspecified,

@@ -1,8 +1,13 @@
 //! Connections from the CLI to a server.
 
-use std::{env, sync::Mutex, time::Duration};
+use std::{
+    env,
+    sync::{Arc, Mutex, PoisonError},
+    time::Duration,
+};
 
 use channel::Pool;
+use proto::meridian::doctor::v1::{ClusterState, DiagnoseRequest, doctor_service_client::DoctorServiceClient};
 use system::dial;
 use tonic::{
     Code, Request, Status, TimeoutExpired,
@@ -11,12 +16,12 @@ use tonic::{
     transport::Endpoint,
 };
 
-use super::{Failed, encryption::Encryption, tls_probe::diagnose};
+use super::{Failed, encryption::Encryption, output::write_note, profile::ProfileOptions, tls_probe::diagnose};
 
 /// Options for connecting to a server.
-#[derive(Clone, Debug, clap::Args)]
+#[derive(Clone, Debug, Default, clap::Args)]
 pub(crate) struct Address {
-    /// The cluster's gRPC address, as host:port.
+    /// The cluster's gRPC address, as host:port. Of several, separated by commas, the first healthy one is used.
     #[arg(long, env = ADDRESS_VARIABLE, default_value = "127.0.0.1:7233", value_name = "HOST:PORT")]
     pub(crate) address: String,
     /// Authentication token, for servers that require one.
@@ -24,12 +29,17 @@ pub(crate) struct Address {
     pub(crate) api_key: Option<String>,
     #[command(flatten)]
     pub(crate) encryption: Encryption,
+    #[command(flatten)]
+    pub(crate) profile: ProfileOptions,
+    /// Which of several addresses was used last.
+    #[arg(skip)]
+    pub(crate) chosen: Arc<Mutex<Option<String>>>,
 }
 
 #[cfg(test)]
 impl From<&str> for Address {
     fn from(address: &str) -> Self {
-        Self { address: address.to_owned(), api_key: None, encryption: Encryption::default() }
+        Self { address: address.to_owned(), ..Self::default() }
     }
 }
 
@@ -54,6 +64,66 @@ impl Address {
     }
 
     async fn open(&self, timeout: Option<Duration>) -> Result<Pool, Failed> {
+        match self.address.contains(',') {
+            true => Box::pin(self.choose()).await?.dial(timeout).await,
+            false => self.dial(timeout).await,
+        }
+    }
+
+    /// The first of several addresses whose cluster is healthy, or else the first that responds. A command stays with its
+    /// choice while it can.
+    async fn choose(&self) -> Result<Self, Failed> {
+        let (last, mut all) =
+            (self.current(), Vec::from_iter(self.address.split(',').map(str::trim).filter(|it| !it.is_empty())));
+        all.sort_by_key(|address| *address != last);
+        let (mut chosen, mut problems) = (None, Vec::new());
+        for address in all {
+            let one = Self { address: address.into(), ..self.clone() };
+            match tokio::time::timeout(CHOICE_TIMEOUT, one.is_healthy()).await {
+                Ok(Ok(true)) => {
+                    chosen = Some(one);
+                    break;
+                }
+                Ok(Ok(false)) => {
+                    problems.push(format!("{address} is faulty or cut off"));
+                    chosen.get_or_insert(one);
+                }
+                Ok(Err(failed)) => problems.push(failed.0),
+                Err(_) => problems.push(format!("{address} does not respond")),
+            }
+        }
+        let chosen =
+            chosen.ok_or_else(|| Failed(format!("no address of {} works: {}", self.origin(), problems.join("; "))))?;
+        if chosen.address != last && !problems.is_empty() {
+            write_note(&format!("meridian: using {}, because {}", chosen.address, problems.join("; ")));
+        }
+        *self.chosen.lock().unwrap_or_else(PoisonError::into_inner) = Some(chosen.address.clone());
+        Ok(chosen)
+    }
+
+    /// Whether the cluster can write, and reaches a majority. One that does not say is taken.
+    async fn is_healthy(&self) -> Result<bool, Failed> {
+        let channel = InterceptedService::new(self.dial(None).await?, OperatorInterceptor { token: self.token()? });
+        let diagnosis = match DoctorServiceClient::new(channel)
+            .diagnose(DiagnoseRequest { is_brief: true, max_drill_age: None })
+            .await
+        {
+            Err(status) if channel::is_transient(&status) => return Err(self.failed("connect", &status)),
+            response => response.map(tonic::Response::into_inner).unwrap_or_default(),
+        };
+        Ok(diagnosis.clusters.first().is_none_or(|own| {
+            own.state() == ClusterState::Up
+                && diagnosis.findings.iter().all(|it| it.check != "quorum" || it.cluster != own.name)
+        }))
+    }
+
+    /// The one address that is in use, or all before the first connection.
+    fn current(&self) -> String {
+        let chosen = self.chosen.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        chosen.filter(|_| self.address.contains(',')).unwrap_or_else(|| self.address.clone())
+    }
+
+    async fn dial(&self, timeout: Option<Duration>) -> Result<Pool, Failed> {
         let Self { address, encryption, .. } = self;
         let client = encryption.client()?;
         let whole = self.with_port();
@@ -85,8 +155,8 @@ impl Address {
 
     /// The address to dial. With TLS, one without a port defaults to the HTTPS port.
     pub(crate) fn with_port(&self) -> String {
-        let is_bare = self.encryption.is_enabled() && !self.address.contains(':');
-        if is_bare { format!("{}:443", self.address) } else { self.address.clone() }
+        let address = self.current();
+        if self.encryption.is_enabled() && !address.contains(':') { format!("{address}:443") } else { address }
     }
 
     /// The source of the address: the option or its environment variable.
@@ -97,7 +167,7 @@ impl Address {
 
     /// Convert an RPC error to a command failure. `doing` completes the phrase "cannot ...".
     pub(crate) fn failed(&self, doing: &str, status: &Status) -> Failed {
-        let address = &self.address;
+        let address = self.current();
         let message = status.message();
         Failed(match status.code() {
             Code::Cancelled if message == TimeoutExpired(()).to_string() => {
@@ -157,6 +227,9 @@ const AUTHORIZATION: &str = "authorization";
 
 /// The environment variable for `--address`.
 const ADDRESS_VARIABLE: &str = "TEMPORAL_ADDRESS";
+
+/// How long one of several addresses may take to respond.
+const CHOICE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Timeout for connecting and for each request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);

@@ -10,8 +10,9 @@ use serde::Serialize;
 
 use crate::{CommandResult, Failed, Output, connection::Address, plural, some_names, text::Text, time};
 
-/// Check whether a failover would work, for every namespace: peers, lag, quarantine, workers, forwarding, quorum, clocks,
-/// certificates, settings and drills. Changes nothing. Exits with 3 if there are warnings, and with 4 if a finding is critical.
+/// Check whether a failover would work, for every namespace: peers, lag, quarantine, standbys, backlogs, workers,
+/// forwarding, quorum, clocks, certificates, settings and drills. Changes nothing.
+/// Exits with 3 if there are warnings, and with 4 if a finding is critical.
 #[derive(Debug, clap::Args)]
 pub struct Doctor {
     /// Show only the findings that concern this namespace.
@@ -59,7 +60,7 @@ impl Doctor {
         let mut client = DoctorServiceClient::new(self.address.connect().await?);
         let response =
             client.diagnose(request).await.map_err(|status| self.address.failed("make a diagnosis", &status))?;
-        let wire::Diagnosis { mut findings, replicated_namespaces: mut namespaces } = response.into_inner();
+        let wire::Diagnosis { mut findings, replicated_namespaces: mut namespaces, .. } = response.into_inner();
         if let Some(only) = &self.namespace {
             namespaces.retain(|name| name == only);
             if namespaces.is_empty() {

@@ -1,6 +1,6 @@
 //! TLS settings of the CLI. Options and environment variables have the same names as in the Temporal CLI.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use clap::builder::FalseyValueParser;
 use config::{Pem, PemSource, TlsClient, TlsIdentity};
@@ -23,6 +23,15 @@ pub(crate) struct Encryption {
     /// CA certificate to verify the server with. Defaults to the system's trust store.
     #[arg(long, env = "TEMPORAL_TLS_SERVER_CA_CERT_PATH", value_name = "FILE")]
     tls_ca_path: Option<PathBuf>,
+    /// The content of the file of --tls-cert-path, in its place.
+    #[arg(long, env = "TEMPORAL_TLS_CLIENT_CERT_DATA", hide = true, hide_env_values = true)]
+    tls_cert_data: Option<String>,
+    /// The content of the file of --tls-key-path, in its place.
+    #[arg(long, env = "TEMPORAL_TLS_CLIENT_KEY_DATA", hide = true, hide_env_values = true)]
+    tls_key_data: Option<String>,
+    /// The content of the file of --tls-ca-path, in its place.
+    #[arg(long, env = "TEMPORAL_TLS_SERVER_CA_CERT_DATA", hide = true, hide_env_values = true)]
+    tls_ca_data: Option<String>,
     /// Name to expect in the server's certificate, if it differs from the host in the address.
     #[arg(long, env = "TEMPORAL_TLS_SERVER_NAME", value_name = "NAME")]
     tls_server_name: Option<String>,
@@ -64,6 +73,7 @@ impl From<SourceEncryption> for Encryption {
             tls_ca_path: source.from_tls_ca_path,
             tls_server_name: source.from_tls_server_name,
             tls_disable_host_verification: source.from_tls_disable_host_verification,
+            ..Self::default()
         }
     }
 }
@@ -83,7 +93,7 @@ impl Encryption {
             TlsProblem::RequiresPlaintext => {
                 return "does not use TLS; remove all --tls options, and unset the TEMPORAL_TLS* variables".into();
             }
-            TlsProblem::Refused(Reason::RejectedByPeer(_)) if self.tls_cert_path.is_none() => {
+            TlsProblem::Refused(Reason::RejectedByPeer(_)) if self.certificate().is_none() => {
                 return "requires a client certificate (mTLS); use --tls-cert-path and --tls-key-path".into();
             }
             TlsProblem::Refused(reason @ Reason::UnknownAuthority) => (reason, "; specify the CA with --tls-ca-path"),
@@ -97,7 +107,7 @@ impl Encryption {
 
     /// A hint for when the server closes the connection.
     pub(crate) fn advice(&self) -> &'static str {
-        match (self.is_enabled(), &self.tls_cert_path) {
+        match (self.is_enabled(), self.certificate()) {
             (false, _) => "if the server requires TLS, use --tls-ca-path",
             (true, None) => "if the server requires a client certificate (mTLS), use --tls-cert-path",
             (true, Some(_)) => "if the server rejected the client certificate (mTLS), its log says why",
@@ -106,25 +116,27 @@ impl Encryption {
 
     pub(crate) fn is_enabled(&self) -> bool {
         self.tls
-            || self.tls_cert_path.is_some()
+            || self.certificate().is_some()
+            || self.tls_ca_data.is_some()
             || self.tls_ca_path.is_some()
             || self.tls_server_name.is_some()
             || self.tls_disable_host_verification
     }
 
+    fn certificate(&self) -> Option<Pem> {
+        pem("cert", self.tls_cert_path.as_ref(), self.tls_cert_data.as_ref())
+    }
+
     /// The TLS client; `None` if TLS is not enabled.
     pub(crate) fn client(&self) -> Result<Option<Client>, Failed> {
-        let identity = self.tls_cert_path.as_ref().zip(self.tls_key_path.as_ref());
+        let identity = self.certificate().zip(pem("key", self.tls_key_path.as_ref(), self.tls_key_data.as_ref()));
         if !self.is_enabled() {
             return Ok(None);
         }
         let client = TlsClient {
             path: "--tls".to_owned(),
-            identity: identity.map(|(certificate, key)| TlsIdentity {
-                certificate: pem("--tls-cert-path", certificate),
-                key: pem("--tls-key-path", key),
-            }),
-            authorities: self.tls_ca_path.iter().map(|path| pem("--tls-ca-path", path)).collect(),
+            identity: identity.map(|(certificate, key)| TlsIdentity { certificate, key }),
+            authorities: Vec::from_iter(pem("ca", self.tls_ca_path.as_ref(), self.tls_ca_data.as_ref())),
             server_name: self.tls_server_name.clone(),
             verify_host: !self.tls_disable_host_verification,
         };
@@ -135,8 +147,9 @@ impl Encryption {
     }
 }
 
-fn pem(option: &str, path: &Path) -> Pem {
-    Pem { path: option.to_owned(), source: PemSource::File(path.to_owned()) }
+fn pem(kind: &str, path: Option<&PathBuf>, data: Option<&String>) -> Option<Pem> {
+    let file = path.map(|path| Pem { path: format!("--tls-{kind}-path"), source: PemSource::File(path.clone()) });
+    file.or_else(|| Some(Pem { path: format!("--tls-{kind}-data"), source: PemSource::Text(data?.clone().into()) }))
 }
 
 #[cfg(test)]

@@ -81,12 +81,7 @@ impl Group {
         let mut groups = Groups::of(&all);
         if let Some((name, members)) = change {
             for (namespace, value) in groups.change(&all, name, members)? {
-                let update_info = Some(UpdateNamespaceInfo {
-                    data: [(GroupMembership::KEY.into(), value)].into(),
-                    ..Default::default()
-                });
-                let request =
-                    UpdateNamespaceRequest { namespace: namespace.clone(), update_info, ..Default::default() };
+                let request = data_update(&namespace, GroupMembership::KEY, value);
                 let updated = WorkflowServiceClient::new(channel.clone()).update_namespace(request).await;
                 updated.map_err(|status| {
                     address.failed(&format!("change namespace {namespace} (repeat the command afterwards)"), &status)
@@ -95,6 +90,12 @@ impl Group {
         }
         groups.write(output)
     }
+}
+
+/// The update that sets one entry of a namespace's data.
+pub(crate) fn data_update(namespace: &str, key: &str, value: String) -> UpdateNamespaceRequest {
+    let update_info = Some(UpdateNamespaceInfo { data: [(key.into(), value)].into(), ..Default::default() });
+    UpdateNamespaceRequest { namespace: namespace.into(), update_info, ..Default::default() }
 }
 
 /// All namespaces of a cluster.

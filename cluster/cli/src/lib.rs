@@ -12,15 +12,19 @@ pub mod group;
 pub mod members;
 pub mod migration;
 pub mod policy;
+pub mod profile;
 pub mod quarantine;
 pub mod quorum;
 pub mod replacement;
 pub mod replication;
 pub mod returned;
+pub mod setup;
 pub mod status;
 pub mod upgrade;
 pub mod verify;
 pub mod visibility;
+pub mod workflow_pending;
+pub mod workflow_top;
 pub mod workflow_tree;
 
 mod connection;
@@ -56,7 +60,7 @@ pub enum Remote {
     /// Manage visibility stores that are separate from the main database.
     #[command(subcommand)]
     Visibility(visibility::Visibility),
-    /// Inspect or drain the processes of a cluster; add a cluster, move namespaces to it, or retire one.
+    /// Inspect or drain the processes of a cluster; add a cluster, move namespaces to it, retire or replace one.
     #[command(subcommand)]
     Cluster(members::Processes),
     /// Show or finalize the upgrade of a cluster to a new release.
@@ -66,6 +70,8 @@ pub enum Remote {
     Status(status::Status),
     /// Check whether a failover would work, for every namespace.
     Doctor(doctor::Doctor),
+    /// Print the configuration of a HAProxy that gives applications one address for all clusters.
+    ProxyConfig(setup::ProxyConfig),
     /// Fail a namespace over to another cluster.
     Failover(failover::Failover),
     /// Move all namespaces that are active in a cluster to other clusters.
@@ -100,6 +106,10 @@ pub enum Remote {
 /// Commands for inspecting workflows.
 #[derive(Debug, clap::Subcommand)]
 pub enum Workflow {
+    /// Show what a run waits for, and whether any worker polls for it.
+    Pending(workflow_pending::WorkflowPending),
+    /// Show the busiest and the largest workflows, and the size of the database.
+    Top(workflow_top::WorkflowTop),
     /// Show the history branches of a run and which cluster wrote each.
     Tree(workflow_tree::WorkflowTree),
     /// Show the outcome of events on losing branches.
@@ -128,6 +138,9 @@ impl Remote {
                 Self::Replication(command) => command.run(output).await?,
                 Self::Migrate(command) => return command.run(output).await,
                 Self::Import(command) => command.run(output).await?,
+                Self::ProxyConfig(command) => command.run(output).await?,
+                Self::Workflow(Workflow::Pending(command)) => command.run(output).await?,
+                Self::Workflow(Workflow::Top(command)) => command.run(output).await?,
                 Self::Workflow(Workflow::Tree(command)) => command.run(output).await?,
                 Self::Workflow(Workflow::Divergence(command)) => command.run(output).await?,
             }

@@ -1,15 +1,22 @@
 //! `meridian policy`: shows and sets the policies for automatic failover.
 
-use std::{fmt, time::Duration};
+use std::{collections::BTreeMap, fmt, time::Duration};
 
 use proto::meridian::quorum::v1::{
     Durability as Kept, Governed, Mode, Policy, SetPolicyRequest, quorum_service_client::QuorumServiceClient,
 };
-use replicator_types::time::{duration, proto_duration};
+use proto::temporal::api::workflowservice::v1::{
+    DescribeNamespaceRequest, UpdateNamespaceRequest, workflow_service_client::WorkflowServiceClient,
+};
+use replicator_types::{
+    namespace::Namespace,
+    time::{duration, proto_duration},
+};
 use serde::Serialize;
 
 use super::{
-    CommandResult, Failed, Output, connection::Address, output::write_note, quorum, table::Table, text::Text, time,
+    CommandResult, Failed, Output, connection::Address, group, output::write_note, quorum, table::Table, text::Text,
+    time,
 };
 
 /// Show failover policies, or set the policy of one namespace. Omitted options keep their current values.
@@ -56,6 +63,13 @@ pub struct SetPolicy {
     /// includes the 3 s of that lease. 0s removes the limit.
     #[arg(long, value_name = "TIME", value_parser = time::parse, requires = "namespace", group = "change")]
     max_lag: Option<Duration>,
+    /// After a forced or automatic failover, retry the activity attempts that the lost cluster had started at once, if
+    /// their retry policy allows another. A worker that has survived may still be running the old attempt.
+    #[arg(long, requires = "namespace")]
+    retry_activities: bool,
+    /// Leave those attempts to their timeouts. This is the default.
+    #[arg(long, requires = "namespace", conflicts_with = "retry_activities")]
+    no_retry_activities: bool,
     /// Reason to record in the quorum's journal.
     #[arg(long, default_value = "", requires = "change")]
     reason: String,
@@ -101,15 +115,25 @@ impl SetPolicy {
     ///
     /// [`Failed`].
     pub async fn run(&self, output: Output) -> Result<(), Failed> {
-        let known = match self.namespace.as_ref().filter(|_| self.is_change()) {
+        let mut known = match self.namespace.as_ref().filter(|_| self.is_change()) {
             Some(namespace) => self.set(namespace).await?,
             None => self.all().await?,
         };
+        if let Some(namespace) = self.namespace.as_ref().filter(|_| self.retry_activities || self.no_retry_activities) {
+            set_retries(&self.address, namespace, self.retry_activities).await?;
+        }
+        let retrying = retrying(&self.address, self.namespace.as_deref()).await?;
+        for (name, active) in &retrying {
+            if known.iter().all(|it| it.name != *name) {
+                known.push(Governed { name: name.clone(), holder: active.clone(), ..Governed::default() });
+            }
+        }
         let mut policies = Policies { policies: Vec::new() };
         for governed in known {
             if self.namespace.as_ref().is_none_or(|only| *only == governed.name) {
                 let policy = governed.policy.unwrap_or_default();
                 policies.policies.push(PolicyRow {
+                    retry_activities: retrying.contains_key(&governed.name),
                     namespace: governed.name.into(),
                     mode: name(policy.mode()),
                     active: governed.holder.into(),
@@ -216,6 +240,38 @@ impl SetPolicy {
     }
 }
 
+/// The update that sets whether a failover retries the activity attempts of a lost cluster.
+pub fn retry_activities(namespace: &str, retries: bool) -> UpdateNamespaceRequest {
+    group::data_update(namespace, Namespace::RETRY_ACTIVITIES_KEY, retries.to_string())
+}
+
+pub(crate) async fn set_retries(address: &Address, namespace: &str, retries: bool) -> Result<(), Failed> {
+    let updated = WorkflowServiceClient::new(address.connect().await?)
+        .update_namespace(retry_activities(namespace, retries))
+        .await;
+    updated.map(drop).map_err(|status| address.failed(&format!("update namespace {namespace}"), &status))
+}
+
+/// The namespaces that have that option, with their active clusters. Witnesses have no namespaces.
+pub(crate) async fn retrying(address: &Address, only: Option<&str>) -> Result<BTreeMap<String, String>, Failed> {
+    let channel = address.connect().await?;
+    let all = match only {
+        None => group::namespaces(&channel).await,
+        Some(name) => {
+            let request = DescribeNamespaceRequest { namespace: name.into(), ..Default::default() };
+            WorkflowServiceClient::new(channel).describe_namespace(request).await.map(|it| vec![it.into_inner()])
+        }
+    };
+    let all = match all {
+        Err(status) if matches!(status.code(), tonic::Code::NotFound | tonic::Code::Unimplemented) => Vec::new(),
+        all => all.map_err(|status| address.failed("read the namespaces", &status))?,
+    };
+    let described = all.into_iter().filter_map(|it| it.namespace_info.zip(it.replication_config));
+    let retrying =
+        described.filter(|(info, _)| info.data.get(Namespace::RETRY_ACTIVITIES_KEY).is_some_and(|it| it == "true"));
+    Ok(retrying.map(|(info, replication)| (info.name, replication.active_cluster_name)).collect())
+}
+
 /// Fails if a server of an earlier release has set a policy without the options that it does not know.
 pub(crate) fn check_supported(sent: &Policy, set: Option<&Policy>) -> Result<(), Failed> {
     let has_new_option = |it: &Policy| {
@@ -256,6 +312,7 @@ struct PolicyRow {
     confirmed_by: Option<Text>,
     paused: bool,
     allow_data_loss: bool,
+    retry_activities: bool,
     /// `None` for the default.
     replica_timeout_seconds: Option<f64>,
     max_lag_seconds: Option<f64>,
@@ -268,6 +325,7 @@ impl PolicyRow {
             self.replica_timeout_seconds.map(|seconds| format!(", replica timeout {seconds}s")),
             self.max_lag_seconds.map(|seconds| format!(", max lag {seconds}s")),
             self.allow_data_loss.then(|| ", allows data loss".to_owned()),
+            self.retry_activities.then(|| ", retries activities".to_owned()),
         ];
         options.into_iter().flatten().collect()
     }

@@ -10,7 +10,9 @@ use std::{
 
 use proto::{
     meridian::{
-        doctor::v1::{DiagnoseRequest, doctor_service_client::DoctorServiceClient},
+        doctor::v1::{
+            Availability, ClusterState, DiagnoseRequest, Diagnosis, doctor_service_client::DoctorServiceClient,
+        },
         lifecycle::v1::{GetUpgradeRequest, lifecycle_service_client::LifecycleServiceClient},
         quorum::v1::{GetQuorumRequest, GetQuorumResponse, Mode, Policy, quorum_service_client::QuorumServiceClient},
         status::v1::{
@@ -54,6 +56,8 @@ pub struct Status {
 pub(crate) struct ClusterStatus {
     /// The queried cluster.
     cluster: Text,
+    /// What has happened, in one line; `None` if the server does not say.
+    headline: Option<Text>,
     /// What is wrong now.
     findings: Findings,
     clusters: Vec<Cluster>,
@@ -105,10 +109,12 @@ struct Cluster {
     /// `None` for the queried cluster itself, or if the server does not report lag.
     lag: Option<Lag>,
     link: Link,
+    /// `up`, `faulty`, `other-database` or `unknown`.
+    state: &'static str,
     /// Time since the last contact; zero while connected. `None` if there has been no contact since the queried cluster
     /// started, or if the server does not report it.
     last_heard_seconds: Option<f64>,
-    /// The cluster is unreachable and has active namespaces, so the lag does not include its unreplicated writes.
+    /// The cluster does not answer with its known database, so it is unknown what it has, and what it has written.
     is_lag_unknown: bool,
     /// The runs that a resync in progress has sent to the cluster.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -213,6 +219,9 @@ struct Namespace {
     failover_version: i64,
     /// The mode of the failover policy.
     policy: &'static str,
+    /// Whether a write would succeed: `served`, `not-served` or `unknown`. And if not, why.
+    availability: &'static str,
+    reason: Option<Text>,
 }
 
 impl Status {
@@ -302,7 +311,7 @@ impl Status {
         known.upgrade = upgrade.ok().map(|response| UpgradeStatus::of(response.into_inner()));
         let request = DiagnoseRequest { is_brief: true, max_drill_age: None };
         match DoctorServiceClient::new(channel.clone()).diagnose(request).await {
-            Ok(response) => known.findings = Findings::of(response.into_inner().findings),
+            Ok(response) => known.add_diagnosis(response.into_inner()),
             Err(status) if self.exit_code => return Err(failed(status)),
             Err(_) => {}
         }
@@ -336,6 +345,7 @@ impl ClusterStatus {
         let removal = |left: wire::Removal| Removal { namespace: left.namespace.into(), runs: left.runs };
         Self {
             cluster,
+            headline: None,
             findings: Findings::default(),
             clusters: Vec::new(),
             namespaces: Vec::new(),
@@ -359,6 +369,32 @@ impl ClusterStatus {
             if let Some(lag) = cluster.lag.as_mut().filter(|_| cluster.is_lag_unknown) {
                 lag.at_least = true;
             }
+        }
+    }
+
+    fn add_diagnosis(&mut self, diagnosis: Diagnosis) {
+        let text = |text: String| (!text.is_empty()).then(|| text.into());
+        (self.findings, self.headline) = (Findings::of(diagnosis.findings), text(diagnosis.headline));
+        for health in diagnosis.clusters {
+            let Some(cluster) = self.clusters.iter_mut().find(|it| it.name.as_str() == health.name) else { continue };
+            cluster.state = match health.state() {
+                ClusterState::Unspecified => UNKNOWN,
+                ClusterState::Up => "up",
+                ClusterState::Faulty => "faulty",
+                ClusterState::OtherDatabase => OTHER_DATABASE,
+            };
+            if let Some(lag) = cluster.lag.as_mut().filter(|_| [UNKNOWN, OTHER_DATABASE].contains(&cluster.state)) {
+                (lag.at_least, cluster.is_lag_unknown) = (true, true);
+            }
+        }
+        for health in diagnosis.namespaces {
+            let Ok(index) = self.namespaces.binary_search_by(|it| it.name.as_str().cmp(&health.name)) else { continue };
+            self.namespaces[index].availability = match health.availability() {
+                Availability::Unspecified => UNKNOWN,
+                Availability::Served => "served",
+                Availability::NotServed => "not-served",
+            };
+            self.namespaces[index].reason = text(health.reason);
         }
     }
 
@@ -400,6 +436,7 @@ impl ClusterStatus {
                 initial_failover_version: cluster.initial_failover_version,
                 lag,
                 link,
+                state: UNKNOWN,
                 last_heard_seconds,
                 is_lag_unknown: false,
                 resynced_runs: peer.flatten().filter(|_| link == Link::Seeding).map(|peer| peer.resynced_runs),
@@ -427,6 +464,8 @@ impl ClusterStatus {
                 clusters: replication.clusters.into_iter().map(|cluster| cluster.cluster_name.into()).collect(),
                 failover_version: namespace.failover_version,
                 policy: "manual",
+                availability: UNKNOWN,
+                reason: None,
             });
         }
         self.namespaces.sort_by(|left, right| left.name.cmp(&right.name));
@@ -442,12 +481,13 @@ impl fmt::Display for ClusterStatus {
                 cluster.name.cell(),
                 cluster.initial_failover_version.to_string(),
                 cluster.address.cell(),
-                cluster.link.to_string(),
+                if cluster.state == OTHER_DATABASE { "other database".into() } else { cluster.link.to_string() },
                 cluster.format_count(|lag| lag.events),
                 cluster.format_count(|lag| lag.bytes),
                 cluster.format_lag_time(),
             ]);
         }
+        self.headline.iter().try_for_each(|headline| writeln!(f, "{headline}\n"))?;
         writeln!(f, "{}Status as seen by cluster {}:\n\n{table}", self.findings, self.cluster)?;
         for cluster in &self.clusters {
             cluster.temporal.iter().try_for_each(|temporal| temporal.describe(&cluster.name, f))?;
@@ -538,6 +578,8 @@ impl fmt::Display for Link {
     }
 }
 
+const UNKNOWN: &str = "unknown";
+const OTHER_DATABASE: &str = "other-database";
 const PAGE: i32 = 100;
 
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);

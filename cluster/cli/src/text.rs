@@ -59,7 +59,7 @@ pub fn plural(count: usize, noun: &str) -> String {
 
 /// A name as one word of a command line that an operator may paste into a shell.
 pub fn shell_word(name: &str) -> String {
-    let is_plain = !name.is_empty() && name.chars().all(|it| it.is_ascii_alphanumeric() || "._-".contains(it));
+    let is_plain = !name.is_empty() && name.chars().all(|it| it.is_ascii_alphanumeric() || "._-:".contains(it));
     if is_plain { name.to_owned() } else { format!("'{}'", name.replace('\'', r"'\''")) }
 }
 

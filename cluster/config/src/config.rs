@@ -8,6 +8,7 @@ use crate::{
     audit::Audit,
     authorization::Authorization,
     cluster::Cluster,
+    deployment::Deployment,
     dynamic::DynamicFile,
     frontend::{self, Frontend},
     global::Global,
@@ -55,6 +56,8 @@ pub struct Config {
     pub notifications: Vec<NotificationTarget>,
     /// This cluster's identity.
     pub cluster: Cluster,
+    /// The deployment that the servers set up by themselves, if one is declared.
+    pub deployment: Option<Deployment>,
     /// The dynamic configuration file, if there is one.
     pub dynamic: Option<DynamicFile>,
     /// Which calls are forwarded to the cluster where a namespace is active.
@@ -91,6 +94,11 @@ impl Config {
             root.section("dcRedirectionPolicy", report).and_then(|section| Redirection::read(section, report));
         let dynamic = root.section("dynamicConfigClient", report);
         let dynamic = dynamic.and_then(|section| DynamicFile::read(section, report));
+        let own = cluster.as_ref().map(|it| it.name.as_str());
+        let deployment = match root.is_set("deployment") {
+            true => root.section("deployment", report).and_then(|it| Deployment::read(it, own, report)).map(Some),
+            false => Some(None),
+        };
         let archival = Archival::read(&mut root, report);
         for (key, why) in WITHOUT_EFFECT {
             root.inert(key, why, report);
@@ -137,6 +145,7 @@ impl Config {
             temporal_api_keys,
             notifications,
             cluster: cluster?,
+            deployment: deployment?,
             dynamic: dynamic?,
             redirection: redirection?,
         })

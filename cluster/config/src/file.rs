@@ -8,8 +8,8 @@ use std::{
 };
 
 use crate::{
-    Config, Notice, Problem, Services, Witness, encoding::decode_text, parse, parse_witness, report::Report,
-    section::Section, yaml,
+    Config, Notice, Policy, Problem, Services, Witness, encoding::decode_text, parse, parse_policies, parse_witness,
+    report::Report, section::Section, yaml,
 };
 
 /// Reads and validates the configuration file at `path`. `services` are the services of this process in a multi-process
@@ -29,6 +29,15 @@ pub fn load(path: &Path, services: Option<Services>) -> Result<(Config, Vec<Noti
 /// See [`LoadError`].
 pub fn load_witness(path: &Path) -> Result<(Witness, Vec<Notice>), LoadError> {
     load_as(path, parse_witness)
+}
+
+/// Reads and validates a file of failover policies.
+///
+/// # Errors
+///
+/// See [`LoadError`].
+pub fn load_policies(path: &Path) -> Result<(Vec<Policy>, Vec<Notice>), LoadError> {
+    load_as(path, parse_policies)
 }
 
 /// Whether the file at `path` is a witness's configuration, valid or not.

@@ -45,9 +45,12 @@ mod search;
 mod service;
 mod tls;
 
+mod policies;
+
+mod deployment;
+
 mod config;
 mod file;
-mod policies;
 mod witness;
 
 pub use crate::{
@@ -59,10 +62,11 @@ pub use crate::{
     cluster::Cluster,
     config::{Config, parse},
     database::{Database, DatabaseTls, PasswordCommand},
+    deployment::{Deployment, Place},
     destinations::Destinations,
     dynamic::{Change, Dynamic, DynamicFile, Setting},
     encoding::{decode_text, strip_bom},
-    file::{LoadError, MAX_FILE_BYTES, is_witness_file, load, load_witness},
+    file::{LoadError, MAX_FILE_BYTES, is_witness_file, load, load_policies, load_witness},
     frontend::Frontend,
     host::Host,
     log::{Format, Level, Log},

@@ -31,6 +31,8 @@ pub struct Policy {
     pub replica_timeout: Duration,
     /// The largest lag at which a cluster is promoted; zero for any.
     pub max_lag: Duration,
+    /// Whether a failover retries the activity attempts that a lost cluster had started.
+    pub retries_activities: bool,
 }
 
 /// Who initiates the failovers of a namespace.
@@ -72,16 +74,17 @@ pub fn parse_policies(text: &str) -> Result<(Vec<Policy>, Vec<Notice>), Vec<Prob
     report.into_result(policies)
 }
 
-fn read_all(mut section: Section<'_>, report: &mut Report) -> Option<Vec<Policy>> {
-    let names: Vec<_> = section.names().collect();
-    if names.is_empty() {
+fn read_all(section: Section<'_>, report: &mut Report) -> Option<Vec<Policy>> {
+    if section.names().next().is_none() {
         report.problem("policies".to_owned(), "is missing; a policy for each namespace is required");
         return None;
     }
-    let all: Vec<_> = names
-        .into_iter()
-        .map(|name| section.section(name, report).and_then(|section| Policy::read(name, section, report)))
-        .collect();
+    read_each(section, report)
+}
+
+/// Reads a map from namespaces to policies.
+pub(crate) fn read_each(mut section: Section<'_>, report: &mut Report) -> Option<Vec<Policy>> {
+    let all = Vec::from_iter(section.names().map(|name| Policy::read(name, section.section(name, report)?, report)));
     all.into_iter().collect()
 }
 
@@ -108,6 +111,7 @@ impl Policy {
         let allows_data_loss = section.boolean("allowDataLoss", report);
         let replica_timeout = section.duration("replicaTimeout", report);
         let max_lag = section.duration("maxLag", report);
+        let retries_activities = section.boolean("retryActivities", report);
         section.finish_strictly(report);
         Some(Self {
             namespace: namespace.to_owned(),
@@ -120,6 +124,7 @@ impl Policy {
             allows_data_loss: allows_data_loss?,
             replica_timeout: replica_timeout?,
             max_lag: max_lag?,
+            retries_activities: retries_activities?,
         })
     }
 }
@@ -146,6 +151,7 @@ mod tests {
             allows_data_loss: true,
             replica_timeout: Duration::from_secs(1),
             max_lag: Duration::from_secs(30),
+            retries_activities: false,
         };
         let reports = Policy {
             namespace: "reports".into(),
@@ -158,6 +164,7 @@ mod tests {
             allows_data_loss: false,
             replica_timeout: Duration::ZERO,
             max_lag: Duration::ZERO,
+            retries_activities: false,
         };
         assert_eq!((policies, notices), (vec![shop, reports], vec![]));
     }

@@ -14,6 +14,12 @@ pub enum Redirection {
 }
 
 impl Redirection {
+    /// The policy's name in the configuration.
+    #[must_use]
+    pub fn as_str(self) -> &'static str {
+        POLICIES.iter().find(|(_, policy)| *policy == self).map_or("", |(name, _)| name)
+    }
+
     pub(crate) fn read(mut redirection: Section<'_>, report: &mut Report) -> Option<Self> {
         let policy = redirection.choice("policy", &POLICIES, report);
         redirection.finish(report);

@@ -48,6 +48,7 @@ fn cluster_a() {
             audit: None,
             cluster_tokens: BTreeMap::new(),
             temporal_api_keys: BTreeMap::new(),
+            deployment: None,
             notifications: vec![],
             cluster: Cluster {
                 name: "a".into(),
@@ -93,6 +94,7 @@ fn cluster_b() {
             audit: None,
             cluster_tokens: BTreeMap::new(),
             temporal_api_keys: BTreeMap::new(),
+            deployment: None,
             notifications: vec![],
             cluster: Cluster {
                 name: "b".into(),
@@ -112,26 +114,6 @@ fn cluster_b() {
 #[track_caller]
 fn check(text: &str, expected: Config) {
     let (config, notices) = parse(text, None).unwrap();
-    let own = format!("clusterMetadata.clusterInformation.{}.rpcName", expected.cluster.name);
     assert_eq!(config, expected);
-    let paths: Vec<_> = notices.iter().map(|notice| notice.path.as_str()).collect();
-    assert_eq!(
-        paths,
-        [
-            "global.membership.maxJoinDuration",
-            "global.membership.broadcastAddress",
-            "services.frontend.rpc.membershipPort",
-            "services.history.rpc.grpcPort",
-            "services.history.rpc.membershipPort",
-            "services.history.rpc.bindOnLocalHost",
-            "services.matching.rpc.grpcPort",
-            "services.matching.rpc.membershipPort",
-            "services.matching.rpc.bindOnLocalHost",
-            "services.worker.rpc.grpcPort",
-            "services.worker.rpc.membershipPort",
-            "services.worker.rpc.bindOnLocalHost",
-            &own,
-        ]
-    );
-    assert!(notices.iter().all(|notice| notice.text.starts_with("has no effect: ")), "{notices:?}");
+    assert!(notices.is_empty(), "{notices:?}");
 }

@@ -146,8 +146,10 @@ impl Failovers {
     fn rpo(&self) -> String {
         let (tasks, from) = (self.entries.iter().map(|it| it.late_tasks).sum::<i64>(), &self.entries[0].from_cluster);
         let span = |it: &FailoverEntry| Some(Timestamp::from(it.last_late_write?).since(it.first_late_write?.into()));
-        match self.entries.iter().filter_map(span).max() {
-            _ if self.entries.iter().any(|it| !it.is_settled) => format!("unknown until {from} is back"),
+        match self.entries.iter().filter(|it| !it.is_lossless).filter_map(span).max() {
+            _ if self.entries.iter().any(|it| !it.is_settled && !it.is_lossless) => {
+                format!("unknown until {from} is back")
+            }
             Some(span) if !self.is_graceful() => format!(
                 "{} of writes: {} arrived late",
                 format_duration(span),

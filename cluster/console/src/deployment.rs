@@ -1,10 +1,15 @@
 //! The state of the deployment as this cluster sees it, which several pages show.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use cli::time::format_duration;
 use proto::{
     meridian::{
-        doctor::v1::{DiagnoseRequest, Finding, Severity, doctor_service_client::DoctorServiceClient},
+        doctor::v1::{
+            Availability, ClusterHealth, ClusterState, DiagnoseRequest, Finding, NamespaceHealth,
+            doctor_service_client::DoctorServiceClient,
+        },
         quorum::v1::{GetQuorumRequest, GetQuorumResponse, Governed, quorum_service_client::QuorumServiceClient},
         status::v1::{
             GetReplicationStatusRequest, GetReplicationStatusResponse, PeerStatus,
@@ -29,6 +34,9 @@ pub(super) struct Deployment {
     pub(super) quorum: GetQuorumResponse,
     /// What is wrong now, the most severe first.
     pub(super) findings: Vec<Finding>,
+    pub(super) headline: String,
+    clusters: Vec<ClusterHealth>,
+    namespaces: BTreeMap<String, NamespaceHealth>,
 }
 
 /// A namespace and its clusters.
@@ -46,9 +54,20 @@ impl Deployment {
         let diagnosis = DoctorServiceClient::new(channel.clone())
             .diagnose(DiagnoseRequest { is_brief: true, max_drill_age: None })
             .await?;
-        let (own, status, findings) =
-            (info.into_inner().cluster_name, status.into_inner(), diagnosis.into_inner().findings);
-        Ok(Self { own, status, findings, quorum: quorum(channel).await })
+        let diagnosis = diagnosis.into_inner();
+        Ok(Self {
+            own: info.into_inner().cluster_name,
+            status: status.into_inner(),
+            quorum: quorum(channel).await,
+            findings: diagnosis.findings,
+            headline: diagnosis.headline,
+            clusters: diagnosis.clusters,
+            namespaces: diagnosis.namespaces.into_iter().map(|it| (it.name.clone(), it)).collect(),
+        })
+    }
+
+    pub(super) fn cluster(&self, name: &str) -> Option<&ClusterHealth> {
+        self.clusters.iter().find(|it| it.name == name)
     }
 
     pub(super) fn peer(&self, cluster: &str) -> Option<&PeerStatus> {
@@ -62,7 +81,12 @@ impl Deployment {
             _ if cluster == self.own => (Level::Good, "this cluster".into()),
             _ if is_disabled => (Level::Warning, "disconnected".into()),
             None => (Level::Warning, "status unknown".into()),
-            Some(peer) if !peer.connected => (Level::Critical, "unreachable".into()),
+            Some(peer) if !peer.connected => {
+                match self.cluster(cluster).map(ClusterHealth::state).unwrap_or_default() {
+                    ClusterState::Unspecified => (Level::Critical, "unreachable".into()),
+                    _ => (Level::Warning, "not replicating".into()),
+                }
+            }
             Some(peer) if 0 < peer.seeding_namespaces || peer.has_gap => (Level::Warning, "resyncing".into()),
             Some(peer) if peer.lag_events == 0 => (Level::Good, "up to date".into()),
             Some(peer) => {
@@ -74,16 +98,20 @@ impl Deployment {
 
     /// How long a cluster has been silent, if it is unreachable.
     pub(super) fn silence(&self, cluster: &str) -> Option<String> {
-        let heard = self.peer(cluster).filter(|peer| !peer.connected)?.last_heard;
+        let heard = self.cluster(cluster).filter(|it| it.state() == ClusterState::Unspecified)?.last_answer;
         Some(heard.map_or_else(
             || format!("not heard since {} started", self.own),
             |ago| format!("last heard {} ago", format_duration(duration(Some(&ago)))),
         ))
     }
 
-    /// Why a namespace's callers are not served.
-    pub(super) fn outage(&self, namespace: &String) -> Option<&Finding> {
-        self.findings.iter().find(|it| it.severity() == Severity::Critical && it.namespaces.contains(namespace))
+    /// Whether a namespace is served, as a word, and why not.
+    pub(super) fn availability(&self, namespace: &str) -> (Level, &'static str, String) {
+        match self.namespaces.get(namespace).map(|it| (it.availability(), it.reason.clone())).unwrap_or_default() {
+            (Availability::Served, reason) => (Level::Good, "served", reason),
+            (Availability::Unspecified, reason) => (Level::Warning, "unknown", reason),
+            (Availability::NotServed, reason) => (Level::Critical, "down", reason),
+        }
     }
 }
 

@@ -53,6 +53,12 @@ pub(super) async fn plan(channel: UserChannel, name: &str, to: &str) -> Result<V
     let unreplicated = plan.exposure.unwrap_or_default();
     let loss = match &plan.outage {
         Some(_) => format!("{} does not respond, so the data loss (RPO) in {to} is unknown", plan.from_cluster),
+        None if unreplicated.is_unconfirmed => {
+            format!("the data loss (RPO) is {}", cli::evacuation::unconfirmed(to, unreplicated))
+        }
+        None if unreplicated.events == 0 && plan.missing.iter().any(|it| it.blocks_handover) => {
+            format!("the data loss (RPO) is unknown, because {to} is not ready")
+        }
         None if unreplicated.events == 0 && !unreplicated.at_least => format!("{to} has all data (RPO 0)"),
         None => {
             let age = format_duration(duration(unreplicated.age.as_ref()));

@@ -20,6 +20,7 @@ mod operations;
 mod overview;
 mod policies;
 mod runs;
+mod usage;
 mod view;
 
 use std::{borrow::Cow, convert::Infallible, sync::Arc, time::Duration};
@@ -205,6 +206,7 @@ impl Console {
             ["clusters", name, action @ ("evacuate" | "failback")] => {
                 evacuations::plan(channel, name, action, page_request).await
             }
+            ["usage"] => usage::show(channel).await,
             ["migrations"] => migrations::show(channel).await,
             ["drill-plan"] => drills::plan(channel, page_request).await,
             ["namespaces", name] => namespaces::show(channel, name).await,

@@ -10,7 +10,7 @@ use super::{
     deployment::{Deployment, Placement, describe, governed},
     overview::Findings,
     policies,
-    view::{View, render},
+    view::{Level, View, render},
 };
 
 #[derive(Template)]
@@ -19,7 +19,8 @@ struct Namespace {
     name: String,
     active: String,
     others: Vec<String>,
-    is_down: bool,
+    /// Set unless it is served.
+    outage: Option<(Level, &'static str, String)>,
     findings: String,
     failover_version: i64,
     group: Option<String>,
@@ -42,7 +43,7 @@ pub(super) async fn show(channel: UserChannel, name: &str) -> Result<View, Statu
     let policy =
         seen.as_ref().map(|seen| governed(&seen.quorum, &name).and_then(|it| it.policy.clone()).unwrap_or_default());
     let page = Namespace {
-        is_down: seen.is_some_and(|seen| seen.outage(&name).is_some()),
+        outage: seen.map(|seen| seen.availability(&name)).filter(|it| it.0 != Level::Good),
         findings: render(&Findings(&findings))?,
         failover_version: described.failover_version,
         group: described.namespace_info.as_ref().and_then(|info| GroupMembership::of(&info.data)).map(|it| it.group),

@@ -3,7 +3,10 @@
 use askama::Template;
 use cli::{plural, time::format_duration};
 use proto::meridian::{
-    doctor::v1::{DiagnoseRequest, Finding, Remedy, Severity, doctor_service_client::DoctorServiceClient},
+    doctor::v1::{
+        ClusterHealth, ClusterState, DiagnoseRequest, Finding, Remedy, Severity,
+        doctor_service_client::DoctorServiceClient,
+    },
     evacuation::v1::{Evacuations, ListEvacuationsRequest, evacuation_service_client::EvacuationServiceClient},
     quorum::v1::{GetQuorumResponse, Mode, Policy},
 };
@@ -41,13 +44,13 @@ struct Overview<'a> {
 struct Details {
     text: String,
     can_evacuate: bool,
+    can_fail_back: bool,
     was_evacuated: bool,
 }
 
 struct Row<'a> {
     namespace: &'a Placement,
-    /// Set if it is down: since when, if that is known.
-    outage: Option<String>,
+    availability: (Level, &'static str, String),
     mode: Mode,
 }
 
@@ -85,13 +88,13 @@ pub(super) async fn show(
         EvacuationServiceClient::new(channel).list_evacuations(ListEvacuationsRequest {}).await?.into_inner();
     let rows = all.iter().filter(|it| it.name.contains(filter)).map(|namespace| Row {
         namespace,
-        outage: seen.outage(&namespace.name).map(|_| seen.silence(&namespace.active).unwrap_or_default()),
+        availability: seen.availability(&namespace.name),
         mode: governed(&seen.quorum, &namespace.name)
             .and_then(|it| it.policy.as_ref())
             .map_or(Mode::Unspecified, Policy::mode),
     });
     let mut rows = Vec::from_iter(rows);
-    rows.sort_by_key(|row| row.outage.is_none());
+    rows.sort_by_key(|row| std::cmp::Reverse(row.availability.0));
     let sites = sites(&seen, &evacuations);
     let overview = Overview {
         verdict: verdict(&seen, &all),
@@ -110,14 +113,8 @@ pub(super) async fn show(
 }
 
 fn verdict(seen: &Deployment, all: &[Placement]) -> (Level, String) {
-    let down = all.iter().filter(|it| seen.outage(&it.name).is_some()).count();
-    let lost = seen.findings.iter().filter(|it| it.check == "peers" && it.severity() == Severity::Critical);
-    let lost: String = lost.map(|it| format!("Cluster {} is down. ", it.cluster)).collect();
-    match (down, seen.findings.len()) {
-        (0, 0) => (Level::Good, format!("Nothing is down: {} served.", plural(all.len(), "namespace"))),
-        (0, count) => (Level::Warning, format!("All namespaces are served, with {}.", plural(count, "warning"))),
-        _ => (Level::Critical, format!("{lost}Not served: {down} of {}.", plural(all.len(), "namespace"))),
-    }
+    let levels = seen.findings.iter().map(Findings::level).chain(all.iter().map(|it| seen.availability(&it.name).0));
+    (levels.max().unwrap_or(Level::Good), seen.headline.clone())
 }
 
 /// The clusters, starting with this one, and the witnesses.
@@ -126,10 +123,11 @@ fn sites(seen: &Deployment, evacuations: &Evacuations) -> Vec<Site> {
     let clusters = [&seen.own].into_iter().chain(others).map(|name| {
         let is_evacuated = evacuations.by_cluster.get(name).is_some_and(|it| it.is_cluster_evacuated);
         let has_fault = seen.quorum.members.iter().any(|it| it.name == *name && !it.trouble.is_empty());
-        let (level, state) = match seen.link(name) {
-            (Level::Critical, _) => (Level::Critical, "down"),
-            _ if has_fault => (Level::Critical, "faulty"),
-            _ if seen.peer(name).is_none() && *name != seen.own => (Level::Warning, "unknown"),
+        let (level, state) = match seen.cluster(name).map(ClusterHealth::state) {
+            None => (Level::Warning, "unknown"),
+            Some(ClusterState::Unspecified) => (Level::Critical, "silent"),
+            Some(ClusterState::OtherDatabase) => (Level::Critical, "other data"),
+            Some(state) if has_fault || state == ClusterState::Faulty => (Level::Critical, "faulty"),
             _ if is_evacuated => (Level::Warning, "evacuated"),
             _ => (Level::Good, "up"),
         };
@@ -151,8 +149,8 @@ fn sites(seen: &Deployment, evacuations: &Evacuations) -> Vec<Site> {
             .map(|ago| duration(Some(&ago)));
         let (level, state, link) = match heard {
             Some(ago) if ago.as_secs() < MAX_SILENCE_SECONDS => (Level::Good, "up", "voting".to_owned()),
-            Some(ago) => (Level::Critical, "down", format!("silent {}", format_duration(ago))),
-            None => (Level::Critical, "down", "silent".to_owned()),
+            Some(ago) => (Level::Critical, "silent", format!("heard {} ago", format_duration(ago))),
+            None => (Level::Critical, "silent", "unreachable".to_owned()),
         };
         Site { name: witness.name.clone(), is_witness: true, level, state: state.into(), link: Some((level, link)) }
     });
@@ -174,7 +172,8 @@ fn details(site: &Site, seen: &Deployment, all: &[Placement], evacuations: &Evac
     ];
     Details {
         text: Vec::from_iter(parts.into_iter().flatten()).join(", "),
-        can_evacuate: temporal.is_none() && active.iter().any(|it| !it.standbys.is_empty()),
+        can_evacuate: seen.cluster(name).is_some_and(|it| it.can_evacuate),
+        can_fail_back: seen.cluster(name).is_some_and(|it| it.can_fail_back),
         was_evacuated: evacuations.by_cluster.contains_key(name),
     }
 }

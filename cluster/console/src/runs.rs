@@ -6,6 +6,7 @@ use cli::{
     divergence::{Caveat, Conflict, ExpiredBranch, MAX_REPORT_BYTES, Run, Totals},
     time::format_timestamp,
     tree::{Item, Tree, VersionHistory},
+    workflow_pending::Pending,
 };
 use proto::{
     meridian::divergence::v1::{
@@ -106,6 +107,7 @@ struct Page {
     status: String,
     began: String,
     run: Run,
+    pending: Pending,
     tree: String,
     picture: String,
     web_ui: Option<String>,
@@ -188,6 +190,7 @@ async fn run(
     let request = DescribeWorkflowExecutionRequest { namespace: namespace.to_owned(), execution };
     let described =
         WorkflowServiceClient::new(channel.clone()).describe_workflow_execution(local(request)).await?.into_inner();
+    let pending = Pending::of(cli::Transport::new(channel.clone()), namespace, &described).await;
     let info = described.workflow_execution_info.unwrap_or_default();
     let (status, began) = (status(&info), began(&info));
     let request = DescribeDivergenceRequest {
@@ -203,6 +206,7 @@ async fn run(
         kind: info.r#type.map(|kind| kind.name).unwrap_or_default(),
         status,
         began,
+        pending,
         tree: Tree { current: 0, branches: &branches }.to_string(),
         picture: render(&Branches::of(&branches))?,
         web_ui: web_ui.map(|url| format!("{url}/{}/{}/history", encoded(&workflow_id), encoded(&run.run_id))),
@@ -256,6 +260,7 @@ mod tests {
             tree: none(),
             picture: none(),
             web_ui: None,
+            pending: Pending { waits: Vec::new() },
         };
         let page = page.render().unwrap();
         assert!(!page.contains("<script") && page.contains("script") && page.contains("not listed: 1."), "{page}");

@@ -66,9 +66,10 @@ struct Layout<'a> {
     links: &'a [(&'static str, &'static str)],
 }
 
-const LINKS: [(&str, &str); 8] = [
+const LINKS: [(&str, &str); 9] = [
     ("/console", "Overview"),
     ("/console/charts", "Charts"),
+    ("/console/usage", "Usage"),
     ("/console/doctor", "Doctor"),
     ("/console/drills", "Drills"),
     ("/console/migrations", "Migrations"),

@@ -32,6 +32,7 @@ use crate::{
     long_polls::LongPolls,
     metrics::Meter,
     namespaces::Namespaces,
+    outlook::Outlooks,
     polled_queues::PolledQueues,
     rates::{Limits, RateLimiter},
     redirection_policy::Policy,
@@ -128,6 +129,8 @@ pub struct Parts {
 #[derive(Clone)]
 pub struct Frontend {
     parts: Arc<Parts>,
+    /// What the cluster's health means for each namespace. Whoever monitors it sets them.
+    pub outlooks: Outlooks,
     pub(crate) long_polls: LongPolls,
     pub(crate) rates: RateLimiter,
     pub(crate) refused_workers: RefusedWorkers,
@@ -152,6 +155,7 @@ impl Frontend {
         let incarnation = (parts.uuids)();
         Self {
             parts: Arc::new(parts),
+            outlooks: Outlooks::default(),
             long_polls,
             rates: RateLimiter::default(),
             refused_workers: RefusedWorkers::default(),

@@ -36,7 +36,7 @@ impl Frontend {
             Err(Failure::Unavailable(_) | Failure::ResourceExhausted { .. }) => Outcome::IsBusy(true),
             Err(Failure::NotFound(_) | Failure::NotActive { .. }) => Outcome::IsStale(true),
             Err(failure) => {
-                tracing::warn!(?failure, ?run, "a task could not be started");
+                crate::handlers::poll::log_start_failure(&run, failure);
                 Outcome::IsStale(true)
             }
         };

@@ -38,6 +38,8 @@ mod deployments;
 mod rule_compiler;
 mod workers;
 
+mod outlook;
+
 mod frontend;
 mod long_polls;
 pub mod metrics;
@@ -56,6 +58,7 @@ mod batches;
 pub mod capabilities;
 #[cfg(test)]
 mod fake;
+mod holding;
 mod internal;
 mod nexus;
 mod permission;
@@ -73,6 +76,7 @@ pub use crate::{
     middleware::{AuthLayer, AuthMiddleware},
     namespaces::{Namespaces, Registry},
     nexus::NexusCaller,
+    outlook::{Outlook, Outlooks},
     permission::Subject,
     rates::Limits,
     redirection_policy::Policy,

@@ -30,8 +30,9 @@ use crate::{
     frontend::Frontend,
     handlers,
     metrics::UNKNOWN,
+    outlook::Outlook,
     rates::{self, CallClass},
-    redirection::{check_namespace_id, failover_in_progress},
+    redirection::{Undelivered, check_namespace_id, failover_in_progress},
     rpc::{ClusterRouting, HostRouting, Rpc, Scope},
     rpcs::handler_of,
     tokens, versions,
@@ -118,13 +119,22 @@ impl Frontend {
         }
     }
 
-    /// Serves a call in the cluster where it belongs. Clusters may disagree about which one that is, so there are two
-    /// attempts: the second goes to the cluster that the first one named. If another cluster has newer information,
-    /// this one waits briefly for it.
+    /// Serves a call in the cluster where it belongs.
     pub(crate) async fn route_to_cluster(&self, caller: &Caller, namespace: &Arc<Namespace>) -> Result<Bytes, Error> {
         if caller.rpc.cluster_routing == ClusterRouting::Both {
             return self.serve_locally(caller, namespace).await;
         }
+        match self.forwarding_target(caller, namespace).and_then(|_| self.outlooks.of(namespace.id)) {
+            Some(Outlook::Automatic | Outlook::FailingOver) => {
+                Box::pin(self.route_across_takeover(caller, namespace)).await
+            }
+            Some(Outlook::Unavailable) | None => self.route_once(caller, namespace).await,
+        }
+    }
+
+    /// Clusters may disagree about where a call belongs, so there are two attempts: the second goes to the cluster that
+    /// the first one named. If another cluster has newer information, this one waits briefly for it.
+    pub(crate) async fn route_once(&self, caller: &Caller, namespace: &Arc<Namespace>) -> Result<Bytes, Error> {
         let mut target = self.forwarding_target(caller, namespace);
         let mut is_named_active = false;
         for _ in 0..2 {
@@ -143,8 +153,7 @@ impl Frontend {
         Err(failover_in_progress(&namespace.name))
     }
 
-    /// Forwards a call, and abandons it shortly after the namespace fails over from that cluster. A frozen machine
-    /// keeps its connections open for half a minute, and the caller would otherwise wait that long.
+    /// Forwards a call, and abandons it shortly after the namespace fails over from that cluster.
     async fn forward_while_active(
         &self,
         caller: &Caller,
@@ -164,7 +173,7 @@ impl Frontend {
             response = self.forward(caller, cluster, namespace.id) => response.map_err(Error::from),
             Some(()) = failed_over => {
                 let text = format!("cluster {cluster} does not respond, and the namespace has failed over from it; try again");
-                Err(Failure::Unavailable(text).into())
+                Err(Undelivered::NoResponse.status(text).into())
             }
         }
     }
@@ -238,6 +247,9 @@ impl Frontend {
             self.await_lease(namespace).await?;
         }
         let response = response.await?;
+        if caller.rpc.is_poll && response.is_empty() {
+            return Ok(response);
+        }
         // If another cluster has taken over meanwhile, the caller must not rely on what this one wrote.
         // A started task would be lost, so it waits out a short lapse.
         let checked = if caller.rpc.is_poll { self.await_lease(namespace).await } else { self.check_lease(namespace) };

@@ -4,7 +4,7 @@
 //! and the receiving cluster does not forward it again. So no call loops while clusters disagree about which one is
 //! active.
 
-use std::time::Duration;
+use std::{fmt, iter::successors, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use config::Setting;
@@ -139,10 +139,41 @@ fn relay_status(cluster: &ClusterName, status: Status) -> Status {
     relayed
 }
 
-fn unreachable(cluster: &ClusterName, cause: &impl std::error::Error) -> Status {
-    tracing::warn!(%cluster, %cause, "failed to forward a call");
-    Status::unavailable(format!("cluster {cluster}, where the namespace is active, is unreachable"))
+fn unreachable(cluster: &ClusterName, cause: &Status) -> Status {
+    tracing::warn!(%cluster, cause = cause.message(), "failed to forward a call");
+    let mut causes = successors(std::error::Error::source(cause), |it| it.source());
+    let how =
+        if causes.any(|it| it.is::<tonic::ConnectError>()) { Undelivered::NotSent } else { Undelivered::NoResponse };
+    how.status(format!("cluster {cluster}, where the namespace is active, is unreachable"))
 }
+
+/// Why a forwarded call has no response of the other cluster. It is the source of the call's status.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum Undelivered {
+    /// There was no connection, so the call had no effect.
+    NotSent,
+    NoResponse,
+}
+
+impl Undelivered {
+    pub(crate) fn status(self, text: String) -> Status {
+        let mut status = Status::unavailable(text);
+        status.set_source(Arc::new(self));
+        status
+    }
+
+    pub(crate) fn of(status: &Status) -> Option<Self> {
+        std::error::Error::source(status)?.downcast_ref().copied()
+    }
+}
+
+impl fmt::Display for Undelivered {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(if *self == Self::NotSent { "not sent" } else { "no response" })
+    }
+}
+
+impl std::error::Error for Undelivered {}
 
 /// The largest timeout, in seconds, that fits into the header.
 const MAX_TIMEOUT: Duration = Duration::from_secs(99_999_999);

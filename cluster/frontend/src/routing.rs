@@ -113,7 +113,7 @@ impl Frontend {
                 tracing::debug!(
                     host = host.member().address,
                     method = caller.rpc.name,
-                    trouble = ?error,
+                    trouble = %error,
                     "retrying a forwarded call"
                 );
                 Err(Error::Refused(Failure::ShardMoved))

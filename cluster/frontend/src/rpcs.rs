@@ -437,11 +437,19 @@ pub(crate) static OTHERS: [Service; 21] = {
         },
         Service {
             name: "meridian.doctor.v1.DoctorService",
-            rows: &[local("Diagnose", Cluster, READ), local("GetFacts", Cluster, READ).and_peers()],
+            rows: &[
+                local("Diagnose", Cluster, READ),
+                local("GetFacts", Cluster, READ).and_peers(),
+                local("GetHeartbeat", Cluster, READ).and_peers(),
+            ],
         },
         Service {
             name: "meridian.timeline.v1.TimelineService",
-            rows: &[local("ListSamples", Cluster, READ), local("ListFailovers", Cluster, READ)],
+            rows: &[
+                local("ListSamples", Cluster, READ),
+                local("ListFailovers", Cluster, READ),
+                local("GetUsage", Cluster, READ),
+            ],
         },
         Service {
             name: "meridian.documents.v1.DocumentService",

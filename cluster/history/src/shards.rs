@@ -166,7 +166,11 @@ impl Shards {
         state.panics.insert(id, panics);
         state.panic_count += 1;
         drop(state);
-        tracing::error!(shard = id.0, backoff = ?panics.restart - Instant::now(), "a shard panicked and will restart");
+        tracing::error!(
+            shard = id.0,
+            backoff_seconds = (panics.restart - Instant::now()).as_secs_f64(),
+            "a shard panicked and will restart"
+        );
         let myself = self.myself.clone();
         (self.ports.spawn)(Box::pin(async move {
             sleep_until(panics.restart).await;

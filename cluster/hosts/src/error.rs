@@ -18,6 +18,17 @@ pub enum HostCallError {
     Lost,
 }
 
+impl std::fmt::Display for HostCallError {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(match self {
+            Self::Refused(status) => status.message(),
+            Self::Moved => "it is not the owner",
+            Self::NotReached => "it is unreachable",
+            Self::Lost => "no response",
+        })
+    }
+}
+
 impl HostCallError {
     /// Classifies the status of a failed call.
     #[must_use]

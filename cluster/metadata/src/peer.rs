@@ -76,7 +76,7 @@ pub struct Peer {
     /// The shared channel to it. Its calls carry no API key of this cluster.
     pub channel: PeerChannel,
     /// The same channel, without signing.
-    pub(crate) unsigned: Pool,
+    pub unsigned: Pool,
     /// For this cluster's own calls.
     pub(crate) signature: Signature,
     /// The identity that this cluster sends with every call.
@@ -96,7 +96,8 @@ pub struct TemporalPeer {
 
 impl Peer {
     /// A channel for admin calls without an introduction.
-    pub(crate) fn admin_channel(&self) -> PeerChannel {
+    #[must_use]
+    pub fn admin_channel(&self) -> PeerChannel {
         PeerChannel::new(self.unsigned.clone(), self.signature.clone())
     }
 

@@ -205,9 +205,15 @@ impl Routings {
 
     async fn merge(&self, id: &str, theirs: Record) -> Result<Option<NamespaceId>, Status> {
         let Some(namespace) = self.shared(id) else { return Ok(None) };
+        let name = self.0.namespaces.get_by_id(namespace).map(|it| it.name.clone());
         let merge = move |ours: &mut Record| {
             for Overridden { field, cluster } in routing::merge(ours, theirs.clone()) {
-                tracing::warn!(%namespace, field, cluster, "a change of task routing was overridden by one in another cluster");
+                tracing::warn!(
+                    namespace = name,
+                    field,
+                    cluster,
+                    "a change of task routing was overridden by one in another cluster"
+                );
             }
             Ok(())
         };

@@ -1,5 +1,7 @@
 //! The human-readable journal of decisions.
 
+use std::fmt;
+
 use replicator_types::{
     time::Timestamp,
     version::{ClusterName, FailoverVersion},
@@ -52,6 +54,23 @@ pub enum Kind {
     Advised(ClusterName),
     /// The only current copy is lost. The namespace waits for it, or for a forced failover, such as to this cluster.
     Blocked(ClusterName),
+}
+
+impl fmt::Display for Kind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::FailedOver { from, to, version } => write!(f, "failover from {from} to {to}, at version {version}"),
+            Self::Policy => f.write_str("new policy"),
+            Self::Paused => f.write_str("paused"),
+            Self::Resumed => f.write_str("resumed"),
+            Self::Joined => f.write_str("joined"),
+            Self::Left => f.write_str("left"),
+            Self::SyncReplicaSet(cluster) => write!(f, "{cluster} is the synchronous replica"),
+            Self::SyncReplicaCleared => f.write_str("no synchronous replica"),
+            Self::Advised(to) => write!(f, "failover to {to} recommended"),
+            Self::Blocked(to) => write!(f, "failover to {to} needs force"),
+        }
+    }
 }
 
 /// How many journal entries are kept.

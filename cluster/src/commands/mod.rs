@@ -35,6 +35,8 @@ pub enum Command {
     Dev(Box<dev::Dev>),
     /// Run two regions and a witness with a workload, and break them from the console or the keyboard.
     Demo(demo::Demo),
+    /// Write the configuration and certificates of a new deployment: a folder for each place.
+    Init(Box<cli::setup::Init>),
     /// Run a cluster, or some of its services, from a configuration file.
     Server(server::Server),
     /// Run a witness: a quorum member without a cluster.

@@ -42,7 +42,7 @@ impl Takeover {
             _ => HandoverResult::Overtaken,
         };
         let reason = outcome.1.unwrap_or_default();
-        tracing::info!(namespace = before.name, from = %before.active, ?result, reason, "handover from Temporal finished");
+        tracing::info!(namespace = before.name, from = %before.active, active = %now.active, reason, "handover from Temporal finished");
         self.report(Stage::Ended(HandoverEnded {
             result: result.into(),
             active_cluster: now.active.to_string(),

@@ -10,7 +10,11 @@ use std::{
 };
 
 use metadata::Metadata;
-use proto::meridian::timeline::v1::{FailoverEntry, FailoverLog};
+use proto::meridian::{
+    doctor::v1::ClusterState,
+    timeline::v1::{FailoverEntry, FailoverLog},
+};
+use quorum::{Decisions, journal::Kind};
 use replicator::{
     ids::{ClusterId, NamespaceId},
     io::Report,
@@ -24,6 +28,7 @@ use tokio::{
 };
 use tracing::warn;
 
+use super::quorum_member::{Author, Quorum};
 use crate::{
     operations::status::Lags,
     ports::{Clock, Spawner},
@@ -56,11 +61,27 @@ fn merge(one: FailoverEntry, other: &FailoverEntry) -> FailoverEntry {
         writes_paused: longer([one.writes_paused, other.writes_paused]),
         outage: longer([one.outage, other.outage]),
         is_settled: one.is_settled || other.is_settled,
+        is_automatic: one.is_automatic || other.is_automatic,
+        is_lossless: one.is_lossless || other.is_lossless,
         late_tasks: one.late_tasks.max(other.late_tasks),
         first_late_write: times([one.first_late_write, other.first_late_write]).min().map(Into::into),
         last_late_write: times([one.last_late_write, other.last_late_write]).max().map(Into::into),
         from_cluster: one.from_cluster.clone().max(other.from_cluster.clone()),
         ..one
+    }
+}
+
+/// Notes whether the quorum made a failover because of a fault, and whether its rules excluded a loss.
+fn add_decision(entry: &mut FailoverEntry, decisions: &Decisions) {
+    let is_this = |kind: &Kind| matches!(kind, Kind::FailedOver { version, .. } if version.0 == entry.failover_version);
+    let decided = decisions.journal.iter().rfind(|it| it.subject == entry.namespace && is_this(&it.kind));
+    let governed = decisions.namespaces.values().find(|it| it.name == entry.namespace);
+    if let Some(policy) =
+        decided.filter(|it| it.requester == Author::quorum().as_str()).and(governed).map(|it| &it.policy)
+    {
+        entry.is_automatic =
+            !policy.fails_back || policy.order.first().is_none_or(|it| it.as_str() != entry.to_cluster);
+        entry.is_lossless = policy.is_lossless() && decisions.has_in_sync_sets();
     }
 }
 
@@ -101,7 +122,7 @@ impl FailoverRecorder {
     }
 
     /// Starts recording the failovers to this cluster.
-    pub(crate) async fn start(&self, lags: Lags, spawn: &Spawner) {
+    pub(crate) async fn start(&self, lags: Lags, quorum: Quorum, spawn: &Spawner) {
         let recorder = self.clone();
         self.metadata.namespaces().listen(Box::new(move |namespace| recorder.on_namespace(namespace))).await;
         let recorder = self.clone();
@@ -112,7 +133,7 @@ impl FailoverRecorder {
                     timeout(if is_idle { Duration::MAX } else { CHECK_INTERVAL }, recorder.has_news.notified()).await;
                 // An evacuation brings hundreds.
                 sleep(BATCH_DELAY).await;
-                recorder.store(&lags).await;
+                recorder.store(&lags, &quorum.decisions()).await;
             }
         }));
     }
@@ -125,15 +146,6 @@ impl FailoverRecorder {
     /// Exchanges the log with the peers that respond promptly.
     pub(crate) async fn synchronize(&self) {
         self.document.synchronize().await;
-    }
-
-    /// The namespaces whose last failover took them from a cluster while it was unreachable.
-    pub(crate) fn taken_from(&self, cluster: &str) -> Vec<String> {
-        let log = self.get();
-        let last = BTreeMap::from_iter(log.entries.iter().map(|entry| (&entry.namespace, entry)));
-        let is_taken =
-            |it: &&FailoverEntry| it.from_cluster == cluster && it.outage.is_some() && it.writes_paused.is_none();
-        last.into_values().filter(is_taken).map(|entry| entry.namespace.clone()).collect()
     }
 
     /// Records a handover from this cluster.
@@ -196,16 +208,21 @@ impl FailoverRecorder {
     }
 
     /// Stores the new entries and counts, and notes which sources have sent everything.
-    async fn store(&self, lags: &Lags) {
+    async fn store(&self, lags: &Lags, decisions: &Decisions) {
         let peers = lags.by_peer().await;
         let contact = |entry: &FailoverEntry| peers.get(entry.from_cluster.as_str()).and_then(|lag| lag.contact);
         let mut entries = std::mem::take(&mut self.lock().unstored);
         for entry in entries.iter_mut().filter(|entry| entry.writes_paused.is_none()) {
+            add_decision(entry, decisions);
             // Without any contact since this cluster started, the outage has lasted for an unknown time.
-            let since = |last| entry.time.map_or(Duration::ZERO, |time| Timestamp::from(time).since(last));
-            let outage =
-                contact(entry).map_or(Some(Duration::ZERO), |it| (!it.is_open).then(|| since(it.last_contact)));
-            entry.outage = outage.map(proto_duration);
+            let source = peers.get(entry.from_cluster.as_str()).map(|lag| lag.heartbeats.clone()).unwrap_or_default();
+            // Nor is the age of a fault known that the source reports itself.
+            let silence = source
+                .last_answer
+                .filter(|_| source.state() != ClusterState::Faulty)
+                .unwrap_or_default()
+                .saturating_sub(lags.age(entry.time.map(Timestamp::from)));
+            entry.outage = entry.outage.or((!source.is_punctual()).then(|| proto_duration(silence)));
         }
         let (mut late, awaited) = (Vec::new(), self.lock().unsettled.clone());
         for (id, (_, entry)) in awaited {

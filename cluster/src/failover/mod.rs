@@ -47,7 +47,10 @@ use self::{
     requirements::Waivers,
     routing::{Hops, is_misrouted, misrouted},
 };
-use crate::operations::{Operations, migration::Source};
+use crate::{
+    network::heartbeats::is_unreachable,
+    operations::{Operations, doctor::Monitor, migration::Source},
+};
 
 /// Implements the service. Clones share all state.
 #[derive(Clone)]
@@ -57,6 +60,7 @@ pub(crate) struct Failovers {
     pub(crate) hosts: Option<Hosts>,
     /// Copies runs from Temporal.
     pub(crate) operations: Arc<Operations>,
+    pub(crate) monitor: Monitor,
 }
 
 impl Failovers {
@@ -264,6 +268,15 @@ impl Failovers {
         if let Some(source) = self.active_temporal(&namespace) {
             return Ok(Response::new(self.plan_from_temporal(&source, &to, is_urgent).await));
         }
+        if self.contact(&namespace.active).is_some_and(|it| !it.is_answering())
+            && let Some(problem) = self.problem(&namespace.active).await
+        {
+            let mut plan = self.plan_without_active(&namespace, &to, is_urgent).await;
+            if self.contact(&namespace.active).is_some_and(|it| it.has_other_database) {
+                plan.blockers.splice(..plan.blockers.len().min(1), [problem]);
+            }
+            return Ok(Response::new(plan));
+        }
         let ask = async {
             self.driver.metadata.check_name(&namespace, &namespace.active).await?;
             active.plan_failover(forwarded(request)).await
@@ -275,7 +288,7 @@ impl Failovers {
         };
         match response {
             Some(Ok(response)) => Ok(response),
-            Some(Err(status)) if is_misrouted(&status) && !is_urgent || !outage::is_unreachable(&status) => Err(status),
+            Some(Err(status)) if is_misrouted(&status) && !is_urgent || !is_unreachable(&status) => Err(status),
             Some(Err(_)) | None => Ok(Response::new(self.plan_without_active(&namespace, &to, is_urgent).await)),
         }
     }

@@ -8,21 +8,28 @@ use proto::meridian::failover::v1::{
     Exposure, FailoverPlan, Outage, PlanFailoverRequest, failover_service_client::FailoverServiceClient,
 };
 use proto::temporal::server::api::adminservice::v1::DescribeClusterRequest;
-use replicator::{
-    namespace::Namespace,
-    shard::PeerReplicationStatus,
-    stream::PeerContact,
-    time::{Timestamp, proto_duration},
-    version::ClusterName,
-};
-use tonic::{Code, Status};
+use replicator::{namespace::Namespace, time::proto_duration, version::ClusterName};
 
 use super::{
     Failovers,
     requirements::{self, Takeover, Unmet, Waivers},
 };
+use crate::operations::status::PeerLag;
 
 impl Failovers {
+    /// Why a cluster cannot be relied on, on fresh evidence.
+    pub(super) async fn problem(&self, cluster: &ClusterName) -> Option<String> {
+        match self.driver.metadata.clusters().view().peers.get(cluster) {
+            Some(peer) => self.monitor.heartbeats.refresh(peer).await.problem(cluster.as_str()),
+            None => self.monitor.observe_self().problem(cluster.as_str()),
+        }
+    }
+
+    /// The evidence about a peer, if it is connected.
+    pub(super) fn contact(&self, cluster: &ClusterName) -> Option<health::Contact> {
+        Some(self.monitor.heartbeats.contact(self.driver.metadata.clusters().view().peers.get(cluster)?))
+    }
+
     /// Returns if the cluster does not respond promptly to a probe; otherwise never returns.
     pub(super) async fn until_unresponsive(&self, cluster: &ClusterName) {
         let Some(mut peer) = self.driver.metadata.clusters().view().peers.get(cluster).map(Peer::admin) else { return };
@@ -40,12 +47,10 @@ impl Failovers {
     ) -> FailoverPlan {
         let view = self.driver.metadata.clusters().view();
         if to == view.current() {
-            let lags = self.driver.shards.lags(0).await;
-            let active = view.federation.topology.id_of(&namespace.active);
-            let active_lags = lags.values().flatten().filter(|lag| Some(lag.peer) == active);
+            let lag = self.operations.lags.by_peer().await.remove(namespace.active.as_str());
             let readiness = self.driver.inspector().local(namespace).await;
             let takeover = Takeover { namespace, to, target: &readiness, active: None, waivers: &Waivers::default() };
-            return plan(namespace, to, takeover.unmet(), outage(active_lags, (self.driver.clock)()));
+            return plan(namespace, to, takeover.unmet(), lag.as_ref().map(outage).unwrap_or_default());
         }
         if let Some(peer) = view.peers.get(to) {
             let request =
@@ -61,17 +66,11 @@ impl Failovers {
     }
 }
 
-/// Summarizes what the target cluster's shards have received from the active cluster.
-fn outage<'a>(active_lags: impl Iterator<Item = &'a PeerReplicationStatus>, now: Timestamp) -> Outage {
-    of_contact(active_lags.filter_map(|lag| lag.received).reduce(PeerContact::merge), now)
-}
-
 /// What a cluster has received from a peer.
-pub(super) fn of_contact(contact: Option<PeerContact>, now: Timestamp) -> Outage {
-    let ago = |contact: PeerContact| if contact.is_open { Duration::ZERO } else { now.since(contact.last_contact) };
+pub(super) fn outage(lag: &PeerLag) -> Outage {
     Outage {
-        last_heard: contact.map(|contact| proto_duration(ago(contact))),
-        newest_write: contact.and_then(|contact| contact.newest_task_time).map(Into::into),
+        last_heard: lag.heartbeats.last_answer.map(proto_duration),
+        newest_write: lag.contact.and_then(|contact| contact.newest_task_time).map(Into::into),
     }
 }
 
@@ -94,12 +93,6 @@ fn plan(namespace: &Namespace, to: &ClusterName, unmet: Vec<Unmet>, outage: Outa
         keeps_polls: false,
         missing: requirements::to_wire(unmet, to),
     }
-}
-
-/// Whether a call did not reach the other cluster, or the error is not that cluster's response.
-pub(super) fn is_unreachable(status: &Status) -> bool {
-    let is_lost = matches!(status.code(), Code::Unavailable | Code::DeadlineExceeded | Code::Cancelled);
-    is_lost || std::error::Error::source(status).is_some()
 }
 
 /// How long the active cluster may take to produce a plan. It waits up to three seconds for the target cluster.

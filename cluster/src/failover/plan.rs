@@ -30,6 +30,9 @@ impl Failovers {
         if namespace.replication_state.pause().is_some() {
             blockers.push("a handover is already in progress".to_owned());
         }
+        for cluster in [view.current(), to].into_iter().filter(|it| namespace.is_on(it)) {
+            blockers.extend(self.problem(cluster).await);
+        }
         let per_shard = MAX_COUNTED_TASKS / self.driver.shards.local.shard_count() as usize;
         let lags = self.driver.shards.lags(per_shard.max(MIN_COUNTED_PER_SHARD)).await;
         let peer = view.federation.topology.id_of(to);
@@ -63,7 +66,7 @@ impl Failovers {
             from_cluster: namespace.active.to_string(),
             to_cluster: to.to_string(),
             failover_version: namespace.failover_version.0,
-            exposure: Some(self.unreplicated_message(&total, is_complete)),
+            exposure: Some(self.exposure(to, &total, is_complete)),
             shards,
             blockers,
             missing: requirements::to_wire(unmet, to),
@@ -71,7 +74,19 @@ impl Failovers {
         }
     }
 
-    pub(super) fn unreplicated_message(&self, unreplicated: &Unreplicated, is_complete: bool) -> wire::Exposure {
+    /// What a peer lacks. Its acknowledgements count only while it answers, with the database that made them.
+    pub(super) fn exposure(&self, to: &ClusterName, unreplicated: &Unreplicated, is_complete: bool) -> wire::Exposure {
+        let contact = self.contact(to).unwrap_or_default();
+        let is_unconfirmed = !contact.is_answering();
+        let evidence_age = contact.last_answer.filter(|_| is_unconfirmed).map(proto_duration);
+        wire::Exposure {
+            is_unconfirmed,
+            evidence_age,
+            ..self.unreplicated_message(unreplicated, is_complete && !is_unconfirmed)
+        }
+    }
+
+    fn unreplicated_message(&self, unreplicated: &Unreplicated, is_complete: bool) -> wire::Exposure {
         let age = unreplicated.since.map(|since| (self.driver.clock)().since(since));
         wire::Exposure {
             events: count(unreplicated.events),
@@ -79,6 +94,7 @@ impl Failovers {
             bytes: count(unreplicated.bytes),
             age: Some(proto_duration(age.unwrap_or_default())),
             at_least: !is_complete,
+            ..wire::Exposure::default()
         }
     }
 }

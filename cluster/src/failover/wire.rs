@@ -64,6 +64,18 @@ impl ProgressEncoder {
     }
 }
 
+/// How a handover has ended, for the log.
+pub(super) fn describe_outcome(outcome: &Outcome) -> String {
+    match outcome {
+        Outcome::Completed { version, paused } => {
+            format!("moved at version {version}, after a pause of {} ms", paused.as_millis())
+        }
+        Outcome::Abandoned { reason, .. } => format!("abandoned: {}", describe(reason)),
+        Outcome::TakenBack { version, .. } => format!("taken back at version {version}"),
+        Outcome::Superseded { version } => format!("superseded by version {version}"),
+    }
+}
+
 fn waiting(shards: &BTreeSet<ShardId>) -> Waiting {
     Waiting { shards: shards.iter().map(|shard| shard.0).collect(), reason: String::new() }
 }

@@ -68,12 +68,12 @@ pub async fn run(witness: Witness, listener: TcpListener, overrides: &Overrides)
         match security.frontend.clone() {
             None => {
                 let incoming = TcpIncoming::from(listener).with_nodelay(Some(true));
-                process::serve_grpc(routes, incoming, None, stop, span.clone()).await;
+                process::serve_grpc(routes, incoming, process::GoAway::default(), stop, span.clone()).await;
             }
             Some(server) => {
                 let incoming =
                     security::accept(listener, server, "witness", ports.spawn.clone(), &metrics, span.clone());
-                process::serve_grpc(routes, incoming, None, stop, span.clone()).await;
+                process::serve_grpc(routes, incoming, process::GoAway::default(), stop, span.clone()).await;
             }
         }
     };

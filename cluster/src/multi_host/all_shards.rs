@@ -164,7 +164,7 @@ impl AllShards {
             async move {
                 let response = call_host(&host, message, async |client, request| call(client, request).await).await;
                 let lost = |error| {
-                    tracing::warn!(host = host.member().address, trouble = ?error, "cannot query a host's shards");
+                    tracing::warn!(host = host.member().address, trouble = %error, "cannot query a host's shards");
                 };
                 response.map_err(lost).ok()
             }
@@ -232,7 +232,7 @@ fn send_with_retries<Q, F>(
             match host.await_response(call(client(&host), request)).await {
                 Ok(()) => return,
                 Err(error) => {
-                    tracing::debug!(host = host.member().address, trouble = ?error, "retrying a call to a host")
+                    tracing::debug!(host = host.member().address, trouble = %error, "retrying a call to a host")
                 }
             }
             sleep(RETRY_INTERVAL).await;

@@ -86,7 +86,7 @@ impl Claims {
             async move {
                 let call = async |mut client: HostServiceClient<Channel>, request| client.r#yield(request).await;
                 if let Err(error) = host.call(RELEASE_TIMEOUT, request, call).await {
-                    tracing::info!(host = host.member().address, trouble = ?error, "a host did not release its shards");
+                    tracing::info!(host = host.member().address, trouble = %error, "a host did not release its shards");
                 }
             }
         });

@@ -30,7 +30,7 @@ fn start(spawn: &Spawner, host: Host) -> tokio::sync::oneshot::Receiver<()> {
         let notifying = async {
             let call = async |mut client: HostServiceClient<Channel>, request| client.refresh(request).await;
             while let Err(error) = host.call(NOTIFY_TIMEOUT, RefreshRequest {}, call).await {
-                tracing::info!(host = host.member().address, trouble = ?error, "cannot notify a host of a change; retrying");
+                tracing::info!(host = host.member().address, trouble = %error, "cannot notify a host of a change; retrying");
                 sleep(RETRY_INTERVAL).await;
             }
         };

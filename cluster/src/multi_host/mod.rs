@@ -28,3 +28,12 @@ pub(crate) use self::{
     run_calls::RoutingEndpoint,
     shard_service::LocalShards,
 };
+
+/// Which service the cluster lacks, as a clause.
+pub(crate) fn missing_service(hosts: &hosts::Hosts) -> Option<String> {
+    use hosts::Service::{Frontend, History, Matching};
+
+    let (view, services) = (hosts.view(), [(Frontend, "frontend"), (History, "history"), (Matching, "matching")]);
+    let (_, name) = services.iter().find(|(service, _)| view.members(*service).next().is_none())?;
+    Some(format!("none of its processes runs the {name} service"))
+}

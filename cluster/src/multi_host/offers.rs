@@ -147,7 +147,7 @@ impl OfferSender {
                 match self.host.call(CALL_TIMEOUT, request.clone(), call).await {
                     Ok(response) => break response,
                     Err(error) => {
-                        tracing::debug!(host = self.host.member().address, trouble = ?error, "cannot offer tasks; retrying");
+                        tracing::debug!(host = self.host.member().address, trouble = %error, "cannot offer tasks; retrying");
                         sleep(RETRY_INTERVAL).await;
                     }
                 }

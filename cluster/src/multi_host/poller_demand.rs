@@ -112,7 +112,7 @@ impl DemandAnnouncer {
         let Some(other) = self.others.get_mut(&id) else { return };
         other.is_busy = false;
         if let Err((error, queues)) = outcome {
-            tracing::debug!(host = other.host.member().address, trouble = ?error, "cannot send poller demand; retrying");
+            tracing::debug!(host = other.host.member().address, trouble = %error, "cannot send poller demand; retrying");
             // Whether the host received the update is unknown.
             other.announced.extend(queues.iter().cloned());
             other.pending.extend(queues);

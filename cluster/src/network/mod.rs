@@ -4,6 +4,7 @@ pub(crate) mod access_control;
 pub(crate) mod coalescing;
 pub(crate) mod deadlines;
 pub(crate) mod draining;
+pub(crate) mod heartbeats;
 pub(crate) mod http;
 pub mod listen;
 pub(crate) mod reflection;

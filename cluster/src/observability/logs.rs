@@ -1,11 +1,16 @@
 //! Where log entries are written.
 
-use std::io::{self, IsTerminal};
+use std::{
+    io::{self, IsTerminal},
+    sync::Arc,
+};
 
 use config::{Format, Level, Log};
 use tracing_subscriber::{
     EnvFilter, Layer as _, fmt::writer::BoxMakeWriter, layer::SubscriberExt as _, util::SubscriberInitExt as _,
 };
+
+use super::repeats::LimitedOutput;
 
 /// Sets up logging as configured. Only the first call in a process has an effect.
 pub fn init(log: &Log) {
@@ -45,8 +50,8 @@ fn init_with_tracing(log: &Log, endpoint: &str) {
 /// Where entries go, and whether that is a terminal.
 fn output(log: &Log) -> (BoxMakeWriter, bool) {
     match log.stdout {
-        true => (BoxMakeWriter::new(io::stdout), io::stdout().is_terminal()),
-        false => (BoxMakeWriter::new(io::stderr), io::stderr().is_terminal()),
+        true => (BoxMakeWriter::new(Arc::new(LimitedOutput::new(io::stdout()))), io::stdout().is_terminal()),
+        false => (BoxMakeWriter::new(Arc::new(LimitedOutput::new(io::stderr()))), io::stderr().is_terminal()),
     }
 }
 

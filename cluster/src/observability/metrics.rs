@@ -13,8 +13,8 @@ use prometheus::{
     TextEncoder, core::Collector,
 };
 use replicator::{
-    ids::{ClusterId, NamespaceId, ShardId},
-    io::Report,
+    ids::{ClusterId, NamespaceId, RunKey, ShardId},
+    io::{CommitOutcome, Measure, Report},
     namespace::Outcome,
     shard::Unreplicated,
     version::ClusterName,
@@ -112,6 +112,12 @@ pub struct Families {
     pub loaded_task_queue_count: IntGauge,
     /// Tasks that wait for a worker.
     pub approximate_backlog_count: IntGauge,
+    /// The findings of `status` and `doctor`.
+    pub health_findings: IntGaugeVec,
+    /// Namespaces, by whether a write would succeed.
+    pub health_namespaces: IntGaugeVec,
+    /// The size of the database, once it has told it.
+    pub database_size_bytes: IntGaugeVec,
     /// Task queues in which tasks wait and that no worker polls.
     pub task_queue_without_workers: IntGaugeVec,
     /// Tasks of peers that became durable here.
@@ -199,24 +205,28 @@ impl Metrics {
             let namespace = |id: NamespaceId| {
                 metadata.namespaces().get_by_id(id).map_or_else(|| id.to_string(), |namespace| namespace.name.clone())
             };
+            let path =
+                |key: &RunKey| format!("{}/{}/{}", namespace(key.workflow.namespace), key.workflow.workflow, key.run);
+            let unit = |measure| if measure == Measure::Size { "bytes" } else { "events" };
             match report {
                 Report::Ready { range, tasks } => info!(%shard, %range, tasks, "shard is ready"),
                 Report::OwnershipLost { outcome } => {
                     families.sharditem_acquisition_lost_count.inc();
-                    warn!(%shard, ?outcome, "shard ownership is lost or uncertain; reacquiring");
+                    warn!(%shard, is_certain = outcome == CommitOutcome::ShardOwnershipLost, "shard ownership is lost or uncertain; reacquiring");
                 }
                 Report::ConditionFailed { workflow } => {
-                    warn!(%shard, ?workflow, "a conditional write failed; reloading the workflow");
+                    let workflow = workflow.map(|key| format!("{}/{}", namespace(key.namespace), key.workflow));
+                    warn!(%shard, workflow, "a conditional write failed; reloading the workflow");
                 }
-                Report::Promoted { namespace, version, unheard } => {
+                Report::Promoted { namespace: id, version, unheard } => {
                     families.namespace_promotions.inc();
-                    info!(%shard, %namespace, %version, unheard, "namespace is active here");
+                    info!(%shard, namespace = namespace(id), %version, unheard, "namespace is active here");
                 }
                 Report::Restored { namespaces } => {
                     warn!(%shard, namespaces, "the store was restored from a backup; resyncing from peers");
                 }
-                Report::Recovered { namespace } => {
-                    info!(%shard, %namespace, "namespace recovered from peers after the restore");
+                Report::Recovered { namespace: id } => {
+                    info!(%shard, namespace = namespace(id), "namespace recovered from peers after the restore");
                 }
                 Report::Applied { from, written, .. } => {
                     let from = [name(from)];
@@ -226,15 +236,15 @@ impl Metrics {
                 Report::DigestDiffers { run, from } => {
                     let from = name(from);
                     families.replication_digest_mismatches.with_label_values(&[&from]).inc();
-                    error!(%shard, ?run, cluster = from, "digest mismatch: a peer's state differs after the same events");
+                    error!(%shard, run = path(&run), cluster = from, "digest mismatch: a peer's state differs after the same events");
                 }
                 Report::Quarantined { from, task, run, reason } => {
                     let from = name(from);
                     families.replication_tasks_failed.with_label_values(&[&from]).inc();
-                    error!(%shard, cluster = from, %task, ?run, reason, "cannot apply a peer's task; quarantined");
+                    error!(%shard, cluster = from, %task, run = run.as_ref().map(path), reason, "cannot apply a peer's task; quarantined");
                 }
                 Report::Released { from, task, run } => {
-                    info!(%shard, cluster = name(from), %task, ?run, "a peer's task left quarantine");
+                    info!(%shard, cluster = name(from), %task, run = path(&run), "a peer's task left quarantine");
                 }
                 Report::Gap { from: peer, is_new: true } | Report::GapAnnounced { to: peer, is_new: true } => {
                     info!(%shard, cluster = name(peer), "new peer; starting with a resync");
@@ -246,14 +256,14 @@ impl Metrics {
                     warn!(%shard, cluster = name(to), "a peer was disconnected for too long and will be resynced");
                 }
                 Report::UnknownNamespace { namespace, from } => {
-                    warn!(%shard, %namespace, cluster = name(from), "dropping a peer's tasks of an unknown namespace");
+                    warn!(%shard, namespace_id = %namespace, cluster = name(from), "dropping a peer's tasks of an unknown namespace");
                 }
                 Report::UnreadableRun { run, to, reason } => {
-                    error!(%shard, ?run, cluster = name(to), reason, "cannot read a run; the peer's resync omits it");
+                    error!(%shard, run = path(&run), cluster = name(to), reason, "cannot read a run; the peer's resync omits it");
                 }
                 Report::Conflict { run, won, lost } => {
                     families.replication_conflicts.with_label_values(&[namespace(run.workflow.namespace)]).inc();
-                    info!(%shard, ?run, %won, %lost, "a run's history diverged; the current branch changed");
+                    info!(%shard, run = path(&run), %won, %lost, "a run's history diverged; the current branch changed");
                 }
                 Report::EventsLost { run, events, bytes } => {
                     let namespace = [namespace(run.workflow.namespace)];
@@ -262,18 +272,18 @@ impl Metrics {
                 }
                 Report::HistoryLimitWarning { run, measure, now } => {
                     let namespace = namespace(run.workflow.namespace);
-                    warn!(%shard, namespace, ?run, ?measure, now, "the history of a run is large");
+                    warn!(%shard, namespace, run = path(&run), measure = unit(measure), now, "the history of a run is large");
                 }
                 Report::HistoryLimitExceeded { run, measure, now } => {
                     let namespace = namespace(run.workflow.namespace);
-                    warn!(%shard, namespace, ?run, ?measure, now, "a run was terminated: its history is too large");
+                    warn!(%shard, namespace, run = path(&run), measure = unit(measure), now, "a run was terminated: its history is too large");
                 }
                 Report::Reapplied { from, into, given, known, lost } => {
                     for (outcome, count) in [("given", given), ("known", known), ("lost", lost)] {
                         let labels = [&namespace(from.workflow.namespace), outcome];
                         families.replication_reapplied.with_label_values(&labels).inc_by(count as u64);
                     }
-                    info!(%shard, ?from, ?into, given, known, lost, "processed the inputs of losing branches for reapplication");
+                    info!(%shard, from = path(&from), into = into.map(|run| run.to_string()), given, known, lost, "processed the inputs of losing branches for reapplication");
                 }
             }
         })
@@ -532,6 +542,19 @@ impl Families {
                 "approximate_backlog_count",
                 "Tasks that wait for a worker",
             ),
+            health_findings: gauge(
+                registry,
+                "health_findings",
+                "The findings of status and doctor",
+                &["check", "level", "subject"],
+            ),
+            health_namespaces: gauge(
+                registry,
+                "health_namespaces",
+                "Namespaces, by whether a write would succeed",
+                &["state"],
+            ),
+            database_size_bytes: gauge(registry, "database_size_bytes", "The size of the database", &[]),
             task_queue_without_workers: gauge(
                 registry,
                 "task_queue_without_workers",

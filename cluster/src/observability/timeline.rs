@@ -1,9 +1,11 @@
-//! `meridian.timeline.v1.TimelineService`: samples of the last hour and day, and the log of failovers.
+//! `meridian.timeline.v1.TimelineService`: samples of the last hour and day, the log of failovers, and what uses the store.
 //!
 //! Each process keeps the samples of its own shards and task queues in memory. The one that is asked adds those of the others.
+//! One process stores the sums about once a minute, so that they survive a restart.
 
 use std::{
-    collections::{BTreeMap, VecDeque},
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet, VecDeque},
     sync::{Arc, Mutex, PoisonError},
     time::Duration,
 };
@@ -13,14 +15,23 @@ use futures_util::future::join_all;
 use hosts::Hosts;
 use matching::Matching;
 use prometheus::{IntCounterVec, core::Collector};
+use prost::Message;
 use proto::meridian::timeline::v1::{
-    FailoverLog, ListFailoversRequest, ListSamplesRequest, Sample, Samples,
+    FailoverLog, GetUsageRequest, ListFailoversRequest, ListSamplesRequest, Sample, Samples, StoredTimeline, Usage,
     timeline_service_client::TimelineServiceClient, timeline_service_server::TimelineService,
 };
+use replicator::{
+    ids::{NamespaceId, shard_of},
+    io::{Load, Loaded},
+};
+use store::{Store, Unavailable};
 use tokio::time::{Instant, sleep, timeout};
 use tonic::{Request, Response, Status, async_trait};
 
-use super::metrics::Metrics;
+use super::{
+    metrics::Metrics,
+    usage::{TOP_RUNS, TopRuns},
+};
 use crate::{
     failover::log::FailoverRecorder,
     operations::status::{Lags, count},
@@ -35,6 +46,10 @@ pub(crate) struct Timeline {
     matching: Matching,
     hosts: Option<Hosts>,
     log: FailoverRecorder,
+    store: Arc<dyn Store>,
+    top_runs: TopRuns,
+    /// Whether the callers are the other hosts, which get only this one's share.
+    is_internal: bool,
     /// The hour, and the day.
     series: Arc<Mutex<[Series; 2]>>,
 }
@@ -46,14 +61,26 @@ impl Timeline {
         matching: Matching,
         hosts: Option<Hosts>,
         log: FailoverRecorder,
+        store: Arc<dyn Store>,
+        top_runs: TopRuns,
     ) -> Self {
-        let series = [Series::new(SAMPLE_SECONDS, 3_600), Series::new(300, 86_400)];
-        Self { lags, metrics, matching, hosts, log, series: Arc::new(Mutex::new(series)) }
+        let series = [Series::new(SAMPLE_SECONDS, HOUR_SECONDS), Series::new(300, DAY_SECONDS)];
+        Self {
+            lags,
+            metrics,
+            matching,
+            hosts,
+            log,
+            store,
+            top_runs,
+            is_internal: false,
+            series: Arc::new(Mutex::new(series)),
+        }
     }
 
     /// The service for the other hosts of the cluster.
     pub(crate) fn of_this_host(&self) -> Self {
-        Self { hosts: None, ..self.clone() }
+        Self { hosts: None, is_internal: true, ..self.clone() }
     }
 
     /// Takes samples for as long as the process runs.
@@ -89,6 +116,7 @@ impl Timeline {
                 }
             }
             last = sample.clone();
+            self.top_runs.advance();
             self.series
                 .lock()
                 .unwrap_or_else(PoisonError::into_inner)
@@ -96,12 +124,44 @@ impl Timeline {
                 .for_each(|series| series.add(&sample));
         }
     }
-}
 
-#[async_trait]
-impl TimelineService for Timeline {
-    async fn list_samples(&self, request: Request<ListSamplesRequest>) -> Result<Response<Samples>, Status> {
-        let request = request.into_inner();
+    /// Stores the samples and measures the database, for as long as the process runs.
+    pub(crate) async fn persist(self) {
+        self.stored().await.unwrap_or_default().1.largest.iter().for_each(|run| self.top_runs.restore(run));
+        let started = Instant::now();
+        loop {
+            if let Ok(Some(bytes)) = self.store.size().await {
+                self.metrics.families().database_size_bytes.with_label_values::<&str>(&[]).set(bytes);
+            }
+            // A process that keeps crashing has the samples that matter most.
+            sleep((started.elapsed() / 10).clamp(MIN_STORE_INTERVAL, MAX_STORE_INTERVAL)).await;
+            self.save().await;
+        }
+    }
+
+    /// Stores the samples of all hosts, if that is this host's job. A failure only leaves a gap in the charts.
+    pub(crate) async fn save(&self) {
+        if self.hosts.as_ref().is_some_and(|hosts| !hosts.is_my_singleton(DOCUMENT)) {
+            return;
+        }
+        let Ok((version, stored)) = self.stored().await else { return };
+        let next = StoredTimeline {
+            hour: Some(self.samples(ListSamplesRequest { is_day: false }, stored.hour).await),
+            day: Some(self.samples(ListSamplesRequest { is_day: true }, stored.day).await),
+            largest: self.usage().await.largest,
+        };
+        _ = timeout(CALL_TIMEOUT, self.store.put_document(DOCUMENT, version, next.encode_to_vec().into())).await;
+    }
+
+    async fn stored(&self) -> Result<(Option<i64>, StoredTimeline), Unavailable> {
+        let read = timeout(CALL_TIMEOUT, self.store.document(DOCUMENT))
+            .await
+            .map_err(|_| Unavailable("no response".into()))?;
+        let (version, bytes) = read?.unzip();
+        Ok((version, StoredTimeline::decode(bytes.unwrap_or_default()).unwrap_or_default()))
+    }
+
+    async fn samples(&self, request: ListSamplesRequest, stored: Option<Samples>) -> Samples {
         let own = self.series.lock().unwrap_or_else(PoisonError::into_inner)[usize::from(request.is_day)].list();
         let others = self.hosts.iter().flat_map(Hosts::all_others).map(|host| async move {
             timeout(CALL_TIMEOUT, TimelineServiceClient::new(host.channel()).list_samples(request)).await.ok()?.ok()
@@ -116,7 +176,69 @@ impl TimelineService for Timeline {
             sum.task_backlog += sample.task_backlog;
             raise_lags(sum, &sample);
         }
-        Ok(Response::new(Samples { samples: all.into_values().collect(), interval_seconds: own.interval_seconds }))
+        // A stored sum also has the shares of processes that have ended since.
+        let (now, period) = ((self.lags.now)().seconds(), if request.is_day { DAY_SECONDS } else { HOUR_SECONDS });
+        for sample in stored.into_iter().flat_map(|it| it.samples).filter(|it| (0..period).contains(&(now - it.time))) {
+            let sum = all.entry(sample.time).or_insert_with(|| sample.clone());
+            if sample.time + 2 * own.interval_seconds <= now {
+                sum.requests_per_second = sum.requests_per_second.max(sample.requests_per_second);
+                sum.applied_per_second = sum.applied_per_second.max(sample.applied_per_second);
+            }
+            sum.replication_backlog = sum.replication_backlog.max(sample.replication_backlog);
+            sum.task_backlog = sum.task_backlog.max(sample.task_backlog);
+            raise_lags(sum, &sample);
+        }
+        Samples { samples: all.into_values().collect(), interval_seconds: own.interval_seconds }
+    }
+
+    /// The busiest and the largest runs of all hosts.
+    async fn usage(&self) -> Usage {
+        let largest = self.top_runs.largest().into_iter().map(|(_, usage)| usage).collect();
+        let mut usage = Usage { database_bytes: None, busiest: self.top_runs.busiest(), largest };
+        let others = self.hosts.iter().flat_map(Hosts::all_others).map(|host| async move {
+            timeout(CALL_TIMEOUT, TimelineServiceClient::new(host.channel()).get_usage(GetUsageRequest {}))
+                .await
+                .ok()?
+                .ok()
+        });
+        for theirs in join_all(others).await.into_iter().flatten().map(Response::into_inner) {
+            usage.busiest.extend(theirs.busiest);
+            usage.largest.extend(theirs.largest);
+        }
+        usage.busiest.sort_by(|one, other| other.writes_per_second.total_cmp(&one.writes_per_second));
+        usage.largest.sort_by_key(|run| Reverse(run.history_bytes));
+        for runs in [&mut usage.busiest, &mut usage.largest] {
+            let mut listed = BTreeSet::new();
+            runs.retain_mut(|run| {
+                let namespace = NamespaceId::parse(&run.namespace_id)
+                    .ok()
+                    .and_then(|id| self.lags.metadata.namespaces().get_by_id(id));
+                run.namespace = namespace.map(|it| it.name.clone()).unwrap_or_default();
+                !run.namespace.is_empty() && listed.len() < TOP_RUNS && listed.insert(run.run_id.clone())
+            });
+        }
+        usage
+    }
+}
+
+#[async_trait]
+impl TimelineService for Timeline {
+    async fn list_samples(&self, request: Request<ListSamplesRequest>) -> Result<Response<Samples>, Status> {
+        let request = request.into_inner();
+        let stored =
+            if self.is_internal { StoredTimeline::default() } else { self.stored().await.unwrap_or_default().1 };
+        Ok(Response::new(self.samples(request, if request.is_day { stored.day } else { stored.hour }).await))
+    }
+
+    async fn get_usage(&self, _: Request<GetUsageRequest>) -> Result<Response<Usage>, Status> {
+        for (run, _) in self.top_runs.largest() {
+            let shard = shard_of(run.workflow.namespace, &run.workflow.workflow, self.lags.shards.local.shard_count());
+            if let Loaded::Run(None) = self.store.load(shard, Load::Run(run.clone())).await {
+                self.top_runs.forget(&run);
+            }
+        }
+        let database_bytes = if self.is_internal { None } else { self.store.size().await.ok().flatten() };
+        Ok(Response::new(Usage { database_bytes, ..self.usage().await }))
     }
 
     async fn list_failovers(&self, _: Request<ListFailoversRequest>) -> Result<Response<FailoverLog>, Status> {
@@ -178,6 +300,12 @@ fn total(counter: &IntCounterVec) -> f64 {
         .sum()
 }
 
+const DOCUMENT: &str = "timeline";
+const MIN_STORE_INTERVAL: Duration = Duration::from_secs(5);
+const MAX_STORE_INTERVAL: Duration = Duration::from_secs(60);
+
+const HOUR_SECONDS: i64 = 3_600;
+const DAY_SECONDS: i64 = 86_400;
 const SAMPLE_SECONDS: i64 = 5;
 /// Without requests or a backlog, the lag is measured for one of so many samples.
 const IDLE_SAMPLES: u8 = 24;

@@ -247,7 +247,7 @@ fn next_time(schedule: &DrillSchedule, now: Timestamp) -> Option<Timestamp> {
     }
     let earliest = match progress.last_time {
         Some(last) => now.max(Timestamp::from(last) + duration(Some(&schedule.every?))),
-        None => now,
+        None => schedule.not_before.map_or(now, |it| now.max(it.into())),
     };
     Some(earliest + Window::parse(&schedule.window).map_or(Duration::ZERO, |window| window.opens_in(earliest)))
 }

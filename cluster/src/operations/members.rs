@@ -54,7 +54,7 @@ impl MembershipService for Operations {
         let mut client = MembershipServiceClient::new(host.channel());
         host.await_response(client.set_draining(request)).await.map_err(|error| match error {
             HostCallError::Refused(status) => status,
-            error => Status::unavailable(format!("the process does not respond ({error:?})")),
+            error => Status::unavailable(format!("the process does not respond ({error})")),
         })
     }
 }

@@ -31,6 +31,7 @@ mod members;
 pub(crate) mod migration;
 mod quarantine;
 mod routing;
+pub(crate) mod setup;
 pub(crate) mod status;
 mod verification;
 

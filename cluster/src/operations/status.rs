@@ -26,6 +26,7 @@ use tonic::{Request, Response, Status, async_trait};
 
 use crate::{
     multi_host::{AllShards, NAMESPACE_REPLICATION_SINGLETON},
+    network::heartbeats::Heartbeats,
     ports::Clock,
     storage::removals::Removals,
 };
@@ -36,13 +37,15 @@ pub(crate) struct Lags {
     pub(crate) shards: AllShards,
     pub(crate) metadata: Metadata,
     pub(crate) removals: Removals,
+    pub(crate) heartbeats: Heartbeats,
     pub(crate) now: Clock,
 }
 
 /// The lag of one peer, over all shards.
-#[derive(Clone, Debug, PartialEq)]
+#[derive(Clone, Debug)]
 pub(crate) struct PeerLag {
-    /// Whether every shard has a stream to the peer.
+    pub(crate) heartbeats: health::Contact,
+    /// Whether the peer answers, and every shard has a stream to it.
     pub(crate) is_connected: bool,
     /// Whether all unreplicated data was counted.
     pub(crate) is_complete: bool,
@@ -72,7 +75,10 @@ impl Lags {
         let view = self.metadata.clusters().view();
         let peers = view.peers.values().map(|peer| {
             let of_peer = by_shard.iter().map(|(shard, all)| (*shard, all.iter().find(|one| one.peer == peer.id)));
-            (Arc::from(peer.name.as_str()), self.sum(&peer.name, of_peer))
+            let (lag, heartbeats) = (self.sum(&peer.name, of_peer), self.heartbeats.contact(peer));
+            let contact = lag.contact.map(|it| PeerContact { is_open: it.is_open && heartbeats.is_answering(), ..it });
+            let is_connected = lag.is_connected && heartbeats.is_answering();
+            (Arc::from(peer.name.as_str()), PeerLag { heartbeats, is_connected, contact, ..lag })
         });
         peers.collect()
     }
@@ -94,11 +100,6 @@ impl Lags {
             }
         }
         recovering
-    }
-
-    /// The time since the last contact with a peer; `None` if unknown.
-    pub(crate) fn since_last_contact(&self, contact: Option<PeerContact>) -> Option<Duration> {
-        contact.map(|contact| if contact.is_open { Duration::ZERO } else { self.age(Some(contact.last_contact)) })
     }
 
     /// The time elapsed since a timestamp.
@@ -168,6 +169,7 @@ fn sum<'a>(
     is_on_peer: impl Fn(&NamespaceId) -> bool,
 ) -> PeerLag {
     let mut sum = PeerLag {
+        heartbeats: health::Contact::default(),
         is_connected: true,
         is_complete: true,
         unreplicated: BTreeMap::new(),
@@ -235,7 +237,10 @@ impl StatusService for Lags {
                 seeding_namespaces: i64::try_from(lag.resyncing.len()).unwrap_or(i64::MAX),
                 held_back_by: lag.held_back.map(|(limit, _)| limit.as_str().into()).unwrap_or_default(),
                 held_back: lag.held_back.map(|(_, since)| proto_duration(self.age(Some(since)))),
-                last_heard: self.since_last_contact(lag.contact).map(proto_duration),
+                last_heard: lag
+                    .heartbeats
+                    .last_answer
+                    .map(|age| proto_duration(if lag.heartbeats.is_answering() { Duration::ZERO } else { age })),
                 temporal: temporal.remove(&*name).map(|peer| TemporalPeer { lag: behind, ..peer }),
             }
         });

@@ -8,6 +8,7 @@ mod password;
 pub(crate) mod promotion;
 pub(crate) mod removals;
 pub(crate) mod visibility_stores;
+pub(crate) mod writability;
 
 use std::sync::Arc;
 
@@ -88,6 +89,23 @@ pub(crate) fn visibility_name(persistence: &Persistence) -> String {
         Some(VisibilityLocation::Sql(location)) => name(location),
         Some(VisibilityLocation::Search(_)) => "elasticsearch",
     })
+}
+
+/// Creates the tables in an empty SQL database.
+pub(crate) async fn create_schema(location: &Location) -> Result<(), Failed> {
+    match location {
+        Location::Postgres(database) => {
+            let mut options = postgres::Options::from_address(&address(database));
+            options.password_source = database.password_command.clone().map(password::source);
+            postgres::schema::setup(&options).await.map(drop)
+        }
+        Location::Mysql(database) => {
+            let mut options = mysql::Options::from_address(&address(database));
+            options.password_source = database.password_command.clone().map(password::source);
+            mysql::schema::setup(&options).await.map(drop)
+        }
+        Location::Memory | Location::File(_) | Location::Cassandra(_) => Ok(()),
+    }
 }
 
 fn address(database: &config::Database) -> Address {

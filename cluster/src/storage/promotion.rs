@@ -20,6 +20,7 @@ pub(crate) async fn open(config: &Config, spawn: &Spawner) -> Result<Arc<dyn Sto
     let variable = format!("{LAST_INCARNATION_PREFIX}{}", config.cluster.initial_failover_version);
     let last_incarnation: Option<i64> =
         env::var(&variable).ok().and_then(|store_incarnation| store_incarnation.parse().ok());
+    let mut may_create = config.deployment.as_ref().is_some_and(|it| it.creates_schema);
     let (store, replaced) = loop {
         let replaced = CancellationToken::new();
         let trigger = replaced.clone();
@@ -31,6 +32,7 @@ pub(crate) async fn open(config: &Config, spawn: &Spawner) -> Result<Arc<dyn Sto
             // The database's host name may resolve to different servers for a while, and nothing would restart the
             // process.
             Err(cause) if last_incarnation.is_some() => warn!(%cause, "cannot open the new primary; retrying"),
+            Err(_) if std::mem::take(&mut may_create) => storage::create_schema(&config.persistence.location).await?,
             Err(cause) => return Err(cause),
         }
         sleep(RETRY).await;

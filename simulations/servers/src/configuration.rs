@@ -49,6 +49,7 @@ fn single_process(name: &str, number: usize, shards: u32, grpc: SocketAddr) -> C
         audit: None,
         cluster_tokens: BTreeMap::new(),
         temporal_api_keys: BTreeMap::new(),
+        deployment: None,
         notifications: Vec::new(),
         cluster: config::Cluster {
             name: name.into(),

@@ -83,6 +83,7 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
     ("nexus", &["proto", "replicator-types"]),
     ("system", &["replicator-types", "tls"]),
     ("cli", &["channel", "config", "proto", "replicator-types", "system", "temporal-client", "tls"]),
+    ("health", &["cli", "proto", "replicator-types"]),
     ("console", &["cli", "proto", "replicator-types"]),
     (
         "cluster",
@@ -94,6 +95,7 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
             "config",
             "console",
             "frontend",
+            "health",
             "history",
             "hosts",
             "http_api",

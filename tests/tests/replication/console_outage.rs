@@ -32,6 +32,7 @@ fn look_at_all(browser: &mut Browser, console: &str, state: &str) {
         ("/migrations", "migrations", "No Temporal cluster"),
         ("/quarantine", "quarantine", "No tasks"),
         ("/journal", "journal", "Subject"),
+        ("/usage", "usage", "letter-1"),
         ("/hosts", "hosts", "Services"),
     ] {
         browser.open(&format!("{console}{path}"));
@@ -82,14 +83,14 @@ fn an_operator_sees_an_outage_evacuates_the_cluster_and_fails_back() {
     let _ = signal(&at_a);
     quorum.a.kill();
     browser.reads(&[
-        "Cluster a is down. Not served: 3 of 3 namespaces.",
-        "✕ down last heard",
+        "a is down; unknown: 3 namespaces.",
+        "▲ unknown cluster a does not respond",
         "meridian evacuate a --force",
     ]);
     look_at_all(&mut browser, &console, "outage");
     browser.open(&console);
     browser.set_dark(true);
-    browser.reads(&["Cluster a is down."]);
+    browser.reads(&["a is down;"]);
     look(&mut browser, "outage-dark");
     browser.click_id("remedy-peers-a");
     browser

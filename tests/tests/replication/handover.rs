@@ -308,7 +308,10 @@ async fn plan_says_what_would_be_lost() {
     let stays = world.failover(0, &["--to", "b", "--catch-up", "500ms"]).refused();
     assert!(stays.contains("stays in a: the target cluster was too far behind, or not connected"), "{stays}");
     let asks = world.failover(0, &["--to", "b", "--force", "--output", "json"]).refused();
-    assert!(asks.contains("b would lack 3 events of 1 workflows") && asks.contains("--yes"), "{asks}");
+    assert!(
+        asks.contains("3 events of 1 workflows") && asks.contains("the total is unknown") && asks.contains("--yes"),
+        "{asks}"
+    );
     signal(&client, "run", "four").await.expect("served where it was");
 
     world.servers[1].restart();

@@ -34,6 +34,7 @@ mod runbooks;
 mod scale;
 mod server_runs;
 mod upgrades;
+mod usage;
 mod worker_caches;
 mod workers;
 mod zero_rpo;

@@ -273,7 +273,7 @@ fn every_failover_is_in_the_log_of_every_member() {
     let journal = quorum.at_a(&["quorum", "journal", "-o", "json"]).json();
     let failovers = journal["deeds"].as_array().expect("deeds").iter().filter(|entry| entry["deed"] == "moved").count();
     assert!(2 <= failovers, "{journal}");
-    wait::until_eq(&failovers, || quorum.witness.log().lines().filter(|line| line.contains("FailedOver {")).count());
+    wait::until_eq(&failovers, || quorum.witness.log().lines().filter(|line| line.contains("failover from ")).count());
 }
 
 #[test]

@@ -75,6 +75,8 @@ async fn a_cluster_that_cannot_serve_is_replaced_although_its_member_runs() {
     wait::until_eq(&vec![json!("b")], || moves(&regions, 1));
     let journal = at(&regions, 1, &["quorum", "journal"]).ok();
     assert!(journal.contains("cluster a: none of its processes runs the history service"), "{journal}");
+    let status = at(&regions, 1, &["status"]).ok();
+    assert!(status.contains("a cannot write: none of its processes runs the history service"), "{status}");
     let client = Client::connect(&regions.clusters[0].addresses()[0]).await.expect("connect");
     wait::until_async("the frontend that is left to forward", async || {
         client.call("StartWorkflowExecution", request::start("after", "queue")).await.map_err(|it| it.to_string())

@@ -104,6 +104,14 @@ fn the_runbook_leads_through_each_disaster() {
                 until_status(0);
             }
             "A restored database" => quorum.a.kill(),
+            "A lost database without a backup" => {
+                quorum.a.kill();
+                let _ = meridian_at(&at_b, "evacuate a --force --yes").ok();
+                for suffix in ["", "-wal", "-shm"] {
+                    let _ = fs::remove_file(quorum.a.folder().join(format!("cluster-a.db{suffix}")));
+                }
+                quorum.a.restart();
+            }
             other => panic!("no situation is set up for the section {other:?}"),
         }
         for (_, line) in section {
@@ -116,7 +124,7 @@ fn the_runbook_leads_through_each_disaster() {
             }
         }
     }
-    assert_eq!(headings.len(), 7, "{headings:?}");
+    assert_eq!(headings.len(), 8, "{headings:?}");
     let history = cli::temporal(&at_a, &["workflow", "show", "-n", "bank", "-w", "one"]).ok();
     assert_eq!(history.matches("WorkflowExecutionSignaled").count(), 2, "{history}");
 }

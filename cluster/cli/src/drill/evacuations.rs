@@ -59,6 +59,20 @@ pub(super) async fn plan(sites: &Sites, plan: &DrillPlan) -> Result<Evacuation, 
     }
 }
 
+/// The members of a namespace's group, in their order. A scheduled drill may not list namespaces, but may ask for a plan.
+pub(super) async fn members(
+    sites: &Sites,
+    group: &str,
+    namespace: &str,
+    [from, to]: [&String; 2],
+) -> Result<Vec<String>, Status> {
+    let selector = Some(Selector { patterns: vec![namespace.into()], ..Selector::default() });
+    let request =
+        EvacuationRequest { cluster: from.clone(), to_cluster: to.clone(), selector, ..EvacuationRequest::default() };
+    let moves = Client::new(sites.first()).plan_evacuation(request).await?.into_inner().moves;
+    Ok(moves.into_iter().filter(|it| it.group == group).map(|it| it.namespace).collect())
+}
+
 /// Starts an evacuation or a failback, and returns it once it has ended.
 pub(super) async fn run(sites: &Sites, request: EvacuationRequest) -> Result<Evacuation, String> {
     let started =

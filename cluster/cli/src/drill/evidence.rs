@@ -51,6 +51,12 @@ pub(crate) struct Trial {
     pub(crate) home: Text,
     #[serde(default)]
     pub(crate) to: Text,
+    /// The group that it moves with.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) group: Option<Text>,
+    /// The longest time that a signal through the application's address took, with its retries.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) application_recovery_seconds: Option<f64>,
     pub(crate) wave: usize,
     pub(crate) checks: Vec<Check>,
     pub(crate) there: Option<FailoverRecord>,
@@ -118,7 +124,10 @@ impl Evidence {
             let first_task = it.workers.iter().map(|worker| worker.first_task_seconds).reduce(f64::max);
             [it.writes_paused_seconds, first_task].into_iter().flatten().reduce(|paused, waited| paused + waited)
         });
-        std::time::Duration::try_from_secs_f64(times.reduce(f64::max)?).ok()
+        std::time::Duration::try_from_secs_f64(
+            times.chain(self.namespaces.iter().filter_map(|it| it.application_recovery_seconds)).reduce(f64::max)?,
+        )
+        .ok()
     }
 
     /// How many acknowledged signals were lost.
@@ -160,6 +169,14 @@ impl Trial {
 
     fn counted(&self, count: impl Fn(&Signals) -> usize) -> String {
         self.signals.as_ref().map_or_else(|| "-".to_owned(), |signals| count(signals).to_string())
+    }
+
+    /// What has no column, in sentences.
+    fn remarks(&self) -> Vec<String> {
+        let recovery = self
+            .application_recovery_seconds
+            .map(|it| format!("Recovery time at the application's address: {}.", time(it)));
+        self.group.iter().map(|group| format!("It moves with group {group}.")).chain(recovery).collect()
     }
 
     fn different(&self) -> String {
@@ -213,6 +230,7 @@ impl fmt::Display for Evidence {
         }
         write!(f, "\n{table}")?;
         for trial in &self.namespaces {
+            trial.remarks().iter().try_for_each(|remark| writeln!(f, "Namespace {}: {remark}", trial.namespace))?;
             let failed = trial.checks.iter().filter(|check| !check.passed);
             failed.into_iter().try_for_each(|Check { check, found, .. }| {
                 writeln!(f, "Namespace {}: check {check} failed: {found}", trial.namespace)
@@ -249,6 +267,8 @@ pub(crate) mod tests {
             namespace: "<script>alert(1)</script>".into(),
             home: "a".into(),
             to: "b".into(),
+            group: None,
+            application_recovery_seconds: None,
             wave: 1,
             checks: vec![Check { check: "workers of q".into(), passed: true, found: "2".into() }],
             there: Some(failover("a", "b")),

@@ -6,7 +6,7 @@ use futures_util::future::{BoxFuture, join_all};
 use proto::meridian::drill::v1::{
     DrillPlan, GetDrillRequest, State as KeptState, drill_service_client::DrillServiceClient,
 };
-use replicator_types::time::Timestamp;
+use replicator_types::{namespace::GroupMembership, time::Timestamp};
 use tokio::{select, time::sleep};
 use tonic::{Code, Status};
 
@@ -104,10 +104,14 @@ impl<'a> ActiveDrill<'a> {
     /// Run the waves in order until one fails. Returns the finding of the failed wave.
     async fn run_waves(&self) -> Option<String> {
         let waves = self.with_evidence(|evidence| Vec::from_iter(evidence.namespaces.iter().map(|trial| trial.wave)));
+        let groups =
+            self.with_evidence(|evidence| Vec::from_iter(evidence.namespaces.iter().map(|trial| trial.group.clone())));
         let indices = Vec::from_iter(0..waves.len());
         for wave in indices.chunk_by(|one, other| waves[*one] == waves[*other]) {
-            let together = if self.plan.evacuated_cluster.is_empty() { 1 } else { wave.len() };
-            join_all(Vec::from_iter(wave.chunks(together).map(|indices| self.run_trials(indices)))).await;
+            let are_together = |one: &usize, other: &usize| {
+                !self.plan.evacuated_cluster.is_empty() || groups[*one].is_some() && groups[*one] == groups[*other]
+            };
+            join_all(Vec::from_iter(wave.chunk_by(are_together).map(|indices| self.run_trials(indices)))).await;
             if let found @ Some(_) = self.first_finding(wave) {
                 return found;
             }
@@ -186,16 +190,28 @@ async fn trials(sites: &Sites, plan: &DrillPlan) -> Result<Vec<Trial>, Status> {
         return Ok(moves.iter().map(|it| trial(&it.namespace, &it.from_cluster, &it.to_cluster, 1)).collect());
     }
     let (to, per_wave) = (&plan.to_cluster, plan.namespaces.len().div_ceil(plan.waves.max(1) as usize).max(1));
-    let mut trials = Vec::new();
+    let mut trials = Vec::<Trial>::new();
     for (place, namespace) in plan.namespaces.iter().enumerate() {
-        let replication = sites.describe(namespace).await?.replication_config.unwrap_or_default();
+        if trials.iter().any(|it| it.namespace.as_str() == namespace) {
+            continue;
+        }
+        let described = sites.describe(namespace).await?;
+        let replication = described.replication_config.unwrap_or_default();
         let original = replication.active_cluster_name;
         if !replication.clusters.iter().any(|cluster| cluster.cluster_name == *to) || original == *to {
             let text =
                 format!("namespace {namespace} is active in {original}; a drill needs {to} to be a standby cluster");
             return Err(Status::failed_precondition(text));
         }
-        trials.push(trial(namespace, &original, to, place / per_wave + 1));
+        let group = described.namespace_info.and_then(|info| GroupMembership::of(&info.data)).map(|it| it.group);
+        let members = match &group {
+            Some(group) => evacuations::members(sites, group, namespace, [&original, to]).await?,
+            None => vec![namespace.clone()],
+        };
+        let group = group.map(Into::into);
+        trials.extend(
+            members.iter().map(|it| Trial { group: group.clone(), ..trial(it, &original, to, place / per_wave + 1) }),
+        );
     }
     Ok(trials)
 }

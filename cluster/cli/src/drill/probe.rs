@@ -31,6 +31,16 @@ pub(super) struct Probe<'a> {
     execution: WorkflowExecution,
 }
 
+/// How the signals have fared.
+#[derive(Default)]
+pub(super) struct Sent {
+    /// Their names.
+    pub(super) acknowledged: BTreeSet<String>,
+    pub(super) longest_wait: Duration,
+    /// Why one was not acknowledged in spite of retries.
+    pub(super) failure: Option<String>,
+}
+
 impl<'a> Probe<'a> {
     /// Start the workflow.
     pub(super) async fn begin(sites: &'a Sites, namespace: &'a str, drill: &str) -> Result<Self, Status> {
@@ -39,9 +49,9 @@ impl<'a> Probe<'a> {
         Ok(Self { sites, namespace, execution: WorkflowExecution { workflow_id, run_id } })
     }
 
-    /// Send signals until `stop` is cancelled, less often if there are many probes. Returns the names of the acknowledged signals.
-    pub(super) async fn send_signals(&self, probes: usize, stop: &CancellationToken) -> BTreeSet<String> {
-        let mut acknowledged = BTreeSet::new();
+    /// Send signals until `stop` is cancelled, less often if there are many probes.
+    pub(super) async fn send_signals(&self, probes: usize, stop: &CancellationToken) -> Sent {
+        let mut sent = Sent::default();
         let interval =
             SIGNAL_INTERVAL.saturating_mul(u32::try_from(probes.div_ceil(PROBES_AT_FULL_RATE)).unwrap_or(u32::MAX));
         for number in 0..MAX_SIGNALS {
@@ -49,7 +59,8 @@ impl<'a> Probe<'a> {
                 break;
             }
             let name = number.to_string();
-            let signalled = self.sites.call_any(RETRY_TIMEOUT, async |channel| {
+            let began = Instant::now();
+            let signalled = self.sites.as_application().call_any(RETRY_TIMEOUT, async |channel| {
                 let request = SignalWorkflowExecutionRequest {
                     namespace: self.namespace.to_owned(),
                     workflow_execution: Some(self.execution.clone()),
@@ -61,12 +72,14 @@ impl<'a> Probe<'a> {
                 Client::new(channel).signal_workflow_execution(request).await
             });
             // An unacknowledged signal is allowed to be lost.
-            if signalled.await.is_ok() {
-                acknowledged.insert(name);
+            match signalled.await {
+                Ok(_) => _ = sent.acknowledged.insert(name),
+                Err(status) => sent.failure = Some(status.message().into()),
             }
+            sent.longest_wait = sent.longest_wait.max(began.elapsed());
             stop.run_until_cancelled(sleep(interval)).await;
         }
-        acknowledged
+        sent
     }
 
     /// Count lost and duplicated signals, then terminate the workflow.
@@ -117,6 +130,7 @@ impl<'a> Probe<'a> {
 /// Start a drill workflow. Returns its run ID.
 pub(super) async fn start(sites: &Sites, namespace: &str, id: &str, queue: &str) -> Result<String, Status> {
     sites
+        .as_application()
         .call_any(RETRY_TIMEOUT, async |channel| {
             let request = StartWorkflowExecutionRequest {
                 namespace: namespace.to_owned(),

@@ -25,7 +25,7 @@ use crate::{
 /// Scope and schedule of a drill.
 #[derive(Debug, clap::Args)]
 pub struct Run {
-    /// Namespaces to fail over.
+    /// Namespaces to fail over, each with the rest of its group.
     #[arg(required_unless_present = "evacuate", conflicts_with_all = ["evacuate", "patterns", "labels"])]
     namespaces: Vec<String>,
     /// Evacuate this cluster and fail back, in place of naming namespaces.
@@ -39,7 +39,7 @@ pub struct Run {
     /// Use a forced failover, which does not coordinate with the active cluster. Failback is always graceful.
     #[arg(long)]
     forced: bool,
-    /// Number of groups to split the namespaces into. Groups fail over one after another.
+    /// Number of waves to split the namespaces into. They fail over one after another.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..))]
     waves: u16,
     /// Time that the namespaces stay in the target cluster before failback.
@@ -52,6 +52,10 @@ pub struct Run {
     /// workflow of type `meridian-drill`, which the workers do not need to register.
     #[arg(long, value_name = "TASK-QUEUE")]
     workers: Vec<String>,
+    /// Send the drill's starts and signals to the application's address, such as its proxy, and report the recovery time
+    /// there. The TLS options apply to it too.
+    #[arg(long, value_name = "HOST:PORT")]
+    pub(super) via: Option<String>,
     /// Repeat the drill at this interval, measured from the start of the previous drill.
     #[arg(long, value_name = "TIME", value_parser = time::parse)]
     pub(super) every: Option<Duration>,
@@ -140,8 +144,11 @@ impl Run {
     }
 
     async fn once(&self, signals: &mut Signals) -> Result<Evidence, Failed> {
-        let (sites, plan) = (Sites::connect(&self.address).await?, self.plan());
-        let by = env::var("USER").or_else(|_| env::var("LOGNAME")).unwrap_or_else(|_| "unknown".to_owned());
+        let (mut sites, plan) = (Sites::connect(&self.address).await?, self.plan());
+        if let Some(via) = &self.via {
+            sites = sites.via(&Address { address: via.clone(), ..self.address.clone() }).await?;
+        }
+        let by = env::var("USER").or_else(|_| env::var("LOGNAME")).unwrap_or_else(|_| "an operator".to_owned());
         let drill = ActiveDrill::start(&sites, &plan, new_id(wall_clock()), by).await;
         let drill = drill.map_err(|status| self.address.failed("start the drill", &status))?;
         write_note(&format!("meridian: drill {} started; abort it with `meridian drill abort {0}`", drill.id));

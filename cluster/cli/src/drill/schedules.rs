@@ -1,6 +1,10 @@
 //! `meridian drill schedule`, `schedules` and `unschedule`: drills that the servers run by themselves.
 
-use std::fmt;
+use std::{
+    fmt,
+    io::{self, IsTerminal},
+    time::Duration,
+};
 
 use proto::meridian::drill::v1::{
     DeleteDrillScheduleRequest, DrillPlan, DrillSchedule, ListDrillSchedulesRequest,
@@ -14,10 +18,11 @@ use super::run::Run;
 use crate::{
     CommandResult, Failed, Output,
     connection::Address,
+    output::{confirm, write_note},
     some_names,
     table::Table,
     text::Text,
-    time::{format_option, format_timestamp},
+    time::{self, format_option, format_timestamp},
 };
 
 /// Options for scheduling drills.
@@ -25,6 +30,12 @@ use crate::{
 pub struct Schedule {
     /// Name of the schedule. One of the same name is replaced.
     name: String,
+    /// Start no drill before this time has passed.
+    #[arg(long, value_name = "TIME", value_parser = time::parse)]
+    first_in: Option<Duration>,
+    /// Do not ask if the first drill starts at once.
+    #[arg(long)]
+    yes: bool,
     #[command(flatten)]
     run: Run,
 }
@@ -67,7 +78,17 @@ pub struct Row {
 impl Schedule {
     pub(super) async fn run(&self, output: Output) -> Result<(), Failed> {
         let Run { every, times, window, address, .. } = &self.run;
+        if self.run.via.is_some() {
+            return Err(Failed("--via is only for `drill run`: the servers are not beside the application".into()));
+        }
+        let now = system::wall_clock();
+        let is_now = self.first_in.unwrap_or_default().is_zero()
+            && window.as_ref().is_none_or(|(_, it)| it.opens_in(now).is_zero());
+        if is_now && !self.yes && io::stdin().is_terminal() && !confirm("The first drill fails over now. Go on?") {
+            return Err(Failed("nothing was scheduled; --first-in and --window start it later".into()));
+        }
         let schedule = DrillSchedule {
+            not_before: self.first_in.map(|delay| (now + delay).into()),
             name: self.name.clone(),
             plan: Some(self.run.plan()),
             every: every.map(proto_duration),
@@ -77,7 +98,10 @@ impl Schedule {
         };
         let stored = DrillServiceClient::new(address.connect().await?).schedule_drill(schedule).await;
         let stored = stored.map_err(|status| address.failed("schedule the drill", &status))?;
-        Schedules { schedules: vec![Row::of(stored.into_inner())] }.write(output)
+        let row = Row::of(stored.into_inner());
+        let when = row.next.as_ref().filter(|_| !is_now).map_or_else(|| "now".into(), |next| format!("at {next}"));
+        write_note(&format!("meridian: the first drill starts {when}"));
+        Schedules { schedules: vec![row] }.write(output)
     }
 }
 

@@ -23,6 +23,8 @@ pub(super) type Client = WorkflowServiceClient<Transport>;
 pub struct Sites {
     /// By name. The first is the one that was given on the command line, or that runs the drill.
     clusters: Vec<(String, Transport)>,
+    /// The address that applications use, if the drill goes through it.
+    pub(super) application: Option<Box<Self>>,
     clock: Arc<dyn Fn() -> Timestamp + Send + Sync>,
 }
 
@@ -33,7 +35,7 @@ impl Sites {
         peers: impl Iterator<Item = (String, Transport)>,
         clock: Arc<dyn Fn() -> Timestamp + Send + Sync>,
     ) -> Self {
-        Self { clusters: [own].into_iter().chain(peers).collect(), clock }
+        Self { clusters: [own].into_iter().chain(peers).collect(), application: None, clock }
     }
 
     pub(super) fn now(&self) -> Timestamp {
@@ -69,6 +71,17 @@ impl Sites {
     /// The connection to a cluster, if it is reachable.
     pub(super) fn at(&self, cluster: &str) -> Option<Transport> {
         self.clusters.iter().find(|(name, _)| name == cluster).map(|(_, channel)| channel.clone())
+    }
+
+    /// Has the calls that stand for an application's go to its address.
+    pub(super) async fn via(self, address: &Address) -> Result<Self, Failed> {
+        let only = (address.address.clone(), Transport::new(address.connect().await?));
+        Ok(Self { application: Some(Box::new(Self::new(only, std::iter::empty(), self.clock.clone()))), ..self })
+    }
+
+    /// The application's address if there is one, and otherwise all clusters.
+    pub(super) fn as_application(&self) -> &Self {
+        self.application.as_deref().unwrap_or(self)
     }
 
     /// Try the clusters in turn until one responds.

@@ -1,6 +1,6 @@
-//! The steps of a drill for namespaces that move together: one, or all of an evacuation.
+//! The steps of a drill for namespaces that move together: one, a group, or all of an evacuation.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{collections::BTreeMap, time::Duration};
 
 use futures_util::{
     StreamExt,
@@ -31,7 +31,7 @@ use super::{
     evacuations,
     evidence::{Check, Comparison, FailoverRecord, Worker},
     failovers,
-    probe::{self, Probe},
+    probe::{self, Probe, Sent},
     progress::{ActiveDrill, Route},
     sites::Client,
 };
@@ -99,8 +99,16 @@ impl ActiveDrill<'_> {
         failed.map_or(Ok(()), |failed| Err(format!("it was not moved: {failed}")))
     }
 
-    async fn count_signals(&self, index: usize, probe: Probe<'_>, acknowledged: BTreeSet<String>) {
-        match probe.close(&acknowledged).await {
+    async fn count_signals(&self, index: usize, probe: Probe<'_>, sent: Sent) {
+        if self.sites.application.is_some() {
+            self.update_trial(index, |trial| {
+                trial.application_recovery_seconds = Some(sent.longest_wait.as_secs_f64())
+            });
+            sent.failure.iter().for_each(|why| {
+                self.note_failure(index, format!("a call to the application's address has failed: {why}"))
+            });
+        }
+        match probe.close(&sent.acknowledged).await {
             Ok(signals) => self.update_trial(index, |trial| trial.signals = Some(signals)),
             Err(status) => self.note_failure(index, status.message().to_owned()),
         }
@@ -120,7 +128,7 @@ impl ActiveDrill<'_> {
     async fn move_and_return(&self, indices: &[usize]) {
         for direction in [Direction::There, Direction::Back] {
             if self.plan.evacuated_cluster.is_empty() {
-                self.each(indices, |index| self.fail_over(index, direction)).await;
+                self.move_in_order(indices, direction).await;
             } else {
                 self.evacuate(indices, direction).await;
             }
@@ -131,14 +139,25 @@ impl ActiveDrill<'_> {
         }
     }
 
-    async fn fail_over(&self, index: usize, direction: Direction) -> Result<(), String> {
+    /// Moves a namespace, or the members of a group one after another.
+    async fn move_in_order(&self, indices: &[usize], direction: Direction) {
+        let mut failovers = BTreeMap::new();
+        for index in indices {
+            if failovers.entry(*index).or_insert(self.fail_over(*index, direction).await).is_err() {
+                break;
+            }
+        }
+        self.each(&indices[..failovers.len()], |index| self.check_workers(index, failovers[&index].clone(), direction))
+            .await;
+    }
+
+    async fn fail_over(&self, index: usize, direction: Direction) -> Result<FailoverRecord, String> {
         let (Route { namespace, home, to }, pause) = (self.route(index), self.plan.max_pause);
-        let failover = match direction {
+        match direction {
             Direction::There if self.plan.is_forced => failovers::force(self.sites, &namespace, &home, &to).await,
             Direction::There => failovers::hand_over(self.sites, &namespace, &home, &to, pause).await,
             Direction::Back => failovers::hand_over(self.sites, &namespace, &to, &home, pause).await,
-        };
-        self.check_workers(index, failover, direction).await
+        }
     }
 
     async fn evacuate(&self, indices: &[usize], direction: Direction) {

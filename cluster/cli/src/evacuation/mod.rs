@@ -13,7 +13,7 @@ use system::Signals;
 use tokio::time::{Instant, sleep};
 
 use self::report::Report;
-pub use self::report::{Progress, is_running, loss, omissions, state, summary, total_loss};
+pub use self::report::{Progress, is_running, loss, omissions, state, summary, total_loss, unconfirmed};
 use crate::{
     CommandResult, Failed, Output,
     connection::{Address, Connection},

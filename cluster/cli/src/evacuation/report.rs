@@ -2,7 +2,10 @@
 
 use std::fmt;
 
-use proto::meridian::evacuation::v1::{Evacuation, Move, MoveState};
+use proto::meridian::{
+    evacuation::v1::{Evacuation, Move, MoveState},
+    failover::v1::Exposure,
+};
 use replicator_types::time::{Timestamp, duration};
 use serde::Serialize;
 
@@ -51,6 +54,7 @@ pub fn is_running(evacuation: &Evacuation) -> bool {
 pub fn loss(planned: &Move) -> String {
     match planned.exposure {
         _ if planned.to_cluster.is_empty() => "-".into(),
+        Some(it) if it.is_unconfirmed => "unknown".into(),
         Some(it) if it.events == 0 && !it.at_least => "nothing".into(),
         Some(it) => {
             format!("{}{} events of {} workflows", if it.at_least { "at least " } else { "" }, it.events, it.workflows)
@@ -75,16 +79,32 @@ pub fn total_loss(plan: &Evacuation) -> String {
             newest.unwrap_or_default()
         );
     }
+    let moving = || plan.moves.iter().filter(|it| !it.to_cluster.is_empty());
+    if moving().next().is_none() {
+        return "No namespace can move.".into();
+    }
+    if let Some(planned) = moving().find(|it| it.exposure.is_none_or(|it| it.is_unconfirmed)) {
+        return format!("The loss is {}.", unconfirmed(&planned.to_cluster, planned.exposure.unwrap_or_default()));
+    }
     let all = || plan.moves.iter().filter_map(|it| it.exposure);
     let (events, workflows) = (all().map(|it| it.events).sum::<i64>(), all().map(|it| it.workflows).sum::<i64>());
     let oldest = format_duration(all().map(|it| duration(it.age.as_ref())).max().unwrap_or_default());
     match (events, all().any(|it| it.at_least)) {
+        (0, false) if moving().any(|it| !it.reason.is_empty()) => {
+            "The loss is unknown, because a target is not ready.".into()
+        }
         (0, false) => "The targets have all data now, so only writes from now on could be lost.".into(),
         (_, at_least) => format!(
             "The targets lack {}{events} events of {workflows} workflows, the oldest {oldest} old.",
             if at_least { "at least " } else { "" }
         ),
     }
+}
+
+/// Says that it is unknown what a target has, with the age of the last evidence.
+pub fn unconfirmed(to: &str, exposure: Exposure) -> String {
+    let since = exposure.evidence_age.map(|age| format!(" for {}", format_duration(duration(Some(&age)))));
+    format!("unknown, because {to} has not confirmed its data{}", since.unwrap_or_default())
 }
 
 /// What a plan or a record leaves out, in sentences.
@@ -177,7 +197,7 @@ impl<'a> Report<'a> {
             to: optional(&it.to_cluster),
             state: state(evacuation, it),
             reason: optional(&it.reason),
-            unreplicated_events: it.exposure.map(|it| it.events),
+            unreplicated_events: it.exposure.filter(|it| !it.is_unconfirmed).map(|it| it.events),
             old_version: it.old_version,
             new_version: (it.state() == MoveState::Moved).then_some(it.new_version),
             writes_paused_seconds: it.writes_paused.map(|it| duration(Some(&it)).as_secs_f64()),

@@ -32,6 +32,9 @@ pub(super) struct Plan {
     /// Set if the active cluster does not respond. The data loss of a forced failover is then unknown.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) outage: Option<Outage>,
+    /// Set if it is unknown what the target has.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    unconfirmed: Option<Text>,
 }
 
 /// What the target knows about an active cluster that does not respond.
@@ -93,6 +96,10 @@ impl Plan {
             exposure: Unreplicated::of(shard.exposure),
         });
         Self {
+            unconfirmed: plan
+                .exposure
+                .filter(|it| it.is_unconfirmed)
+                .map(|it| crate::evacuation::unconfirmed(&plan.to_cluster, it).into()),
             namespace: plan.namespace.into(),
             from: plan.from_cluster.into(),
             to: plan.to_cluster.into(),
@@ -116,7 +123,16 @@ impl Plan {
     /// Describe the data that a forced failover would lose.
     pub(super) fn loss(&self) -> String {
         let Self { from, to, would_lose, .. } = self;
-        let Some(outage) = &self.outage else { return format!("{to} would lack {would_lose}") };
+        let Some(outage) = &self.outage else {
+            return match &self.unconfirmed {
+                Some(text) if would_lose.is_any() => format!("{to} would lack {would_lose}; the total is {text}"),
+                Some(text) => text.to_string(),
+                None if !would_lose.is_any() && self.missing.iter().any(|it| it.blocks_handover) => {
+                    format!("unknown, because {to} is not ready")
+                }
+                None => format!("{to} would lack {would_lose}"),
+            };
+        };
         let last_contact = match outage.last_heard_seconds {
             Some(ago) => {
                 format!(
@@ -215,7 +231,7 @@ mod tests {
 
     fn exposure(events: i64) -> Option<wire::Exposure> {
         let age = Some(prost_types::Duration { seconds: 0, nanos: 250_000_000 * i32::from(events > 0) });
-        Some(wire::Exposure { events, workflows: events.min(2), bytes: 100 * events, age, at_least: false })
+        Some(wire::Exposure { events, workflows: events.min(2), bytes: 100 * events, age, ..wire::Exposure::default() })
     }
 
     fn plan(blockers: &[&str], events: i64) -> Plan {

@@ -66,8 +66,12 @@ impl Source {
     pub(super) async fn connect(&self, namespace: Option<&str>) -> Result<Side, Failed> {
         let address =
             self.from.clone().ok_or_else(|| Failed("--from is missing: name the address of Temporal".into()))?;
-        let address =
-            Address { address, api_key: self.from_api_key.clone(), encryption: self.encryption.clone().into() };
+        let address = Address {
+            address,
+            api_key: self.from_api_key.clone(),
+            encryption: self.encryption.clone().into(),
+            ..Address::default()
+        };
         let header =
             namespace.filter(|name| name.is_ascii()).and_then(|name| Some(("temporal-namespace", name.parse().ok()?)));
         let client = address.migration_client(Vec::from_iter(header)).await.map_err(with_source_options)?;

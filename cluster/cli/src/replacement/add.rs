@@ -53,7 +53,7 @@ impl Add {
         if new.name == here.name {
             return Err(Failed(format!("{} is the queried cluster {}, or has its name", self.new, here.name)));
         }
-        self.connect(&here, &new).await?;
+        connect(&here, &new).await?;
         let (here, name) = (Survey::take(&self.address).await?, &new.name);
         let namespaces: Vec<_> = here.namespaces.iter().filter(|namespace| namespace.is_on(&here.name)).collect();
         for namespace in namespaces.iter().filter(|namespace| !namespace.is_on(name)) {
@@ -75,34 +75,36 @@ impl Add {
         }
         .write(output)
     }
+}
 
-    /// Connects the new cluster with each other one, in both directions. Nothing is changed unless all are reachable.
-    async fn connect(&self, here: &Survey, new: &Survey) -> Result<(), Failed> {
-        let mut others = Vec::new();
-        for (name, address) in here.clusters.iter().filter(|(name, _)| **name != new.name) {
-            others.push((here.of(name).await?, address));
-        }
-        for (other, address) in &others {
-            for (from, to, address) in [(new, other, *address), (other, new, &self.new)] {
-                let request = AddOrUpdateRemoteClusterRequest {
-                    frontend_address: address.clone(),
-                    enable_remote_cluster_connection: true,
-                    enable_replication: true,
-                    ..Default::default()
-                };
-                let added =
-                    OperatorServiceClient::new(from.channel.clone()).add_or_update_remote_cluster(request).await;
-                added
-                    .map_err(|status| from.address.failed(&format!("connect {} to {}", from.name, to.name), &status))?;
-            }
-            note(&format!("{} is connected with {}", new.name, other.name));
-        }
-        Ok(())
+/// Connects the new cluster with each other one, in both directions. Nothing is changed unless all are reachable.
+pub(super) async fn connect(here: &Survey, new: &Survey) -> Result<(), Failed> {
+    let mut others = Vec::new();
+    for (name, address) in here.clusters.iter().filter(|(name, _)| **name != new.name) {
+        others.push((here.of(name).await?, address));
     }
+    for (other, address) in &others {
+        for (from, to, address) in [(new, other, *address), (other, new, &new.address.address)] {
+            let request = AddOrUpdateRemoteClusterRequest {
+                frontend_address: address.clone(),
+                enable_remote_cluster_connection: true,
+                enable_replication: true,
+                ..Default::default()
+            };
+            let added = OperatorServiceClient::new(from.channel.clone()).add_or_update_remote_cluster(request).await;
+            added.map_err(|status| from.address.failed(&format!("connect {} to {}", from.name, to.name), &status))?;
+        }
+        note(&format!("{} is connected with {}", new.name, other.name));
+    }
+    Ok(())
 }
 
 /// What keeps a namespace from failing over to the new cluster.
-async fn what_is_missing(here: &Survey, namespace: &GlobalNamespace, new: &str) -> Result<Option<String>, Failed> {
+pub(super) async fn what_is_missing(
+    here: &Survey,
+    namespace: &GlobalNamespace,
+    new: &str,
+) -> Result<Option<String>, Failed> {
     let name = &namespace.name;
     if namespace.active == new {
         return Ok(None);

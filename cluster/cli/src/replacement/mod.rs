@@ -1,9 +1,11 @@
 //! `meridian cluster add`, `move` and `retire`: replace a cluster by another one while its namespaces are served.
+//! `replace` does it for a cluster that has lost its database.
 //!
 //! Each command derives what is left to do from the state of the clusters, so it can be interrupted and run again.
 
 mod add;
 mod moving;
+mod replace;
 mod retire;
 mod survey;
 
@@ -20,6 +22,8 @@ pub enum Replacement {
     Move(moving::Move),
     /// Remove a cluster permanently from its namespaces, the policies, the quorum and its peers.
     Retire(retire::Retire),
+    /// Replace a cluster that has lost its database and has no backup. Start it on an empty one first.
+    Replace(replace::Replace),
 }
 
 impl Replacement {
@@ -32,6 +36,7 @@ impl Replacement {
         match self {
             Self::Add(command) => command.run(output).await,
             Self::Move(command) => command.run(output).await,
+            Self::Replace(command) => command.run(output).await,
             Self::Retire(command) => command.run(output).await,
         }
     }

@@ -74,7 +74,7 @@ impl Retire {
         }
         // The cluster must learn that it has left while it is still connected, or it would keep serving reads.
         for other in own.iter().chain(&remaining) {
-            wait_for(self.patience, async || self.still_shared(other).await).await?;
+            wait_for(self.patience, async || other.still_shared_with(name).await).await?;
         }
         for other in &remaining {
             let (channel, cluster_name) = (other.channel.clone(), name.clone());
@@ -158,14 +158,6 @@ impl Retire {
             note(&format!("{name} has left the quorum"));
         }
         Ok(())
-    }
-
-    /// Says so if a cluster still has the retiring one in a namespace.
-    async fn still_shared(&self, cluster: &Survey) -> Result<Option<String>, Failed> {
-        let (now, name) = (Survey::take(&cluster.address).await?, &self.cluster);
-        let shared =
-            now.namespaces.iter().filter(|namespace| namespace.is_on(name) && namespace.is_on(&now.name)).count();
-        Ok((0 < shared).then(|| format!("{} still has {name} in {shared} namespaces", now.name)))
     }
 }
 

@@ -13,6 +13,7 @@ use proto::{
         },
     },
     temporal::api::{
+        namespace::v1::NamespaceInfo,
         operatorservice::v1::{ListClustersRequest, operator_service_client::OperatorServiceClient},
         replication::v1::{ClusterReplicationConfig, NamespaceReplicationConfig},
         workflowservice::v1::{
@@ -37,6 +38,8 @@ pub(super) struct Survey {
     pub(super) name: String,
     /// The address at which each cluster is known, including the queried one.
     pub(super) clusters: BTreeMap<String, String>,
+    /// The id of each one's database.
+    pub(super) ids: BTreeMap<String, String>,
     pub(super) peers: Vec<PeerStatus>,
     /// The global namespaces.
     pub(super) namespaces: Vec<GlobalNamespace>,
@@ -52,6 +55,7 @@ pub(super) struct GlobalNamespace {
     pub(super) name: String,
     pub(super) active: String,
     pub(super) clusters: Vec<String>,
+    pub(super) data: BTreeMap<String, String>,
 }
 
 impl GlobalNamespace {
@@ -82,6 +86,7 @@ impl Survey {
             address: address.clone(),
             channel,
             name,
+            ids: status.clusters.iter().map(|it| (it.cluster_name.clone(), it.cluster_id.clone())).collect(),
             clusters: status.clusters.into_iter().map(|cluster| (cluster.cluster_name, cluster.address)).collect(),
             peers: status.peers,
             namespaces: Vec::new(),
@@ -99,13 +104,16 @@ impl Survey {
         loop {
             let page = workflows.list_namespaces(request.clone()).await.map_err(failed)?.into_inner();
             for namespace in page.namespaces {
-                let name = namespace.namespace_info.unwrap_or_default().name;
+                let NamespaceInfo { name, data, .. } = namespace.namespace_info.unwrap_or_default();
                 let config = namespace.replication_config.unwrap_or_default();
                 let clusters = config.clusters.into_iter().map(|cluster| cluster.cluster_name).collect();
                 match namespace.is_global_namespace {
-                    true => {
-                        survey.namespaces.push(GlobalNamespace { name, active: config.active_cluster_name, clusters })
-                    }
+                    true => survey.namespaces.push(GlobalNamespace {
+                        name,
+                        active: config.active_cluster_name,
+                        clusters,
+                        data,
+                    }),
                     false => survey.local_namespaces.push(name),
                 }
             }
@@ -145,6 +153,14 @@ impl Survey {
         }
     }
 
+    /// Says so if this cluster still has another one in a namespace.
+    pub(super) async fn still_shared_with(&self, name: &str) -> Result<Option<String>, Failed> {
+        let now = Self::take(&self.address).await?;
+        let shared =
+            now.namespaces.iter().filter(|namespace| namespace.is_on(name) && namespace.is_on(&now.name)).count();
+        Ok((0 < shared).then(|| format!("{} still has {name} in {shared} namespaces", now.name)))
+    }
+
     pub(super) fn is_in_quorum(&self, cluster: &str) -> bool {
         self.quorum.members.iter().any(|member| member.name == cluster)
     }
@@ -172,13 +188,23 @@ impl Survey {
 
     /// Sets the clusters of a namespace, in its active cluster.
     pub(super) async fn set_clusters(&self, namespace: &GlobalNamespace, clusters: Vec<String>) -> Result<(), Failed> {
-        let (name, address) = (&namespace.name, self.address_of(&namespace.active)?);
+        let name = &namespace.name;
         note(&format!("namespace {name} gets the clusters {}", clusters.join(", ")));
         let clusters =
             clusters.into_iter().map(|cluster_name| ClusterReplicationConfig { cluster_name, ..Default::default() });
         let config = NamespaceReplicationConfig { clusters: clusters.collect(), ..Default::default() };
         let request =
             UpdateNamespaceRequest { namespace: name.clone(), replication_config: Some(config), ..Default::default() };
+        self.update(namespace, request).await
+    }
+
+    /// Updates a namespace in its active cluster.
+    pub(super) async fn update(
+        &self,
+        namespace: &GlobalNamespace,
+        request: UpdateNamespaceRequest,
+    ) -> Result<(), Failed> {
+        let (name, address) = (&namespace.name, self.address_of(&namespace.active)?);
         let updated = WorkflowServiceClient::new(address.connect().await?).update_namespace(request).await;
         updated.map(drop).map_err(|status| address.failed(&format!("update namespace {name}"), &status))
     }

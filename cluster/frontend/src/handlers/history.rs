@@ -200,6 +200,7 @@ impl Reader<'_> {
                     watch = frontend.shards.watch(&seen.run);
                 },
                 () = &mut timeout => return Ok(view),
+                () = frontend.outlooks.until_unavailable(self.call.id()) => return Ok(view),
             }
         }
     }

@@ -17,7 +17,7 @@ pub(crate) mod namespace;
 pub(crate) mod nexus;
 pub(crate) mod operate_activity;
 pub(crate) mod pause;
-mod poll;
+pub(crate) mod poll;
 pub(crate) mod poll_activity;
 pub(crate) mod poll_workflow_task;
 pub(crate) mod query;

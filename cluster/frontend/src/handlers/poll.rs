@@ -12,7 +12,7 @@ use proto::{
     },
     temporal::api::taskqueue::v1::PollerScalingDecision,
 };
-use replicator::{io::Failure, routing::Version, time::Timestamp, version::ClusterName};
+use replicator::{ids::RunKey, io::Failure, routing::Version, time::Timestamp, version::ClusterName};
 use tokio::{select, time::sleep};
 use tonic::transport::Channel;
 use uuid::Uuid;
@@ -88,6 +88,7 @@ pub(super) async fn wait(
             biased;
             () = wait_for_forwarder_shutdown(frontend, call) => {}
             () = wait_for_worker_shutdown(frontend, call, instance) => {}
+            () = frontend.outlooks.until_unavailable(call.id()) => {}
         }
     };
     select! {
@@ -276,10 +277,16 @@ pub(super) fn handle_start_failure(task: MatchedTask, failure: Failure) {
         // task is still needed, the shard offers it again.
         Failure::NotFound(_) | Failure::NotActive { .. } => task.stale(),
         failure => {
-            tracing::warn!(?failure, run = ?task.run(), "a task could not be started");
+            log_start_failure(task.run(), failure);
             task.stale();
         }
     }
+}
+
+/// Logs a refusal that no race explains.
+pub(crate) fn log_start_failure(run: &RunKey, failure: Failure) {
+    let cause = tonic::Status::from(Error::from(failure));
+    tracing::warn!(workflow = %run.workflow.workflow, run = %run.run, cause = cause.message(), "a task could not be started");
 }
 
 /// Prefix of the per-process queues that SDKs poll. These queues belong to no version.

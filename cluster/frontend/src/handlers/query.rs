@@ -152,7 +152,10 @@ async fn reset_sticky(frontend: &Frontend, direct: &DirectQuery) {
         let run = &direct.view.run;
         let outcome = frontend.execute(run.workflow.clone(), Some(run.run), io::Call::ResetSticky).await;
         if let Err(error) = outcome {
-            tracing::debug!(?error, "failed to reset the sticky queue of an unresponsive worker");
+            tracing::debug!(
+                cause = tonic::Status::from(error).message(),
+                "failed to reset the sticky queue of an unresponsive worker"
+            );
         }
     }
 }

@@ -140,6 +140,7 @@ async fn wait<D: Described>(
                 return Err(io::Failure::ShardMoved.into());
             },
             () = &mut timeout => return Ok(None),
+            () = frontend.outlooks.until_unavailable(call.id()) => return Ok(None),
         }
     }
 }

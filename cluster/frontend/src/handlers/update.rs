@@ -111,9 +111,12 @@ pub(super) async fn call_with_timeout(
         io::Call::UpdateWithStart(_, sent) => (Some(UpdateIds::from_request(sent)), true),
         _ => (None, false),
     };
-    let response = match timeout(LONG_POLL_TIMEOUT, frontend.call_shard(workflow.clone(), run, waiting)).await {
-        Ok(response) => response,
-        Err(_) => frontend.call_shard(workflow.clone(), run, non_blocking).await,
+    let response = tokio::select! {
+        biased;
+        response = frontend.call_shard(workflow.clone(), run, waiting) => response,
+        _ = timeout(LONG_POLL_TIMEOUT, frontend.outlooks.until_unavailable(call.id())) => {
+            frontend.call_shard(workflow.clone(), run, non_blocking).await
+        }
     };
     let is_served_locally = call.namespace.is_active_in(&frontend.cluster_info.cluster)
         && !frontend.may_forward(call.caller, call.namespace);

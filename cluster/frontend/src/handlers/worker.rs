@@ -59,7 +59,11 @@ pub(crate) async fn shutdown(
         }
         for host in frontend.hosts.iter().flat_map(|hosts| hosts.others(Service::Matching)) {
             if let Err(error) = frontend.forward_to_host(&host, call.caller).await {
-                tracing::debug!(host = host.member().address, ?error, "failed to notify a host of a worker's shutdown");
+                tracing::debug!(
+                    host = host.member().address,
+                    cause = tonic::Status::from(error).message(),
+                    "failed to notify a host of a worker's shutdown"
+                );
             }
         }
     }

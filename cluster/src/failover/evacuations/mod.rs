@@ -50,26 +50,25 @@ impl Evacuator {
         if request.is_failback {
             // This may be the cluster that was away.
             join(self.document.synchronize(), self.log.synchronize()).await;
-            absent.extend(
-                self.document
-                    .get()
-                    .by_cluster
-                    .get(&request.cluster)
-                    .into_iter()
-                    .flat_map(record::absent_namespaces)
-                    .cloned(),
-            );
-            absent.extend(self.log.taken_from(&request.cluster));
+            absent
+                .extend(health::departed(&request.cluster, &self.document.get(), &self.log.get()).into_iter().cloned());
         }
         let asked = GetSurveyRequest { request: Some(request.clone()), namespaces: absent.into_iter().collect() };
         let view = self.failovers.driver.metadata.clusters().view();
         let peers = view.peers.values().filter(|peer| peer.temporal.is_none());
         let (own, others) =
             join(self.failovers.survey(&asked), join_all(peers.map(|peer| self.survey_of(peer, &asked)))).await;
-        let surveys: BTreeMap<String, Survey> =
+        let mut surveys: BTreeMap<String, Survey> =
             others.into_iter().flatten().chain([(view.current().to_string(), own)]).collect();
+        let mut unfit = BTreeMap::new();
+        for name in surveys.keys() {
+            unfit.extend(self.failovers.problem(&name.as_str().into()).await.map(|problem| (name.clone(), problem)));
+        }
+        // What another database says about the namespaces is no evidence.
+        surveys.retain(|name, _| self.failovers.contact(&name.as_str().into()).is_none_or(|it| !it.has_other_database));
         let known = self.document.get();
         let mut planner = Planner::new(request, &known, &surveys);
+        planner.unfit = unfit;
         planner.temporal.extend(view.peers.values().filter(|it| it.temporal.is_some()).map(|it| it.name.to_string()));
         let plan = planner.plan();
         if MAX_MOVES < plan.moves.len() {
@@ -140,6 +139,10 @@ impl EvacuationService for Evacuator {
             (&request.cluster, self.document.get().by_cluster.get(&request.cluster).map(|it| it.number));
         let plan = self.plan(&request).await?;
         if plan.unreachable_clusters.contains(cluster) && (request.is_failback || !request.is_forced) {
+            let replaced = self.failovers.contact(&cluster.as_str().into()).filter(|it| it.has_other_database);
+            if let Some(problem) = replaced.and_then(|it| it.problem(cluster)) {
+                return Err(Status::failed_precondition(format!("{problem}; `meridian status` says what to do")));
+            }
             let advice = if request.is_failback { "" } else { "; if it is lost, evacuate it by force" };
             return Err(Status::failed_precondition(format!(
                 "cluster {cluster} does not respond, or runs an earlier release{advice}"

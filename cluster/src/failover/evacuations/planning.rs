@@ -6,10 +6,7 @@ use proto::meridian::evacuation::v1::{
     Evacuation, EvacuationRequest, Evacuations, Move, MoveState, Selector, Survey, SurveyedNamespace,
 };
 
-use super::{
-    record::{absent_namespaces, evacuated_clusters},
-    survey::names,
-};
+use super::{record::evacuated_clusters, survey::names};
 
 /// The inputs of a plan.
 pub(super) struct Planner<'a> {
@@ -21,6 +18,8 @@ pub(super) struct Planner<'a> {
     index: BTreeMap<(&'a str, &'a str), &'a SurveyedNamespace>,
     /// The Temporal clusters, which are not surveyed.
     pub(super) temporal: BTreeSet<String>,
+    /// The clusters that respond and are not healthy, each with its problem.
+    pub(super) unfit: BTreeMap<String, String>,
 }
 
 impl<'a> Planner<'a> {
@@ -32,15 +31,16 @@ impl<'a> Planner<'a> {
         let all = surveys.iter().flat_map(|(cluster, survey)| {
             survey.namespaces.iter().map(|it| ((cluster.as_str(), it.name.as_str()), it))
         });
-        Self { request, known, surveys, index: all.collect(), temporal: BTreeSet::new() }
+        Self { request, known, surveys, index: all.collect(), temporal: BTreeSet::new(), unfit: BTreeMap::new() }
     }
 
-    /// Why there is no survey of a cluster.
-    fn not_surveyed(&self, cluster: &str) -> String {
-        match self.temporal.contains(cluster) {
-            true => format!("cluster {cluster} is Temporal: use `meridian migrate switch` or `back`"),
-            false => format!("cluster {cluster} does not respond"),
+    /// Why a cluster can be neither a target nor the source of a graceful move.
+    fn problem(&self, cluster: &str) -> Option<String> {
+        if self.temporal.contains(cluster) {
+            return Some(format!("cluster {cluster} is Temporal: use `meridian migrate switch` or `back`"));
         }
+        let silence = || (!self.surveys.contains_key(cluster)).then(|| format!("cluster {cluster} does not respond"));
+        self.unfit.get(cluster).cloned().or_else(silence)
     }
 
     /// The plan, without its number, time and author.
@@ -58,7 +58,7 @@ impl<'a> Planner<'a> {
         let last = self.known.by_cluster.get(&self.request.cluster).cloned().unwrap_or_default();
         let is_whole = self.request.selector.as_ref().is_none_or(|selector| *selector == Selector::default());
         let moving = BTreeSet::from_iter(moves.iter().map(|it| &it.namespace));
-        let absent = BTreeSet::from_iter(absent_namespaces(&last));
+        let absent = BTreeSet::from_iter(health::evacuated_namespaces(&last));
         let evacuated = match self.request.is_failback {
             true if is_whole => BTreeSet::new(),
             // Among them are those that were to leave, and have not.
@@ -88,7 +88,10 @@ impl<'a> Planner<'a> {
         };
         let exclusion = |to: &String| unit.iter().find_map(|namespace| self.exclusion(namespace, to));
         let is_blocked = |to: &&&String| unit.iter().any(|namespace| !self.blockers(namespace, to).is_empty());
-        let target = candidates.iter().filter(|to| exclusion(to).is_none()).min_by_key(is_blocked);
+        let target = candidates
+            .iter()
+            .filter(|to| exclusion(to).is_none())
+            .min_by_key(|to| (self.is_evacuated(unit[0], to), is_blocked(to)));
         let plan = |namespace: &&SurveyedNamespace| {
             let from = &namespace.active_cluster;
             let planned = Move {
@@ -113,9 +116,9 @@ impl<'a> Planner<'a> {
                 outage,
                 ..planned
             };
-            match outage.is_some() && !self.request.is_forced {
-                true => Move { state: MoveState::Failed.into(), reason: self.not_surveyed(from), ..planned },
-                false => planned,
+            match self.problem(from).filter(|_| !self.request.is_forced) {
+                Some(reason) => Move { state: MoveState::Failed.into(), reason, ..planned },
+                None => planned,
             }
         };
         unit.iter().map(plan).collect()
@@ -125,17 +128,21 @@ impl<'a> Planner<'a> {
     fn exclusion(&self, namespace: &SurveyedNamespace, to: &String) -> Option<String> {
         let is_named = self.request.is_failback || !self.request.to_cluster.is_empty();
         if !namespace.clusters.contains(to) {
-            Some(format!("namespace {} is not replicated to {to}", namespace.name))
-        } else if !self.surveys.contains_key(to) {
-            Some(self.not_surveyed(to))
-        } else {
-            let is_evacuated = evacuated_clusters(self.known, &namespace.name).iter().any(|it| it.as_str() == to);
-            (is_evacuated && !is_named).then(|| format!("cluster {to} is evacuated"))
+            return Some(format!("namespace {} is not replicated to {to}", namespace.name));
         }
+        // An evacuated cluster is better than one that is down.
+        let is_excluded =
+            self.is_evacuated(namespace, to) && !is_named && self.problem(&namespace.active_cluster).is_none();
+        self.problem(to).or_else(|| is_excluded.then(|| format!("cluster {to} is evacuated")))
+    }
+
+    fn is_evacuated(&self, namespace: &SurveyedNamespace, cluster: &str) -> bool {
+        evacuated_clusters(self.known, &namespace.name).iter().any(|it| it.as_str() == cluster)
     }
 
     fn blockers(&self, namespace: &SurveyedNamespace, to: &str) -> Vec<String> {
-        self.index.get(&(to, namespace.name.as_str())).map(|it| it.blockers.clone()).unwrap_or_default()
+        let unknown = || vec![format!("cluster {to} lacks the latest record of the namespace")];
+        self.index.get(&(to, namespace.name.as_str())).map_or_else(unknown, |it| it.blockers.clone())
     }
 }
 

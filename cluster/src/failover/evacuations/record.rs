@@ -1,6 +1,6 @@
 //! The replicated record of evacuations: how copies merge, and what follows from it.
 
-use proto::meridian::evacuation::v1::{Evacuation, Evacuations, MoveState};
+use proto::meridian::evacuation::v1::{Evacuation, Evacuations};
 use replicator::version::ClusterName;
 
 use crate::storage::documents::Replicated;
@@ -29,22 +29,16 @@ impl Replicated for Evacuations {
 
 /// The clusters that a namespace is kept from.
 pub(crate) fn evacuated_clusters(all: &Evacuations, namespace: &str) -> Vec<ClusterName> {
-    let applies = |it: &Evacuation| {
-        it.is_cluster_evacuated || it.evacuated_namespaces.binary_search_by(|name| name.as_str().cmp(namespace)).is_ok()
-    };
-    all.by_cluster.iter().filter(|(_, it)| applies(it)).map(|(cluster, _)| cluster.as_str().into()).collect()
-}
-
-/// The namespaces that have left a cluster or were to, and have not been brought back.
-pub(super) fn absent_namespaces(last: &Evacuation) -> impl Iterator<Item = &String> {
-    let is_failback = last.request.as_ref().is_some_and(|request| request.is_failback);
-    let unreturned = last.moves.iter().filter(move |it| is_failback && it.state() != MoveState::Moved);
-    last.evacuated_namespaces.iter().chain(unreturned.map(|it| &it.namespace))
+    all.by_cluster
+        .iter()
+        .filter(|(_, it)| health::is_evacuated(it, namespace))
+        .map(|(cluster, _)| cluster.as_str().into())
+        .collect()
 }
 
 #[cfg(test)]
 mod tests {
-    use proto::meridian::evacuation::v1::Move;
+    use proto::meridian::evacuation::v1::{Move, MoveState};
 
     use super::*;
 

@@ -30,9 +30,7 @@ impl Failovers {
         let surveyed =
             Vec::from_iter(selected.iter().map(|namespace| self.survey_namespace(namespace, &lags, &waivers)));
         let namespaces = stream::iter(surveyed).buffered(CONCURRENCY).collect().await;
-        let now = (self.driver.clock)();
-        let contacts =
-            lags.iter().map(|(peer, lag)| (peer.to_string(), outage::of_contact(lag.contact, now))).collect();
+        let contacts = lags.iter().map(|(peer, lag)| (peer.to_string(), outage::outage(lag))).collect();
         Survey { namespaces, contacts }
     }
 
@@ -57,7 +55,10 @@ impl Failovers {
         if namespace.is_active_in(&here) {
             for (peer, lag) in lags.iter().filter(|(peer, _)| namespace.is_on(&ClusterName::from(&***peer))) {
                 let unreplicated = lag.unreplicated.get(&namespace.id).cloned().unwrap_or_default();
-                surveyed.exposures.insert(peer.to_string(), self.unreplicated_message(&unreplicated, lag.is_complete));
+                let is_complete = lag.is_complete && !lag.has_gap && !lag.resyncing.contains(&namespace.id);
+                surveyed
+                    .exposures
+                    .insert(peer.to_string(), self.exposure(&(&**peer).into(), &unreplicated, is_complete));
             }
         } else {
             let target = &self.driver.inspector().local(namespace).await;

@@ -319,7 +319,7 @@ impl Driver {
                     // Several entries may be applied in one step.
                     let logged = std::mem::replace(&mut self.logged, decisions.index);
                     for entry in decisions.journal.iter().filter(|entry| logged < entry.index) {
-                        info!(index = entry.index, what = entry.subject, who = entry.requester, why = entry.reason, kind = ?entry.kind, "the quorum has decided");
+                        info!(index = entry.index, what = entry.subject, who = entry.requester, why = entry.reason, kind = %entry.kind, "the quorum has decided");
                         let (namespace, why) = (&entry.subject, &entry.reason);
                         match entry.kind {
                             Kind::SyncReplicaCleared => {
@@ -343,7 +343,8 @@ impl Driver {
                     }
                 }
                 Output::HandOver { namespace, to, reason } => {
-                    info!(%namespace, %to, why = reason, "the quorum asks this cluster to hand a namespace over");
+                    let name = self.member.decisions().namespaces.get(&namespace).map(|it| it.name.clone());
+                    info!(namespace = name, %to, why = reason, "the quorum asks this cluster to hand a namespace over");
                     (self.parts.hand_over)(namespace, to);
                 }
             }
@@ -386,7 +387,8 @@ impl Driver {
         let decisions = member.decisions();
         let seen = decisions.members.keys().map(|id| {
             let last_report = member.last_report(*id);
-            let fault = last_report.and_then(|(report, _)| report.fault.as_ref()).map(|fault| fault.text.clone());
+            let fault = last_report.and_then(|(report, _)| report.fault.as_ref());
+            let fault = fault.filter(|it| MIN_FAULT_TIME <= it.lasted).map(|it| it.text.clone());
             (*id, member.is_voter(*id), last_report.map(|(_, ago)| ago), fault)
         });
         let now = MonotonicTime((self.parts.monotonic)());
@@ -420,3 +422,6 @@ const DOCUMENT: &str = "quorum";
 
 /// The delay before a failed write is retried.
 const WRITE_RETRY_INTERVAL: Duration = Duration::from_millis(200);
+
+/// A shorter fault is not shown: one slow write is no reason to alert an operator.
+const MIN_FAULT_TIME: Duration = Duration::from_secs(3);

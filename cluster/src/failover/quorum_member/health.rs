@@ -33,7 +33,7 @@ use super::{
 };
 use crate::{
     failover::{evacuations::record::evacuated_clusters, readiness::Inspector},
-    multi_host::{AllShards, quarantined_at_least},
+    multi_host::{AllShards, missing_service, quarantined_at_least},
     storage::documents::Document,
 };
 
@@ -208,10 +208,9 @@ fn merge(mut one: NamespaceHealth, other: NamespaceHealth) -> NamespaceHealth {
 /// which would follow its namespace in a failover, so the policy's minimum stay applies to them.
 fn fault(health: &[GetHealthResponse], shards: usize, hosts: Option<&Hosts>) -> Option<(String, bool)> {
     let failing = health.iter().find(|host| !host.fault.is_empty()).map(|host| (host.fault.clone(), false));
-    let Some(view) = hosts.map(Hosts::view) else { return failing };
-    let services = [(Service::Frontend, "frontend"), (Service::History, "history"), (Service::Matching, "matching")];
-    if let Some((_, name)) = services.iter().find(|(service, _)| view.members(*service).next().is_none()) {
-        return Some((format!("none of its processes runs the {name} service"), true));
+    let Some(hosts) = hosts else { return failing };
+    if let Some(text) = missing_service(hosts) {
+        return Some((text, true));
     }
     match shards.saturating_sub(running_shards(health).len()) {
         0 => failing,

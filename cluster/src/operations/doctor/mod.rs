@@ -1,52 +1,41 @@
-//! `meridian.doctor.v1.DoctorService`: collects what the clusters know about themselves, and draws findings from it.
-//!
-//! The checks are pure functions: `health` finds what is wrong now, and `preparedness` what would spoil a failover.
+//! `meridian.doctor.v1.DoctorService`: collects what the clusters know about themselves. The crate `health` judges it.
 
-mod health;
-mod observations;
-mod preparedness;
+mod export;
+mod monitor;
 mod process;
-#[cfg(test)]
-mod tests;
 
 use std::{collections::BTreeMap, time::Duration};
 
-use config::{Config, Redirection};
-use frontend::Frontend;
+use config::Config;
 use futures_util::{
     StreamExt,
     future::{join, join_all},
     stream,
 };
+use health::{FORWARDING_KEY, Observations, Skew};
 use hosts::Hosts;
 use metadata::PeerChannel;
 use proto::meridian::{
     doctor::v1::{
-        DiagnoseRequest, Diagnosis, Facts, GetFactsRequest, doctor_service_client::DoctorServiceClient,
-        doctor_service_server::DoctorService,
+        DiagnoseRequest, Diagnosis, Facts, GetFactsRequest, GetHeartbeatRequest, Heartbeat,
+        doctor_service_client::DoctorServiceClient, doctor_service_server::DoctorService,
     },
-    evacuation::v1::Evacuations,
     failover::v1::UnmetRequirement,
     status::v1::{GetReplicationStatusRequest, GetReplicationStatusResponse, status_service_server::StatusService},
 };
 use replicator::{
-    namespace::{Namespace, NamespaceState},
+    namespace::Namespace,
     time::{Timestamp, duration},
     version::ClusterName,
 };
 use tokio::time::timeout;
 use tonic::{Request, Response, Status, async_trait};
 
-use self::observations::{FORWARDING_KEY, Observations, Skew};
-pub(crate) use self::process::WitnessFacts;
+pub(crate) use self::{export::SlowFindings, monitor::Monitor, process::WitnessFacts};
 use super::{drills::Drills, status::Lags};
 use crate::{
-    failover::{
-        quorum_member::{Quorum, Transport},
-        readiness::Inspector,
-    },
+    failover::{quorum_member::Transport, readiness::Inspector},
     ports::Ports,
-    storage::documents::Document,
 };
 
 /// Implements the service. Clones share all state.
@@ -54,11 +43,10 @@ use crate::{
 pub(crate) struct Doctor {
     pub(crate) lags: Lags,
     pub(crate) hosts: Option<Hosts>,
-    pub(crate) frontend: Frontend,
-    pub(crate) quorum: Quorum,
+    pub(crate) monitor: Monitor,
+    pub(crate) slow_findings: SlowFindings,
     /// Reaches the witnesses.
     pub(crate) transport: Transport,
-    pub(crate) evacuations: Document<Evacuations>,
     pub(crate) drills: Drills,
     /// See [`static_settings`].
     pub(crate) settings: BTreeMap<String, String>,
@@ -67,14 +55,9 @@ pub(crate) struct Doctor {
 
 /// The static configuration that should be the same in all clusters.
 pub(crate) fn static_settings(config: &Config) -> BTreeMap<String, String> {
-    let forwarding = match config.redirection {
-        Redirection::Noop => "noop",
-        Redirection::SelectedApis => "selected-apis-forwarding",
-        Redirection::AllApis => "all-apis-forwarding",
-    };
     let authorization = if config.authorization.is_some() { "enabled" } else { "disabled" };
     let all = [
-        (FORWARDING_KEY, forwarding),
+        (FORWARDING_KEY, config.redirection.as_str()),
         ("global.authorization", authorization),
         ("the release", env!("CARGO_PKG_VERSION")),
     ];
@@ -100,9 +83,16 @@ impl Doctor {
             settings: self.settings.clone().into_iter().chain((self.ports.settings)()).collect(),
             ..process::facts(&self.ports)
         };
-        for (namespace, queue) in self.frontend.polled_queues() {
-            if let Some(namespace) = self.lags.metadata.namespaces().get_by_id(namespace) {
-                facts.polled.entry(namespace.name.clone()).or_default().names.push(queue);
+        let frontend = &self.monitor.frontend;
+        let unpolled =
+            frontend.matching.without_workers(MAX_UNPOLLED).into_iter().map(|it| (it.namespace, it.name.to_string()));
+        for (queues, by_namespace) in
+            [(frontend.polled_queues(), &mut facts.polled), (unpolled.collect(), &mut facts.unpolled)]
+        {
+            for (namespace, queue) in queues {
+                if let Some(namespace) = self.lags.metadata.namespaces().get_by_id(namespace) {
+                    by_namespace.entry(namespace.name.clone()).or_default().names.push(queue);
+                }
             }
         }
         let others = self.hosts.iter().flat_map(Hosts::all_others).map(|host| async move {
@@ -116,10 +106,9 @@ impl Doctor {
                 let known = facts.certificates.entry(key).or_insert(expiry);
                 known.seconds = known.seconds.min(expiry.seconds);
             }
-            theirs
-                .polled
-                .into_iter()
-                .for_each(|(name, queues)| facts.polled.entry(name).or_default().names.extend(queues.names));
+            for (theirs, ours) in [(theirs.polled, &mut facts.polled), (theirs.unpolled, &mut facts.unpolled)] {
+                theirs.into_iter().for_each(|(name, queues)| ours.entry(name).or_default().names.extend(queues.names));
+            }
         }
         Ok(Facts { time: Some((self.ports.now)().into()), ..facts })
     }
@@ -132,31 +121,23 @@ impl Doctor {
     }
 
     /// What this cluster knows without calling another.
-    async fn observe_locally(&self) -> Result<Observations, Status> {
-        let metadata = &self.lags.metadata;
-        let (mut namespaces, here) = (metadata.namespaces().list(), metadata.clusters().own().name.to_string());
-        namespaces
-            .retain(|it| it.is_replicated() && it.state != NamespaceState::Deleted && it.is_on(&here.as_str().into()));
-        namespaces.sort_by(|one, other| one.name.cmp(&other.name));
+    async fn observe_locally(&self) -> Observations {
         let mut quarantined = BTreeMap::new();
         for task in self.lags.shards.quarantined().await.into_values().flatten() {
             *quarantined.entry(task.run.workflow.namespace).or_default() += 1;
         }
-        Ok(Observations {
-            now: (self.ports.now)(),
-            facts: [(here.clone(), Facts { replication: Some(self.replication().await?), ..Facts::default() })].into(),
-            quorum: self.quorum.describe().await.unwrap_or_default(),
-            evacuations: self.evacuations.get(),
-            here,
-            namespaces,
-            quarantined,
-            ..Observations::default()
-        })
+        let facts = Facts { replication: self.replication().await.ok(), ..Facts::default() };
+        let quorum = self.monitor.quorum.describe().await.unwrap_or_default();
+        let seen = self.monitor.observe_self();
+        Observations { facts: [(seen.here.clone(), facts)].into(), quorum, quarantined, ..seen }
     }
 
     async fn observe_all(&self, seen: &mut Observations, max_drill_age: Duration) -> Result<(), Status> {
         let view = self.lags.metadata.clusters().view();
-        let peers = view.peers.values().filter(|peer| peer.temporal.is_none());
+        let peers = view
+            .peers
+            .values()
+            .filter(|it| it.temporal.is_none() && self.monitor.heartbeats.contact(it).is_answering());
         let peers = join_all(peers.map(|peer| self.facts_of(peer.name.as_str(), peer.channel.clone())));
         let witnesses =
             join_all(seen.witnesses().map(|it| self.facts_of(&it.name, self.transport.channel(&it.name, &it.address))));
@@ -176,7 +157,7 @@ impl Doctor {
         let unmet = stream::iter(reports).buffered(CONCURRENCY).concat().await;
         seen.unmet = unmet;
         seen.drilled = self.drills.passed_within(seen.now, max_drill_age).await?;
-        seen.max_drill_age = max_drill_age;
+        (seen.max_drill_age, seen.has_asked_peers) = (max_drill_age, true);
         Ok(())
     }
 
@@ -189,19 +170,16 @@ impl Doctor {
 #[async_trait]
 impl DoctorService for Doctor {
     async fn diagnose(&self, request: Request<DiagnoseRequest>) -> Result<Response<Diagnosis>, Status> {
-        let (request, mut seen) = (request.into_inner(), self.observe_locally().await?);
-        let mut findings = Vec::new();
+        let (request, mut seen) = (request.into_inner(), self.observe_locally().await);
         if !request.is_brief {
             let max_drill_age = request.max_drill_age.map_or(DEFAULT_DRILL_AGE, |age| duration(Some(&age)));
             self.observe_all(&mut seen, max_drill_age).await?;
-            findings = preparedness::check(&seen);
         }
-        findings.splice(..0, health::check(&seen));
-        findings.sort_by_key(|finding| -finding.severity);
-        Ok(Response::new(Diagnosis {
-            findings,
-            replicated_namespaces: seen.namespaces.iter().map(|it| it.name.clone()).collect(),
-        }))
+        Ok(Response::new(health::diagnose(&seen)))
+    }
+
+    async fn get_heartbeat(&self, request: Request<GetHeartbeatRequest>) -> Result<Response<Heartbeat>, Status> {
+        Ok(Response::new(self.monitor.heartbeat(request.into_inner())))
     }
 
     async fn get_facts(&self, _: Request<GetFactsRequest>) -> Result<Response<Facts>, Status> {
@@ -210,6 +188,7 @@ impl DoctorService for Doctor {
 }
 
 const DEFAULT_DRILL_AGE: Duration = Duration::from_secs(90 * 86_400);
+const MAX_UNPOLLED: usize = 200;
 const HOST_TIMEOUT: Duration = Duration::from_secs(1);
 const PEER_TIMEOUT: Duration = Duration::from_secs(3);
 /// A check takes up to two round trips between regions, and there may be thousands.

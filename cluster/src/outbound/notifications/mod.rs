@@ -351,7 +351,11 @@ impl Notifier {
             rounds.iter().for_each(|(name, delivered, _)| outbox::mark_delivered(outbox, name, delivered));
             for lost in outbox::prune(outbox, &names, now) {
                 let receivers: Vec<_> = lost.receivers.iter().map(|name| delivery::redacted(name)).collect();
-                warn!(id = lost.id, ?receivers, "dropping a notification that was undeliverable for a day");
+                warn!(
+                    id = lost.id,
+                    receivers = receivers.join(", "),
+                    "dropping a notification that was undeliverable for a day"
+                );
             }
         })
         .await;

@@ -89,7 +89,7 @@ impl Counts {
         &self,
         operation: Operation,
         result: StoreFuture<'a, T>,
-        error_type: fn(&T) -> Option<&'static str>,
+        error_type: impl FnOnce(&T) -> Option<&'static str> + Send + 'a,
     ) -> StoreFuture<'a, T> {
         let family = match operation.scope {
             Scope::System | Scope::Runs(_) => self.runs.clone(),

@@ -17,6 +17,8 @@ use store::{
 };
 use uuid::Uuid;
 
+use crate::{observability::usage::TopRuns, storage::writability::Writability};
+
 mod counts;
 mod throttle;
 
@@ -31,6 +33,8 @@ pub(crate) struct Counted {
     pub(crate) store: Arc<dyn Store>,
     pub(crate) counts: Counts,
     pub(crate) throttle: Throttle,
+    pub(crate) writability: Writability,
+    pub(crate) top_runs: TopRuns,
 }
 
 impl Counted {
@@ -51,7 +55,11 @@ impl Store for Counted {
     fn commit(&self, transaction: Transaction) -> StoreFuture<'_, Result<CommitOutcome, Unavailable>> {
         self.throttle.admit(HistoryQps, move || {
             let operation = write_operation(&transaction);
-            self.counts.measured(operation, self.store.commit(transaction), commit_error_type)
+            self.top_runs.on_write(&transaction);
+            self.counts.measured(operation, self.store.commit(transaction), |result| {
+                self.writability.on_commit(result);
+                commit_error_type(result)
+            })
         })
     }
 
@@ -207,6 +215,10 @@ impl Store for Counted {
 
     fn delete_cluster<'a>(&'a self, name: &'a str) -> StoreFuture<'a, Result<bool, Unavailable>> {
         self.system("DeleteClusterMetadata", self.store.delete_cluster(name))
+    }
+
+    fn size(&self) -> StoreFuture<'_, Result<Option<i64>, Unavailable>> {
+        self.store.size()
     }
 
     fn members(&self) -> StoreFuture<'_, Result<Vec<MemberRecord>, Unavailable>> {

@@ -10,15 +10,12 @@ use cli::{
     time::{format_duration, format_timestamp},
 };
 use proto::meridian::doctor::v1::Finding;
-use replicator::time::Timestamp;
+use replicator_types::time::Timestamp;
 
-use super::{
-    health::is_heard,
-    observations::{FORWARDING_KEY, Observations, critical, warning},
-};
+use crate::observations::{FORWARDING_KEY, Observations, critical, warning};
 
-pub(super) fn check(seen: &Observations) -> Vec<Finding> {
-    [unchecked, requirements, workers, forwarding, clocks, certificates, settings, drills]
+pub(crate) fn check(seen: &Observations) -> Vec<Finding> {
+    [unchecked, requirements, standbys, backlogs, workers, forwarding, clocks, certificates, settings, drills]
         .iter()
         .flat_map(|check| check(seen))
         .collect()
@@ -29,7 +26,7 @@ fn unchecked(seen: &Observations) -> Vec<Finding> {
         seen.links().filter(|(from, peer)| **from == seen.here && peer.connected && peer.temporal.is_none());
     let silent = connected.map(|(_, peer)| &peer.cluster_name).filter(|name| !seen.facts.contains_key(*name));
     // A witness that the quorum does not hear either has a finding already.
-    let witnesses = seen.quorum.members.iter().filter(|it| seen.is_witness(&it.name) && is_heard(seen, it));
+    let witnesses = seen.quorum.members.iter().filter(|it| seen.is_witness(&it.name) && seen.hears(it));
     let witnesses = witnesses.map(|it| &it.name).filter(|name| !seen.witness_facts.contains_key(*name));
     let finding = |check, kind, name: &String| {
         let advice = "It runs an earlier release, or is overloaded, or rejects new connections.";
@@ -65,6 +62,50 @@ fn requirements(seen: &Observations) -> Vec<Finding> {
     findings.into_values().collect()
 }
 
+/// Namespaces that would be lost with this cluster, although there is another.
+fn standbys(seen: &Observations) -> Vec<Finding> {
+    let Some(peer) = seen.peers.keys().next().filter(|_| !seen.unreplicated.is_empty()) else { return Vec::new() };
+    let names = Vec::from_iter(seen.unreplicated.iter().map(|it| it.name.clone()));
+    let text = format!("Cluster {} has {} without a standby.", seen.here, plural(names.len(), "namespace"));
+    let advice = format!(
+        "Run `temporal operator namespace update` for each: with `--promote-global` if it is local, and then with \
+         `--cluster {} --cluster {}`.",
+        shell_word(&seen.here),
+        shell_word(peer)
+    );
+    vec![warning("standbys", &seen.here, names, text, &advice)]
+}
+
+/// Task queues in which tasks wait, and that no worker polls.
+fn backlogs(seen: &Observations) -> Vec<Finding> {
+    let unpolled = seen
+        .all_namespaces()
+        .filter_map(|it| Some((&it.name, seen.facts.get(it.active.as_str())?.unpolled.get(&it.name)?)));
+    let queues = BTreeSet::from_iter(
+        unpolled.flat_map(|(namespace, queues)| queues.names.iter().map(move |it| (namespace, it))),
+    );
+    let (listed, namespaces) = list_queues(&Vec::from_iter(queues));
+    let text = format!("Tasks wait for a worker in {listed}.");
+    Vec::from_iter((!namespaces.is_empty()).then(|| {
+        warning(
+            "backlogs",
+            "",
+            namespaces,
+            text,
+            "Nobody polls there. Start a worker, or check the name of the task queue.",
+        )
+    }))
+}
+
+/// Some task queues in words, and their namespaces.
+fn list_queues(queues: &[(&String, &String)]) -> (String, Vec<String>) {
+    let listed =
+        Vec::from_iter(queues.iter().take(MAX_LISTED).map(|(namespace, queue)| format!("{queue} of {namespace}")));
+    let more = if MAX_LISTED < queues.len() { " and more" } else { "" };
+    let namespaces = BTreeSet::from_iter(queues.iter().map(|(namespace, _)| (*namespace).clone()));
+    (format!("{}: {}{more}", plural(queues.len(), "task queue"), listed.join(", ")), namespaces.into_iter().collect())
+}
+
 /// Task queues whose workers are all connected to the active cluster.
 fn workers(seen: &Observations) -> Vec<Finding> {
     let mut stranded = BTreeMap::<&str, Vec<(&String, &String)>>::new();
@@ -80,23 +121,10 @@ fn workers(seen: &Observations) -> Vec<Finding> {
         }
     }
     let finding = |(cluster, queues): (&str, Vec<(&String, &String)>)| {
-        let listed =
-            Vec::from_iter(queues.iter().take(MAX_LISTED).map(|(namespace, queue)| format!("{queue} of {namespace}")))
-                .join(", ");
-        let more = if MAX_LISTED < queues.len() { " and more" } else { "" };
-        let text = format!(
-            "Only workers that are connected to {cluster} poll {}: {listed}{more}.",
-            plural(queues.len(), "task queue")
-        );
-        let namespaces =
-            BTreeSet::from_iter(queues.iter().map(|(namespace, _)| (*namespace).clone())).into_iter().collect();
-        warning(
-            "workers",
-            cluster,
-            namespaces,
-            text,
-            "Run workers against a standby too, so that some survive the loss of the region.",
-        )
+        let (listed, namespaces) = list_queues(&queues);
+        let text = format!("Only workers that are connected to {cluster} poll {listed}.");
+        let advice = "Run workers in a second region too, each behind the proxy of its region, so that some survive the loss of one.";
+        warning("workers", cluster, namespaces, text, advice)
     };
     stranded.into_iter().map(finding).collect()
 }

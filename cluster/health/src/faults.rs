@@ -1,6 +1,9 @@
-//! The checks of what is wrong now.
+//! The checks of what is wrong now between clusters that are up.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use cli::{
     evacuation::{Progress, is_running},
@@ -8,36 +11,57 @@ use cli::{
     time::format_duration,
 };
 use proto::meridian::{
-    doctor::v1::{Finding, Remedy},
+    doctor::v1::{ClusterState, Finding, Remedy, Severity},
     evacuation::v1::MoveState,
     quorum::v1::{Governed, MemberStatus, Mode, Policy, Unprotected},
     status::v1::PeerStatus,
 };
-use replicator::{
+use replicator_types::{
     namespace::{GroupMembership, Namespace},
     time::duration,
 };
 
-use super::observations::{Observations, critical, warning};
+use crate::observations::{Observations, critical, warning};
 
-pub(super) fn check(seen: &Observations) -> Vec<Finding> {
+pub(crate) fn check(seen: &Observations) -> Vec<Finding> {
     let links = seen.links().filter_map(|(from, peer)| link(seen, from, peer)).collect();
-    [links, evacuations(seen), quorum(seen), quarantine(seen), unserved(seen), groups(seen)].concat()
+    [links, evacuations(seen), quorum(seen), quarantine(seen), unserved(seen), groups(seen), setup(seen)].concat()
+}
+
+/// A finding for the namespaces that take no writes, and that no other critical finding names.
+pub(crate) fn refusals(seen: &Observations, findings: &[Finding]) -> Option<Finding> {
+    let named = findings.iter().filter(|it| it.severity() == Severity::Critical).flat_map(|it| &it.namespaces);
+    let named = BTreeSet::from_iter(named);
+    let is_interrupted = |it: &Namespace| seen.peers.get(it.active.as_str()).is_some_and(|it| !it.is_answering());
+    let others = seen.all_namespaces().filter(|it| !named.contains(&it.name) && !is_interrupted(it));
+    let (names, reasons): (Vec<_>, Vec<_>) =
+        others.filter_map(|it| Some((it.name.clone(), seen.obstacle(it)?))).unzip();
+    let text = format!("Writes fail in {}: {}.", plural(names.len(), "namespace"), reasons.first()?);
+    Some(critical("writes", "", names, text, "See `meridian status` at the active cluster, and its log."))
+}
+
+fn setup(seen: &Observations) -> Vec<Finding> {
+    let advice = "Start the other places. The servers keep trying.";
+    let finding =
+        |why| warning("setup", &seen.here, Vec::new(), format!("The deployment is not set up yet: {why}."), advice);
+    seen.setup_obstacle.iter().filter(|_| seen.disowned_by.is_none()).map(finding).collect()
 }
 
 fn link(seen: &Observations, from: &str, peer: &PeerStatus) -> Option<Finding> {
     let (to, lag) = (&peer.cluster_name, duration(peer.lag.as_ref()));
     let shared = Some(seen.shared_by(&[from, to])).filter(|shared| !shared.is_empty())?;
-    let silence = peer.last_heard.map(|ago| duration(Some(&ago)));
+    if [from, to].iter().any(|it| seen.state(it) != ClusterState::Up) {
+        return None;
+    }
     if !peer.connected {
-        return match (seen.facts.contains_key(to) || silence.is_some_and(|it| it < RECONNECT_TIME), from == seen.here) {
-            (false, true) => Some(unreachable(seen, peer, shared, silence)),
-            (false, false) => None,
-            (true, _) => {
-                let text = format!("Replication from {from} to {to} is interrupted.");
-                Some(warning("peers", to, shared, text, "If it lasts, check the network between them, and their logs."))
-            }
-        };
+        let text = format!("Replication from {from} to {to} is interrupted.");
+        return Some(warning(
+            "peers",
+            to,
+            shared,
+            text,
+            "If it lasts, check the network between them, and their logs.",
+        ));
     }
     let (text, advice) = if peer.has_gap || 0 < peer.seeding_namespaces {
         (format!("Cluster {to} is being resynced from {from}."), "Do not fail over to it before that has ended.")
@@ -58,42 +82,12 @@ fn link(seen: &Observations, from: &str, peer: &PeerStatus) -> Option<Finding> {
     Some(warning("lag", to, shared, text, advice))
 }
 
-fn unreachable(seen: &Observations, peer: &PeerStatus, shared: Vec<String>, silence: Option<Duration>) -> Finding {
-    let (cluster, here) = (&peer.cluster_name, &seen.here);
-    let heard = silence.map_or_else(
-        || format!("{here} has not heard from it since its own start"),
-        |it| format!("it was last heard {} ago", format_duration(it)),
-    );
-    let down = seen.names(|it| it.active.as_str() == cluster);
-    if down.is_empty() {
-        let text = format!("Cluster {cluster} is unreachable; {heard}. No namespace is active there.");
-        return warning(
-            "peers",
-            cluster,
-            shared,
-            text,
-            "Until it is back, it is no standby: bring it back, or repair the link.",
-        );
-    }
-    let text = format!(
-        "Cluster {cluster} is down or cut off; {heard}. It is the active cluster of {}. What it wrote since then, or had not replicated yet, is missing here.",
-        plural(down.len(), "namespace"),
-    );
-    let advice = "If it is down, evacuate it by force. If only the link is cut and it still serves its callers, repair the link.";
-    if peer.temporal.is_some() {
-        let command = format!("meridian failover {} --to {} --force", shell_word(&down[0]), shell_word(here));
-        return Finding {
-            command,
-            ..critical("peers", cluster, down, text, "If it is down, force a failover of each namespace.")
-        };
-    }
-    let command = format!("meridian evacuate {} --force", shell_word(cluster));
-    Finding { command, remedy: Remedy::Evacuate.into(), ..critical("peers", cluster, down, text, advice) }
-}
-
 fn evacuations(seen: &Observations) -> Vec<Finding> {
-    let is_connected = |cluster: &String| {
-        seen.links().any(|(from, peer)| *from == seen.here && peer.cluster_name == *cluster && peer.connected)
+    // A graceful failback needs the clusters that have the namespaces now, too.
+    let can_fail_back = |cluster: &str| {
+        let sources =
+            seen.namespaces.iter().filter(|it| seen.is_evacuated(cluster, &it.name)).map(|it| it.active.as_str());
+        sources.chain([cluster]).all(|it| seen.state(it) == ClusterState::Up)
     };
     let findings = seen.evacuations.by_cluster.iter().filter_map(|(cluster, last)| {
         let (is_failback, word) = (last.request.as_ref().is_some_and(|it| it.is_failback), shell_word(cluster));
@@ -103,8 +97,13 @@ fn evacuations(seen: &Observations) -> Vec<Finding> {
         let left = seen.names(|it| failed.get(&it.name) == Some(&it.active.as_str()));
         let (namespaces, text, advice, command, remedy) = if is_running(last) {
             let text = format!("The {what} of cluster {cluster} is in progress: {}.", Progress::of(last));
-            (Vec::new(), text, "It needs no operator.", format!("meridian {verb} {word} --watch"), Remedy::Watch)
-        } else if *cluster != seen.here && !is_connected(cluster) {
+            let mut pending = last.moves.iter().filter(|it| it.state() <= MoveState::Moving);
+            let (advice, option) = match pending.all(|it| seen.state(&it.to_cluster) == ClusterState::Up) {
+                true => ("It needs no operator.", "watch"),
+                false => ("It waits for a target that is not up.", "abort"),
+            };
+            (Vec::new(), text, advice, format!("meridian {verb} {word} --{option}"), Remedy::Watch)
+        } else if !can_fail_back(cluster) {
             return None;
         } else if !left.is_empty() {
             let text = format!("The {what} of cluster {cluster} has left {} behind.", plural(left.len(), "namespace"));
@@ -126,14 +125,12 @@ fn evacuations(seen: &Observations) -> Vec<Finding> {
     findings.collect()
 }
 
-/// Whether this cluster is in contact with a member of the quorum.
-pub(super) fn is_heard(seen: &Observations, member: &MemberStatus) -> bool {
-    member.name == seen.here || member.heard.is_some_and(|ago| duration(Some(&ago)) < MAX_SILENCE)
-}
-
 fn quorum(seen: &Observations) -> Vec<Finding> {
     let (quorum, mut findings) = (&seen.quorum, Vec::new());
-    let Some(decisions) = quorum.decisions.as_ref().filter(|_| !quorum.members.is_empty()) else { return findings };
+    let Some(decisions) = quorum.decisions.as_ref().filter(|_| !quorum.members.is_empty() && !seen.lacks_majority())
+    else {
+        return findings;
+    };
     let names = |is_concerned: &dyn Fn(&Governed, &Policy) -> bool| {
         let all =
             decisions.namespaces.iter().filter(|it| it.policy.as_ref().is_some_and(|policy| is_concerned(it, policy)));
@@ -141,10 +138,10 @@ fn quorum(seen: &Observations) -> Vec<Finding> {
     };
     let automatic = seen.automatic();
     let status = |finding| Finding { command: "meridian quorum status".into(), ..finding };
-    let is_heard = |member: &&MemberStatus| is_heard(seen, member);
+    let is_heard = |member: &&MemberStatus| seen.hears(member);
     let voters = Vec::from_iter(quorum.members.iter().filter(|it| it.is_voter));
     let (heard, silent): (Vec<&MemberStatus>, Vec<_>) = voters.iter().copied().partition(is_heard);
-    if quorum.leader.is_empty() && silent.len() < heard.len() {
+    if quorum.leader.is_empty() {
         findings.push(status(warning(
             "quorum",
             "",
@@ -152,20 +149,6 @@ fn quorum(seen: &Observations) -> Vec<Finding> {
             "The quorum is electing a leader.".into(),
             "That takes a few seconds.",
         )));
-    } else if quorum.leader.is_empty() {
-        let advice =
-            "Bring its members back. If most are lost for good, use `meridian failover --force --without-quorum`.";
-        let text = format!("Cluster {} reaches no majority of the quorum", seen.here);
-        return vec![status(match automatic.is_empty() || decisions.is_paused {
-            true => warning("quorum", "", automatic, format!("{text}."), advice),
-            false => critical(
-                "quorum",
-                "",
-                automatic,
-                format!("{text}, so it serves no namespace with automatic failover."),
-                advice,
-            ),
-        })];
     }
     if heard.len() <= voters.len() / 2 + 1 && !automatic.is_empty() || !silent.is_empty() {
         let silent = Vec::from_iter(silent.iter().map(|it| it.name.as_str())).join(", ");
@@ -185,17 +168,7 @@ fn quorum(seen: &Observations) -> Vec<Finding> {
         };
         findings.push(status(warning("quorum", "", automatic.clone(), text, advice)));
     }
-    for member in quorum.members.iter().filter(is_heard).filter(|it| !it.trouble.is_empty()) {
-        let (name, active) = (&member.name, seen.names(|it| it.active.as_str() == member.name));
-        let text = format!("Cluster {name} reports a fault: {}.", member.trouble);
-        let (command, remedy) = (format!("meridian evacuate {}", shell_word(name)), Remedy::Evacuate.into());
-        findings.push(match active.is_empty() {
-            true => warning("quorum", name, active, text, "Repair it; until then it is no standby."),
-            false => {
-                Finding { command, remedy, ..critical("quorum", name, active, text, "Repair it, or evacuate it.") }
-            }
-        });
-    }
+    findings.extend(quorum.members.iter().filter(is_heard).filter_map(|member| reported_fault(seen, member)));
     let paused = names(&|it, policy| policy.mode() == Mode::Automatic && (it.is_paused || decisions.is_paused));
     if let Some(first) = paused.first() {
         let only = if decisions.is_paused { String::new() } else { format!(" -n {}", shell_word(first)) };
@@ -230,6 +203,21 @@ fn quorum(seen: &Observations) -> Vec<Finding> {
         )));
     }
     findings
+}
+
+/// A fault that a cluster reports to the quorum, and not in its heartbeats.
+fn reported_fault(seen: &Observations, member: &MemberStatus) -> Option<Finding> {
+    let name = Some(&member.name).filter(|it| !member.trouble.is_empty() && seen.state(it) == ClusterState::Up)?;
+    let text = format!("Cluster {name} reports a fault: {}.", member.trouble);
+    let active = seen.names(|it| it.active.as_str() == name);
+    Some(if active.is_empty() {
+        warning("quorum", name, active, text, "Repair it; until then it is no standby.")
+    } else if seen.cluster_health(name).can_evacuate {
+        let (command, remedy) = (format!("meridian evacuate {}", shell_word(name)), Remedy::Evacuate.into());
+        Finding { command, remedy, ..critical("quorum", name, active, text, "Repair it, or evacuate it.") }
+    } else {
+        critical("quorum", name, active, text, "Repair it: no other cluster can take its namespaces over.")
+    })
 }
 
 /// One finding for each reason for which namespaces lack the protection of a synchronous replica.
@@ -346,7 +334,4 @@ fn groups(seen: &Observations) -> Vec<Finding> {
     findings.collect()
 }
 
-/// Streams are closed for this long when shards move between processes.
-const RECONNECT_TIME: Duration = Duration::from_secs(3);
 const MAX_LAG: Duration = Duration::from_secs(10);
-const MAX_SILENCE: Duration = Duration::from_secs(5);

@@ -1,0 +1,50 @@
+//! The configuration of a HAProxy beside an application.
+
+use std::net::SocketAddr;
+
+use askama::Template;
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+
+use super::place::Place;
+
+/// The options of the proxy itself.
+#[derive(Clone, Debug, clap::Args)]
+pub(super) struct ProxyOptions {
+    /// The address that applications connect to.
+    #[arg(long, value_name = "IP:PORT", default_value = "127.0.0.1:7200")]
+    pub(super) listen: SocketAddr,
+    /// Have the proxy resolve host names only at its start. Use this for names that are in /etc/hosts or need a search domain.
+    #[arg(long)]
+    resolve_once: bool,
+}
+
+#[derive(Template)]
+#[template(path = "haproxy.cfg", escape = "none")]
+struct Configuration {
+    listen: SocketAddr,
+    follows_dns: bool,
+    /// The name and the health path of each.
+    backends: [(&'static str, String); 2],
+    servers: Vec<String>,
+}
+
+impl ProxyOptions {
+    /// `clusters` are in the order of preference. With a namespace, only its health decides.
+    pub(super) fn render(&self, clusters: &[&Place], namespace: Option<&str>) -> String {
+        let follows_dns = |place: &Place| place.ip().is_none() && !self.resolve_once;
+        let server = |(index, place): (usize, &&Place)| {
+            let name = place.name.replace(|it: char| !it.is_ascii_alphanumeric() && it != '-', "_");
+            let address = place.ip().map_or_else(|| place.address(), |ip| SocketAddr::new(ip, place.port).to_string());
+            let dns = if follows_dns(place) { " resolvers system resolve-prefer ipv4 init-addr libc,none" } else { "" };
+            format!("{name} {address} port {}{dns}{}", place.http_port, if index == 0 { "" } else { " backup" })
+        };
+        let prefix = namespace.map(|name| format!("/namespaces/{}", utf8_percent_encode(name, NON_ALPHANUMERIC)));
+        let configuration = Configuration {
+            listen: self.listen,
+            follows_dns: clusters.iter().any(|it| follows_dns(it)),
+            backends: [("routable", prefix.unwrap_or_default() + "/routable"), ("ready", "/readyz".into())],
+            servers: clusters.iter().enumerate().map(server).collect(),
+        };
+        configuration.render().expect("the template renders plain data")
+    }
+}

@@ -1,0 +1,155 @@
+//! The findings about clusters that are not up, each with a command that works in that state.
+
+use std::sync::Arc;
+
+use cli::{plural, shell_word};
+use proto::meridian::doctor::v1::{ClusterState, Finding, Remedy};
+use replicator_types::namespace::Namespace;
+
+use crate::{
+    Contact, Observations, departed,
+    observations::{critical, warning},
+};
+
+pub(crate) fn check(seen: &Observations) -> Vec<Finding> {
+    let concerned = seen.cluster_names().filter(|it| *it == seen.here || !seen.shared_by(&[it]).is_empty());
+    let findings = concerned.filter_map(|cluster| match seen.state(cluster) {
+        ClusterState::Up => None,
+        ClusterState::Unspecified => Some(unreachable(seen, cluster, &seen.peers[cluster])),
+        ClusterState::Faulty => Some(faulty(seen, cluster)),
+        ClusterState::OtherDatabase => Some(other_database(seen, cluster)),
+    });
+    no_majority(seen).into_iter().chain(findings).collect()
+}
+
+fn no_majority(seen: &Observations) -> Option<Finding> {
+    let here = seen.lacks_majority().then_some(&seen.here)?;
+    let text = format!("Cluster {here} reaches no majority of the quorum, and may be the one that is cut off.");
+    let advice = "Ask another cluster before you act. If most members are lost for good, follow the runbook for disaster recovery.";
+    let finding = match seen.names(|it| seen.lacks_majority_for(it) && seen.obstacle(it).is_some()) {
+        none if none.is_empty() => warning("quorum", here, seen.automatic(), text, advice),
+        some => {
+            critical("quorum", here, some, format!("{text} It serves no namespace with automatic failover."), advice)
+        }
+    };
+    let other = seen.peers.iter().find(|(_, it)| !it.is_answering() && !it.is_temporal);
+    Some(Finding { command: other.map(|(name, _)| command_at(seen, name, "status")).unwrap_or_default(), ..finding })
+}
+
+fn unreachable(seen: &Observations, cluster: &str, contact: &Contact) -> Finding {
+    let (here, heard) = (&seen.here, contact.evidence());
+    let (shared, active) = (seen.shared_by(&[cluster]), active_in(seen, cluster));
+    if !contact.is_silent() {
+        let text = format!("The connection from {here} to {cluster} is interrupted; {heard}.");
+        return warning("peers", cluster, shared, text, "If it lasts, check the network between them, and their logs.");
+    }
+    if seen.is_link_cut(cluster) {
+        let text = format!("The link between {here} and {cluster} is cut; {heard}. Others still hear {cluster}.");
+        let advice = "Repair the link. Do not fail over: the cluster may be serving its callers.";
+        let finding = match active.is_empty() {
+            true => warning("peers", cluster, shared, text, advice),
+            false => {
+                critical("peers", cluster, names(&active), format!("{text} Calls cannot be forwarded to it."), advice)
+            }
+        };
+        return Finding { command: command_at(seen, cluster, "status"), ..finding };
+    }
+    let doubt = match seen.reaches_nobody() {
+        true => format!(" Cluster {here} reaches nobody, so it may be the one that is cut off."),
+        false => String::new(),
+    };
+    if active.is_empty() {
+        let text = format!("Cluster {cluster} is unreachable; {heard}.{doubt}");
+        return warning(
+            "peers",
+            cluster,
+            shared,
+            text,
+            "Until it is back, it is no standby: bring it back, or repair the link.",
+        );
+    }
+    let text = format!(
+        "Cluster {cluster} is down or cut off; {heard}. It is the active cluster of {}. What it wrote since then, or had \
+         not replicated yet, is missing here.{doubt}",
+        plural(active.len(), "namespace"),
+    );
+    let advice =
+        "If it is down, fail over by force. If only the link is cut and it still serves its callers, repair the link.";
+    with_failover(seen, &active, critical("peers", cluster, names(&active), text, advice))
+}
+
+fn faulty(seen: &Observations, cluster: &str) -> Finding {
+    let (text, active) = (sentence(seen, cluster), active_in(seen, cluster));
+    match active.is_empty() {
+        true => warning("store", cluster, seen.shared_by(&[cluster]), text, "Repair it; until then it is no standby."),
+        // A graceful failover needs writes there.
+        false => with_failover(
+            seen,
+            &active,
+            critical("store", cluster, names(&active), text, "Repair it, or fail over by force."),
+        ),
+    }
+}
+
+fn other_database(seen: &Observations, cluster: &str) -> Finding {
+    let (text, active) = (sentence(seen, cluster), active_in(seen, cluster));
+    if cluster == seen.here {
+        let advice = "Start it on its own database, or on a backup. If there is none, `meridian status` at a peer says what to do.";
+        return critical("database", cluster, names(&active), text, advice);
+    }
+    if !active.is_empty() {
+        let advice = "Start it on its own database. If that is lost, fail over by force, and then replace the cluster.";
+        return with_failover(seen, &active, critical("database", cluster, names(&active), text, advice));
+    }
+    let advice = "Start it on its own database, or on a backup. If there is none, replace it.";
+    let command = format!("meridian cluster replace {}", shell_word(cluster));
+    Finding { command, ..warning("database", cluster, seen.shared_by(&[cluster]), text, advice) }
+}
+
+/// Adds the command that moves namespaces away from the finding's cluster, if one would succeed.
+fn with_failover(seen: &Observations, active: &[&Arc<Namespace>], finding: Finding) -> Finding {
+    let movable = Vec::from_iter(active.iter().filter(|it| !seen.lacks_majority_for(it)));
+    let targets = movable.iter().flat_map(|it| seen.healthy_standbys(it).map(|target| (&it.name, target)));
+    let Some((name, target)) = targets.min_by_key(|(name, it)| (seen.is_evacuated(it, name), *it != seen.here)) else {
+        return Finding {
+            advice: "Bring it back: from here, no other cluster can take its namespaces over.".into(),
+            ..finding
+        };
+    };
+    let left = departed(target, &seen.evacuations, &seen.failovers);
+    let is_temporal = |cluster: &str| seen.peers.get(cluster).is_some_and(|it| it.is_temporal);
+    let (words, remedy) = if is_temporal(&finding.cluster) || is_temporal(target) {
+        (format!("failover {} --to {} --force", shell_word(name), shell_word(target)), Remedy::Unspecified)
+    } else if seen.is_evacuated(target, name) && movable.iter().all(|it| left.contains(&it.name)) {
+        (format!("failback {} --force", shell_word(target)), Remedy::Evacuate)
+    } else {
+        (format!("evacuate {} --force", shell_word(&finding.cluster)), Remedy::Evacuate)
+    };
+    let (runner, remedy) = match seen.state(&seen.here) {
+        ClusterState::Up => (seen.here.as_str(), remedy),
+        _ => (target, Remedy::Unspecified),
+    };
+    let advice = match active.iter().all(|it| seen.expects_takeover(it)) {
+        true => "The quorum is about to fail over. If it has not in a few seconds, do it by force.".into(),
+        false => finding.advice.clone(),
+    };
+    Finding { command: command_at(seen, runner, &words), remedy: remedy.into(), advice, ..finding }
+}
+
+/// A command line that goes to a cluster.
+fn command_at(seen: &Observations, cluster: &str, words: &str) -> String {
+    let address = seen.peers.get(cluster).map(|it| format!(" --address {}", shell_word(&it.address)));
+    format!("meridian {words}{}", address.unwrap_or_default())
+}
+
+fn sentence(seen: &Observations, cluster: &str) -> String {
+    seen.problem(cluster).unwrap_or_default().replacen("cluster", "Cluster", 1) + "."
+}
+
+fn active_in<'a>(seen: &'a Observations, cluster: &str) -> Vec<&'a Arc<Namespace>> {
+    seen.all_namespaces().filter(|it| it.active.as_str() == cluster).collect()
+}
+
+fn names(namespaces: &[&Arc<Namespace>]) -> Vec<String> {
+    namespaces.iter().map(|it| it.name.clone()).collect()
+}

@@ -1,0 +1,100 @@
+//! What has happened, in one line: "a is down; shop moved to b 20 s ago; nothing lost".
+
+use std::{collections::BTreeSet, time::Duration};
+
+use cli::{plural, time::format_duration};
+use proto::meridian::{
+    doctor::v1::{Availability, ClusterState, Finding, NamespaceHealth},
+    timeline::v1::FailoverEntry,
+};
+
+use crate::{
+    Observations,
+    departures::{is_unplanned, latest},
+};
+
+pub(crate) fn of(seen: &Observations, namespaces: &[NamespaceHealth], findings: &[Finding]) -> String {
+    let service = [(Availability::NotServed, "not served"), (Availability::Unspecified, "unknown")].map(
+        |(availability, words)| {
+            let names =
+                Vec::from_iter(namespaces.iter().filter(|it| it.availability() == availability).map(|it| &it.name));
+            (!names.is_empty()).then(|| format!("{words}: {}", few(&names)))
+        },
+    );
+    let parts = Vec::from_iter(
+        clusters(seen).into_iter().chain(failovers(seen)).chain(unrecorded(seen)).chain(service.into_iter().flatten()),
+    );
+    match (parts.is_empty(), findings.len()) {
+        (true, 0) => format!("Nothing is down: {} served.", plural(namespaces.len(), "namespace")),
+        (true, count) => format!("All namespaces are served, with {}.", plural(count, "warning")),
+        (false, _) => parts.join("; ") + ".",
+    }
+}
+
+fn clusters(seen: &Observations) -> Vec<String> {
+    let here = &seen.here;
+    if seen.lacks_majority() {
+        let whom = if seen.reaches_nobody() { "nobody" } else { "no majority" };
+        return vec![format!("{here} reaches {whom}, and may be the one that is cut off")];
+    }
+    let clusters = seen.cluster_names().filter_map(|name| match seen.state(name) {
+        ClusterState::Up => {
+            let member = seen.quorum.members.iter().find(|it| it.name == name && seen.hears(it))?;
+            (!member.trouble.is_empty()).then(|| format!("{name} reports a fault"))
+        }
+        ClusterState::Faulty => Some(format!("{name} cannot write")),
+        ClusterState::OtherDatabase => Some(format!("{name} has another database")),
+        ClusterState::Unspecified if seen.is_down(name) => Some(format!("{name} is down")),
+        ClusterState::Unspecified if seen.is_link_cut(name) => {
+            Some(format!("the link between {here} and {name} is cut"))
+        }
+        ClusterState::Unspecified if seen.reaches_nobody() => Some(format!("{name} is down, or {here} is cut off")),
+        ClusterState::Unspecified => Some(format!("{name} does not respond")),
+    });
+    let witnesses = seen.quorum.members.iter().filter(|it| seen.is_witness(&it.name) && !seen.hears(it));
+    clusters.chain(witnesses.map(|it| format!("witness {} is down", it.name))).collect()
+}
+
+/// The failovers that an outage has caused, while it lasts and a little longer.
+fn failovers(seen: &Observations) -> Option<String> {
+    let age = |it: &FailoverEntry| seen.now.since(it.time.unwrap_or_default().into());
+    let current = BTreeSet::from_iter(seen.namespaces.iter().map(|it| (&it.name, it.active.as_str())));
+    let is_news = |it: &&FailoverEntry| {
+        let source = seen.cluster_names().find(|name| *name == it.from_cluster);
+        is_unplanned(it)
+            && current.contains(&(&it.namespace, it.to_cluster.as_str()))
+            && (source.is_some_and(|name| seen.state(name) != ClusterState::Up)
+                || (it.is_automatic || it.outage.is_some()) && age(it) < NEWS_AGE)
+    };
+    let moves = Vec::from_iter(latest(seen.failovers.entries.iter()).filter(is_news));
+    let ago = match moves.iter().map(|it| age(it)).min()? {
+        age if age.as_secs() < 120 => format!("{} s", age.as_secs()),
+        age => format_duration(age),
+    };
+    let lossy = || moves.iter().filter(|it| !it.is_lossless && it.writes_paused.is_none());
+    let loss = match (lossy().find(|it| !it.is_settled), lossy().map(|it| it.late_tasks).sum::<i64>()) {
+        (Some(open), _) => format!("what {} had not replicated is missing", open.from_cluster),
+        (None, 0) => "nothing lost".into(),
+        (None, late) => format!("{} arrived late", plural(late.try_into().unwrap_or(0), "write")),
+    };
+    let targets = Vec::from_iter(BTreeSet::from_iter(moves.iter().map(|it| it.to_cluster.as_str()))).join(" and ");
+    Some(format!("{} moved to {targets} {ago} ago; {loss}", few(&Vec::from_iter(moves.iter().map(|it| &it.namespace)))))
+}
+
+/// A cluster that cannot write still lists itself as active.
+fn unrecorded(seen: &Observations) -> Option<String> {
+    let moved = seen.namespaces.iter().filter(|it| seen.outdated.contains(&it.id));
+    let (names, targets): (Vec<_>, BTreeSet<_>) = moved.map(|it| (&it.name, it.active.as_str())).unzip();
+    let targets = Vec::from_iter(targets).join(" and ");
+    (!names.is_empty()).then(|| format!("{} moved to {targets}, which {} has not recorded", few(&names), seen.here))
+}
+
+fn few(namespaces: &[&String]) -> String {
+    match namespaces {
+        [one] => (*one).clone(),
+        [one, other] => format!("{one} and {other}"),
+        all => plural(all.len(), "namespace"),
+    }
+}
+
+const NEWS_AGE: Duration = Duration::from_secs(600);

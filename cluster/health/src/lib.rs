@@ -1,0 +1,53 @@
+//! The health of a deployment, as a pure function of what one cluster has observed, and when.
+//!
+//! `status`, `doctor`, the console and the metrics show the result of [`diagnose`]. The health paths, the frontend and the
+//! plans use the verdicts that it is made of: [`Contact::state`] and [`Observations::route`]. Without recent evidence, a
+//! verdict is "unknown". The modules are in reading order.
+
+mod contact;
+
+mod observations;
+
+mod departures;
+
+mod verdicts;
+
+mod clusters;
+
+mod faults;
+
+mod preparedness;
+
+mod headline;
+
+#[cfg(test)]
+mod tests;
+
+use proto::meridian::doctor::v1::Diagnosis;
+
+pub use self::{
+    contact::{Contact, HEARTBEAT_INTERVAL, HEARTBEAT_TIMEOUT},
+    departures::{departed, evacuated_namespaces, is_evacuated},
+    observations::{FORWARDING_KEY, Observations, Skew},
+    verdicts::Route,
+};
+
+/// What is wrong now. If the peers were asked for their facts, also what would spoil a failover.
+#[must_use]
+pub fn diagnose(seen: &Observations) -> Diagnosis {
+    let mut findings = [clusters::check(seen), faults::check(seen)].concat();
+    findings.extend(faults::refusals(seen, &findings));
+    if seen.has_asked_peers {
+        findings.extend(preparedness::check(seen));
+    }
+    findings.sort_by_key(|finding| -finding.severity);
+
+    let namespaces = Vec::from_iter(seen.all_namespaces().map(|it| seen.namespace_health(it)));
+    Diagnosis {
+        headline: headline::of(seen, &namespaces, &findings),
+        replicated_namespaces: seen.names(|_| true),
+        clusters: seen.cluster_names().map(|name| seen.cluster_health(name)).collect(),
+        namespaces,
+        findings,
+    }
+}
