@@ -90,6 +90,12 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "A synchronous namespace takes no writes (seen by {{ $labels.cluster }})"
+      - alert: MeridianCriticalFinding
+        expr: max by (cluster, check) (health_findings{level="critical"}) > 0
+        for: 30s
+        labels: {severity: critical}
+        annotations:
+          summary: "Callers are not served, by the check {{ $labels.check }} (seen by {{ $labels.cluster }})"
       - alert: MeridianQuorumFragile
         expr: max by (cluster) (quorum_leader) == 1 and min by (cluster) (quorum_spare_members) == 0
         for: 1m

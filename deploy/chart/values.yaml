@@ -13,14 +13,19 @@ currentCluster: active
 # Failover policies by namespace, as for `meridian apply`, such as `shop: {mode: automatic, order: [east, west]}`. A missing
 # namespace is created in all clusters. With policies or witnesses, all installations form a quorum.
 policies: {}
-# After each installation and upgrade, a Job connects the clusters, forms the quorum and applies the policies.
+# The servers connect the clusters, form the quorum and apply the policies.
 connect:
   enabled: true
-  image: temporalio/admin-tools:1.29.1-tctl-1.18.4-cli-1.5.0
-  # Of the namespaces that it creates.
+  # Of the namespaces that they create.
   retention: 72h
-  # More variables for `temporal` and `meridian`, such as TEMPORAL_API_KEY from a secret.
-  env: []
+# A HAProxy that gives applications one address for all clusters: see docs/applications.md.
+proxy:
+  enabled: false
+  image: haproxy:3.2
+  replicaCount: 2
+  # Resolve the clusters' addresses only at the start. Otherwise they must be fully qualified.
+  resolveOnce: false
+  resources: {}
 
 # The labels of nodes over which the pods of each kind spread. Name only labels that the nodes have, or nothing spreads.
 topologyKeys: [topology.kubernetes.io/zone, kubernetes.io/hostname]

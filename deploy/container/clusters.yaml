@@ -4,6 +4,7 @@
 #   docker compose -f deploy/container/clusters.yaml kill a
 #   docker compose -f deploy/container/clusters.yaml exec b meridian status
 #
+# 127.0.0.1:7200         the address for applications, which follows a failover
 # 127.0.0.1:7233, :8233  the clusters a and b     127.0.0.1:8080, :8081  Temporal's Web UI of each
 # 127.0.0.1:9090         Prometheus               127.0.0.1:3000         Grafana, user and password `admin`
 name: meridian-clusters
@@ -68,9 +69,19 @@ services:
     entrypoint: [sh, /quorum.sh]
     environment: {TEMPORAL_ADDRESS: "a:7233"}
     configs: [{source: quorum, target: /quorum.sh}]
+    volumes: ["proxy:/var/lib/meridian"]
     healthcheck: {disable: true}
     depends_on: {pair: {condition: service_completed_successfully}, witness: {condition: service_started}}
 
+  proxy:
+    image: haproxy:3.2
+    command: [haproxy, -f, /var/lib/meridian/haproxy.cfg]
+    volumes: ["proxy:/var/lib/meridian:ro"]
+    # The owner of the volume.
+    user: "999"
+    ports: ["127.0.0.1:7200:7200"]
+    depends_on: {quorum: {condition: service_completed_successfully}}
+    restart: unless-stopped
   ui-a:
     image: temporalio/ui:2.42.1
     environment: {TEMPORAL_ADDRESS: "a:7233"}
@@ -98,6 +109,7 @@ services:
 volumes:
   data-a:
   data-b:
+  proxy:
   witness:
 
 configs:
@@ -118,6 +130,7 @@ configs:
       meridian quorum status | grep -q '^b ' || meridian quorum add b
       meridian quorum status | grep -q '^w ' || meridian quorum add --witness witness:7300
       meridian policy default --mode automatic --order a,b --durability remote
+      meridian proxy-config --listen 0.0.0.0:7200 --http-port 7243 >/var/lib/meridian/haproxy.cfg
       meridian quorum status
   prometheus:
     content: |

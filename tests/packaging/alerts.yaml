@@ -139,6 +139,17 @@ tests:
             exp_annotations: {summary: "Zero RPO is not in force for a synchronous namespace (seen by a)"}
   - interval: 1m
     input_series:
+      - {series: 'health_findings{cluster="a", check="store", level="critical"}', values: _ 1x5}
+      - {series: 'health_findings{cluster="a", check="lag", level="warning"}', values: 1x6}
+    alert_rule_test:
+      - {eval_time: 1m, alertname: MeridianCriticalFinding}
+      - eval_time: 3m
+        alertname: MeridianCriticalFinding
+        exp_alerts:
+          - exp_labels: {severity: critical, cluster: a, check: store}
+            exp_annotations: {summary: "Callers are not served, by the check store (seen by a)"}
+  - interval: 1m
+    input_series:
       - {series: 'quorum_blocked_namespaces{cluster="a"}', values: 0 1x5}
     alert_rule_test:
       - {eval_time: 1m, alertname: MeridianNamespaceBlocked}

@@ -105,7 +105,7 @@ class Place:
         pod = next(pod for pod in self.pods() if spec["selector"].items() <= pod.labels.items())
         assert all(port["port"] == pod.port(port["targetPort"]) for port in spec["ports"])
         self.names[f"{service['metadata']['name']}.default.svc"] = pod.address
-        if spec["type"] == "LoadBalancer":
+        if spec.get("type") == "LoadBalancer":
             self.network.names[self.public] = pod.address
 
     def pods(self, component=None):
@@ -113,9 +113,14 @@ class Place:
         return [pod for pod in pods if component in (None, pod.labels["app.kubernetes.io/component"])]
 
     def call(self, *command, **options):
-        """What `meridian` or `temporal` prints with the environment and the volumes of the job that connects."""
-        (pod,) = self.pods("connect")
-        container = {**pod.spec["containers"][0], "image": "tools", "command": list(command), "args": []}
+        """What `meridian` or `temporal` prints in a pod of the frontend, with its certificate."""
+        pod, tls = [*self.pods("frontend"), *self.pods("server")][0], "/etc/meridian/tls/frontend"
+        container = {**pod.spec["containers"][0], "name": "tools", "image": "tools", "command": [*command], "args": []}
+        variables = {"ADDRESS": "127.0.0.1:7233"}
+        if any(mount["mountPath"] == tls for mount in container["volumeMounts"]):
+            variables |= {"TLS_CLIENT_CERT_PATH": f"{tls}/tls.crt", "TLS_CLIENT_KEY_PATH": f"{tls}/tls.key"}
+            variables |= {"TLS_SERVER_CA_CERT_PATH": f"{tls}/ca.crt", "TLS_SERVER_NAME": self.name}
+        container["env"] = [{"name": f"TEMPORAL_{name}", "value": value} for name, value in variables.items()]
         return run(*pod.command(container), env=pod.environment(container), **options)
 
 
@@ -175,7 +180,7 @@ class Pod:
     def command(self, container):
         server = {"meridian": meridian(), "entrypoint": REPOSITORY / "deploy/container/entrypoint"}
         client = {"temporal": tool("temporal")}
-        images = {"meridian": server, "temporalio/admin-tools": client, "tools": server | client}
+        images = {"meridian": server, "haproxy": {}, "tools": server | client}
         mounts = {f"/image/{name}": file for name, file in images[container["image"].split(":")[0]].items()}
         mounts |= {path: path for path in ["/usr", "/bin", "/lib", "/lib64", "/dev"] if Path(path).exists()}
         mounts["/etc/hosts"] = self.place.folder / "hosts"

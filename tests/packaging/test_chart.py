@@ -175,10 +175,8 @@ class Chart(unittest.TestCase):
         self.assertEqual(
             {name: cluster["initialFailoverVersion"] for name, cluster in known.items()}, {"east": 1, "west": 2}
         )
-        connect = named(rendered(*PAIR, "currentCluster=east"), "Job", "connect")
-        script = connect["spec"]["template"]["spec"]["containers"][0]["args"][0]
-        self.assertIn("temporal.west.example:7233", script)
-        self.assertNotIn("temporal.east.example:7233", script)
+        declared = yaml.safe_load(config)["deployment"]["clusters"]
+        self.assertEqual(declared, [{"name": name, "address": f"temporal.{name}.example:7233"} for name in known])
 
     def test_each_service_keeps_all_processes_but_one(self):
         objects = rendered("--set", HOST, "--set", "server.history.podDisruptionBudget.minAvailable=2")

@@ -147,6 +147,7 @@ class Compose(unittest.TestCase):
             meridian failover default --to b
         """
         said = composed(root, read("clusters.yaml"), look)
+        run(tool("haproxy"), "-c", "-f", root / "var/lib/meridian/haproxy.cfg")
         self.assertRegex(said, r"w +witness +witness:7300")
         self.assertRegex(said, r"default +automatic +a .* remote")
         self.assertIn("Namespace default failed over from a to b", said)

@@ -124,8 +124,8 @@ class Kubernetes(unittest.TestCase):
 
     def test_several_processes(self):
         self.enter("east")
-        counts = {"frontend": 2, "history": 2, "matching": 2, "worker": 2, "web": 1, "connect": 1}
-        # Helm does not wait for the other places: the job that connects never ends here.
+        counts = {"frontend": 2, "history": 2, "matching": 2, "worker": 2, "web": 1}
+        # Helm does not wait for the other places.
         self.install()
         first = self.pods(**counts)
 
@@ -133,19 +133,18 @@ class Kubernetes(unittest.TestCase):
         self.assertTrue(
             any("frontend.rps" in read["data"].get("dynamic.yaml", "") for read in self.listed("configmaps"))
         )
-        until("another job", lambda: self.pods(**counts)["connect"] != first["connect"])
-        self.assertEqual(self.pods(**counts) | {"connect": None}, first | {"connect": None})
+        self.assertEqual(self.pods(**counts), first)
 
         self.install("--set", "server.image.tag=next")
         until("new pods", lambda: not self.pods(**counts)["history"] & first["history"])
         self.helm("rollback", "meridian")
         self.install("--set", "server.layout=single-process")
-        self.pods(server=1, web=1, connect=1)
+        self.pods(server=1, web=1)
         self.remove()
 
     def test_volumes_outlast_their_installations(self):
         sqlite = "server.layout=single-process,server.config.persistence.default.sql.driver=sqlite"
-        for place, counts in [("west", {"server": 1, "web": 1, "connect": 1}), ("witness", {"witness": 1})]:
+        for place, counts in [("west", {"server": 1, "web": 1}), ("witness", {"witness": 1})]:
             self.enter(place)
             self.install("--set", sqlite)
             (claim,) = self.listed("persistentvolumeclaims")

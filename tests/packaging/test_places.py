@@ -63,13 +63,12 @@ class Places(unittest.TestCase):
     def install(self, place, *arguments):
         place.install(rendered("--values", EXAMPLE, "--set", f"{SMALL},currentCluster={place.name}", *arguments))
         for pod in place.pods():
-            if pod not in place.pods("connect"):
-                until(f"{pod.folder.name} in {place.name}", pod.is_ready)
+            until(f"{pod.folder.name} in {place.name}", pod.is_ready)
 
     def connected(self):
         for place in [self.east, self.west]:
-            (job,) = place.pods("connect")
-            self.assertRegex(job.finish(), r"witness +witness +witness.north.example:7300")
+            until("the set-up", lambda place=place: "Nothing is down" in place.call("meridian", "status"))
+            self.assertRegex(place.call("meridian", "quorum", "status"), r"witness +witness +witness.north.example")
 
     def policy(self, place, namespace="shop"):
         (policy,) = json.loads(place.call("meridian", "policy", namespace, "-o", "json"))["policies"]
@@ -80,11 +79,11 @@ class Places(unittest.TestCase):
         return [deed for deed in deeds if deed["deed"] == "joined"]
 
     def fails_over(self):
-        """All pods of the active region are killed. The other one goes on with what that has acknowledged."""
+        """All servers of the active region are killed. The other one goes on with what that has acknowledged."""
         until("a synchronous replica", lambda: self.policy(self.east)["confirmed_by"] == "west")
         order = ["--namespace", "shop", "--workflow-id", "order"]
         self.east.call("temporal", "workflow", "start", *order, "--type", "Order", "--task-queue", "orders")
-        for pod in self.east.pods():
+        for pod in set(self.east.pods()) - set(self.east.pods("proxy")):
             pod.kill()
         until("the failover", lambda: self.policy(self.west)["active"] == "west")
         signal = ["temporal", "workflow", "signal", *order, "--name", "paid"]
@@ -112,17 +111,21 @@ class Places(unittest.TestCase):
         values += ",policies.shop.minimumStay=1h,policies.bills.mode=recommend,policies.bills.order={west,east}"
         for place in [self.west, self.witness, self.east]:
             self.install(place, "--set", values)
-        self.connected()
+        until("the changed policy", lambda: self.policy(self.east)["minimum_stay_seconds"] == 3600)
+        until("the new policy", lambda: "bills" in self.west.call("meridian", "policy"))
         self.assertEqual((self.joins(), self.east.pods("server")), (joins, [server]))
-        self.assertEqual(self.policy(self.east)["minimum_stay_seconds"], 3600)
         self.assertEqual(self.policy(self.west, "bills")["active"], "west")
         until("the dynamic configuration", lambda: "4711" in server.log())
+        self.install(self.east, "--set", f"{values},proxy.enabled=true,proxy.replicaCount=1,proxy.resolveOnce=true")
+        behind_proxy = ["meridian", "status", "--address", f"{self.east.pods('proxy')[0].address}:7233"]
+        self.assertIn("as seen by cluster east", self.west.call(*behind_proxy))
         self.fails_over()
+        self.assertIn("as seen by cluster west", self.west.call(*behind_proxy))
 
         # A policy can change while a region is down, and the region returns from its volume.
         values += ",policies.shop.minimumStay=0s,policies.shop.returns=true"
         self.install(self.west, "--set", values)
-        self.west.pods("connect")[0].finish()
+        until("the changed policy", lambda: self.policy(self.west)["returns"])
         server.start()
         until("the failback", lambda: self.policy(self.west)["active"] == "east")
 

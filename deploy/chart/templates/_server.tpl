@@ -70,6 +70,7 @@ clusterMetadata:
     {{ $cluster.name | quote }}: {enabled: true, initialFailoverVersion: {{ $cluster.version }}, rpcAddress: {{ $cluster.address | quote }}}
 dcRedirectionPolicy: {policy: {{ $config.dcRedirectionPolicy | quote }}}
 dynamicConfigClient: {filepath: /etc/meridian/chart/dynamic.yaml}
+{{- include "meridian.deployment" . }}
 {{- end }}
 
 {{/* A value in which the entry point substitutes nothing. */}}

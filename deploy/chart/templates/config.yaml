@@ -7,6 +7,9 @@ metadata:
 data:
   dynamic.yaml: |
     {{- toYaml .Values.server.dynamicConfig | nindent 4 }}
+  {{- with .Values.policies }}
+  policies.yaml: {{ toJson (dict "policies" .) | quote }}
+  {{- end }}
   template.yaml: |
     {{- include "meridian.config" . | trim | nindent 4 }}
 {{- end }}
