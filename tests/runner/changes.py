@@ -28,19 +28,20 @@ READERS = {
     "deploy/tls/": ["config", "cluster", "tests", "compatibility"],
     "simulations/corpus/": ["simulate"],
     "simulations/open-failures/": ["simulate"],
-    "tests/chaos/": ["chaos", "migration"],
+    "tests/outages/": ["outages"],
+    "tests/chaos/": ["chaos", "migration", "outages"],
     "tests/compatibility/": ["compatibility"],
     "tests/fuzz/corpus/": ["fuzz-targets"],
     "tests/golden/": ["proto", "replicator-types", "frontend", "metadata", "fuzz-targets"],
     "tests/migration/": ["migration"],
     "tests/packaging/": ["compatibility"],
-    "tests/sdk/": ["tests", "compatibility", "chaos", "migration"],
+    "tests/sdk/": ["tests", "compatibility", "chaos", "migration", "outages"],
     "tests/tests/house/": [],
 }
 
 # What runs a package's binary or library without linking it.
 USERS = {
-    "cluster": ["tests", "compatibility", "chaos", "migration"],
+    "cluster": ["tests", "compatibility", "chaos", "migration", "outages"],
     "powercut": ["tests deployment crash"],
     "scratch-servers": ["compatibility"],
 }

@@ -19,6 +19,7 @@ PYTHON_ONLY_MIGRATIONS = ("blocked", "holdups", "activities", "imported-activiti
 LONGEST = (
     "tests deployment",
     "compatibility",
+    "outages",
     "tests api",
     "tests replication",
     "chaos",
@@ -61,6 +62,13 @@ def under_test(build: Build) -> dict[str, str]:
 def compatibility(build: Build) -> Iterator[Step]:
     for file in sorted((ROOT / "tests/compatibility").glob("test_*.py")):
         yield python(file, under_test(build))
+
+
+def outages(build: Build) -> Iterator[Step]:
+    for file in sorted((ROOT / "tests/outages").glob("test_*.py")):
+        command: list[str | Path] = [PYTHON_TOOLS / "python", unittests.__file__, "outages", file.name]
+        name = f"outages {file.stem.removeprefix('test_')}"
+        yield Step(name, command, read_python, "outages", ROOT / "tests", under_test(build))
 
 
 def chaos(build: Build, name: str, *options: str) -> Step:

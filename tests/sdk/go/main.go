@@ -27,6 +27,12 @@ type refusal struct {
 }
 
 func main() {
+	if len(os.Args) == 3 && os.Args[1] == "tally" {
+		if err := runTally(os.Args[2]); err != nil {
+			panic(err)
+		}
+		return
+	}
 	driver := newDriver()
 	lines := bufio.NewReader(os.Stdin)
 	var writing sync.Mutex

@@ -1,0 +1,1 @@
+"""Deployments from `meridian init` in outages, as applications and operators see them."""

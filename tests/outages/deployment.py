@@ -1,0 +1,162 @@
+"""Two regions and a witness, started from the folders that `meridian init` writes."""
+
+import asyncio
+import contextlib
+import json
+import os
+import resource
+import shlex
+import signal
+import subprocess
+import tempfile
+import unittest
+import uuid
+from datetime import timedelta
+from pathlib import Path
+
+from chaos.machine import END_WITH_PARENT, ENVIRONMENT, PROVISIONED, TESTS, meridian, reserve_ports
+from chaos.network import Network
+from chaos.waiting import Failed, until
+from temporalio.api.workflowservice.v1 import StartWorkflowExecutionRequest
+from temporalio.client import Client
+from temporalio.envconfig import ClientConfig
+from temporalio.service import RPCError
+
+PATH = f"{meridian().parent}:{PROVISIONED}/python/bin:{os.environ['PATH']}:/usr/sbin"
+
+
+def require(*tools):
+    checked = subprocess.run([TESTS / "requirements/check", *tools], capture_output=True, text=True, check=False)
+    if checked.returncode:
+        raise unittest.SkipTest(checked.stdout.strip())
+
+
+def expect(condition, text):
+    if not condition:
+        raise Failed(text)
+
+
+class Links(Network):
+    """Applications and operators reach every place, whatever is cut between the places."""
+
+    def forget_connections(self):
+        """As a firewall does: the open ones fall silent, and new ones work."""
+        for end in self.connections:
+            end.transport.pause_reading()
+
+    def client_of(self, connection):
+        return super().client_of(connection) or "outside"
+
+
+class Deployment(unittest.IsolatedAsyncioTestCase):
+    async def asyncSetUp(self):
+        asyncio.get_running_loop().set_debug(False)
+        self.cleanup = await self.enterAsyncContext(contextlib.AsyncExitStack())
+        self.folder = Path(self.cleanup.enter_context(tempfile.TemporaryDirectory(prefix="meridian-outages-")))
+        # For gRPC, HTTP, metrics, and gRPC behind the links.
+        self.ports = {name: reserve_ports(self.cleanup) + reserve_ports(self.cleanup) for name in "abw"}
+        self.proxy = f"127.0.0.1:{reserve_ports(self.cleanup)[0]}"
+        self.processes = {}
+        self.links = Links(lambda: {name: process.pid for name, process in self.processes.items()})
+        self.variables = {**ENVIRONMENT, "PATH": PATH}
+
+    def place(self, name):
+        return f"{name}=127.0.0.1:{','.join(map(str, self.ports[name][:3]))}"
+
+    def init_line(self, witness=True):
+        line = f"meridian init . --region {self.place('a')} --region {self.place('b')} -n shop --listen {self.proxy}"
+        return line + f" --shards 4 --witness {self.place('w')} --detection fast" * witness
+
+    async def deploy(self, options="", places="wba", has_links=False):
+        await self.output(f"{self.init_line('w' in places)} {options}")
+        self.variables["TEMPORAL_CONFIG_FILE"] = str(self.folder / "operator/temporal.toml")
+        for name in places:
+            if has_links:
+                (file,), (port, *_, own_port) = (self.folder / name).glob("[cw]*.yaml"), self.ports[name]
+                file.write_text(file.read_text().replace(f"grpcPort: {port}", f"grpcPort: {own_port}"))
+                self.cleanup.callback((await self.links.listen(port, name, own_port)).close)
+            self.start(name)
+        await self.until_healthy()
+
+    def start(self, name):
+        self.spawn(
+            name, "meridian " + ("witness --config witness.yaml" if name == "w" else "server --config cluster.yaml")
+        )
+
+    def spawn(self, name, line, folder=None):
+        # The log goes through a pipe, and SIGXFSZ stays ignored, so that a full disk hits only the database.
+        with (self.folder / f"{name}.log").open("a") as file:
+            log = self.cleanup.enter_context(subprocess.Popen(["cat"], stdin=subprocess.PIPE, stdout=file))
+        options = {"cwd": folder or self.folder / name, "env": self.variables, "restore_signals": False}
+        process = subprocess.Popen(
+            [*END_WITH_PARENT, *shlex.split(line)], stdout=log.stdin, stderr=log.stdin, **options
+        )
+        self.processes[name] = self.cleanup.enter_context(process)
+        self.cleanup.callback(process.kill)
+
+    def kill(self, name):
+        self.processes[name].kill()
+        self.processes[name].wait()
+
+    def freeze(self, name):
+        self.processes[name].send_signal(signal.SIGSTOP)
+
+    def thaw(self, name):
+        self.processes[name].send_signal(signal.SIGCONT)
+
+    def cut_off(self, name, others="abw"):
+        self.links.stall(pair for other in others for pair in [(name, other), (other, name)])
+
+    def fill_disk(self, name, room=0):
+        resource.prlimit(self.processes[name].pid, resource.RLIMIT_FSIZE, (room, resource.RLIM_INFINITY))
+
+    async def command(self, line, at="default", folder=None, stdin=subprocess.DEVNULL):
+        options = {"cwd": folder or self.folder, "env": {**self.variables, "TEMPORAL_PROFILE": at}, "text": True}
+        return await asyncio.to_thread(subprocess.run, shlex.split(line), stdin=stdin, capture_output=True, **options)
+
+    async def output(self, line, at="default", folder=None):
+        done = await self.command(line, at, folder)
+        expect(done.returncode == 0, f"{line}, at {at}: exit code {done.returncode}: {done.stdout}{done.stderr}")
+        return done.stdout
+
+    async def status(self, at):
+        return json.loads(await self.output("meridian status -o json", at))
+
+    async def eventually(self, what, attempt):
+        try:
+            return await until(what, attempt)
+        except Failed as error:
+            for log in sorted(self.folder.glob("*.log")):
+                error.add_note(f"{log.name}:\n{log.read_text()[-2500:]}")
+            raise
+
+    async def until_healthy(self):
+        async def check():
+            for at in "ab":
+                expect("shop" in await self.output("meridian status --exit-code", at), f"{at} lacks the namespace")
+
+        await self.eventually("a healthy deployment", check)
+
+    async def page(self, at, path, is_metrics=False):
+        reader, writer = await asyncio.open_connection("127.0.0.1", self.ports[at][1 + is_metrics])
+        with contextlib.closing(writer):
+            writer.write(f"GET {path} HTTP/1.0\r\n\r\n".encode())
+            head, _, body = (await reader.read()).decode().partition("\r\n\r\n")
+        return int(head.split()[1]), body
+
+    async def client(self, at):
+        file = str(self.folder / "operator/temporal.toml")
+        return await Client.connect(**ClientConfig.load_client_connect_config(at, config_file=file, disable_env=True))
+
+    async def write(self, at, seconds=5):
+        """Whether one attempt to start a workflow succeeds."""
+        name, queue = str(uuid.uuid4()), {"name": "nobody"}
+        request = StartWorkflowExecutionRequest(
+            namespace="shop", workflow_id=name, request_id=name, workflow_type=queue, task_queue=queue
+        )
+        try:
+            service = (await self.client(at)).workflow_service
+            await service.start_workflow_execution(request, timeout=timedelta(seconds=seconds))
+        except RPCError:
+            return False
+        return True

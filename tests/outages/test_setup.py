@@ -1,0 +1,133 @@
+"""`meridian init`, the proxy's configuration, and the page on the production set-up."""
+
+import asyncio
+import json
+import os
+import re
+import ssl
+from datetime import timedelta
+
+from chaos.machine import TESTS, reserve_ports
+from compatibility.support import machine
+from temporalio.api.workflowservice.v1 import PollWorkflowTaskQueueRequest
+
+from .deployment import Deployment, require
+
+
+class Setup(Deployment):
+    async def test_the_page_leads_from_nothing_to_production(self):
+        require("postgresql", "haproxy")
+        script = re.search(r"```sh\n(.*?)```", (TESTS.parent / "docs/production.md").read_text(), re.S)[1]
+        self.folder.chmod(0o755)
+        for name, port in zip("ab", reserve_ports(self.cleanup), strict=True):
+            (folder := self.folder / f"postgres-{name}").mkdir()
+            machine.postgres(self, folder, port, "secret")
+            url = f"postgres://postgres:secret@127.0.0.1:{port}/postgres"
+            await self.eventually("PostgreSQL", lambda url=url: self.output(f"psql -c 'SELECT 1' {url}"))
+            script = re.sub(rf"postgres://\S*db.{name}.example[^\s']*", url, script)
+        script = re.sub(r"(\w)=\1\.example:\d+", lambda found: self.place(found[1]), script).replace("\\\n", "")
+        init, *starts, check = [line.partition("#")[::2] for line in script.splitlines()]
+        self.assertEqual(len(starts), 4, "three places and the proxy")
+
+        await self.output(f"{init[0]} --listen {self.proxy}")
+        for line, comment in starts:
+            folder = self.folder / comment.split()[1].rstrip(",")
+            self.spawn(folder.name, line, folder)
+        operator = self.folder / check[1].split()[1]
+        await self.eventually("the set-up", lambda: self.output(f"{check[0]} --exit-code", folder=operator))
+        self.variables["TEMPORAL_CONFIG_FILE"] = str(operator.parent / "application/temporal.toml")
+        await self.eventually(
+            "the proxy", lambda: self.output("temporal workflow start --type T --task-queue q -w one")
+        )
+        self.assertRegex(await self.output("meridian policy"), r"shop +automatic .* remote \(replica: b\)")
+        self.assertIn("Nobody polls task queue q.", await self.output("meridian workflow pending -w one"))
+        self.assertRegex(await self.output("meridian workflow top"), r"The database has \d+ .iB")
+
+    async def test_nothing_is_overwritten_and_keys_are_private(self):
+        (self.folder / "w").mkdir()
+        self.assertIn("it exists; nothing was written", (await self.command(self.init_line())).stderr)
+        self.assertEqual([path.name for path in self.folder.rglob("*")], ["w"])
+        (self.folder / "w").rmdir()
+        await self.output(f"{self.init_line()} --store a=mysql://me:hunter2@db/meridian?ssl-mode=REQUIRED")
+        secrets = [path for path in self.folder.glob("*/*") if re.search("PRIVATE KEY|hunter2", path.read_text())]
+        self.assertEqual([path.stat().st_mode & 0o777 for path in secrets], [0o600] * 9, secrets)
+        validated = await self.command("meridian validate-config cluster.yaml", folder=self.folder / "a")
+        self.assertEqual((validated.returncode, validated.stderr), (0, ""))
+
+    async def test_haproxy_accepts_host_names_and_ipv6(self):
+        require("haproxy")
+        await self.output("meridian init . --region a=localhost:7233 --region b=[::1]:8233 -n shop")
+        await self.output("haproxy -c -dW -f application/haproxy-b.cfg")
+
+    async def test_mistakes_are_named(self):
+        for options, error in [
+            ("--region A=h:1", "--region A: the name is given twice"),
+            ("--region ../c=h:1", "a name begins with a letter"),
+            ("--region 'c=h x:1'", "neither a host name nor an IP address"),
+            ("--region c=h:1 --region d=h:11", "--region d: port 11 of h is used twice"),
+            ("--store c=postgres://me:hunter2@db/x", "--store must be NAME=URL"),
+            ("--store a=postgres://me:hunter2@db", "databaseName"),
+            ("--store a=oracle://me:hunter2@db/x", "--store a: expected"),
+            ("--durability remote", "need a quorum"),
+            ("--ca-cert none --ca-key none", "--ca-key none"),
+        ]:
+            said = (await self.command(f"{self.init_line(witness=False)} {options}")).stderr
+            self.assertIn(error, said)
+            self.assertNotIn("hunter2", said)
+        self.assertEqual(list(self.folder.iterdir()), [])
+
+    async def test_a_restart_keeps_what_an_operator_has_changed(self):
+        require("openssl")
+        await self.output("openssl req -x509 -newkey rsa:2048 -nodes -keyout ca.key -out ca.crt -subj /O=acme/CN=CA")
+        await self.deploy("--ca-cert ca.crt --ca-key ca.key --retry-activities", places="abw")
+        self.assertFalse((self.folder / "ca").exists())
+        self.assertIn("retries activities", await self.output("meridian policy shop --minimum-stay 1h"))
+        self.kill("b")
+        self.start("b")
+        await self.until_healthy()
+        self.assertIn(" 1h ", await self.output("meridian policy shop"))
+
+    async def test_the_proxy_is_configured_from_the_deployment_and_a_drill_goes_through_it(self):
+        require("haproxy")
+        await self.deploy(places="ab")
+        for at in "ab":
+            printed = await self.output(f"meridian proxy-config --listen {self.proxy}", at)
+            self.assertEqual(printed, (self.folder / f"application/haproxy-{at}.cfg").read_text())
+        self.spawn("application", "haproxy -f haproxy-a.cfg")
+        await self.output("temporal operator namespace create -n bank --global --cluster a --cluster b", "a")
+        await self.output("meridian group set payments bank shop")
+        await self.eventually("b to catch up", lambda: self.output("meridian failover bank --to b --plan"))
+        drill = json.loads(await self.output(f"meridian drill run shop --to b --stay 1s --via {self.proxy} -o json"))
+        self.assertEqual([it["namespace"] for it in drill["namespaces"]], ["bank", "shop"])
+        self.assertTrue(all("application_recovery_seconds" in it for it in drill["namespaces"]), drill)
+        scheduled = await self.command("meridian drill schedule later shop --to b --first-in 1d")
+        self.assertIn("the first drill starts at", scheduled.stderr)
+
+        keyboard, terminal = (self.cleanup.enter_context(os.fdopen(end, "r+b", 0)) for end in os.openpty())
+        keyboard.write(b"n\n")
+        declined = await self.command("meridian drill schedule now shop --to b", stdin=terminal)
+        self.assertRegex(declined.stderr, "(?s)fails over now.*nothing was scheduled")
+
+        self.kill("b")
+        (file := self.folder / "b/cluster.yaml").write_text(file.read_text().replace("all-apis", "selected-apis"))
+        self.start("b")
+        await self.until_healthy()
+        self.assertIn("the proxy needs all-apis-forwarding", (await self.command("meridian proxy-config", "b")).stderr)
+
+    async def test_a_cluster_that_is_cut_off_ends_its_polls_and_sends_goaway(self):
+        await self.deploy(has_links=True)
+        tls = ssl.create_default_context(cafile=self.folder / "operator/ca.crt")
+        tls.load_cert_chain(self.folder / "operator/tls.crt", self.folder / "operator/tls.key")
+        tls.set_alpn_protocols(["h2"])
+        reader, writer = await asyncio.open_connection("127.0.0.1", self.ports["a"][0], ssl=tls)
+        self.cleanup.callback(writer.transport.abort)
+        settings, goaway = 4, 7
+        writer.write(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + bytes([0, 0, 0, settings, 0, 0, 0, 0, 0]))
+        request = PollWorkflowTaskQueueRequest(namespace="shop", task_queue={"name": "idle"})
+        service = (await self.client("a")).workflow_service
+        poll = asyncio.create_task(service.poll_workflow_task_queue(request, timeout=timedelta(seconds=70)))
+        self.cut_off("a")
+        while (head := await reader.readexactly(9))[3] != goaway:
+            await reader.readexactly(int.from_bytes(head[:3]))
+        self.assertEqual(await reader.readexactly(8), b"\x7f\xff\xff\xff\0\0\0\0", "it is graceful")
+        self.assertEqual((await poll).task_token, b"")
