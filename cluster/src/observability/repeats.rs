@@ -62,7 +62,8 @@ impl Repeats {
     }
 }
 
-const MAX_REPEATS: u64 = 5;
+/// Enough for an operator's own steps: the rotation of a CA logs the same line six times.
+const MAX_REPEATS: u64 = 10;
 const PERIOD: Duration = Duration::from_secs(60);
 const MAX_KNOWN_LINES: usize = 16_384;
 
@@ -73,7 +74,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn repeats_are_counted_in_the_next_period() {
         for (line, counted) in
-            [("@Z again", "60Z again suppressed=55"), (r#"{"at":"@Z"}"#, r#"{"at":"60Z","suppressed":55}"#)]
+            [("@Z again", "60Z again suppressed=50"), (r#"{"at":"@Z"}"#, r#"{"at":"60Z","suppressed":50}"#)]
         {
             let output = LimitedOutput::new(Vec::new());
             for second in 0..=60 {
@@ -82,7 +83,7 @@ mod tests {
             }
             (&output).write_all(b"61Z another\n").unwrap();
             let written = String::from_utf8(output.0.into_inner().unwrap().0).unwrap();
-            assert_eq!(Vec::from_iter(written.lines().skip(5)), [counted, "61Z another"]);
+            assert_eq!(Vec::from_iter(written.lines().skip(10)), [counted, "61Z another"]);
         }
     }
 }
