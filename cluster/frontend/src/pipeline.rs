@@ -247,7 +247,8 @@ impl Frontend {
             self.await_lease(namespace).await?;
         }
         let response = response.await?;
-        if caller.rpc.is_poll && response.is_empty() {
+        // The poll was ended so that the next one goes to another cluster. An error would make the SDK back off.
+        if caller.rpc.is_poll && response.is_empty() && self.outlooks.of(namespace.id) == Some(Outlook::Unavailable) {
             return Ok(response);
         }
         // If another cluster has taken over meanwhile, the caller must not rely on what this one wrote.
