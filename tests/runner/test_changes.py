@@ -29,7 +29,7 @@ class Changes(unittest.TestCase):
     def test_the_chaos_test_follows_the_server_and_the_sdk_workers(self):
         for file in ("replicator/src/shard/workflows/turn.rs", "tests/sdk/go/ledger.go"):
             self.assertIn("chaos", affected(file))
-        self.assertEqual(affected("tests/chaos/checks.py"), {"chaos", "migration", "python"})
+        self.assertEqual(affected("tests/chaos/checks.py"), {"chaos", "migration", "outages", "python"})
 
     def test_a_document_is_checked_by_the_house_rules(self):
         self.assertEqual(affected_by(["README.md", "tests/fuzz/README.md"], PACKAGES).names, {"tests house"})

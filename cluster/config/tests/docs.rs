@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use config::{Dynamic, Service, Services, parse};
 
 const PAGES: [&str; 8] = [
-    include_str!("../../../docs/production.md"),
     include_str!("../../../docs/configuration.md"),
+    include_str!("../../../docs/production.md"),
     include_str!("../../../docs/archival.md"),
     include_str!("../../../docs/cassandra.md"),
     include_str!("../../../docs/databases.md"),

@@ -129,7 +129,8 @@ async fn three_hundred_namespaces_leave_gracefully_and_by_force_and_come_back() 
         Some(meridian_at(&at_b, "status --exit-code")).filter(|it| it.code == Some(4)).ok_or("not yet")
     });
     assert!(
-        status.out.starts_with("CRITICAL (peers): Cluster a is down")
+        status.out.starts_with("a is down, or b is cut off; unknown: 300 namespaces.")
+            && status.out.contains("CRITICAL (peers): Cluster a is down")
             && status.out.contains("meridian evacuate a --force"),
         "{status:?}"
     );
