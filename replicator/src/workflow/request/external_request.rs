@@ -268,7 +268,9 @@ fn report_close(draft: &mut Draft<'_>, request: &Request, from: &Sender, mut las
     let run = draft.runs.get_mut(&last).expect("the run was just read");
     if close.lost {
         // The winning run was removed, or has not reached this cluster yet.
-        let is_winner_in_flight = *draft.current == Some(last) && run.state.local.suppressed_by.is_none();
+        let is_winner_in_flight = *draft.current == Some(last)
+            && run.state.local.suppressed_by.is_none()
+            && draft.tombstoned_version <= Some(run.state.last_write_version());
         return if is_winner_in_flight { done } else { Err(find::missing(request)) };
     }
     if run.state.pending_externals.table.get(&close.event).is_some() {
