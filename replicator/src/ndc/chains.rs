@@ -91,6 +91,20 @@ pub(super) fn lose_predecessors(draft: &mut Draft<'_>, source: RunId) -> Result<
     Ok(oldest)
 }
 
+/// A third cluster may deliver a run before the branch that started it. If that run has lost and is settled, its last
+/// batch becomes pending again, so that its task carries the loss back to the branch.
+pub(crate) fn revisit_lost_successor(draft: &mut Draft<'_>, id: RunId) {
+    let forked = draft.runs.get(&id).map(|run| &run.state).filter(|state| state.histories.all().len() > 1);
+    let successor = forked.and_then(|state| state.execution.close()?.next_run);
+    let Some(run) = successor.and_then(|id| draft.runs.get_mut(&id)) else { return };
+    let (pending, histories) = (&mut run.state.local.pending_reapplications, &run.state.histories);
+    if let Some(close) = run.state.execution.close().filter(|_| pending.run_lost && !pending.has_pending(histories)) {
+        pending.set_reapplied_through(histories.current_index(), close.batch.previous());
+        run.changes.passive |= !run.changes.is_touched();
+        run.note_bookkeeping();
+    }
+}
+
 /// The run that the current branch of `source` started, if it has lost and the winner may descend from another branch.
 /// If that other branch arrived late, the loss has not been propagated to `source` yet.
 fn bypassed_successor(draft: &Draft<'_>, source: RunId) -> Result<Option<RunId>, Need> {

@@ -5,7 +5,7 @@
 //! tests list the rules. `resolution`, `placement` and `reapplication` apply the decisions to a draft. `reapplication`
 //! settles what has lost: its runs (`chains`), its inputs (`inputs`, `predecessors`) and its other effects (`effects`).
 
-mod chains;
+pub(crate) mod chains;
 mod effects;
 mod inputs;
 pub mod placement;

@@ -13,7 +13,7 @@ use crate::{
     history::{Branch, EventRange, HistoryBatch},
     ids::{EventId, RunId, RunKey},
     ndc::{
-        RunClock, placement,
+        RunClock, chains, placement,
         resolution::{self, Resolution},
     },
     task::Removal,
@@ -588,6 +588,7 @@ fn apply_resolution(
             digest_differs = digest_mismatch(draft, id, history.digest);
         }
     }
+    chains::revisit_lost_successor(draft, id);
     digest_differs |= create_new_run(draft, id, new_run)?;
     Ok(ReceiveOutcome::Applied { digest_differs, conflict, lost })
 }
