@@ -20,6 +20,7 @@ pub use self::{
 use super::{
     CommandResult, Failed, Output,
     connection::{Address, Connection},
+    run_options::RunOptions,
     table::Table,
     text::Text,
 };
@@ -27,15 +28,8 @@ use super::{
 /// Show which events of a run were kept, reapplied to the winning branch, or discarded, as seen by the queried cluster.
 #[derive(Debug, clap::Args)]
 pub struct WorkflowDivergence {
-    /// Namespace of the workflow.
-    #[arg(short, long, env = "TEMPORAL_NAMESPACE", default_value = "default")]
-    namespace: String,
-    /// Workflow ID.
-    #[arg(short, long, value_name = "ID")]
-    workflow_id: String,
-    /// Run ID. Defaults to the current run.
-    #[arg(short, long, value_name = "ID")]
-    run_id: Option<String>,
+    #[command(flatten)]
+    target: RunOptions,
     #[command(flatten)]
     address: Address,
 }
@@ -190,9 +184,9 @@ impl WorkflowDivergence {
     pub async fn run(&self, output: Output) -> Result<(), Failed> {
         let mut client = client(self.address.connect().await?);
         let request = DescribeDivergenceRequest {
-            namespace: self.namespace.clone(),
-            workflow_id: self.workflow_id.clone(),
-            run_id: self.run_id.clone().unwrap_or_default(),
+            namespace: self.target.namespace.clone(),
+            workflow_id: self.target.workflow_id.clone(),
+            run_id: self.target.run_id.clone().unwrap_or_default(),
         };
         let response = client.describe_divergence(request).await;
         let response = response.map_err(|status| self.address.failed("show the divergence", &status))?.into_inner();

@@ -33,6 +33,7 @@ mod encryption;
 mod output;
 mod progress;
 mod quarantine_output;
+mod run_options;
 mod shards;
 mod stall;
 mod table;

@@ -22,20 +22,16 @@ use serde::Serialize;
 use tokio::time::timeout;
 use tonic::{Request, metadata::MetadataValue};
 
-use crate::{CommandResult, Failed, Output, Text, Transport, connection::Address, plural, time::format_timestamp};
+use crate::{
+    CommandResult, Failed, Output, Text, Transport, connection::Address, plural, run_options::RunOptions,
+    time::format_timestamp,
+};
 
 /// Show what a run waits for, and whether any worker polls for it.
 #[derive(Debug, clap::Args)]
 pub struct WorkflowPending {
-    /// Namespace of the workflow.
-    #[arg(short, long, env = "TEMPORAL_NAMESPACE", default_value = "default")]
-    namespace: String,
-    /// Workflow ID.
-    #[arg(short, long, value_name = "ID")]
-    workflow_id: String,
-    /// Run ID. Defaults to the current run.
-    #[arg(short, long, value_name = "ID")]
-    run_id: Option<String>,
+    #[command(flatten)]
+    target: RunOptions,
     #[command(flatten)]
     address: Address,
 }
@@ -69,15 +65,13 @@ impl WorkflowPending {
     /// [`Failed`].
     pub async fn run(&self, output: Output) -> Result<(), Failed> {
         let channel = Transport::new(self.address.connect().await?);
-        let execution = Some(WorkflowExecution {
-            workflow_id: self.workflow_id.clone(),
-            run_id: self.run_id.clone().unwrap_or_default(),
-        });
-        let request = DescribeWorkflowExecutionRequest { namespace: self.namespace.clone(), execution };
+        let execution = Some(self.target.execution());
+        let request = DescribeWorkflowExecutionRequest { namespace: self.target.namespace.clone(), execution };
         let described = Client::new(channel.clone()).describe_workflow_execution(request).await;
-        let described = described
-            .map_err(|status| self.address.failed(&format!("describe workflow {}", self.workflow_id), &status))?;
-        Pending::of(channel, &self.namespace, described.get_ref()).await.write(output)
+        let described = described.map_err(|status| {
+            self.address.failed(&format!("describe workflow {}", self.target.workflow_id), &status)
+        })?;
+        Pending::of(channel, &self.target.namespace, described.get_ref()).await.write(output)
     }
 }
 

@@ -23,6 +23,7 @@ use super::{
     CommandResult, Failed, Output,
     connection::{Address, Connection},
     divergence,
+    run_options::RunOptions,
     table::Table,
     text::Text,
     tree::{Item, Tree, VersionHistory},
@@ -31,15 +32,8 @@ use super::{
 /// Show the history branches of a run and which cluster wrote each, as seen by the queried cluster.
 #[derive(Debug, clap::Args)]
 pub struct WorkflowTree {
-    /// Namespace of the workflow.
-    #[arg(short, long, env = "TEMPORAL_NAMESPACE", default_value = "default")]
-    namespace: String,
-    /// Workflow ID.
-    #[arg(short, long, value_name = "ID")]
-    workflow_id: String,
-    /// Run ID. Defaults to the current run.
-    #[arg(short, long, value_name = "ID")]
-    run_id: Option<String>,
+    #[command(flatten)]
+    target: RunOptions,
     #[command(flatten)]
     address: Address,
 }
@@ -68,15 +62,12 @@ impl WorkflowTree {
     ///
     /// [`Failed`].
     pub async fn run(&self, output: Output) -> Result<(), Failed> {
-        let doing = format!("show workflow {} of namespace {}", self.workflow_id, self.namespace);
+        let doing = format!("show workflow {} of namespace {}", self.target.workflow_id, self.target.namespace);
         let channel = self.address.connect().await?;
-        let mut execution = WorkflowExecution {
-            workflow_id: self.workflow_id.clone(),
-            run_id: self.run_id.clone().unwrap_or_default(),
-        };
+        let mut execution = self.target.execution();
         if execution.run_id.is_empty() {
             let request = DescribeWorkflowExecutionRequest {
-                namespace: self.namespace.clone(),
+                namespace: self.target.namespace.clone(),
                 execution: Some(execution.clone()),
             };
             let described = WorkflowServiceClient::new(channel.clone()).describe_workflow_execution(request).await;
@@ -85,7 +76,7 @@ impl WorkflowTree {
             execution.run_id = current.ok_or_else(|| Failed(format!("cannot {doing}: it has no run")))?.run_id;
         }
         let request = DescribeMutableStateRequest {
-            namespace: self.namespace.clone(),
+            namespace: self.target.namespace.clone(),
             execution: Some(execution.clone()),
             ..Default::default()
         };
@@ -99,7 +90,7 @@ impl WorkflowTree {
     /// The run to which this one lost. `None` also if the server does not say, like a Temporal server.
     async fn winning_run(&self, channel: Connection, execution: WorkflowExecution) -> Option<Text> {
         let WorkflowExecution { workflow_id, run_id } = execution;
-        let request = DescribeDivergenceRequest { namespace: self.namespace.clone(), workflow_id, run_id };
+        let request = DescribeDivergenceRequest { namespace: self.target.namespace.clone(), workflow_id, run_id };
         let run = divergence::client(channel).describe_divergence(request).await.ok()?.into_inner().run?;
         run.conflicts.into_iter().map(|conflict| conflict.winning_run_id).find(|run| !run.is_empty()).map(Text::from)
     }
@@ -113,7 +104,7 @@ impl WorkflowTree {
             Branch { current: index == current, version_history: VersionHistory(items.collect()) }
         });
         Some(Run {
-            namespace: self.namespace.as_str().into(),
+            namespace: self.target.namespace.as_str().into(),
             workflow_id: execution.workflow_id.as_str().into(),
             run_id: execution.run_id.as_str().into(),
             branches: branches.collect(),
@@ -208,9 +199,7 @@ BRANCH  VERSION HISTORY
     #[test]
     fn an_invalid_current_branch_index_is_rejected() {
         let command = WorkflowTree {
-            namespace: "n".into(),
-            workflow_id: "w".into(),
-            run_id: None,
+            target: RunOptions { namespace: "n".into(), workflow_id: "w".into(), run_id: None },
             address: Address::from("h:1"),
         };
         for index in [-1, 1] {
