@@ -477,7 +477,7 @@ impl Checkers {
             Box::new(inputs_reapplied_in_order::InputsReappliedInOrder),
             Box::new(visibility_matches_state::VisibilityMatchesState::default()),
             Box::new(only_intended_removals::OnlyIntendedRemovals::new(plan)),
-            Box::new(retries_follow_policy::RetriesFollowPolicy::default()),
+            Box::new(retries_follow_policy::RetriesFollowPolicy::new(plan.retries_activities)),
             Box::new(no_stuck_runs::NoStuckRuns),
         ])
         .with_log(plan.may_conflict())

@@ -27,6 +27,14 @@ pub(super) struct RetriesFollowPolicy {
     runs: BTreeSet<RunId>,
     /// Those that existed when a store was restored.
     before_restore: BTreeSet<RunId>,
+    /// Whether the namespaces ask a failover to retry the attempts of a lost cluster.
+    retries_lost: bool,
+}
+
+impl RetriesFollowPolicy {
+    pub(super) fn new(retries_lost: bool) -> Self {
+        Self { retries_lost, ..Self::default() }
+    }
 }
 
 impl Checker for RetriesFollowPolicy {
@@ -45,15 +53,16 @@ impl Checker for RetriesFollowPolicy {
         let Observation::Decided { before: Some(before), after, .. } = seen else { return Ok(()) };
         let mut both =
             after.activities.table.iter().filter_map(|(id, new)| Some((before.activities.table.get(id)?, new)));
-        let result =
-            both.try_for_each(|(old, new)| check(old, new, exemptions)).map_err(|text| Finding::of(&after.run, text));
+        let result = both
+            .try_for_each(|(old, new)| check(old, new, self.retries_lost, exemptions))
+            .map_err(|text| Finding::of(&after.run, text));
         // After a conflict or a restore, a peer may replicate this cluster's own later attempts back to it.
         let result = exemptions.excuse(result, 1 < after.histories.all().len(), Exemption::RetryAfterConflict);
         exemptions.excuse(result, self.before_restore.contains(&after.run.run), Exemption::RetryAfterRestore)
     }
 }
 
-fn check(old: &Activity, new: &Activity, exemptions: &mut Exemptions) -> Verdict {
+fn check(old: &Activity, new: &Activity, retries_lost: bool, exemptions: &mut Exemptions) -> Verdict {
     // Changes by operators follow their own rules.
     if old.attempt == new.attempt || old.control.changes != new.control.changes {
         return Ok(());
@@ -72,6 +81,7 @@ fn check(old: &Activity, new: &Activity, exemptions: &mut Exemptions) -> Verdict
     let delay = retry_backoff(policy, attempt, Some(failure), ended, expiration_of(old))
         .map_err(|why| format!("a retry after {why:?}"))?;
     let is_lost = failure.message == LOST_ATTEMPT;
+    require(!is_lost || retries_lost, "a lost attempt is retried early only if its namespace asks for that")?;
     let is_after_failover = old.started.as_ref().is_some_and(|start| start.version < new.version);
     require(!is_lost || is_after_failover, "only an attempt that started before a failover is lost")?;
     let delay = if is_lost { Duration::ZERO } else { delay };
