@@ -72,11 +72,10 @@ impl Store {
         self.incarnation.unwrap_or(StoreIncarnation::FIRST)
     }
 
-    /// A copy of this backup, with the store incarnation after that of `before`.
+    /// A copy of this backup in a new store incarnation. Like a real store, it knows nothing of the store that was lost.
     #[must_use]
-    pub fn restored(&self, before: &Self) -> Self {
-        let next = StoreIncarnation::from_number(before.store_incarnation().sequence() + 1);
-        Self { incarnation: Some(next), ..self.clone() }
+    pub fn restored(&self, random: u32) -> Self {
+        Self { incarnation: Some(self.store_incarnation().after_restore(random)), ..self.clone() }
     }
 
     /// The range id and the record of every shard that was ever acquired.

@@ -2,6 +2,7 @@
 //! latency, disk speed, the workload, and the kinds and frequency of faults.
 
 mod conflicts;
+mod dense;
 mod faults;
 mod large;
 mod migrations;
@@ -18,6 +19,9 @@ use crate::{
     random::Random,
 };
 
+/// The seeds from here up to [`QUORUMS`] generate swarm worlds.
+pub const SWARM: u64 = 7_000_000_000_000_000;
+
 /// Every seed from here on generates a quorum. Of the lower seeds one in ten does.
 pub const QUORUMS: u64 = 8_000_000_000_000_000;
 
@@ -29,6 +33,7 @@ pub const LARGE: u64 = 9_000_000_000_000_000;
 pub fn plan(seed: u64) -> Plan {
     match seed.checked_sub(LARGE) {
         Some(seed) => large::plan(seed),
+        None if (SWARM..QUORUMS).contains(&seed) => dense::plan(seed),
         None if Random::of(seed, "size", 0).chance(5_000) => large::plan(seed),
         None => small::plan(seed),
     }
@@ -37,7 +42,7 @@ pub fn plan(seed: u64) -> Plan {
 /// The seed of the quorum that runs in addition to a seed's world, if there is one.
 #[must_use]
 pub fn quorum(seed: u64) -> Option<u64> {
-    let has_quorum = QUORUMS <= seed || Random::of(seed, "size", 1).chance(100_000);
+    let has_quorum = QUORUMS <= seed || seed < SWARM && Random::of(seed, "size", 1).chance(100_000);
     has_quorum.then(|| seed.checked_sub(LARGE).unwrap_or(seed))
 }
 

@@ -21,6 +21,7 @@ use crate::{
     exemption::Exemption,
     network::SendOutcome,
     plan::{BEGIN, Plan, Step, StepKind},
+    random::Random,
     store::Store,
     trace::{Place, name},
 };
@@ -57,7 +58,8 @@ impl World {
         self.clusters[cluster].restarts_from_backup_at = self.now + time;
         let here = &mut self.clusters[cluster];
         let Some(backup) = &here.backup else { return };
-        here.store = backup.store.restored(&here.store);
+        let random = Random::of(self.plan.seed, "incarnation", here.incarnation).below(1 << 32);
+        here.store = backup.store.restored(random as u32);
         here.records = backup.records.clone();
         let others = (0..self.plan.clusters()).filter(|other| *other != cluster);
         here.unfetched_peers = others.collect();

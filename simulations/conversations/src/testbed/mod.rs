@@ -306,7 +306,7 @@ impl Cluster {
 
     /// Replaces the store with a backup.
     pub(crate) fn restore(&mut self, backup: &Store) {
-        self.store = backup.restored(&self.store);
+        self.store = backup.restored(self.store.store_incarnation().number() as u32 + 1);
         self.visibility.retain(|run, _| backup.run(run).is_some());
         self.runs.clear();
         backup.runs().for_each(|run| self.read(run));
