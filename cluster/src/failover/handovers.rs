@@ -149,10 +149,11 @@ impl Driver {
         (self.spawn)(Box::pin(async move {
             let outcome = driver.drive(handover, &context, events, &stage).await;
             let (namespace, to) = (&context.namespace, &context.terms.to);
+            driver.log.on_handover(namespace, to, &outcome);
             driver.running.end(namespace.id);
             tracing::info!(namespace = namespace.name, %to, outcome = super::wire::describe_outcome(&outcome), "handover finished");
             driver.metrics.handover(&namespace.name, to, &outcome);
-            driver.log.on_handover(namespace, to, &outcome);
+
             stage.send_replace(Stage::Finished(outcome));
         }));
         Some(seen)

@@ -93,6 +93,8 @@ pub(crate) struct FailoverRecorder {
     clock: Clock,
     state: Arc<Mutex<State>>,
     has_news: Arc<Notify>,
+    /// Held while entries are on their way to the store.
+    storing: Arc<tokio::sync::Mutex<()>>,
 }
 
 #[derive(Default)]
@@ -107,7 +109,14 @@ struct State {
 
 impl FailoverRecorder {
     pub(crate) fn new(document: Document<FailoverLog>, metadata: Metadata, clock: Clock) -> Self {
-        let recorder = Self { document, metadata, clock, state: Arc::default(), has_news: Arc::default() };
+        let recorder = Self {
+            document,
+            metadata,
+            clock,
+            state: Arc::default(),
+            has_news: Arc::default(),
+            storing: Arc::default(),
+        };
         let here = recorder.metadata.clusters().own().name.to_string();
         for entry in recorder.document.get().entries.iter().filter(|it| it.to_cluster == here && !it.is_settled) {
             if let Some(namespace) = recorder.metadata.namespaces().get(&entry.namespace) {
@@ -208,7 +217,8 @@ impl FailoverRecorder {
     }
 
     /// Stores the new entries and counts, and notes which sources have sent everything.
-    async fn store(&self, lags: &Lags, decisions: &Decisions) {
+    pub(super) async fn store(&self, lags: &Lags, decisions: &Decisions) {
+        let _guard = self.storing.lock().await;
         let peers = lags.by_peer().await;
         let contact = |entry: &FailoverEntry| peers.get(entry.from_cluster.as_str()).and_then(|lag| lag.contact);
         let mut entries = std::mem::take(&mut self.lock().unstored);

@@ -48,6 +48,15 @@ impl Evacuator {
         self.validate(request)?;
         let mut absent = BTreeSet::new();
         if request.is_failback {
+            // A survey makes the cluster log the handovers that it has just made.
+            let (asked, view) = (
+                GetSurveyRequest { request: Some(request.clone()), namespaces: Vec::new() },
+                self.failovers.driver.metadata.clusters().view(),
+            );
+            match view.peers.get(&request.cluster.as_str().into()) {
+                Some(peer) => drop(self.survey_of(peer, &asked).await),
+                None => drop(self.failovers.survey(&asked).await),
+            }
             // This may be the cluster that was away.
             join(self.document.synchronize(), self.log.synchronize()).await;
             absent

@@ -4,6 +4,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
+    time::Duration,
 };
 
 use futures_util::{StreamExt, stream};
@@ -12,6 +13,7 @@ use replicator::{
     namespace::{GroupMembership, Namespace, NamespaceState},
     version::ClusterName,
 };
+use tokio::time::{sleep, timeout};
 
 use super::super::{
     Failovers, outage,
@@ -22,6 +24,9 @@ use crate::operations::status::PeerLag;
 impl Failovers {
     pub(super) async fn survey(&self, asked: &GetSurveyRequest) -> Survey {
         let (request, lags) = (asked.request.clone().unwrap_or_default(), self.operations.lags.by_peer().await);
+        if request.is_failback {
+            self.log_handovers().await;
+        }
         let selected = select(self.driver.metadata.namespaces().list(), &request, &asked.namespaces);
         let waivers = Waivers {
             lost_clusters: request.without_clusters.iter().map(|it| it.as_str().into()).collect(),
@@ -32,6 +37,22 @@ impl Failovers {
         let namespaces = stream::iter(surveyed).buffered(CONCURRENCY).collect().await;
         let contacts = lags.iter().map(|(peer, lag)| (peer.to_string(), outage::outage(lag))).collect();
         Survey { namespaces, contacts }
+    }
+
+    /// Until its source has logged a handover, the target's entry looks like that of a forced failover, which a failback
+    /// would undo.
+    async fn log_handovers(&self) {
+        let (driver, here) = (&self.driver, self.driver.metadata.clusters().own().name.clone());
+        let is_ending = || {
+            driver.metadata.namespaces().list().iter().any(|it| !it.is_active_in(&here) && driver.running.drives(it.id))
+        };
+        let _ = timeout(MAX_WAIT, async {
+            while is_ending() {
+                sleep(MAX_WAIT / 50).await;
+            }
+        })
+        .await;
+        driver.log.store(&self.operations.lags, &driver.quorum.decisions()).await;
     }
 
     async fn survey_namespace(
@@ -113,6 +134,9 @@ fn matches_pattern(pattern: &str, name: &str) -> bool {
 }
 
 const CONCURRENCY: usize = 16;
+
+/// For a handover that has switched to be confirmed.
+const MAX_WAIT: Duration = Duration::from_secs(1);
 
 #[cfg(test)]
 mod tests {
