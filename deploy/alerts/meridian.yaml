@@ -25,6 +25,11 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.cluster }} cannot apply {{ $value }} tasks from {{ $labels.from_cluster }} in namespace {{ $labels.namespace }}"
+      - alert: MeridianErasureWaits
+        expr: max by (cluster, namespace) (erasure_waiting_seconds) > 3600
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.cluster }} keeps expired and deleted runs of {{ $labels.namespace }} for an absent cluster"
       - alert: MeridianClustersDiffer
         expr: sum by (cluster, from_cluster) (replication_digest_mismatches) > 0
         labels: {severity: critical}

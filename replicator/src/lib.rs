@@ -25,6 +25,8 @@ pub mod tables;
 
 pub mod queue;
 
+pub mod stability;
+
 pub mod workflow;
 
 pub mod ndc;

@@ -237,19 +237,9 @@ exemptions! {
         KnownLimit(RepeatedWork),
         "A removed run is not checked for staying closed if a cluster continues another branch although it knows of \
          the close; each skip counts.";
-    DeletedRunMayReopen = "deleted-run-may-reopen",
-        KnownLimit(RemovedRuns),
-        "A deleted run is not checked for staying closed in a world where conflicts are possible; each skip counts.";
     LosingBranchOfDeletedRun = "losing-branch-of-deleted-run",
         KnownLimit(RemovedRuns),
         "A cluster whose deletion of a run has lost a conflict may lack the losing branch that it deleted.";
-    StaleCopyRemoved = "stale-copy-removed",
-        KnownLimit(Restores),
-        "A zombie may be removed if a restore erased data of its workflow, such as its close, that no other cluster had.";
-    RunReopenedByRestore = "run-reopened-by-restore",
-        KnownLimit(Restores),
-        "A run that is open in a backup may be continued if a peer lacked its close or has restarted, operators keep peers apart, or the \
-         recovery takes so long that it may have stopped waiting for a peer.";
     RemovalLostWithStore = "removal-lost-with-store",
         KnownLimit(Restores),
         "The simulator removes a namespace again if a restore erased its removal before any peer had it.";
@@ -358,13 +348,6 @@ exemptions! {
          counts.";
 
     // The final phase, and repairs by the simulator.
-    QuarantineRemainsAfterDeletion = "quarantine-remains-after-deletion",
-        KnownLimit(RemovedRuns),
-        "A task of a workflow with a requested deletion may stay in quarantine for ever if its sender lacks the \
-         events before it.";
-    QuarantineRemainsWithoutRun = "quarantine-remains-without-run",
-        KnownLimit(RemovedRuns),
-        "A task may stay in quarantine for ever if neither its sender nor its receiver has the run.";
     CallbackToLostCallerRefused = "callback-to-lost-caller-refused",
         KnownLimit(RepeatedWork),
         "Once clusters have caught up, the simulator turns a reply that the target of a Nexus request is not ready \

@@ -44,6 +44,16 @@ tests:
             exp_annotations: {summary: "b cannot apply 2 tasks from a in namespace shop"}
   - interval: 1m
     input_series:
+      - {series: 'erasure_waiting_seconds{cluster="a", namespace="shop"}', values: 3590 3650}
+    alert_rule_test:
+      - {eval_time: 0m, alertname: MeridianErasureWaits}
+      - eval_time: 1m
+        alertname: MeridianErasureWaits
+        exp_alerts:
+          - exp_labels: {severity: warning, cluster: a, namespace: shop}
+            exp_annotations: {summary: "a keeps expired and deleted runs of shop for an absent cluster"}
+  - interval: 1m
+    input_series:
       - {series: 'replication_digest_mismatches{cluster="b", from_cluster="a"}', values: _ 1}
     alert_rule_test:
       - {eval_time: 0m, alertname: MeridianClustersDiffer}

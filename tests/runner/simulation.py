@@ -19,6 +19,8 @@ def fixed(build: Build) -> Iterator[Step]:
     simulate = build.programs["simulate"]
     command: list[str | Path] = [simulate, "run", "--corpus=simulations/corpus", "--from=1", f"--seeds={SEEDS}"]
     yield Step("simulation", command, read, "simulate", is_background=True)
+    command = [simulate, "run", "--no-conversations", "--from=7000000000000001", f"--seeds={SEEDS}"]
+    yield Step("swarm worlds", command, read, "simulate")
     if plans := sorted(file.stem for file in (ROOT / OPEN_FAILURES).glob("*.json")):
         command = [simulate, "run", f"--corpus={OPEN_FAILURES}", "--seeds=0", "--keep-going", "--format=json"]
         yield Step("open failures", command, partial(read_open_failures, plans), "simulate")

@@ -327,6 +327,7 @@ impl Driver {
                 let _ = caller.send(self.shard.unquiesced_peers(namespace));
             }
             Event::Unarchived(caller) => drop(caller.send(self.shard.archival_backlog().collect())),
+            Event::UnstableRuns(caller) => drop(caller.send(self.shard.unstable_runs().collect())),
             Event::Quarantine(ask) => self.handle_quarantine(now, ask),
             Event::OfferAgain => self.shard.redispatch_tasks(now),
             Event::Reacquire => self.shard.reacquire(now),

@@ -8,9 +8,9 @@ use replicator::{
     io::{Frame, QuarantinedTask, Reply, Request, StreamKey},
     namespace::NamespaceSnapshot,
     shard::{NamespaceStatus, PeerReplicationStatus, ReplicaStatus},
+    stability::Waiting,
     time::Timestamp,
-    version::ClusterName,
-    version::FailoverVersion,
+    version::{ClusterName, FailoverVersion},
     workflow::transaction::limits::Limits,
 };
 use tokio::sync::oneshot;
@@ -54,6 +54,8 @@ pub(crate) enum Event {
     Unarchived(oneshot::Sender<Vec<(NamespaceId, usize, Timestamp)>>),
     /// An operator's request about the quarantine.
     Quarantine(QuarantineRequest),
+    /// Asks for the hidden runs that wait for other clusters.
+    UnstableRuns(oneshot::Sender<Vec<(NamespaceId, Waiting)>>),
     /// Matching has lost some tasks.
     OfferAgain,
     /// Other hosts declared this host dead, so the shard must be reacquired.

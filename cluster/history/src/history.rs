@@ -12,9 +12,9 @@ use replicator::{
     io::{Failure, Load, Loaded, Reply, Request, RunView},
     namespace::Namespace,
     shard::{NamespaceStatus, PeerReplicationStatus, ReplicaStatus},
+    stability::Waiting,
     time::Timestamp,
-    version::ClusterName,
-    version::FailoverVersion,
+    version::{ClusterName, FailoverVersion},
     workflow::transaction::limits::Limits,
 };
 use store::HistoryError;
@@ -106,6 +106,11 @@ impl History {
     /// waiting, a query is cancelled; any other request is still executed.
     pub async fn call(&self, request: Request) -> Reply {
         self.shards.call(request).await
+    }
+
+    /// The hidden runs that wait for other clusters, for each namespace in each shard that replies.
+    pub async fn unstable_runs(&self) -> Vec<(NamespaceId, Waiting)> {
+        self.query_shards(Event::UnstableRuns).await.into_values().flatten().collect()
     }
 
     /// Applies a replication task of a workflow that came on no stream, and waits until it is durable. Missing events are

@@ -267,6 +267,7 @@ impl TaskSink for Worker {
 fn namespace() -> Namespace {
     Namespace {
         resumed_in: None,
+        version_floor: Default::default(),
         sync_replica: None,
         next_sync_replica: None,
         kept_until: None,

@@ -134,6 +134,12 @@ pub struct Families {
     pub replication_digest_mismatches: IntCounterVec,
     /// Peers' tasks in quarantine.
     pub replication_quarantined: IntGaugeVec,
+    /// Hidden runs that wait for another cluster.
+    pub erasure_waiting_runs: IntGaugeVec,
+    /// The size of their histories.
+    pub erasure_waiting_bytes: IntGaugeVec,
+    /// How long the first of them has waited.
+    pub erasure_waiting_seconds: IntGaugeVec,
     /// Names that belong to two different namespaces, one of which should be in both clusters.
     pub namespace_name_collisions: IntGaugeVec,
     /// Branches that were superseded by a peer's branch.
@@ -257,6 +263,9 @@ impl Metrics {
                 }
                 Report::UnknownNamespace { namespace, from } => {
                     warn!(%shard, namespace_id = %namespace, cluster = name(from), "dropping a peer's tasks of an unknown namespace");
+                }
+                Report::MemberEvicted { namespace: id, cluster } => {
+                    warn!(%shard, namespace = namespace(id), cluster = name(cluster), "a cluster is evicted: hidden runs no longer wait for it");
                 }
                 Report::UnreadableRun { run, to, reason } => {
                     error!(%shard, run = path(&run), cluster = name(to), reason, "cannot read a run; the peer's resync omits it");
@@ -602,6 +611,24 @@ impl Families {
                 "replication_quarantined",
                 "Quarantined tasks of peers",
                 &["namespace", "from_cluster"],
+            ),
+            erasure_waiting_runs: gauge(
+                registry,
+                "erasure_waiting_runs",
+                "Hidden runs that wait for another cluster",
+                &["namespace"],
+            ),
+            erasure_waiting_bytes: gauge(
+                registry,
+                "erasure_waiting_bytes",
+                "History size of the hidden runs that wait",
+                &["namespace"],
+            ),
+            erasure_waiting_seconds: gauge(
+                registry,
+                "erasure_waiting_seconds",
+                "How long hidden runs have waited",
+                &["namespace"],
             ),
             namespace_name_collisions: gauge(
                 registry,

@@ -240,6 +240,7 @@ async fn workflow(store: &dyn Store, number: usize, ranges: &[RangeId]) {
             completed,
             replicated: None,
             visibility,
+            hidden: Vec::new(),
             shard_state: None,
         };
         previous = TaskId(id);

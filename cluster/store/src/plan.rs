@@ -124,6 +124,9 @@ pub(crate) fn validate(transaction: &Transaction) {
             assert!(named.all(|named| named == workflow), "a transaction concerns one workflow");
         }
     }
+    let is_put =
+        |run: &_| transaction.runs.iter().any(|it| it.run == *run && matches!(it.change, RunChange::Put { .. }));
+    assert!(transaction.hidden.iter().all(is_put), "a run is hidden by a write of its record");
     for write in &transaction.history {
         assert!(write.node.0 >= 1 && write.node < write.next, "a batch has events");
     }
@@ -250,6 +253,7 @@ impl Plan {
             let known = view.workflows.get_mut(workflow).expect("looked up before");
             self.runs(workflow, known, numbers, transaction);
             self.visibility(known, transaction);
+            self.hide(known, transaction);
             self.history(workflow, known, numbers, transaction);
             self.deletions(workflow, known, trees, transaction);
             if let Some(current) = &transaction.current {
@@ -347,6 +351,20 @@ impl Plan {
                     self.moved.insert(entry.row, position);
                 }
             }
+        }
+    }
+
+    fn hide(&mut self, known: &mut Workflow, transaction: &Transaction) {
+        for hidden in &transaction.hidden {
+            let entry = known.entries.get_mut(&hidden.run).and_then(Option::as_mut).expect("stored");
+            let stored = entry.run.as_mut().expect("stored");
+            let Some(position) = stored.position.take() else { continue };
+            let at = visibility::Key { namespace: hidden.workflow.namespace, position, run: hidden.run };
+            if std::mem::take(&mut stored.is_indexed) {
+                self.unindex(at);
+            }
+            self.visibility.insert(at, None);
+            self.runs.get_mut(&entry.row).and_then(Option::as_mut).expect("it is put").position = None;
         }
     }
 

@@ -128,7 +128,8 @@ impl Store for QueuedStore {
             .visibility
             .iter()
             .map(|VisibilityWrite::Put(record)| (record.run.clone(), Some(change::to_wire(*record.clone()))));
-        let changes: Vec<_> = upserts.chain(transaction.removed().map(|run| (run.clone(), None))).collect();
+        let changes: Vec<_> =
+            upserts.chain(transaction.removed().chain(&transaction.hidden).map(|run| (run.clone(), None))).collect();
         if changes.is_empty() {
             return self.store.commit(transaction);
         }

@@ -202,7 +202,7 @@ pub(crate) async fn read(
     };
     let state = MutableState::decode(stored.clone()).map_err(|why| Unavailable(format!("run {}: {why}", run.run)))?;
     let VisibilityWrite::Put(record) = state.visibility();
-    Ok(Some((stored, *record)))
+    Ok(state.local.hidden.is_none().then_some((stored, *record)))
 }
 
 pub(crate) fn empty_transaction(shard: ShardId, range: RangeId) -> Transaction {

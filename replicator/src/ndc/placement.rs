@@ -193,27 +193,30 @@ fn make_zombie(run: &mut Run) {
     run.changes.changed = true;
 }
 
-/// Terminate a zombie whose last event this cluster wrote, flushing its buffered events; no other cluster will. The run
-/// lost while this cluster was recovering from a backup and could not write. All resyncs have completed since.
-pub fn terminate_own_zombie(draft: &mut Draft<'_>, id: RunId) {
-    if !must_terminate_zombie(draft, id) || draft.runs[&id].changes.is_touched() {
+/// Handles the timer of a zombie in the active cluster. Its writer terminates a zombie as soon as it has the winner. So
+/// one that is causally stable has no writer any more: that store was lost, or has left the namespace.
+pub fn abandon_if_stable(draft: &mut Draft<'_>, id: RunId) {
+    let (state, current) = (&draft.runs[&id].state, draft.current.and_then(|current| draft.runs.get(&current)));
+    assert!(state.execution.is_zombie(), "only a zombie is abandoned");
+    let is_continued = current.is_some_and(|current| current.state.descends_from(state) == Some(true));
+    let unstable_for = draft.horizon.wait_for(state.local.changed_below);
+    // An older peer would take the termination for the workflow's newest event, so the winner must be gone.
+    let unsupported_for =
+        draft.require_feature(Feature::CausalStability).err().and(current).map(|_| draft.namespace.retention);
+    let mut transition = draft.transition(id).expect("it was just read");
+    if let Some(delay) = unstable_for.or(unsupported_for) {
+        transition.run.state.local.zombie_check = Some(transition.now + delay);
+        transition.run.changes.awaits_stability = unstable_for.is_some();
+        transition.run.changes.is_bookkeeping = true;
         return;
     }
-    let mut transition = draft.transition(id).expect("the zombie was just checked");
     transition.run.state.execution.phase = Phase::Running;
-    terminate_loser(&mut transition);
+    terminate_with_reason(
+        &mut transition,
+        if is_continued { reapplied::CLOSE_LOST_REASON } else { reapplied::ABANDONED_REASON },
+    );
     transition.run.changes.regenerate_tasks = true;
     update_lost_flag(draft, id);
-}
-
-/// Whether the run is a zombie that this cluster must terminate.
-#[must_use]
-pub fn must_terminate_zombie(draft: &Draft<'_>, id: RunId) -> bool {
-    let current = draft.current.and_then(|current| draft.runs.get(&current));
-    // The winner may have been removed while a recovery postponed the termination.
-    let winner = current.map_or(FailoverVersion(i64::MAX), |current| RunClock::from_state(&current.state).version);
-    let run = draft.runs.get(&id).filter(|run| run.state.execution.is_zombie());
-    run.is_some_and(|run| must_terminate_locally(draft, &run.state, winner))
 }
 
 /// Terminate an open run that another cluster has closed and removed. Its events after `shared` never reached another
@@ -251,20 +254,19 @@ fn is_continued_by(draft: &Draft<'_>, id: RunId, successor: RunId) -> bool {
 }
 
 /// Terminate the current run if it is older than run `by`, which another cluster has closed and removed and which would
-/// otherwise have suppressed it. During a recovery it becomes a zombie, and is terminated afterwards
-/// ([`terminate_own_zombie`]). Returns whether the current run has lost.
+/// otherwise have suppressed it. If a lost store wrote it, it becomes a zombie. Returns whether the current run has lost.
 pub fn terminate_superseded(draft: &mut Draft<'_>, by: RunId, version: FailoverVersion) -> bool {
     let Some(current) = draft.current.filter(|current| *current != by) else { return false };
     let has_lost = |run: &Run| run.state.is_open() && is_own_and_older(draft, &run.state, version);
     if !draft.runs.get(&current).is_some_and(|run| has_lost(run)) {
         return false;
     }
-    let (time, is_recovering) = (draft.now, draft.is_recovering);
-    if is_recovering {
+    let (time, is_writer_lost) = (draft.now, !must_terminate_locally(draft, &draft.runs[&current].state, version));
+    if is_writer_lost {
         *draft.current = None;
     }
     let mut transition = draft.transition(current).expect("the current run was just checked");
-    if is_recovering {
+    if is_writer_lost {
         make_zombie(transition.run);
     } else {
         terminate_loser(&mut transition);
@@ -359,26 +361,10 @@ fn terminate_with_reason(transition: &mut Transition<'_>, reason: &str) {
     terminate::terminate(transition, order);
 }
 
-/// Whether a zombie is a stale copy from a backup, whose close no cluster has any more. This cluster wrote to the current
-/// run later under the same version, so it had closed the zombie. A termination would make the zombie the newer run.
-#[must_use]
-pub fn is_close_lost(draft: &Draft<'_>, id: RunId) -> bool {
-    let current = draft.current.and_then(|current| draft.runs.get(&current));
-    draft.runs.get(&id).zip(current).is_some_and(|(run, current)| {
-        let last = run.state.last_write_version();
-        run.state.execution.is_zombie()
-            && draft.topology.is_mine(last)
-            && last == current.state.last_write_version()
-            && !draft.is_recovering
-            // An import brings runs in any order, all with one version.
-            && !draft.namespace.is_importing()
-    })
-}
-
 /// Whether this cluster is the one that terminates a suppressed run. It is not if both runs have the same version: the
 /// termination event would make the suppressed run the newer one again.
 fn must_terminate_locally(draft: &Draft<'_>, state: &MutableState, target: FailoverVersion) -> bool {
-    is_own_and_older(draft, state, target) && !draft.is_recovering
+    state.last_write_version() < target && draft.may_write_under(state.last_write_version())
 }
 
 /// Whether this cluster wrote the run's last event, under a version below `target`.

@@ -27,10 +27,9 @@ use crate::{
     version::FailoverVersion,
     workflow::{
         chains::reset,
-        conflicts::activity_outcomes,
-        conflicts::reapplied::is_input,
+        conflicts::{activity_outcomes, reapplied::is_input},
         request,
-        state::execution::Phase,
+        state::{execution::Phase, mutable_state::Hidden},
         transaction::draft::{Draft, Need},
     },
 };
@@ -271,7 +270,9 @@ fn clear_pending(draft: &mut Draft<'_>, source: RunId, pending: &[PendingRange])
     }
     let run = draft.runs.get_mut(&source).expect("reapplication removes no run");
     // Operators get a whole retention period to read the report.
-    if let Phase::Closed(close) = &mut run.state.execution.phase {
+    if let Phase::Closed(close) = &mut run.state.execution.phase
+        && run.state.local.hidden != Some(Hidden::Deleted)
+    {
         close.delete_after = close.delete_after.max(draft.now + draft.namespace.retention);
     }
     run.changes.changed = true;
@@ -280,7 +281,7 @@ fn clear_pending(draft: &mut Draft<'_>, source: RunId, pending: &[PendingRange])
 /// Reset the current run if it is closed, the namespace is configured for that, and it lacks an input. Returns `false` if
 /// the draft must be written first.
 fn reset_if_closed(draft: &mut Draft<'_>, loser: &Loser<'_>, inputs: &[HistoryEvent]) -> Result<bool, Need> {
-    let current = draft.current.filter(|_| draft.namespace.closed_runs() == ClosedRuns::Reset);
+    let current = draft.resolve(None).filter(|_| draft.namespace.closed_runs() == ClosedRuns::Reset);
     let Some((current, run)) = current.and_then(|current| Some((current, draft.runs.get(&current)?))) else {
         return Ok(true);
     };

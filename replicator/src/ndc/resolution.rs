@@ -8,7 +8,7 @@ use alloc::{
 };
 
 use super::{
-    effects,
+    RunClock, effects,
     preparation::{BatchSpan, Preparation, PrepareError, prepare},
 };
 use crate::{
@@ -85,6 +85,9 @@ pub fn resolve(run: &Run, versions: &VersionHistory, batches: &[HistoryBatch]) -
 /// The reason why the batches cannot be applied. The run is then partially modified.
 pub fn extend(run: &mut Run, batches: &[HistoryBatch]) -> Result<(), String> {
     for batch in batches {
+        if run.state.last_write_version() < RunClock::after_batch(batch).version {
+            run.unhide();
+        }
         run.apply_replicated(batch.clone()).map_err(|error| format!("{error}"))?;
     }
     Ok(())

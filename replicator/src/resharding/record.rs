@@ -21,6 +21,8 @@ pub(super) fn merge(ours: Slice, parents: &[Parent<'_>], peers: &[ShardCount]) -
     let mut record = ShardRecord {
         // Unknown: the new shard checks again.
         complete_versions: Default::default(),
+        // One parent's round says nothing about another's workflows.
+        stabilities: if let [parent] = parents { parent.record.stabilities.clone() } else { Vec::new() },
         // The later parents' tasks lie above the first one's floor. A gap in theirs needs a floor that a peer can be below.
         floor: records().next().map_or(0, |first| first.floor).max(records().any(|it| 0 < it.floor).into()),
         seeded: Vec::from_iter(of_all(|record| record.seeded.iter().cloned().collect())),

@@ -82,7 +82,10 @@ pub(super) fn remove_peer(record: &mut ShardRecord, ClusterId(peer): ClusterId) 
     record.source_frontiers.retain(|row| row.cluster_id != peer);
     record.acknowledged.retain(|row| row.cluster_id != peer);
     record.seeding.retain(|row| row.cluster_id != peer);
-    record.recovering.iter_mut().for_each(|recovery| recovery.intact_peers.retain(|row| row.cluster_id != peer));
+    for recovery in &mut record.recovering {
+        recovery.intact_peers.retain(|row| row.cluster_id != peer);
+        recovery.peer_vectors.retain(|row| row.peer.is_some_and(|it| it.cluster_id != peer));
+    }
 }
 
 /// Adds the rows for the streams between the shard `ours` and a peer to that shard's record, whose floor must be set.

@@ -57,7 +57,10 @@ impl Shard {
         }
         self.storage.on_committed(id);
         self.on_drain_proved(&in_flight.drained);
-        self.receiver.on_gaps_stored(in_flight.record_gaps.unwrap_or_default());
+        if let Some(gaps) = in_flight.record_gaps {
+            self.receiver.on_gaps_stored(gaps);
+            self.stability.on_saved();
+        }
         self.on_applied(now, &in_flight.applied);
         self.on_runs_resynced(now, &in_flight.resynced_runs);
         if let Some((key, last)) = in_flight.last_removal {

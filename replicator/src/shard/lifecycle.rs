@@ -20,6 +20,7 @@ use crate::{
     ids::{ClusterId, NamespaceId, StoreIncarnation, TaskId},
     io::{CommitOutcome, Load, Loaded, Report, Transaction},
     resharding,
+    stability::{Barriers, StabilityTracker},
     task::{Category, TaskKey},
     time::Timestamp,
 };
@@ -91,6 +92,8 @@ impl Shard {
         }
         self.store_incarnation = Some(store_incarnation);
         self.failover.restore(&record);
+        (self.stability, self.barriers) =
+            (StabilityTracker::from_record(&record, store_incarnation), Barriers::default());
         self.restore = Restore::from_record(&record);
         self.existed_since = match record.existed_since {
             0 => self.existed_since.min(now),
@@ -189,11 +192,13 @@ impl Shard {
         self.reprocess_tasks(now, ids);
         // A stream may have opened before the record showed which clusters had left.
         self.remind_rejoined_peers();
+        self.recheck_acked_resyncs(now);
         for key in self.workflows.with_parked_work() {
             self.advance(now, &key);
         }
         self.send_to_all_peers(now);
         self.schedule_frontier(now);
+        self.schedule_barriers(now);
         self.request_resyncs(now);
         self.advance_resyncs();
     }
@@ -293,6 +298,7 @@ impl Shard {
         self.sender.save(&mut record);
         self.receiver.save(&mut record);
         self.failover.save(&mut record);
+        self.stability.save(&mut record, &self.namespaces);
         self.timers.clear(Timer::StoreAcks);
         Some((record.encode_to_vec().into(), replicated))
     }

@@ -12,8 +12,8 @@
 //! - `quarantine` and `tombstones`: peers' tasks that cannot be applied, and removed runs;
 //! - `failover`: what a namespace waits for when its active cluster changes.
 //!
-//! The files at this level route between the components: `shard` (inputs), `lifecycle`, `commits`, `tasks` and
-//! `timeouts`. The others define the types that the components exchange.
+//! The files at this level route between the components: `shard` (inputs), `lifecycle`, `commits`, `stabilizing`,
+//! `tasks` and `timeouts`. The others define the types that the components exchange.
 
 mod failover;
 mod outbound;
@@ -35,6 +35,7 @@ mod lifecycle;
 mod namespace_status;
 #[expect(clippy::module_inception, reason = "the type that the module is named after")]
 mod shard;
+mod stabilizing;
 mod tasks;
 mod timeouts;
 

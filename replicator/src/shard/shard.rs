@@ -30,6 +30,7 @@ use crate::{
     nexus::Endpoints,
     queue::{QueueLimits, Queues},
     routing::Routings,
+    stability::{Barriers, StabilityTracker},
     stream::BacklogLimit,
     tables::TablePool,
     time::Timestamp,
@@ -85,6 +86,10 @@ pub struct Shard {
     pub(super) quarantine: Quarantine,
     /// The tombstones of removed runs.
     pub(super) tombstones: Tombstones,
+    /// Which runs may be erased.
+    pub(super) stability: StabilityTracker,
+    /// The barriers that wait for this shard's response.
+    pub(super) barriers: Barriers,
     /// What a namespace waits for during a failover, a handover or a recovery.
     pub(super) failover: Failover,
     /// The deadlines that no component keeps itself.
@@ -125,6 +130,8 @@ impl Shard {
             receiver: Receiver::default(),
             quarantine: Quarantine::default(),
             tombstones: Tombstones::default(),
+            stability: StabilityTracker::default(),
+            barriers: Barriers::default(),
             failover: Failover::default(),
             timers: Timers::default(),
             is_record_loaded: false,
@@ -313,6 +320,7 @@ impl Shard {
             }
         }
         self.check_handovers();
+        self.schedule_barriers(now);
         self.advance_queues(now);
     }
 
@@ -326,6 +334,10 @@ impl Shard {
     /// Handles an event of a replication stream.
     pub fn handle_stream(&mut self, now: Timestamp, key: StreamKey, event: StreamEvent) {
         self.failover.set_time(now);
+        if matches!(event, StreamEvent::Opened) {
+            self.stability.on_stream_opened();
+        }
+        self.schedule_barriers(now);
         match key.role {
             StreamRole::Source => self.on_source_event(now, key, event),
             StreamRole::Target => self.on_target_event(now, key, event),
@@ -338,6 +350,10 @@ impl Shard {
         self.sender.retain(&topology);
         self.receiver.retain(&topology);
         let before = core::mem::replace(&mut self.topology, topology);
+        if before != self.topology {
+            self.stability.on_topology_changed();
+            self.schedule_barriers(now);
+        }
         if before.retired() != self.topology.retired() {
             self.timers.set(Timer::Record, now);
         }
@@ -374,6 +390,9 @@ impl Shard {
         self.remind_rejoined_peers();
         self.send_to_all_peers(now);
         self.request_resyncs_of(now, changed);
+        if changed.iter().any(|id| before.get(id) != snapshot.get(id)) {
+            self.schedule_barriers(now);
+        }
         self.advance_resyncs();
         self.advance_queues(now);
     }

@@ -43,7 +43,9 @@ impl Shard {
             Timer::WorkflowRetry => self.workflows.next_due(),
             // An acknowledgement reports what is quarantined, and the peer relies on that to confirm writes.
             Timer::Ack => self.timers.get(timer).filter(|_| self.queues_loaded && self.quarantine.is_counted()),
-            Timer::Frontier | Timer::LostTargets => self.timers.get(timer).filter(|_| self.queues_loaded),
+            Timer::Frontier | Timer::Barriers | Timer::LostTargets => {
+                self.timers.get(timer).filter(|_| self.queues_loaded)
+            }
             Timer::Acquire
             | Timer::QueueRead
             | Timer::Reapply
@@ -84,6 +86,7 @@ impl Shard {
             Timer::Ack => self.send_acks(now),
             Timer::Send => self.schedule_send(now),
             Timer::Frontier => self.announce_frontier(),
+            Timer::Barriers => self.advance_barriers(now),
             Timer::LostTargets => self.recheck_callers(now),
             Timer::OwnershipCheck => {
                 self.postpone_ownership_check(now);

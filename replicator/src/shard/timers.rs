@@ -54,6 +54,8 @@ timers! {
     Send,
     /// Announce how far peers have applied this shard's writes.
     Frontier,
+    /// Request barriers, and respond to those that have been passed.
+    Barriers,
     /// Issue a write to check that the shard is still owned.
     OwnershipCheck,
     /// Persist the watermarks that were acknowledged to peers.

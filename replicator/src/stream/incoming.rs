@@ -37,6 +37,12 @@ pub struct Incoming {
     /// What came with the task and is applied before it: the deletion of another run of the workflow, which the source
     /// removed earlier, or the events that a state refers to.
     pub preceding: Option<Box<Incoming>>,
+    /// Whether a caller has deleted the run after the events that the task refers to.
+    pub hides_run: bool,
+    /// Whether the events before the task are lost for good, so that it can only be reported.
+    pub is_orphaned: bool,
+    /// Whether the source was recovering from a backup, which may have runs that were erased since.
+    pub is_from_recovery: bool,
 }
 
 /// The parts of Temporal's state that its events do not tell.
@@ -126,6 +132,21 @@ pub struct IncomingRun {
 pub struct Malformed(pub &'static str);
 
 impl Incoming {
+    /// A task that comes with nothing else.
+    #[must_use]
+    pub fn new(task: TaskId, written_at: Timestamp, run: RunKey, kind: IncomingKind) -> Self {
+        Self {
+            task,
+            written_at,
+            run,
+            kind,
+            preceding: None,
+            hides_run: false,
+            is_orphaned: false,
+            is_from_recovery: false,
+        }
+    }
+
     /// Parse a task.
     ///
     /// # Errors
@@ -145,7 +166,17 @@ impl Incoming {
         let extension = task.meridian.as_ref();
         let written_at = extension.and_then(|ours| ours.written_time).or(task.visibility_time);
         let written_at = written_at.map_or(Timestamp::ZERO, Timestamp::from);
-        let mut incoming = Self { task: TaskId(task.source_task_id), written_at, run, kind, preceding: None };
+        let mut incoming = Self::new(TaskId(task.source_task_id), written_at, run, kind);
+        incoming.is_from_recovery = extension.is_some_and(|ours| ours.is_from_recovery);
+        if let Some(removal) = incoming.removal().filter(|removal| removal.is_hidden) {
+            let kind = IncomingKind::Reference {
+                versions: removal.versions.clone(),
+                last: removal.last(),
+                new_run: None,
+                state: None,
+            };
+            return Ok(Self { kind, hides_run: true, ..incoming });
+        }
         if let Some(removed) = extension.and_then(|ours| ours.removed.as_ref()).filter(|_| !incoming.is_deletion()) {
             let (run, removal) = Removal::from_wire(removed).ok_or(Malformed("removed run"))?;
             let kind = IncomingKind::Deletion { removal: Some(Box::new(removal)), events_missing: removed.is_gone };

@@ -32,6 +32,12 @@ impl ReplicationQueue {
         self.limit = limit;
     }
 
+    /// How much that is.
+    #[must_use]
+    pub fn backlog_limit(&self) -> BacklogLimit {
+        self.limit
+    }
+
     /// Limit the memory used by the cached tasks, in bytes.
     pub fn set_cache_limit(&mut self, bytes: usize) {
         self.tail.set_limit(bytes);

@@ -22,7 +22,8 @@ use crate::{
         activities::sync_activity,
         chains::reset,
         conflicts::failover,
-        state::execution::Phase,
+        state::{execution::Phase, mutable_state::Hidden},
+        tasks::retention,
         transaction::draft::{Draft, Run},
     },
 };
@@ -120,6 +121,7 @@ pub fn receive(draft: &mut Draft<'_>, incoming: &Incoming) -> ReceiveOutcome {
         IncomingKind::Reference { versions, last, new_run, state } => {
             match (receive_reference(draft, id, versions, *last, new_run.as_deref()), state) {
                 (ReceiveOutcome::Duplicate, Some(state)) => receive_peer_state(draft, id, versions, state),
+                (ReceiveOutcome::Duplicate, None) if incoming.hides_run => receive_hiding(draft, id, *last),
                 (outcome, _) => outcome,
             }
         }
@@ -143,6 +145,21 @@ pub fn receive(draft: &mut Draft<'_>, incoming: &Incoming) -> ReceiveOutcome {
         }
         IncomingKind::Activity { versions, attributes } => receive_attempt(draft, id, versions, attributes),
     }
+}
+
+/// Hide a run that a peer's caller deleted after the event `last`, which is here. The deletion loses to a later version,
+/// whose writer did not know of it.
+fn receive_hiding(draft: &mut Draft<'_>, id: RunId, last: VersionHistoryItem) -> ReceiveOutcome {
+    let run = &draft.runs[&id];
+    if last.version < RunClock::from_state(&run.state).version || run.state.local.hidden == Some(Hidden::Deleted) {
+        return ReceiveOutcome::Duplicate;
+    }
+    if run.changes.is_touched() && !run.changes.passive {
+        return ReceiveOutcome::AfterWrite;
+    }
+    retention::hide_deleted(draft, id);
+    draft.runs.get_mut(&id).expect("it was just read").changes.passive = true;
+    ReceiveOutcome::Applied { digest_differs: false, conflict: None, lost: LostHistory::default() }
 }
 
 /// Keep the events that a peer has buffered on the branch `versions`. Signals count even if that branch has lost.
@@ -224,16 +241,6 @@ fn receive_peer_state(
     outcome
 }
 
-/// A run that an applied task has shown to be a stale copy whose close is lost. The task's own run counts only once the
-/// peer has sent all of it.
-#[must_use]
-pub fn find_stale_copy(draft: &Draft<'_>, incoming: &Incoming) -> Option<RunId> {
-    let IncomingKind::History(history) = &incoming.kind else { return None };
-    let is_whole =
-        |id: &RunId| *id != incoming.run.run || draft.runs[id].state.histories.current().versions == history.versions;
-    draft.runs.keys().copied().find(|id| placement::is_close_lost(draft, *id) && is_whole(id))
-}
-
 /// The removal of a run that was terminated here because it had expired elsewhere, if late events of the other branch have
 /// reopened it. Had they arrived first, [`receive_expired`] would have removed it.
 #[must_use]
@@ -310,7 +317,7 @@ fn receive_expired(draft: &mut Draft<'_>, id: RunId, removal: &Removal) -> Recei
             None => supersede_current(draft, id, version).unwrap_or(ReceiveOutcome::Duplicate),
         };
     }
-    if shared == Some(last) || !draft.topology.is_mine(last.version) || draft.is_recovering {
+    if shared == Some(last) || !draft.may_write_under(last.version) {
         let is_touched = |run: RunId| draft.runs.get(&run).is_some_and(|run| run.changes.is_touched());
         if let Some(successor) = removal.successor.filter(|_| shared != Some(last) && !draft.is_recovering)
             && (is_touched(id) || is_touched(successor) || placement::yield_to_successor(draft, id, successor))
@@ -453,10 +460,7 @@ fn receive_history(draft: &mut Draft<'_>, id: RunId, history: &IncomingHistory) 
         Resolution::Gap { after, before } => {
             return Ok(ReceiveOutcome::MissingEvents { after: Some(*after), before: Some(*before) });
         }
-        Resolution::Duplicate if is_restored_zombie(draft, id, history) => {
-            placement::terminate_own_zombie(draft, id);
-            return Ok(ReceiveOutcome::AfterWrite);
-        }
+
         Resolution::Duplicate if new_run.is_none() => return Ok(ReceiveOutcome::Duplicate),
         _ if run.changes.is_touched() && !run.changes.passive => return Ok(ReceiveOutcome::AfterWrite),
         Resolution::Switch(_) if run.changes.is_touched() => return Ok(ReceiveOutcome::AfterWrite),
@@ -515,9 +519,7 @@ fn receive_new_run(
     }
     let mut digest_differs = digest_mismatch(draft, id, history.digest);
     digest_differs |= create_new_run(draft, id, new_run)?;
-    if is_restored_zombie(draft, id, history) {
-        return Ok(ReceiveOutcome::AfterWrite);
-    }
+
     Ok(ReceiveOutcome::Applied { digest_differs, conflict: None, lost: LostHistory::default() })
 }
 
@@ -539,8 +541,10 @@ fn apply_resolution(
     let current =
         current.filter(|it| draft.runs.get(&id).is_none_or(|run| !it.state.bypasses_successor_of(&run.state)));
     let current_start = current.map(|run| RunClock::at_start(&run.state));
+    let is_buffer_lost =
+        failover::buffered_version(&draft.runs[&id].state).is_some_and(|it| !draft.may_write_under(it));
     let run = draft.runs.get_mut(&id).ok_or("the run is gone")?;
-    if draft.is_recovering && matches!(resolution, Resolution::Extend { .. } | Resolution::Switch(_)) {
+    if is_buffer_lost && matches!(resolution, Resolution::Extend { .. } | Resolution::Switch(_)) {
         // The visibility record reflects a buffered pause.
         run.changes.visibility_changed |= !run.state.local.buffered.is_empty();
         run.state.discard_buffered();
@@ -593,13 +597,6 @@ fn apply_resolution(
     Ok(ReceiveOutcome::Applied { digest_differs, conflict, lost })
 }
 
-/// Whether a peer has sent back the whole of a run that this cluster wrote and then lost with its store, and that has
-/// since lost to another run. No other cluster terminates such a run.
-fn is_restored_zombie(draft: &Draft<'_>, id: RunId, history: &IncomingHistory) -> bool {
-    placement::must_terminate_zombie(draft, id)
-        && draft.runs[&id].state.histories.current().versions == history.versions
-}
-
 impl LostHistory {
     fn from_batches(batches: &[HistoryBatch]) -> Self {
         let events = |batch: &HistoryBatch| batch.last().0 - batch.first().0 + 1;
@@ -631,25 +628,17 @@ fn fetch_once(draft: &Draft<'_>, run: RunId, after: Option<VersionHistoryItem>) 
 }
 
 /// Flush the events buffered behind a started workflow task, so that the local branch is complete before branches are
-/// compared. Returns whether there were any. A run that lost while this cluster was recovering is terminated along with
-/// the flush. Nothing is written during recovery, while peers send back what this cluster wrote earlier.
+/// compared. Returns whether there were any.
 fn flush_buffered_events(draft: &mut Draft<'_>, id: RunId) -> bool {
-    if draft.is_recovering {
+    let state = &draft.runs[&id].state;
+    let last = state.last_write_version();
+    if !draft.may_write_under(last) || state.execution.is_zombie() {
         return false;
     }
-    let topology = draft.topology;
-    let Some(mut transition) = draft.transition(id) else { return false };
-    let last = transition.run.state.last_write_version();
-    if !topology.is_mine(last) {
-        return false;
-    }
+    let mut transition = draft.transition(id).expect("it was just read");
     // For any one run, a transaction either applies replicated changes or makes local ones, never both.
     if transition.run.changes.is_touched() {
         return failover::has_buffered_events(&transition);
-    }
-    if transition.run.state.execution.is_zombie() {
-        placement::terminate_own_zombie(draft, id);
-        return draft.runs.get(&id).is_some_and(|run| run.changes.is_touched());
     }
     transition.version = last;
     failover::flush_on_demotion(&mut transition)

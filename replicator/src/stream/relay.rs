@@ -30,6 +30,9 @@ pub fn tasks(draft: &mut Draft<'_>, incoming: &Incoming, from: ClusterId) -> Vec
             // The removal writes these tasks.
             IncomingKind::Deletion { .. } => None,
         };
+        if incoming.hides_run {
+            rows.extend(whole_run::deletion_task(draft, run, Some(to)));
+        }
         let started = new_run.and_then(|new| events(draft, new.run, core::slice::from_ref(&new.batch), to));
         rows.extend(started.into_iter().flatten());
     }

@@ -16,6 +16,7 @@ use proto::meridian::persistence::v1::{self as stored, ShardRecord};
 use crate::{
     ids::{ClusterId, NamespaceId, RunId, ShardId, WorkflowId},
     io::{StreamKey, StreamRole},
+    stability::VersionVector,
     tables::Table,
     task::TaskKey,
     time::Timestamp,
@@ -57,6 +58,8 @@ pub struct ResyncProgress {
     pub is_complete: bool,
     /// If the peer has a complete copy of the namespace: since when its store has lost no run.
     pub intact_since: Option<Timestamp>,
+    /// With the last page: the writes that the peer has had.
+    pub vector: VersionVector,
 }
 
 /// A shard's completed and pending resyncs.
@@ -274,6 +277,7 @@ mod tests {
             after: Some(cursor(after)),
             is_complete,
             intact_since: None,
+            vector: Default::default(),
         }
     }
 

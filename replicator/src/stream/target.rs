@@ -412,6 +412,7 @@ mod tests {
             after: None,
             is_complete: true,
             intact_since: None,
+            vector: Default::default(),
         };
         target.on_task(TaskId(3), None);
         target.on_watermark(TaskId(5));

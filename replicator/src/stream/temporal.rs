@@ -194,6 +194,9 @@ impl News<'_> {
         let new_run = new_run.filter(|info| !info.run_id.is_empty()).map(parse_new_run).transpose()?;
         let written_at = task.visibility_time.map_or(Timestamp::ZERO, Timestamp::from);
         let incoming = |kind, preceding| Incoming {
+            hides_run: false,
+            is_orphaned: false,
+            is_from_recovery: false,
             task: TaskId(task.source_task_id),
             written_at,
             run: run.clone(),

@@ -9,12 +9,13 @@ use crate::{
     history::{EventRange, HistoryBatch},
     ids::{ClusterId, EventId, RunId},
     io::BacklogTask,
-    task::{HistoryReplicationTask, HistoryTask, ReplicationTask, TaskKey, TaskKind, WrittenBatch},
+    task::{HistoryReplicationTask, HistoryTask, Removal, ReplicationTask, TaskKey, TaskKind, WrittenBatch},
     time::Timestamp,
     version::{Feature, VersionHistoryItem, histories::BranchHistory},
     workflow::{
         MutableState,
         activities::sync_activity,
+        state::mutable_state::Hidden,
         transaction::draft::{Draft, TaskIds},
     },
 };
@@ -66,7 +67,28 @@ pub fn build_tasks(draft: &mut Draft<'_>, id: RunId, to: ClusterId) -> WholeRunT
     let signals = state.buffer_resync_task(draft.now, to);
     let signals = signals.filter(|_| draft.peer_features.supports(to, Feature::BufferedSignals));
     tasks.extend(signals.map(|task| (task, Vec::new())));
-    WholeRunTasks::Tasks(assign_ids(state, tasks, draft.task_ids))
+    let mut rows = assign_ids(state, tasks, draft.task_ids);
+    rows.extend(deletion_task(draft, id, Some(to)));
+    WholeRunTasks::Tasks(rows)
+}
+
+/// The task that hides a run at one peer or at all, if it is hidden here because a caller has deleted it.
+pub fn deletion_task(draft: &mut Draft<'_>, id: RunId, to: Option<ClusterId>) -> Option<BacklogTask> {
+    let state = Some(&draft.runs.get(&id)?.state).filter(|state| state.local.hidden == Some(Hidden::Deleted))?;
+    let removal =
+        Box::new(Removal { is_hidden: true, ..Removal::from_versions(state.histories.current().versions.clone()) });
+    let task = ReplicationTask::Deletion { written: draft.now, removal, to };
+    assign_ids(state, [(task, Vec::new())].into(), draft.task_ids).pop()
+}
+
+/// The tasks that give the peers the events that a lost store had buffered. This one may not flush them under their
+/// version, so the active cluster delivers them.
+pub fn buffer_tasks(draft: &mut Draft<'_>, id: RunId) -> Vec<BacklogTask> {
+    let state = &draft.runs[&id].state;
+    let peers =
+        draft.namespace.peers(draft.topology).filter(|peer| draft.peer_features.supports(*peer, Feature::InSyncSets));
+    let tasks = peers.filter_map(|peer| state.buffer_task(state.local.buffered.clone(), draft.now, Some(peer)));
+    assign_ids(state, tasks.map(|task| (task, Vec::new())).collect(), draft.task_ids)
 }
 
 /// A replication task that has no id yet, and its events.

@@ -200,6 +200,12 @@ impl StoreIncarnation {
         Self::from_number((self.sequence() + 1) << 32 | i64::from(random))
     }
 
+    /// What tells it from other restores of its backup; zero if an earlier release began it.
+    #[must_use]
+    pub fn random_part(self) -> u32 {
+        if self.number() >> 32 == 0 { 0 } else { self.number() as u32 }
+    }
+
     /// One more than the number of restores that led to the incarnation.
     #[must_use]
     pub fn sequence(self) -> i64 {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, ensure};
-use replicator::workflow::comparison::summary::Summary;
+use replicator::{ids::RunKey, workflow::comparison::summary::Summary};
 use simulations::{
     checkers::{Finding, Violation},
     coverage::Coverage,
@@ -123,13 +123,15 @@ pub(crate) fn check_converged(testbed: &mut Testbed) -> Result<()> {
     let mismatch = testbed.printer.take().into_iter().find(|line| line.contains("has another state"));
     ensure!(mismatch.is_none(), "in the end {mismatch:?}");
     let snapshot = |cluster: &Cluster| -> Vec<_> {
-        let of = |run| {
+        // Each cluster erases a hidden run in its own time.
+        let visible = cluster.states().filter(|state| state.local.hidden.is_none()).map(|state| &state.run);
+        let of = |run: &RunKey| {
             let listed =
                 cluster.visibility.get(run).map(|listed| (listed.status, listed.close_time, listed.memo.clone()));
             let summary = cluster.store.run(run).map(|stored| Summary::from_record(stored.state));
-            (run.run, cluster.store.current(&run.workflow), summary, listed)
+            (run.run, cluster.store.current(&run.workflow) == Some(run.run), summary, listed)
         };
-        cluster.store.runs().map(of).collect()
+        visible.map(of).collect()
     };
     let first = snapshot(&testbed.clusters[0]);
     for (number, other) in testbed.clusters.iter().map(snapshot).enumerate().skip(1) {

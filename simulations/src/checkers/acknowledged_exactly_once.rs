@@ -84,7 +84,6 @@ impl Checker for AcknowledgedExactlyOnce {
     fn observe(&mut self, seen: &Observation<'_>, _: &mut Exemptions) -> Result<(), Finding> {
         match seen {
             Observation::Restored { lost, .. } => self.lost.extend(lost.iter().cloned()),
-            Observation::MayReopen { runs } => self.lost.extend(runs.iter().map(|run| run.workflow.clone())),
             Observation::Acknowledged { fact } => self.facts.push((*fact).clone()),
             _ => {}
         }
@@ -150,7 +149,8 @@ fn check_input(workflow: &Workflow<'_>, input: Input<'_>, exemptions: &mut Exemp
     let origin_in = |history: History<'_>| {
         history.events().find(|event| input_of(event) == Some(input)).map(|event| history.origin(event))
     };
-    if workflow.surviving().any(|history| origin_in(history).is_some()) {
+    // A reset of a run that had lost continues from the runs before that one.
+    if workflow.surviving().chain(workflow.chains().concat()).any(|history| origin_in(history).is_some()) {
         return Ok(());
     }
     let (written, origins): (Vec<_>, Vec<_>) =

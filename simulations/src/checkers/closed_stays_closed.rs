@@ -29,17 +29,11 @@ pub(super) struct ClosedStaysClosed {
     removed: BTreeMap<RunKey, BTreeMap<usize, VersionHistoryItem>>,
     /// The runs that a caller has deleted. The deleting cluster may not know that others continue them.
     deleted: BTreeSet<RunId>,
-    /// The runs that a restore may have reopened.
-    reopened: BTreeSet<RunKey>,
-    may_conflict: bool,
+
     is_caught_up: bool,
 }
 
 impl ClosedStaysClosed {
-    pub(super) fn new(may_conflict: bool) -> Self {
-        Self { may_conflict, ..Self::default() }
-    }
-
     /// Fails if one of the clusters that `by` selects has closed and removed the run.
     fn check(&self, run: &RunKey, by: impl Fn(usize) -> bool, what: &str) -> Result<(), Finding> {
         match self.removed.get(run).into_iter().flatten().find(|(cluster, _)| by(**cluster)) {
@@ -54,6 +48,16 @@ impl ClosedStaysClosed {
     }
 }
 
+/// Whether a run was deleted at `end`, and that deletion has lost a conflict to these histories.
+fn outranks_deletion(
+    deleted: &BTreeSet<RunId>,
+    run: &RunKey,
+    histories: &VersionHistories,
+    end: VersionHistoryItem,
+) -> bool {
+    deleted.contains(&run.run) && end.version < histories.current().versions.last().version
+}
+
 impl Checker for ClosedStaysClosed {
     fn invariant(&self) -> &'static str {
         "a closed run stays closed"
@@ -61,15 +65,12 @@ impl Checker for ClosedStaysClosed {
 
     fn observe(&mut self, seen: &Observation<'_>, exemptions: &mut Exemptions) -> Result<(), Finding> {
         match seen {
-            Observation::ConflictsPossible { .. } => self.may_conflict = true,
             Observation::CaughtUp => {
                 self.is_caught_up = true;
                 for (cluster, run) in self.open.keys() {
-                    let result = self.check(run, |_| true, &format!("is open in {}", name(*cluster)));
-                    exemptions.excuse(result, self.reopened.contains(run), Exemption::RunReopenedByRestore)?;
+                    self.check(run, |_| true, &format!("is open in {}", name(*cluster)))?;
                 }
             }
-            Observation::MayReopen { runs } => self.reopened.extend(runs.iter().cloned()),
             Observation::Restored { cluster, runs, .. } => {
                 self.open.retain(|(of, _), _| of != cluster);
                 let open = runs.iter().filter(|state| state.is_open());
@@ -89,6 +90,9 @@ impl Checker for ClosedStaysClosed {
                         Phase::Running | Phase::Zombie => {
                             self.ended.remove(&key);
                             if let Some(ends) = self.removed.get_mut(&state.run) {
+                                ends.retain(|_, end| {
+                                    !outranks_deletion(&self.deleted, &state.run, &state.histories, *end)
+                                });
                                 let before = ends.len();
                                 ends.retain(|_, end| state.histories.containing(*end).is_none());
                                 exemptions.hit_if(ends.len() < before, Exemption::RemovedCloseOnLosingBranch);
@@ -101,9 +105,14 @@ impl Checker for ClosedStaysClosed {
                     let key = (*cluster, run.clone());
                     self.open.remove(&key);
                     let Some(end) = self.ended.remove(&key) else { continue };
-                    if self.may_conflict && self.deleted.contains(&run.run) {
-                        exemptions.hit(Exemption::DeletedRunMayReopen);
-                    } else if self.is_continued_despite(run, end) {
+                    if self
+                        .open
+                        .iter()
+                        .any(|((_, open), it)| open == run && outranks_deletion(&self.deleted, run, it, end))
+                    {
+                        continue;
+                    }
+                    if self.is_continued_despite(run, end) {
                         exemptions.hit(Exemption::RemovedCloseOnLosingBranch);
                     } else {
                         self.removed.entry(run.clone()).or_default().insert(*cluster, end);
@@ -115,7 +124,7 @@ impl Checker for ClosedStaysClosed {
                 let result = self.check(&attempt.run, is_known, &format!("{} gives it to a worker", name(*cluster)));
                 let is_removed = self.removed.get(&attempt.run).is_some_and(|by| !by.is_empty());
                 exemptions.hit_if(is_removed && result.is_ok(), Exemption::ClosedRunDispatchedElsewhere);
-                exemptions.excuse(result, self.reopened.contains(&attempt.run), Exemption::RunReopenedByRestore)?;
+                result?;
             }
             _ => {}
         }

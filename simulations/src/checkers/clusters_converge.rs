@@ -120,7 +120,6 @@ impl Checker for ClustersConverge {
                 let applies = workflow.is_reported_as_expired(run) || run.replicas.iter().any(has_both);
                 let exemption = first_applicable([
                     (applies, Exemption::RunExpiredBeforeAgreement),
-                    (run.entry.may_reopen, Exemption::RunReopenedByRestore),
                     (workflow.has_lost_data(), Exemption::WritesLostWithStore),
                 ]);
                 exemptions.hit(exemption.ok_or_else(|| Finding::of(run.key(), text))?);

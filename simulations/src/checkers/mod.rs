@@ -14,6 +14,7 @@ mod cron;
 mod cron_repeats;
 mod defaults;
 mod describe_matches_history;
+mod erased_when_stable;
 mod history_is_contiguous;
 mod inputs_reapplied_in_order;
 mod latest_setting_wins;
@@ -136,11 +137,6 @@ pub enum Observation<'a> {
         cluster: usize,
         /// Its new store.
         store: &'a Store,
-    },
-    /// Runs that are open in a restored backup have closed since, and no peer can prove that.
-    MayReopen {
-        /// The runs.
-        runs: &'a BTreeSet<RunKey>,
     },
     /// A client or a worker sends or retries a signal.
     SignalSent {
@@ -457,7 +453,8 @@ impl Checkers {
             Box::new(peer_signals_delivered::PeerSignalsDelivered::default()),
             Box::new(signals_stay_ordered::SignalsStayOrdered::default()),
             Box::new(side_effects_match_history::SideEffectsMatchHistory::default()),
-            Box::new(closed_stays_closed::ClosedStaysClosed::new(plan.may_conflict())),
+            Box::new(closed_stays_closed::ClosedStaysClosed::default()),
+            Box::new(erased_when_stable::ErasedWhenStable::new(plan)),
             Box::new(cron_repeats::CronRepeats),
             Box::new(schedule_acts_once::ScheduleActsOnce),
             Box::new(batch_progress_monotonic::BatchProgressMonotonic::default()),

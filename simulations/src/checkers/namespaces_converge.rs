@@ -41,5 +41,11 @@ fn agrees(ours: &Namespace, theirs: Option<&Namespace>) -> bool {
 
 /// The replicated part of a namespace record.
 pub(crate) fn replicated_part(namespace: &Namespace) -> Namespace {
-    Namespace { resumed_in: None, sync_replica: None, kept_until: None, ..namespace.clone() }
+    Namespace {
+        resumed_in: None,
+        version_floor: Default::default(),
+        sync_replica: None,
+        kept_until: None,
+        ..namespace.clone()
+    }
 }

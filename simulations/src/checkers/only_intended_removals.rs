@@ -84,12 +84,11 @@ impl Checker for OnlyIntendedRemovals {
                 if is_due || self.deleted.contains(&state.run.run) || is_removed {
                     return Ok(());
                 }
-                let is_stale_copy = state.execution.is_zombie() && self.erased.contains(&state.run.workflow);
+
                 // Only the first removal is checked: other clusters may follow it.
                 let exemption = first_applicable([
                     (!is_first, Exemption::RemovalFollowsOtherCluster),
                     (!self.is_steady && ended.is_some(), Exemption::EarlyRemovalWithClockFault),
-                    (is_stale_copy, Exemption::StaleCopyRemoved),
                 ]);
                 let finding = || Finding::of(&state.run, "it is removed, but is neither deleted nor expired".into());
                 exemptions.hit(exemption.ok_or_else(finding)?);

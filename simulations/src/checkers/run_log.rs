@@ -46,12 +46,12 @@ pub(super) struct RunEntry {
     pub(super) arrived: BTreeMap<usize, u64>,
     /// When a cluster first removed it.
     pub(super) removed: Option<u64>,
+    /// When a cluster first hid it.
+    pub(super) hidden: Option<u64>,
     /// Whether a caller has deleted it.
     pub(super) is_deleted: bool,
     /// Whether a report says that one of its branches expired before it was replicated.
     pub(super) has_expired_branch: bool,
-    /// Whether a restore may have reopened it.
-    pub(super) may_reopen: bool,
     /// For each close event: the cluster that wrote it, and when.
     pub(super) closed: BTreeMap<VersionHistoryItem, (usize, u64)>,
 }
@@ -105,12 +105,6 @@ impl RunLog {
                     entry.removed.get_or_insert(self.commits);
                 }
             }
-            Observation::MayReopen { runs } => {
-                for run in runs {
-                    self.lost.insert(run.workflow.clone());
-                    self.runs.entry(run.clone()).and_modify(|entry| entry.may_reopen = true);
-                }
-            }
             Observation::Restored { cluster, runs, store, lost } => {
                 self.lost.extend(lost.iter().cloned());
                 self.current.values_mut().for_each(|by_cluster| drop(by_cluster.remove(&cluster)));
@@ -128,6 +122,7 @@ impl RunLog {
                     let Some(entry) = self.runs.get_mut(&state.run) else { continue };
                     entry.arrived.entry(cluster).or_insert(self.commits);
                     entry.is_deleted |= state.local.is_deleted;
+                    entry.hidden = entry.hidden.or(state.local.hidden.map(|_| self.commits));
                     if !state.is_open() {
                         entry.closed.entry(last_item(state)).or_insert((cluster, self.commits));
                     }

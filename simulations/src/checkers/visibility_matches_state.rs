@@ -32,10 +32,17 @@ impl Checker for VisibilityMatchesState {
     fn observe(&mut self, seen: &Observation<'_>, exemptions: &mut Exemptions) -> Result<(), Finding> {
         match seen {
             Observation::Restored { cluster, runs, .. } => {
-                runs.iter().for_each(|state| self.put(*cluster, state.visibility()))
+                self.0.retain(|(of, _), _| of != cluster);
+                runs.iter()
+                    .filter(|it| it.local.hidden.is_none())
+                    .for_each(|state| self.put(*cluster, state.visibility()));
             }
             Observation::Committed { cluster, transaction, runs, store } => {
                 transaction.visibility.iter().for_each(|write| self.put(*cluster, write.clone()));
+                transaction
+                    .removed()
+                    .chain(&transaction.hidden)
+                    .for_each(|run| drop(self.0.remove(&(*cluster, run.run))));
                 for state in *runs {
                     self.check(*cluster, state, exemptions)
                         .and_then(|()| check_size(state, store))
@@ -56,6 +63,9 @@ impl VisibilityMatchesState {
     }
 
     fn check(&self, cluster: usize, state: &MutableState, exemptions: &mut Exemptions) -> Verdict {
+        if state.local.hidden.is_some() {
+            return same("whether a hidden run is listed", self.0.contains_key(&(cluster, state.run.run)), false);
+        }
         let (record, memo, attributes) = self.0.get(&(cluster, state.run.run)).ok_or("it has no visibility record")?;
         let (close, attributes) = (state.execution.close(), &attributes.indexed_fields);
         same("its status", record.status, state.status().into())?;

@@ -13,7 +13,7 @@ use replicator::{
     ids::{RunId, RunKey, WorkflowKey},
     ndc::RunClock,
     version::VersionHistoryItem,
-    workflow::{MutableState, conflicts::reapplied::LOST_REASON},
+    workflow::{MutableState, conflicts::reapplied::is_loss},
 };
 
 use super::{
@@ -215,11 +215,14 @@ impl Workflow<'_> {
         self.log.lost.contains(&self.key)
     }
 
-    /// Whether a chain started after some cluster had removed a run.
+    /// Whether a chain started after some cluster had hidden or removed a run.
     pub(super) fn has_started_after_removal(&self) -> bool {
         let firsts = self.runs.values().filter(|run| run.first_run() == run.id());
         let started = firsts.filter_map(|run| run.entry.arrived.values().min()).max();
-        self.runs.values().filter_map(|run| run.entry.removed.as_ref()).any(|removed| Some(removed) < started)
+        self.runs
+            .values()
+            .flat_map(|run| run.entry.removed.iter().chain(&run.entry.hidden))
+            .any(|removed| Some(removed) < started)
     }
 
     /// A finding about the workflow as a whole.
@@ -293,7 +296,7 @@ impl<'a> History<'a> {
 
     /// Whether it ends with a termination in favour of another run.
     pub(super) fn has_lost(self) -> bool {
-        matches!(self.end(), Some(Attributes::WorkflowExecutionTerminatedEventAttributes(it)) if it.reason == LOST_REASON)
+        matches!(self.end(), Some(Attributes::WorkflowExecutionTerminatedEventAttributes(it)) if is_loss(it))
     }
 }
 

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use replicator::{
     ids::RunKey,
-    task::{Category, HistoryTask, ReplicationTask, TaskKind, TransferTask},
+    task::{Category, HistoryTask, ReplicationTask, TaskKind, TimerTask, TransferTask},
     workflow::state::execution::Phase,
 };
 
@@ -44,9 +44,14 @@ impl Checker for ZombiesArePassive {
             if was_zombie && is_zombie && is_replicated {
                 return Err(Finding::of(&state.run, format!("cluster {cluster} writes to it")));
             }
-            // Pending reapplications and the run's deletion do not count as work of its own.
-            let is_exempt =
-                |kind: &TaskKind| matches!(kind, TaskKind::Transfer(TransferTask::Reapply | TransferTask::Delete));
+            // Pending reapplications, the run's deletion and its timeout as a zombie do not count as work of its own.
+            let is_exempt = |kind: &TaskKind| {
+                matches!(
+                    kind,
+                    TaskKind::Transfer(TransferTask::Reapply | TransferTask::Delete)
+                        | TaskKind::Timer(TimerTask::RunTimeout)
+                )
+            };
             let is_work = |task: &&HistoryTask| {
                 matches!(task.kind.category(), Category::Transfer | Category::Timer) && !is_exempt(&task.kind)
             };

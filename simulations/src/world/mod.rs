@@ -45,7 +45,7 @@ use std::{
 
 use proto::temporal::server::api::replication::v1::NamespaceTaskAttributes;
 use replicator::{
-    ids::{BranchId, ClusterId, NamespaceId, RunId, RunKey, ShardId, TaskId, WorkflowId, WorkflowKey},
+    ids::{BranchId, ClusterId, NamespaceId, RunId, RunKey, WorkflowId, WorkflowKey},
     io::{CommitOutcome, Load, LoadId, Loaded, Reply, Transaction, TransactionId},
     namespace::Namespace,
     task::TaskKey,
@@ -83,8 +83,6 @@ use workers::Job;
 pub struct World {
     plan: Plan,
     steps: VecDeque<StepKind>,
-    /// Until when operators keep some clusters apart.
-    apart_until: Timestamp,
     /// Whether hosts may acquire each other's shards.
     has_shard_moves: bool,
     /// Whether this world has no faults.
@@ -130,8 +128,6 @@ pub struct World {
     checkers: Checkers,
     violation: Option<Violation>,
     is_quiescent: bool,
-    /// Why the last retry of each quarantined task failed, by cluster, shard and task id.
-    quarantine_reasons: BTreeMap<(usize, ShardId, TaskId), String>,
 }
 
 /// A cluster: its host, its store and its metadata.
@@ -329,7 +325,6 @@ impl World {
         let seed = plan.seed;
         let (has_shard_moves, is_faultless) = (plan.has_shard_moves(), plan.is_faultless());
         let checkers = Checkers::new(&plan);
-        let apart_until = restore::apart_until(&plan);
         let steps = std::mem::take(&mut plan.steps);
         let clusters: Vec<Cluster> = (0..plan.clusters()).map(|number| Cluster::new(&plan, number)).collect();
         let tracked = |(number, active): (usize, &usize)| TrackedNamespace {
@@ -343,7 +338,6 @@ impl World {
         let mut world = Self {
             steps: VecDeque::new(),
             has_shard_moves,
-            apart_until,
             is_faultless,
             now: BEGIN,
             events: EventQueue::default(),
@@ -381,7 +375,6 @@ impl World {
             checkers,
             violation: None,
             is_quiescent: false,
-            quarantine_reasons: BTreeMap::new(),
             clusters,
             plan,
         };

@@ -1,23 +1,18 @@
 //! After the faults: everything is healed, and the world must become quiescent within a time limit.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::time::Duration;
 
 use replicator::{
-    ids::RunKey,
-    io::{QuarantinedTask, RequestId},
+    io::QuarantinedTask,
     namespace::Namespace,
     schedule::PREFIX,
     task::{HistoryTask, TaskKind, TransferTask},
     workflow::MutableState,
 };
 
-use super::{Event, World, shards::Node};
+use super::{Event, World};
 use crate::{
-    checkers::{
-        Finding, Observation, QuiescentWorld,
-        clusters_converge::{PEER_LACKS_EVENTS, PEER_LACKS_RUN},
-        namespaces_converge::replicated_part,
-    },
+    checkers::{Finding, Observation, QuiescentWorld, namespaces_converge::replicated_part},
     exemption::Exemption,
     plan::{ClientCall, ClientRequest},
     program::{Instruction, Program},
@@ -90,14 +85,6 @@ impl World {
 
     /// Checks whether the world is quiescent, or should be by now.
     pub(super) fn check_quiescence(&mut self) {
-        for node in self.nodes.values() {
-            let retried = node.core.quarantined().filter(|task| 0 < task.tries && !task.reason.is_empty());
-            self.quarantine_reasons.extend(retried.map(|task| ((node.cluster, node.shard, task.task), task.reason)));
-        }
-        if self.is_caught_up {
-            self.skip_tasks_of_removed_runs();
-            self.unblock_sync_replicas();
-        }
         let Some(reason) = self.pending_work() else {
             self.is_quiescent = true;
             self.note(Place::World, "rests", None, format_args!("everything"));
@@ -129,55 +116,13 @@ impl World {
         self.after(CHECK_INTERVAL, Event::CheckQuiescence);
     }
 
-    /// An operator skips the quarantined tasks of runs that their sender has lost. A synchronous replica confirms
-    /// nothing of a namespace while it has one, and these worlds have no quorum to replace it.
-    fn unblock_sync_replicas(&mut self) {
-        for id in Vec::from_iter(self.nodes.keys().copied().filter(|_| self.plan.is_paired)) {
-            let lost = self.nodes[&id].core.quarantined().filter(|task| task.reason == PEER_LACKS_RUN);
-            let tasks = Vec::from_iter(lost.map(|task| task.task));
-            if !tasks.is_empty() {
-                self.coverage.exemptions.hit(Exemption::QuarantineRemainsWithoutRun);
-                let request = RequestId(self.new_id());
-                self.drive(id, |core, _| core.skip_quarantined(request, &tasks));
-            }
-        }
-    }
-
-    /// Counts the exemptions that apply to a whole world, and the tasks that a quiescent world leaves in quarantine.
+    /// Counts the exemptions that apply to a whole world.
     fn count_final_exemptions(&mut self) {
-        let quarantined: Vec<_> = self.nodes.values().flat_map(|node| self.quarantined(node)).collect();
         let may_be_late = self.is_faultless && !self.must_be_prompt();
         let exemptions = &mut self.coverage.exemptions;
         exemptions.hit_if(may_be_late, Exemption::PromptnessNotChecked);
         exemptions.hit_if(self.plan.is_paired, Exemption::RepliesWithSyncReplica);
         exemptions.hit_if(!self.plan.is_varied, Exemption::IdleShardsNotChecked);
-        for (_, reason) in quarantined {
-            exemptions.hit_if(reason == PEER_LACKS_RUN, Exemption::QuarantineRemainsWithoutRun);
-            exemptions.hit_if(reason == PEER_LACKS_EVENTS, Exemption::QuarantineRemainsAfterDeletion);
-        }
-    }
-
-    /// The runs and reasons of a shard's quarantined tasks. One that is only in the store has the reason of its last retry.
-    fn quarantined(&self, node: &Node) -> Vec<(RunKey, String)> {
-        let held: Vec<QuarantinedTask> = node.core.quarantined().collect();
-        if node.core.quarantined_in_store() == 0 {
-            // A task that was blocked has no reason of its own until it is retried, also if it has come back from the store.
-            let tried = BTreeSet::from_iter(held.iter().filter(|it| !it.reason.is_empty()).map(|it| it.run.clone()));
-            let reason = |task: QuarantinedTask| {
-                let reason = if tried.contains(&task.run) { task.reason } else { NOT_RETRIED.into() };
-                (task.run, reason)
-            };
-            return held.into_iter().map(reason).collect();
-        }
-        let rows = self.clusters[node.cluster].store.tasks();
-        let rows = rows.filter(|(shard, task)| *shard == node.shard && matches!(task.kind, TaskKind::Quarantined(_)));
-        let mut runs = BTreeSet::new();
-        let reason = |(_, task): (_, &HistoryTask)| {
-            let last = self.quarantine_reasons.get(&(node.cluster, node.shard, task.key.id)).cloned();
-            let is_first = runs.insert(task.run.clone());
-            (task.run.clone(), if is_first { last.unwrap_or_else(|| NOT_RETRIED.into()) } else { String::new() })
-        };
-        rows.map(reason).collect()
     }
 
     /// Why the world is not quiescent, if it is not.
@@ -215,6 +160,9 @@ impl World {
             if let Some((run, summary)) = here.runs.iter().find(|(_, summary)| summary.is_open()) {
                 let (workflow, phase) = (&run.workflow.workflow, summary.phase);
                 return Some(format!("{workflow} of {} is open: {phase:?}, run {}", name(cluster), run.run));
+            }
+            if let Some(state) = here.states.values().find(|state| !state.is_visible()) {
+                return Some(format!("{} is hidden in {}, and not erased", state.run.workflow.workflow, name(cluster)));
             }
             if !here.writing.is_empty() {
                 return Some(format!("{} has writes in flight", name(cluster)));
@@ -277,18 +225,11 @@ impl World {
                     node.shard
                 ));
             }
-            // If a run was deleted and no cluster is left to replicate the deletion, an operator must discard its
-            // tasks.
-            let was_deleted = |run: &RunKey| self.clients.iter().any(|client| client.deletes(&run.workflow));
-            let waits = |(run, reason): &(RunKey, String)| match reason.as_str() {
-                PEER_LACKS_RUN => self.clusters[node.cluster].runs.contains_key(run),
-                PEER_LACKS_EVENTS => !was_deleted(run),
-                // The task waits behind another one, which is checked instead.
-                "" => false,
-                _ => true,
-            };
-            if let Some((run, reason)) = self.quarantined(node).into_iter().find(waits) {
+            if let Some(QuarantinedTask { run, reason, .. }) = node.core.quarantined().next() {
                 return Some(format!("{} is quarantined in {}: {reason}", run.workflow.workflow, name(node.cluster)));
+            }
+            if 0 < node.core.quarantined_in_store() {
+                return Some(format!("{}/{} has quarantined tasks", name(node.cluster), node.shard));
             }
             if let Some(lag) = node.core.lags().find(|lag| !lag.is_open || lag.tasks != Some(0)) {
                 return Some(format!("{}/{} lags: {lag:?}", name(node.cluster), node.shard));
@@ -323,8 +264,6 @@ const NUDGE_INTERVAL: Duration = Duration::from_secs(1);
 const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 /// The world must be quiescent this long after the last fault. Retries of earlier failures may be a minute apart.
 const QUIESCENCE_TIMEOUT: Duration = Duration::from_secs(300);
-
-const NOT_RETRIED: &str = "it has not been retried";
 
 /// How long the check of a world that has caught up waits for a moment without replication in flight.
 const IN_FLIGHT_ALLOWANCE: Duration = Duration::from_secs(3);

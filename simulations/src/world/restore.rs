@@ -10,7 +10,6 @@ use proto::temporal::server::api::replication::v1::NamespaceTaskAttributes;
 use replicator::{
     ids::{NamespaceId, RunKey, WorkflowKey},
     namespace::{Federation, Namespace, recovery},
-    time::Timestamp,
     version::VersionHistoryItem,
     workflow::MutableState,
 };
@@ -20,7 +19,6 @@ use crate::{
     checkers::Observation,
     exemption::Exemption,
     network::SendOutcome,
-    plan::{BEGIN, Plan, Step, StepKind},
     random::Random,
     store::Store,
     trace::{Place, name},
@@ -30,16 +28,15 @@ use crate::{
 pub(super) struct Backup {
     store: Store,
     records: BTreeMap<NamespaceId, Namespace>,
-    /// How often each cluster had started.
-    incarnations: Vec<u64>,
+    closes: BTreeMap<RunKey, Vec<VersionHistoryItem>>,
 }
 
 impl World {
     /// Copies a cluster's durable state.
     pub(super) fn back_up(&mut self, cluster: usize) {
-        let incarnations = self.clusters.iter().map(|any| any.incarnation).collect();
         let here = &mut self.clusters[cluster];
-        here.backup = Some(Backup { store: here.store.clone(), records: here.records.clone(), incarnations });
+        here.backup =
+            Some(Backup { store: here.store.clone(), records: here.records.clone(), closes: here.closes.clone() });
     }
 
     /// Replaces a cluster's store with its backup.
@@ -54,13 +51,13 @@ impl World {
             self.observe(&Observation::ConflictsPossible { namespace });
         }
         let lost = self.known_nowhere_else(cluster);
-        self.note_reopening(cluster, self.now <= self.apart_until);
         self.clusters[cluster].restarts_from_backup_at = self.now + time;
+
         let here = &mut self.clusters[cluster];
         let Some(backup) = &here.backup else { return };
         let random = Random::of(self.plan.seed, "incarnation", here.incarnation).below(1 << 32);
         here.store = backup.store.restored(random as u32);
-        here.records = backup.records.clone();
+        (here.records, here.closes) = (backup.records.clone(), backup.closes.clone());
         let others = (0..self.plan.clusters()).filter(|other| *other != cluster);
         here.unfetched_peers = others.collect();
         let runs: Vec<_> = here.store.runs().map(|run| Arc::new(stored(&here.store, run))).collect();
@@ -100,29 +97,6 @@ impl World {
             }
             self.after(RETRY_DELAY, Event::CheckRemoval(number));
         }
-    }
-
-    /// A long recovery may have given up waiting for a peer.
-    pub(super) fn on_recovered(&mut self, cluster: usize) {
-        self.note_reopening(cluster, PEER_TIMEOUT <= self.now.since(self.clusters[cluster].restarts_from_backup_at));
-    }
-
-    /// Tells the checkers of the runs that are open in a cluster's backup and have closed since, unless every peer has
-    /// had the close and can be asked.
-    fn note_reopening(&mut self, cluster: usize, are_peers_away: bool) {
-        let Some(Backup { store, incarnations, .. }) = &self.clusters[cluster].backup else { return };
-        // A peer stores what it has acknowledged within two seconds, which is longer than a simulated retention.
-        let has_restarted =
-            |any: usize| !self.clusters[any].is_up || self.clusters[any].incarnation != incarnations[any];
-        let may_have_forgotten =
-            self.has_shard_moves || (0..self.clusters.len()).any(|any| any != cluster && has_restarted(any));
-        let is_unprovable = |run: &&RunKey| {
-            let has_close = |any: usize| self.clusters[any].closes.contains_key(*run);
-            let mut peers = (0..self.clusters.len()).filter(|any| *any != cluster);
-            (0..self.clusters.len()).any(has_close) && (are_peers_away || may_have_forgotten || !peers.all(has_close))
-        };
-        let runs = store.runs().filter(|run| stored(store, run).is_open()).filter(is_unprovable).cloned().collect();
-        self.observe(&Observation::MayReopen { runs: &runs });
     }
 
     /// The workflows of which a cluster has data that no other cluster has.
@@ -219,21 +193,9 @@ impl World {
     }
 }
 
-/// Until when operators keep some clusters apart. One that leaves or joins a namespace may never have had a run.
-pub(super) fn apart_until(plan: &Plan) -> Timestamp {
-    let until = |step: &Step| match step.what {
-        StepKind::Disconnect(_, _, time) => BEGIN + step.at + time,
-        StepKind::Leave(_) | StepKind::Join(_) => Timestamp::MAX,
-        _ => Timestamp::ZERO,
-    };
-    plan.steps.iter().map(until).max().unwrap_or_default()
-}
-
 fn stored(store: &Store, run: &RunKey) -> MutableState {
     MutableState::decode(store.run(run).expect("it is listed")).expect("a shard wrote it")
 }
 
 /// The delay before the request is retried.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
-/// How long a restored shard waits for its peers to apply the tasks of its backup, less the drift of its clock.
-const PEER_TIMEOUT: Duration = Duration::from_secs(9);

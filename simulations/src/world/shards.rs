@@ -301,9 +301,6 @@ impl World {
         {
             self.observe(&Observation::ConflictsPossible { namespace: *namespace });
         }
-        if let Report::Recovered { .. } = report {
-            self.on_recovered(cluster);
-        }
         if let Report::OwnershipLost { .. } = report {
             self.check_status_after_ownership_loss(id);
         }

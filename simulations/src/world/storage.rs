@@ -278,6 +278,18 @@ impl std::fmt::Display for Summary<'_> {
             let version = events.first().map_or(0, |event| event.version);
             write!(f, ", {}..{}@{version} {kinds}", batch.node, batch.next.0 - 1)?;
         }
+        for write in &transaction.runs {
+            let change = match write.change {
+                RunChange::Delete { .. } => "erases",
+                _ if write.expected.is_none() => "creates",
+                _ if transaction.hidden.contains(&write.run) => "hides",
+                _ => continue,
+            };
+            write!(f, ", {change} {}", write.run.run)?;
+        }
+        if let Some(next) = transaction.current.as_ref().and_then(|pointer| pointer.next) {
+            write!(f, ", current {next}")?;
+        }
         let (added, done) = (transaction.tasks.len(), transaction.completed.len());
         write!(f, ", +{added} -{done} tasks")?;
         let replication_tasks = transaction.tasks.iter().filter(|task| task.kind.category() == Category::Replication);

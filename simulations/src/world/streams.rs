@@ -301,7 +301,8 @@ fn strip_newest_fields(frame: &mut Frame) {
     if let Frame::Ack(state) = frame
         && let Some(ours) = &mut state.meridian
     {
-        ours.features.retain(|feature| *feature != Feature::ChainConflicts as i32);
+        ours.features
+            .retain(|feature| ![Feature::ChainConflicts as i32, Feature::CausalStability as i32].contains(feature));
     }
     if let Frame::Tasks(messages) = frame {
         messages.meridian = None;

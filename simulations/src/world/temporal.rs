@@ -10,7 +10,7 @@ use proto::temporal::server::api::{
 };
 use replicator::{
     ids::{RecordVersion, RunId},
-    io::{Frame, QuarantinedTask, RequestId},
+    io::{Frame, RequestId},
     stream::{
         incoming::{parse_versions, run_key_of},
         temporal::task_for,
@@ -20,12 +20,7 @@ use replicator::{
 };
 
 use super::{Event, World, cluster_id, streams::ConnectionId};
-use crate::{
-    checkers::clusters_converge::{PEER_LACKS_EVENTS, PEER_LACKS_RUN},
-    exemption::Exemption,
-    plan::Plan,
-    trace::name,
-};
+use crate::{plan::Plan, trace::name};
 
 /// The states that were sent on a stream. Later tasks of these states only ask to verify them.
 pub(super) type SentStates = BTreeMap<RunId, RecordVersion>;
@@ -138,24 +133,6 @@ impl World {
                 archetype_id: 0,
             })
         });
-    }
-
-    /// An operator skips the quarantined tasks of runs that Temporal has removed. They would hold its queue up for good.
-    pub(super) fn skip_tasks_of_removed_runs(&mut self) {
-        for id in Vec::from_iter(self.nodes.keys().copied().filter(|_| self.plan.temporal.is_some())) {
-            let node = &self.nodes[&id];
-            let is_removed = |task: &QuarantinedTask| {
-                !self.clusters[1 - node.cluster].runs.contains_key(&task.run)
-                    || [PEER_LACKS_RUN, PEER_LACKS_EVENTS].contains(&task.reason.as_str())
-                        && self.clients.iter().any(|client| client.deletes(&task.run.workflow))
-            };
-            let tasks = Vec::from_iter(node.core.quarantined().filter(is_removed).map(|task| task.task));
-            if !tasks.is_empty() {
-                self.coverage.exemptions.hit(Exemption::QuarantineRemainsAfterDeletion);
-                let request = RequestId(self.new_id());
-                self.drive(id, |core, _| core.skip_quarantined(request, &tasks));
-            }
-        }
     }
 
     /// Whether a cluster has yet to copy Temporal's runs. No operator makes it active before.

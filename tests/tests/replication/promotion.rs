@@ -86,7 +86,9 @@ fn signal(a: &Server, b: &Server, name: &str) {
 
 fn check_nothing_is_lost(a: &Server, b: &Server) {
     signal(a, b, "after");
-    let expected = [("first", 1), ("lost", 1), ("after", 10_001)].map(|(name, version)| (name.to_owned(), version));
+    let resumed = signals(a).last().expect("there are signals").1;
+    assert!(10_000 < resumed && resumed % 10 == 1, "version {resumed}");
+    let expected = [("first", 1), ("lost", 1), ("after", resumed)].map(|(name, version)| (name.to_owned(), version));
     assert_eq!([signals(a), signals(b)], [expected.clone(), expected]);
     let verify = ["replication", "verify", "shop", "--address", b.address(0)];
     wait::until("both to hold the same", || cli::meridian(&verify).success.then_some(()).ok_or("they differ"));

@@ -15,7 +15,7 @@ async fn a_peer_without_updates_does_not_delay_recovery() {
     a.store.restore();
     let a = a.restart().await;
     a.wait("alpha", has_resumed).await;
-    b.wait("alpha", |namespace| namespace.failover_version == RESUMED_VERSION).await;
+    b.wait("alpha", |namespace| MIN_RESUMED_VERSION <= namespace.failover_version).await;
 }
 
 /// The backup is older than the namespace, which `b` replicated long ago.
@@ -41,7 +41,7 @@ async fn a_cluster_resumes_when_its_only_peer_is_removed() {
     assert_eq!(a.awaiting_recovery(), [("alpha".into(), vec!["b".into()])]);
     a.set_clusters("alpha", &["a"]).await.unwrap();
     let alpha = a.wait("alpha", has_resumed).await;
-    assert_eq!((alpha.failover_version, alpha.clusters.len()), (RESUMED_VERSION, 1));
+    assert!(MIN_RESUMED_VERSION <= alpha.failover_version && alpha.clusters.len() == 1, "{alpha:?}");
     let a = a.restart().await;
     assert!(a.awaiting_recovery().is_empty());
     assert_eq!(a.metadata.namespaces().get("alpha").unwrap(), alpha);
@@ -73,7 +73,7 @@ async fn a_standby_takes_over_and_resumes_alone() {
     a.fail_over("alpha", "a").await.unwrap();
     a.set_clusters("alpha", &["a"]).await.unwrap();
     let alpha = a.wait("alpha", has_resumed).await;
-    assert_eq!((alpha.active.as_str(), alpha.failover_version), ("a", FailoverVersion(10_011)));
+    assert!(alpha.active.as_str() == "a" && FailoverVersion(10_011) <= alpha.failover_version, "{alpha:?}");
 }
 
 #[tokio::test]
@@ -112,4 +112,4 @@ impl Node {
 }
 
 /// The version of `alpha` after a thousand rounds.
-const RESUMED_VERSION: FailoverVersion = FailoverVersion(10_001);
+const MIN_RESUMED_VERSION: FailoverVersion = FailoverVersion(10_001);

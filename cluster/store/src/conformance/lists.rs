@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use proto::temporal::api::common::v1::WorkflowExecution;
 use replicator_types::{
     activity, batch,
-    ids::NamespaceId,
-    io::{Transaction, VisibilityRecord},
+    ids::{NamespaceId, RecordVersion},
+    io::{RunChange, RunWrite, Transaction, VisibilityRecord},
     schedule,
     search::Names,
     time::Timestamp,
@@ -285,6 +285,30 @@ pub async fn a_deleted_run_is_not_listed(fixture: &dyn Fixture) {
     assert_eq!(names(&list(&owner, "", 0, b"").await.records), "fdce");
     assert_eq!(names(&list(&owner, "WorkflowId = 'a'", 0, b"").await.records), "");
     assert_eq!(owner.store.count(namespace(), &parse("")).await.map(|count| count.total), Ok(4));
+}
+
+/// A hidden run stays in the store. It can be listed again, or deleted.
+pub async fn a_hidden_run_is_not_listed(fixture: &dyn Fixture) {
+    let owner = Owner::of(fixture).await;
+    add(&owner, &runs()).await;
+    let (open, closed) = (run("a", 1), run("b", 2));
+    for (hidden, record) in [(&open, 1), (&closed, 2)] {
+        let change = RunChange::Put {
+            record: RecordVersion(3),
+            state: Default::default(),
+            upserts: Vec::new(),
+            deletes: Vec::new(),
+        };
+        let runs = vec![RunWrite { run: hidden.clone(), expected: Some(RecordVersion(record)), change }];
+        owner.commits(Transaction { runs, hidden: vec![hidden.clone()], ..empty_transaction() }).await;
+    }
+    assert_eq!(names(&list(&owner, "", 0, b"").await.records), "fdce");
+    owner.commits(Transaction { runs: vec![delete(&closed, 3, &[])], ..empty_transaction() }).await;
+    owner
+        .commits(Transaction { visibility: vec![put_visibility(&visibility_record(&open, 1))], ..empty_transaction() })
+        .await;
+    assert_eq!(names(&list(&owner, "WorkflowId = 'a'", 0, b"").await.records), "a");
+    assert_eq!(owner.store.count(namespace(), &parse("")).await.map(|count| count.total), Ok(5));
 }
 
 /// The error names the problem: `GROUP BY` is only for counts, `ORDER BY` only for lists.

@@ -40,6 +40,7 @@ macro_rules! suite {
             counts_come_in_groups,
             queries_on_workflows_leave_out_other_runs,
             a_deleted_run_is_not_listed,
+            a_hidden_run_is_not_listed,
             wrong_queries_are_refused);
         $crate::suite!(@ $fixture, attributes:
             runs_are_found_by_search_attributes,

@@ -119,6 +119,7 @@ pub fn empty_transaction() -> Transaction {
         completed: Vec::new(),
         replicated: None,
         visibility: Vec::new(),
+        hidden: Vec::new(),
         shard_state: None,
     }
 }

@@ -23,7 +23,7 @@ pub(super) const NEXT: Release = Release {
     }],
     formats: &[
         Format { number: 1, features: &[], backfills: &[] },
-        Format { number: 2, features: &[Feature::InSyncSets], backfills: &[] },
+        Format { number: 2, features: &[Feature::InSyncSets, Feature::CausalStability], backfills: &[] },
         Format {
             number: 3,
             features: &[Feature::WorkflowPause],

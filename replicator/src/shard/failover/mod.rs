@@ -38,8 +38,9 @@ use self::{
 };
 use crate::{
     ids::{ClusterId, NamespaceId, TaskId, WorkflowKey},
-    io::{Call, Output, RequestId},
+    io::{Call, Output, RequestId, StreamKey},
     shard::{work::Work, workflows::Slot},
+    stability::VersionVector,
     time::Timestamp,
 };
 
@@ -172,6 +173,15 @@ impl Failover {
     /// If the namespace is recovering, makes it wait for these clusters as well.
     pub(crate) fn add_recovery_sources(&mut self, namespace: NamespaceId, clusters: impl Iterator<Item = ClusterId>) {
         self.recoveries.add_sources(namespace, clusters);
+    }
+
+    /// If the namespace is recovering, records which writes a peer's shard has had.
+    pub(crate) fn note_peer_vector(&mut self, peer: StreamKey, namespace: NamespaceId, vector: VersionVector) {
+        if let Some(recovery) =
+            self.recoveries.running.get_mut(&namespace).filter(|_| vector != VersionVector::default())
+        {
+            recovery.peer_vectors.insert(peer, vector);
+        }
     }
 
     /// Records that the namespace's resync has ended. Returns whether reapplications may have been waiting for it.

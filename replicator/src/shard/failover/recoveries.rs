@@ -9,6 +9,7 @@ use super::sweeps::Sweep;
 use crate::{
     ids::{ClusterId, NamespaceId, ShardId},
     io::{StreamKey, StreamRole},
+    stability::VersionVector,
     time::Timestamp,
 };
 
@@ -31,7 +32,14 @@ impl Recoveries {
                 role: StreamRole::Target,
             };
             let known = self.running.get(&id).into_iter().flat_map(|recovery| recovery.intact_peers.iter().copied());
+            let vectors = row
+                .peer_vectors
+                .iter()
+                .filter_map(|it| Some((stream(it.peer.as_ref()?), VersionVector::from_wire(&it.vector))));
             let recovery = Recovery {
+                peer_vectors: vectors
+                    .chain(self.running.get(&id).into_iter().flat_map(|it| it.peer_vectors.clone()))
+                    .collect(),
                 unrequested: row.unasked.iter().copied().map(ClusterId).collect(),
                 intact_peers: row.intact_peers.iter().map(stream).chain(known).collect(),
                 ..Recovery::default()
@@ -45,12 +53,16 @@ impl Recoveries {
 
     /// Saves the recoveries to the shard record.
     pub(super) fn save(&self, record: &mut ShardRecord) {
+        let shard = |peer: &StreamKey| stored::PeerShard { cluster_id: peer.cluster.0, shard_id: peer.shard.0 };
+        let vector = |(peer, it): (&StreamKey, &VersionVector)| stored::PeerVector {
+            peer: Some(shard(peer)),
+            vector: it.to_wire(),
+        };
         let write = |(id, recovery): (&NamespaceId, &Recovery)| stored::Recovery {
             namespace: Bytes::copy_from_slice(id.as_bytes()),
             unasked: recovery.unrequested.iter().map(|cluster| cluster.0).collect(),
-            intact_peers: (recovery.intact_peers.iter())
-                .map(|peer| stored::PeerShard { cluster_id: peer.cluster.0, shard_id: peer.shard.0 })
-                .collect(),
+            intact_peers: recovery.intact_peers.iter().map(shard).collect(),
+            peer_vectors: recovery.peer_vectors.iter().map(vector).collect(),
         };
         record.recovering = self.running.iter().map(write).collect();
         record.interrupted_recoveries =
@@ -79,6 +91,8 @@ pub(super) struct Recovery {
     pub(super) quarantine_deadline: Option<Timestamp>,
     /// The peer shards that have completed their resync, and have lost no run since the backup.
     pub(super) intact_peers: BTreeSet<StreamKey>,
+    /// The writes that peer shards have had.
+    pub(super) peer_vectors: BTreeMap<StreamKey, VersionVector>,
     /// The search for runs that were removed since the backup, once it has begun.
     pub(super) sweep: Option<Sweep>,
 }

@@ -25,7 +25,7 @@ use core::time::Duration;
 
 use super::recoveries::Recovery;
 use crate::{
-    ids::{ClusterId, NamespaceId},
+    ids::{ClusterId, FailoverVersion, NamespaceId},
     io::{Report, StreamKey, StreamRole},
     namespace::{Namespace, recovery},
     shard::{Shard, timers::Timer},
@@ -87,6 +87,12 @@ impl Shard {
                 self.flush_buffers(now, id);
             }
         }
+    }
+
+    /// The lowest version under which this store may write, if that is known.
+    pub(in crate::shard) fn version_floor(&self, namespace: &Namespace) -> Option<FailoverVersion> {
+        let is_resumed = !self.store_incarnation.is_some_and(|it| recovery::needs_shard_recovery(namespace, it));
+        (is_resumed && !self.failover.may_lack_own_events(namespace.id)).then_some(namespace.version_floor)
     }
 
     /// Whether the namespace goes on without this cluster.

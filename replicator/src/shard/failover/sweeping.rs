@@ -1,8 +1,8 @@
 //! Removes the open runs of a backup that have closed since and been removed from every cluster.
 //!
-//! A resync cannot name such a run: once all clusters had its close, it left no tombstone. So if a backup may be older
-//! than the retention period, the shard asks for each of its open runs before it resumes. That a peer lacks a run proves
-//! a removal only if the peer once had it, and has lost nothing since:
+//! A resync cannot name such a run: it was stable, and left no tombstone. So the shard asks for each of its open runs before it
+//! resumes. That a peer lacks a run proves a removal only if the peer once had it. Its version vector shows that. Where there
+//! is none, as with an earlier release, both of these must hold:
 //!
 //! - The peer said at the end of its resync that it has a complete copy, and that it was not restored after the backup.
 //! - The peer wrote the run's last event: any other may have closed and removed only a losing branch. If this cluster wrote
@@ -58,7 +58,9 @@ impl Shard {
         if recovery.sweep.is_none() {
             // Half the period allows for clock skew.
             let is_recent = self.namespaces.get(&id).is_none_or(|it| now.since(restore.backup_time) < it.retention / 2);
-            if is_recent || recovery.intact_peers.is_empty() || planted(Defect::BackupReopensRuns) {
+            if (is_recent || recovery.intact_peers.is_empty()) && recovery.peer_vectors.is_empty()
+                || planted(Defect::BackupReopensRuns)
+            {
                 return (true, None);
             }
             if now < deadline && !recovery.intact_peers.iter().all(|peer| self.has_applied_backup(*peer, id)) {
@@ -142,7 +144,9 @@ impl Shard {
                 }
                 // Every later page would wait as long for this peer.
                 let recovery = self.failover.recoveries.running.get_mut(&run.workflow.namespace)?;
-                recovery.intact_peers.remove(&asked?.0);
+                let (peer, _) = asked?;
+                recovery.intact_peers.remove(&peer);
+                recovery.peer_vectors.remove(&peer);
                 None
             }
             _ => None,
@@ -156,6 +160,12 @@ impl Shard {
             self.topology.name_of(peer.cluster).is_some_and(|name| self.topology.is_connected(name))
                 && self.is_member(peer.cluster, workflow.namespace)
         };
+        let vectors = self.failover.recoveries.running.get(&workflow.namespace)?.peer_vectors.iter();
+        let covering = vectors.filter(|(_, vector)| vector.covers(&self.topology, workflow, state.start_clock()));
+        let is_owner = |peer: &StreamKey| self.topology.is_stream_for(workflow, peer.cluster, peer.cluster, peer.shard);
+        if let Some(peer) = covering.map(|(peer, _)| *peer).filter(is_owner).find(is_member) {
+            return Some(peer);
+        }
         // A run that this cluster started later came back from one peer, and the others may never have had it.
         let is_in_backup = match state.local.first_write_task_id {
             // A run that has won over another no longer records its first write.
@@ -169,9 +179,7 @@ impl Shard {
             false => peer.cluster == last_writer,
         };
         let intact = self.failover.recoveries.running.get(&workflow.namespace)?.intact_peers.iter().copied();
-        let owners =
-            intact.filter(|peer| self.topology.is_stream_for(workflow, peer.cluster, peer.cluster, peer.shard));
-        owners.filter(is_member).find(has_had)
+        intact.filter(is_owner).filter(is_member).find(has_had)
     }
 
     fn has_applied_backup(&self, peer: StreamKey, id: NamespaceId) -> bool {
@@ -183,7 +191,7 @@ impl Shard {
     fn remove_as_peer_did(&mut self, now: Timestamp, stream: StreamKey, run: &RunKey, versions: VersionHistory) {
         let removal = Some(Box::new(Removal::from_versions(versions)));
         let kind = IncomingKind::Deletion { removal, events_missing: false };
-        let incoming = Incoming { task: TaskId(0), written_at: now, run: run.clone(), kind, preceding: None };
+        let incoming = Incoming::new(TaskId(0), now, run.clone(), kind);
         let inbound = InboundTask { stream, incoming, origin: InboundOrigin::Piggybacked };
         self.park_and_advance(now, run.workflow.clone(), Work::Incoming(Box::new(inbound)));
     }

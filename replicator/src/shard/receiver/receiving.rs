@@ -23,6 +23,7 @@ use crate::{
         timers::{Timer, record_write_delay},
         work::{InboundOrigin, InboundTask, RejectedTask, Work, unknown_run},
     },
+    stability::VersionVector,
     stream::{
         Incoming, incoming,
         resync::{ResyncProgress, Resyncs},
@@ -97,10 +98,13 @@ impl Shard {
             match Incoming::parse(&task) {
                 Ok(mut incoming) => {
                     target.newest_task_time = target.newest_task_time.max(Some(incoming.written_at));
-                    // This shard may lack activity attempts that were sent earlier, because it dropped them or did not
+                    // This shard may lack activity attempts that were sent earlier, because it dropped or quarantined them, or did not
                     // know the namespace. The states then differ, and comparing digests is meaningless.
                     let namespace = incoming.run.workflow.namespace;
-                    if self.receiver.resyncs.is_resyncing(namespace) || !self.namespaces.contains_key(&namespace) {
+                    if self.receiver.resyncs.is_resyncing(namespace)
+                        || !self.namespaces.contains_key(&namespace)
+                        || self.quarantine.contains_workflow(&incoming.run.workflow)
+                    {
                         incoming.clear_digests();
                     }
                     // The task itself is parked behind what precedes it, at the same workflow.
@@ -137,8 +141,14 @@ impl Shard {
     fn on_frame_end(&mut self, now: Timestamp, key: StreamKey, messages: wire::WorkflowReplicationMessages) {
         let (high, priority) = (TaskId(messages.exclusive_high_watermark), messages.priority);
         self.detect_restore(now, key.cluster, high);
-        let Some(target) = self.receiver.targets.get_mut(&key) else { return };
         let extension = messages.meridian.unwrap_or_default();
+        self.on_barrier_messages(
+            now,
+            (key.cluster, key.shard),
+            &extension.barrier_requests,
+            &extension.barrier_responses,
+        );
+        let Some(target) = self.receiver.targets.get_mut(&key) else { return };
         if let Some(frontier) = extension.frontier {
             self.receiver.frontiers.update((key.cluster, key.shard), frontier);
             self.timers.set_if_unset(Timer::StoreAcks, now + record_write_delay(self.id, self.namespaces.count()));
@@ -365,6 +375,7 @@ fn parse_resync_progress(page: Seeded) -> Option<ResyncProgress> {
         request_number: page.question,
         after,
         is_complete: page.is_complete,
+        vector: VersionVector::from_wire(&page.stable_vector),
         intact_since,
     })
 }

@@ -135,14 +135,11 @@ impl Shard {
         self.timers.set_if_unset(Timer::Ack, now);
     }
 
-    /// Requests a resync from a cluster that has rejoined a namespace, if it has ever announced a gap. While it was no
-    /// member, the gap started no resync, and its departure cancelled one that was in progress.
+    /// Requests a resync from a cluster that has rejoined a namespace. It may have writes that no stream delivers: its own,
+    /// or those of a store that was lost meanwhile. That takes a failover or a restore.
     pub(in crate::shard) fn resync_after_rejoin(&mut self, now: Timestamp, id: NamespaceId, cluster: ClusterId) {
-        let may_have_written = self.namespaces.get(&id).is_some_and(|known| !known.failover_history.is_empty());
-        if may_have_written
-            && self.is_member(self.topology.current_id(), id)
-            && self.receiver.losses.backlog_dropped(cluster).is_some()
-        {
+        let has_failed_over = self.namespaces.get(&id).is_some_and(|known| !known.failover_history.is_empty());
+        if has_failed_over && self.is_member(self.topology.current_id(), id) {
             self.request_resync_from(now, id, cluster);
             self.timers.set(Timer::Record, now);
         }
@@ -181,11 +178,13 @@ impl Shard {
     pub(super) fn on_pages_received(&mut self, now: Timestamp, key: StreamKey, pages: Vec<ResyncProgress>) {
         for progress in pages {
             let namespace = progress.namespace;
-            let (is_complete, intact_since) = (progress.is_complete, progress.intact_since);
+            let (is_complete, intact_since, vector) =
+                (progress.is_complete, progress.intact_since, progress.vector.clone());
             if self.receiver.resyncs.on_progress(key, progress) {
                 self.write_record_soon(now);
                 if is_complete {
                     self.note_intact_peer(key, namespace, intact_since);
+                    self.failover.note_peer_vector(key, namespace, vector);
                     self.on_resync_complete(now, key, namespace);
                     if self.receiver.losses.restored(key.cluster).is_some() {
                         self.schedule_recheck(now, namespace);

@@ -11,15 +11,21 @@ mod resyncing;
 mod resyncs;
 mod sending;
 
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::{
+    boxed::Box,
+    collections::{BTreeMap, BTreeSet},
+};
 use core::ops::DerefMut;
 
-use proto::meridian::persistence::v1::ShardRecord;
+use proto::{
+    meridian::{persistence::v1::ShardRecord, replication::v1::StreamExtension},
+    temporal::server::api::replication::v1::WorkflowReplicationMessages,
+};
 
 use self::{features::SourceFeatures, frontier::OwnFrontier, memberships::Memberships, resyncs::ResyncSessions};
 use crate::{
     ids::{ClusterId, NamespaceId, ShardId, TaskId},
-    io::{BacklogTask, StreamKey, StreamRole},
+    io::{BacklogTask, Frame, Output, StreamKey, StreamRole},
     stream::{BacklogLimit, ReplicationQueue, Source},
     tables::TablePool,
     time::Timestamp,
@@ -53,6 +59,28 @@ impl Sender {
     /// Limits how much of the queue is retained for a disconnected peer.
     pub(crate) fn set_backlog_limit(&mut self, limit: BacklogLimit) {
         self.queue.set_backlog_limit(limit);
+    }
+
+    /// That limit.
+    pub(crate) fn backlog_limit(&self) -> BacklogLimit {
+        self.queue.backlog_limit()
+    }
+
+    /// Whether a stream to the cluster is open.
+    pub(crate) fn is_connected(&self, cluster: ClusterId) -> bool {
+        self.sources.values().any(|source| source.is_open && source.key.cluster == cluster)
+    }
+
+    /// A frame without tasks for a peer's shard, if its stream is open.
+    pub(crate) fn announcement(
+        &self,
+        (cluster, shard): (ClusterId, ShardId),
+        extension: StreamExtension,
+    ) -> Option<Output> {
+        let source =
+            self.sources.get(&StreamKey { cluster, shard, role: StreamRole::Source }).filter(|it| it.is_open)?;
+        let messages = WorkflowReplicationMessages { meridian: Some(extension), ..Default::default() };
+        Some(Output::Frame(source.key, Box::new(Frame::Tasks(messages))))
     }
 
     /// Limits the memory that the newest tasks use, in bytes.

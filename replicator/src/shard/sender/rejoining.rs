@@ -20,25 +20,36 @@ impl Shard {
             return;
         };
         let (here, is_global) = (self.topology.current_id(), namespace.is_global);
+        let has_failed_over = !namespace.failover_history.is_empty();
         let members: Vec<ClusterId> = namespace.peers(&self.topology).collect();
         let is_new = |cluster: &ClusterId| self.sender.memberships.get((id, *cluster)).is_none();
         let mut joined: Vec<ClusterId> = members.iter().copied().filter(is_new).collect();
+        // A restored store may have forgotten a former member.
+        if self.restore.is_some() {
+            joined.iter().for_each(|cluster| self.resync_after_rejoin(now, id, *cluster));
+        }
         for (cluster, membership) in Vec::from_iter(self.sender.memberships.of_namespace(id)) {
             if !members.contains(&cluster) {
                 self.record_departure(now, id, cluster);
             } else if membership != Membership::Member && self.sender.memberships.rejoined.insert((id, cluster)) {
-                self.resync_after_rejoin(now, id, cluster);
+                if membership.absence() != Some(Absence::ALWAYS) {
+                    self.resync_after_rejoin(now, id, cluster);
+                }
                 joined.push(cluster);
             }
         }
         self.failover.add_recovery_sources(id, joined.into_iter());
         let known = |cluster: &ClusterId| self.sender.memberships.get((id, *cluster)).is_some();
-        // A cluster that joins while this one is not a member does not request a resync from it, and must be reminded
-        // later.
-        let has_left = !self.is_member(here, id) && self.sender.memberships.of_namespace(id).next().is_some();
-        let initial = if has_left { Membership::Left(Absence::ALWAYS) } else { Membership::Member };
-        let new = members.iter().filter(|cluster| !known(cluster)).map(|cluster| (*cluster, initial));
-        let new: Vec<_> = new.collect();
+        // A cluster that joins later may not know that this one is a member, so it is reminded until it has asked for a resync.
+        let is_later =
+            (has_failed_over || !self.is_member(here, id)) && self.sender.memberships.of_namespace(id).next().is_some();
+        let initial = |cluster| match is_later && !self.topology.is_temporal(cluster) {
+            true => Membership::Left(Absence::ALWAYS),
+            false => Membership::Member,
+        };
+        let new = Vec::from_iter(
+            members.iter().filter(|cluster| !known(cluster)).map(|cluster| (*cluster, initial(*cluster))),
+        );
         let others = self.topology.clusters().map(|(_, id)| id).filter(|id| *id != here);
         let possibly_left =
             others.filter(|id| self.sender.memberships.has_untracked_departures && is_global && !members.contains(id));
@@ -93,19 +104,6 @@ impl Shard {
         }
     }
 
-    /// A peer requests no resync after a gap for the namespaces that this cluster has left. It must be reminded if this
-    /// cluster rejoins, as if it had left itself.
-    pub(super) fn record_gap_while_absent(&mut self, now: Timestamp, peer: ClusterId) {
-        let here = self.topology.current_id();
-        let members = self.sender.memberships.all().filter(|(_, membership)| *membership == Membership::Member);
-        let left = members
-            .map(|(key, _)| key)
-            .filter(|(id, cluster)| *cluster == peer && self.namespaces.contains_key(id) && !self.is_member(here, *id));
-        for (id, _) in Vec::from_iter(left) {
-            self.record_departure(now, id, peer);
-        }
-    }
-
     /// Records that a cluster is not a member of the namespace.
     fn record_departure(&mut self, now: Timestamp, id: NamespaceId, cluster: ClusterId) {
         let (key, mut absence) = ((id, cluster), self.absence_of(cluster));
@@ -129,6 +127,14 @@ impl Shard {
         let acked = streams.map(|source| source.acked).min().unwrap_or_default();
         // This holds even if the cluster is disconnected: the queue retains everything written so far for it.
         Absence { acked, left_at: self.storage.next_task_id().max(TaskId(1)) }
+    }
+
+    /// The shard record may be older than the last acknowledgement of an open stream, and no other may follow.
+    pub(in crate::shard) fn recheck_acked_resyncs(&mut self, now: Timestamp) {
+        let acked = self.sender.sources.values().filter(|source| source.is_open && source.accepts_out_of_order());
+        for key in Vec::from_iter(acked.map(|source| source.key)) {
+            self.check_resync_acked(now, key);
+        }
     }
 
     /// Checks, after an acknowledgement, whether the peer's resync is complete.

@@ -95,6 +95,8 @@ impl Shard {
                 return;
             }
             session.restored.remove(&next);
+            // The request may have arrived before this cluster knew that the peer is a member.
+            self.sender.memberships.on_resync_requested(key, next);
             let written = self.storage.writes_in_flight().filter_map(|in_flight| in_flight.workflow.as_ref());
             let slots = written.filter(|key| key.namespace == next).filter_map(|key| self.workflows.get(key));
             let in_flight_runs = slots.flat_map(Slot::runs).map(|run| run.state.run.clone()).collect();
@@ -244,7 +246,8 @@ impl Shard {
         let has_all =
             self.receiver.resyncs().is_complete_for(namespace, key.cluster) && !self.failover.is_recovering(namespace);
         let intact_since = self.intact_since().filter(|_| is_complete && has_all);
-        let progress = ResyncProgress { namespace, request_number, after, is_complete, intact_since };
+        let vector = self.stability.vector(namespace).filter(|_| is_complete).cloned().unwrap_or_default();
+        let progress = ResyncProgress { namespace, request_number, after, is_complete, intact_since, vector };
         self.sender.resyncs.0.entry(key).or_default().unannounced_pages.push((end, progress));
         true
     }

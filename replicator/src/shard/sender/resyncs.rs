@@ -187,6 +187,7 @@ fn progress_to_wire(progress: ResyncProgress) -> Seeded {
         run_id: progress.after.map(|(_, run)| run.to_string()).unwrap_or_default(),
         is_complete: progress.is_complete,
         question: progress.request_number,
+        stable_vector: progress.vector.to_wire(),
         intact_since: progress.intact_since.map(|since| since.0),
     }
 }

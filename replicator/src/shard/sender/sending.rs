@@ -154,7 +154,7 @@ impl Shard {
                 if end <= floor {
                     return;
                 }
-                self.send_gap(now, key, end);
+                self.send_gap(key, end);
                 continue;
             }
             self.fill_lanes(now, key, end);
@@ -222,7 +222,7 @@ impl Shard {
     }
 
     /// Announces a gap, because tasks that the peer lacks were deleted. The stream continues with new writes.
-    fn send_gap(&mut self, now: Timestamp, key: StreamKey, end: TaskId) {
+    fn send_gap(&mut self, key: StreamKey, end: TaskId) {
         let Some(source) = self.sender.sources.get_mut(&key) else { return };
         let is_new = source.acked == TaskId(0);
         source.skip_gap(TaskId(end.0 - 1));
@@ -233,7 +233,6 @@ impl Shard {
         };
         self.storage.emit(Output::Frame(key, Box::new(Frame::Tasks(messages))));
         self.report(Report::GapAnnounced { to: key.cluster, is_new });
-        self.record_gap_while_absent(now, key.cluster);
     }
 
     /// Sends the watermark again on every open stream to a Temporal cluster. Returns those streams.
@@ -276,11 +275,12 @@ impl Shard {
             // Temporal would not fetch omitted events. The limit on a history keeps them within one message.
             let max_inline =
                 if self.topology.is_temporal(key.cluster) { usize::MAX } else { outgoing::MAX_INLINE_EVENT_BYTES };
-            tasks.extend(outgoing::to_wire(
-                &row,
-                self.tombstones.removal_to_send(&row.task.run, key.cluster),
-                max_inline,
-            ));
+            let mut task =
+                outgoing::to_wire(&row, self.tombstones.removal_to_send(&row.task.run, key.cluster), max_inline);
+            if let Some(extension) = task.as_mut().and_then(|task| task.meridian.as_mut()) {
+                extension.is_from_recovery = self.failover.is_recovering(row.task.run.workflow.namespace);
+            }
+            tasks.extend(task);
         }
         let sizes = tasks.iter().map(|task| (TaskId(task.source_task_id), prost::Message::encoded_len(task)));
         source.on_sent(sizes);

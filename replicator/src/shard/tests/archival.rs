@@ -35,6 +35,7 @@ fn the_active_cluster_archives_immediately_and_the_standby_a_minute_later() {
 #[test]
 fn retention_waits_for_a_failing_archive() {
     let (mut world, run) = closed_in_both();
+    world = world.without_barriers();
     complete_archival(&mut world, A, false);
     world.tick_far(86_400 + 100);
     assert!(world.has(A, run));

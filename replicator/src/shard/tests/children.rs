@@ -314,7 +314,7 @@ fn a_cluster_unaware_of_the_parents_failover_lets_the_child_retry() {
 /// The parent's cluster may be unreachable for longer than the retention period.
 #[test]
 fn a_child_is_retained_until_its_parent_is_notified() {
-    let mut world = World::new(2);
+    let mut world = World::new(2).without_barriers();
     world.start(A, 0);
     world.work(A, vec![start_child(ParentClosePolicy::Abandon)]);
     world.tick(100);

@@ -1,5 +1,7 @@
 //! A run that a caller deletes disappears for callers immediately, is removed in every cluster, and is not resurrected
 //! by late tasks.
+//!
+//! No cluster waits for another here, as with an older peer. `erasure` tests the normal case.
 
 use std::{format, string::ToString, vec, vec::Vec};
 
@@ -15,7 +17,7 @@ use crate::{
 
 /// A closed run that every cluster has.
 fn closed_run(clusters: usize) -> (World, RunId) {
-    let mut world = World::new(clusters);
+    let mut world = World::new(clusters).without_barriers();
     let run = world.start(A, 0);
     world.signal(A, "one");
     world.work(A, vec![done()]);
@@ -29,7 +31,7 @@ fn is_missing(world: &mut World, cluster: usize, run: Option<RunId>) -> bool {
 
 #[test]
 fn an_open_run_is_terminated_and_gone() {
-    let mut world = World::new(1);
+    let mut world = World::new(1).without_barriers();
     let run = world.start(A, 0);
     world.delete(A, None);
     assert!(is_missing(&mut world, A, None) && is_missing(&mut world, A, Some(run)) && !world.has(A, run));
@@ -42,7 +44,7 @@ fn an_open_run_is_terminated_and_gone() {
 
 #[test]
 fn a_deletion_that_a_crash_interrupted_is_finished() {
-    let mut world = World::new(1);
+    let mut world = World::new(1).without_barriers();
     let run = world.start(A, 0);
     world.clusters[A].store.fails_after(1);
     assert!(world.call(A, None, Call::Delete).is_ok(), "it is durable that it will be done");
@@ -69,7 +71,7 @@ fn a_deletion_is_replicated_to_every_cluster() {
 #[test]
 fn late_tasks_do_not_resurrect_a_deleted_run() {
     let scenario = || {
-        let mut world = World::new(2);
+        let mut world = World::new(2).without_barriers();
         let run = world.start(A, 0);
         world.signal(A, "one");
         world.delete(A, None);
@@ -93,7 +95,7 @@ fn late_tasks_do_not_resurrect_a_deleted_run() {
 
 #[test]
 fn a_fetch_in_flight_does_not_resurrect_a_deleted_run() {
-    let mut world = World::new(2);
+    let mut world = World::new(2).without_barriers();
     let run = world.start(A, 0);
     world.deliver_all();
     for name in ["one", "two"] {
@@ -115,7 +117,7 @@ fn a_fetch_in_flight_does_not_resurrect_a_deleted_run() {
 /// The test store checks that the queued tasks match those that the runs track.
 #[test]
 fn a_deletion_that_overtakes_the_end_of_a_run_leaves_no_task_of_its_activities() {
-    let mut world = World::new(2);
+    let mut world = World::new(2).without_barriers();
     let run = world.start(A, 0);
     world.work(A, vec![activity("one")]);
     world.deliver_all();
@@ -130,7 +132,7 @@ fn a_deletion_that_overtakes_the_end_of_a_run_leaves_no_task_of_its_activities()
 /// since.
 #[test]
 fn a_stale_deletion_deletes_nothing_that_is_newer() {
-    let mut world = World::new(2);
+    let mut world = World::new(2).without_barriers();
     let run = world.start(A, 0);
     world.deliver_all();
     world.failover(B, &[B]);
@@ -151,7 +153,7 @@ fn a_stale_deletion_deletes_nothing_that_is_newer() {
 /// the deletion. Callers see the run again, and no second run is started beside it.
 #[test]
 fn a_run_that_continued_elsewhere_survives_its_deletion() {
-    let mut world = World::new(2);
+    let mut world = World::new(2).without_barriers();
     let run = world.start(A, 0);
     world.deliver_all();
     world.failover(B, &[B]);
@@ -177,7 +179,7 @@ fn a_run_that_continued_elsewhere_survives_its_deletion() {
 /// deleted run was never known, and, once the deletion arrives, where it had lost.
 #[test]
 fn the_run_that_lost_to_a_deleted_one_continues_everywhere() {
-    let mut world = World::new(3);
+    let mut world = World::new(3).without_barriers();
     let lost = world.start(A, 0);
     world.deliver_to(C);
     world.failover(B, &[B]);
@@ -201,7 +203,7 @@ fn the_run_that_lost_to_a_deleted_one_continues_everywhere() {
 /// A run was deleted under one version and continued under a higher one. It is restored in full, not in part.
 #[test]
 fn newer_events_of_a_deleted_run_restore_it_in_full() {
-    let mut world = World::new(3);
+    let mut world = World::new(3).without_barriers();
     let run = world.start(A, 0);
     world.deliver_all();
     world.failover(B, &[B]);
@@ -221,7 +223,7 @@ fn newer_events_of_a_deleted_run_restore_it_in_full() {
 /// In Temporal, this response deletes the run.
 #[test]
 fn not_found_from_a_peer_deletes_nothing() {
-    let mut world = World::new(2);
+    let mut world = World::new(2).without_barriers();
     let run = world.start(A, 0);
     world.deliver_all();
     world.signal(A, "one");
@@ -242,7 +244,7 @@ fn not_found_from_a_peer_deletes_nothing() {
 #[test]
 fn a_shared_history_prefix_survives_the_deletion_of_either_run() {
     for delete_base in [true, false] {
-        let mut world = World::new(2);
+        let mut world = World::new(2).without_barriers();
         let run = world.start(A, 0);
         world.work(A, vec![]);
         world.signal(A, "one");
@@ -262,7 +264,7 @@ fn a_shared_history_prefix_survives_the_deletion_of_either_run() {
 /// The peer has already deleted the base run of a reset, so it fetches the shared events.
 #[test]
 fn a_run_made_by_a_reset_of_a_deleted_one_is_fetched_whole() {
-    let mut world = World::new(2);
+    let mut world = World::new(2).without_barriers();
     let run = world.start(A, 0);
     world.work(A, vec![]);
     world.deliver_all();
@@ -299,7 +301,7 @@ fn a_deletion_overtakes_quarantined_tasks() {
 /// A tombstone is kept for as long as the run would have been retained.
 #[test]
 fn tombstones_expire() {
-    let mut world = streaming_world(2);
+    let mut world = streaming_world(2).without_barriers();
     world.start(A, 0);
     world.delete(A, None);
     exchange(&mut world);
@@ -313,7 +315,7 @@ fn tombstones_expire() {
 
 #[test]
 fn a_run_that_lost_ends_though_the_winner_was_deleted_before_its_events_came() {
-    let mut world = World::new(2);
+    let mut world = World::new(2).without_barriers();
     let loser = world.start(A, 0);
     world.failover(B, &[B]);
     world.start(B, 0);

@@ -1,5 +1,7 @@
 //! Clusters that were disconnected for longer than the retention period: no run that was closed or deleted meanwhile is
 //! reopened in any cluster.
+//!
+//! No cluster waits for another here, as with an older peer. `erasure` tests the normal case.
 
 use std::{
     string::{String, ToString},
@@ -81,7 +83,7 @@ fn clear_dispatches(world: &mut World) {
 #[test]
 fn a_run_that_another_cluster_completed_stays_closed() {
     for retained in ALL {
-        let mut world = streaming_world(2);
+        let mut world = streaming_world(2).without_barriers();
         let run = world.start(A, 0);
         exchange(&mut world);
         cut(&mut world, A);
@@ -104,7 +106,7 @@ fn a_run_that_another_cluster_completed_stays_closed() {
 #[test]
 fn a_run_that_ended_while_the_standby_was_away_is_not_run_there() {
     for retained in ALL {
-        let mut world = streaming_world(2);
+        let mut world = streaming_world(2).without_barriers();
         let run = world.start(A, 0);
         exchange(&mut world);
         cut(&mut world, B);
@@ -124,7 +126,7 @@ fn a_run_that_ended_while_the_standby_was_away_is_not_run_there() {
 #[test]
 fn the_last_run_of_a_chain_is_replicated_and_the_first_stays_closed() {
     for retained in ALL {
-        let mut world = streaming_world(2);
+        let mut world = streaming_world(2).without_barriers();
         let first = world.start(A, 0);
         exchange(&mut world);
         cut(&mut world, B);
@@ -148,7 +150,7 @@ fn the_last_run_of_a_chain_is_replicated_and_the_first_stays_closed() {
 #[test]
 fn the_successor_of_a_run_that_was_removed_here_is_not_dropped() {
     for retained in ALL {
-        let mut world = streaming_world(2);
+        let mut world = streaming_world(2).without_barriers();
         let first = world.start(A, 0);
         exchange(&mut world);
         cut(&mut world, B);
@@ -169,7 +171,7 @@ fn the_successor_of_a_run_that_was_removed_here_is_not_dropped() {
 fn the_successor_of_a_run_that_was_removed_elsewhere_continues() {
     for retained in ALL {
         for is_closed in [false, true] {
-            let mut world = streaming_world(2);
+            let mut world = streaming_world(2).without_barriers();
             world.failover(B, &[A, B]);
             let first = world.start(B, 0);
             exchange(&mut world);
@@ -201,7 +203,7 @@ fn the_successor_of_a_run_that_was_removed_elsewhere_continues() {
 #[test]
 fn a_run_that_was_deleted_while_a_cluster_had_left_the_namespace_is_not_open_again() {
     for is_deleted in [true, false] {
-        let mut world = streaming_world(2);
+        let mut world = streaming_world(2).without_barriers();
         let run = world.start(A, 0);
         exchange(&mut world);
         world.namespace.clusters.retain(|cluster| cluster.as_str() != name(B));
@@ -230,7 +232,7 @@ fn a_run_that_was_deleted_while_a_cluster_had_left_the_namespace_is_not_open_aga
 
 #[test]
 fn a_run_that_a_cluster_got_between_two_absences_is_remembered() {
-    let mut world = streaming_world(2);
+    let mut world = streaming_world(2).without_barriers();
     let set_members = |world: &mut World, members: &[usize]| {
         world.namespace.clusters = members.iter().map(|member| name(*member).into()).collect();
         world.deliver_namespace(&[A]);
@@ -252,7 +254,7 @@ fn a_run_that_a_cluster_got_between_two_absences_is_remembered() {
 #[test]
 fn unreplicated_events_of_a_closed_run_are_reported_as_diverged() {
     for retained in ALL {
-        let mut world = streaming_world(2);
+        let mut world = streaming_world(2).without_barriers();
         let run = world.start(A, 0);
         exchange(&mut world);
         cut(&mut world, A);
@@ -276,7 +278,7 @@ fn unreplicated_events_of_a_closed_run_are_reported_as_diverged() {
 /// whose start it had received leave one.
 #[test]
 fn only_runs_that_a_cluster_left_open_are_remembered() {
-    let mut world = streaming_world(3);
+    let mut world = streaming_world(3).without_barriers();
     for _ in 0..3 {
         world.start(A, 0);
         world.terminate(A);
@@ -306,7 +308,7 @@ fn only_runs_that_a_cluster_left_open_are_remembered() {
 /// `b` disconnects before it has served the first resync request. That request stays pending while `b` is disconnected.
 #[test]
 fn a_pending_resync_from_a_disconnected_cluster_causes_no_tombstones() {
-    let mut world = World::new(2);
+    let mut world = World::new(2).without_barriers();
     world.is_streaming = true;
     reconnect(&mut world, A);
     cut(&mut world, B);
@@ -326,7 +328,7 @@ fn a_pending_resync_from_a_disconnected_cluster_causes_no_tombstones() {
 /// because it does not know how far `b` had acknowledged them.
 #[test]
 fn redelivered_tasks_do_not_recreate_runs_that_were_removed_everywhere() {
-    let mut world = streaming_world(2);
+    let mut world = streaming_world(2).without_barriers();
     let first = world.start(A, 0);
     world.work(A, vec![continue_as_new()]);
     let last = world.current(A).expect("it goes on").run.run;
@@ -359,7 +361,7 @@ fn redelivered_tasks_do_not_recreate_runs_that_were_removed_everywhere() {
 /// workflow, and removed it after it closed. Then `a` rejoins.
 #[test]
 fn a_run_that_lost_to_one_that_was_removed_is_ended_when_its_cluster_is_back() {
-    let mut world = streaming_world(2);
+    let mut world = streaming_world(2).without_barriers();
     cut(&mut world, A);
     let loser = world.start(A, 0);
     world.failover(B, &[B]);
@@ -384,7 +386,7 @@ fn a_run_that_lost_to_one_that_was_removed_is_ended_when_its_cluster_is_back() {
 /// `a` wrote to a run while `b` took over and completed it. The write reaches `b` after `b` has removed the run.
 #[test]
 fn a_late_task_of_a_losing_branch_does_not_reopen_a_closed_run() {
-    let mut world = streaming_world(2);
+    let mut world = streaming_world(2).without_barriers();
     let run = world.start(A, 0);
     exchange(&mut world);
     world.signal(A, "late");
@@ -413,7 +415,7 @@ fn a_late_task_of_a_losing_branch_does_not_reopen_a_closed_run() {
 /// the same run under a newer version. So the next run has lost, and does not stay open.
 #[test]
 fn the_successor_of_a_run_that_continued_elsewhere_is_closed() {
-    let mut world = streaming_world(2);
+    let mut world = streaming_world(2).without_barriers();
     world.failover(B, &[A, B]);
     let first = world.start(B, 0);
     exchange(&mut world);
@@ -438,7 +440,7 @@ fn the_successor_of_a_run_that_continued_elsewhere_is_closed() {
 /// again, until `b` learns that it is closed.
 #[test]
 fn a_run_that_came_back_from_a_third_cluster_is_removed_again() {
-    let mut world = streaming_world(3);
+    let mut world = streaming_world(3).without_barriers();
     let run = world.start(A, 0);
     world.work(A, vec![activity("pack")]);
     exchange(&mut world);
@@ -481,7 +483,7 @@ fn exchange_apart(world: &mut World) {
 /// `a` closed a run, and `b` is partitioned from `a` only. The frontier of `a` tells `c` that `b` lacks the close.
 #[test]
 fn a_third_cluster_passes_on_the_removal_of_a_run_whose_close_a_peer_lacks() {
-    let mut world = streaming_world(3);
+    let mut world = streaming_world(3).without_barriers();
     let run = world.start(A, 0);
     world.work(A, vec![activity("pack")]);
     exchange(&mut world);
@@ -501,7 +503,7 @@ fn a_third_cluster_passes_on_the_removal_of_a_run_whose_close_a_peer_lacks() {
 
 #[test]
 fn a_run_whose_close_every_cluster_has_leaves_no_tombstone() {
-    let mut world = streaming_world(3);
+    let mut world = streaming_world(3).without_barriers();
     let run = world.start(A, 0);
     world.terminate(A);
     exchange(&mut world);
@@ -517,7 +519,7 @@ fn a_run_whose_close_every_cluster_has_leaves_no_tombstone() {
 
 #[test]
 fn a_conflict_of_which_both_sides_have_expired_is_reported() {
-    let mut world = streaming_world(2);
+    let mut world = streaming_world(2).without_barriers();
     let run = world.start(A, 0);
     exchange(&mut world);
     cut(&mut world, A);
@@ -538,7 +540,7 @@ fn a_conflict_of_which_both_sides_have_expired_is_reported() {
 
 #[test]
 fn events_that_arrive_after_its_removal_do_not_reopen_a_run_that_was_terminated_for_it() {
-    let mut world = World::new(2);
+    let mut world = World::new(2).without_barriers();
     let run = world.start(A, 0);
     world.deliver_all();
     world.failover(B, &[B]);

@@ -5,6 +5,7 @@ mod children;
 mod confirmations;
 mod convergence;
 mod deletion;
+mod erasure;
 mod examples;
 mod failover;
 mod failovers;

@@ -1,4 +1,6 @@
 //! A store is restored from a backup that is older than the retention period.
+//!
+//! No cluster waits for another here, as with an older peer. `erasure` tests the normal case.
 
 use std::{format, string::String, vec::Vec};
 
@@ -14,7 +16,7 @@ const TWO_DAYS: u64 = 2 * 86_400;
 
 /// Backs a cluster up while a run is open. Then the run closes, and is removed everywhere.
 fn with_removed_run(cluster: usize, is_acknowledged: bool) -> (World, RunId, (Store, Namespace)) {
-    let mut world = streaming_world(2);
+    let mut world = streaming_world(2).without_barriers();
     let run = world.start(A, 0);
     if is_acknowledged {
         exchange(&mut world);
@@ -57,7 +59,7 @@ fn a_run_that_was_removed_since_does_not_reopen() {
 /// The shard sees only the latest namespace record, in which the cluster has already resumed the namespace.
 #[test]
 fn a_namespace_that_was_rejoined_since_is_recovered() {
-    let mut world = streaming_world(2);
+    let mut world = streaming_world(2).without_barriers();
     let run = world.start(A, 0);
     exchange(&mut world);
     let members = world.namespace.clusters.clone();
@@ -87,7 +89,7 @@ fn a_namespace_that_was_rejoined_since_is_recovered() {
 
 #[test]
 fn a_run_that_the_peer_never_had_is_kept() {
-    let mut world = streaming_world(2);
+    let mut world = streaming_world(2).without_barriers();
     cut(&mut world, B);
     let run = world.start(A, 0);
     let backup = world.back_up(A);
@@ -99,7 +101,7 @@ fn a_run_that_the_peer_never_had_is_kept() {
 /// `b` lacks the run because it lost it, and its last resync was from a backup of `a` that predates the run.
 #[test]
 fn a_peer_that_was_restored_since_proves_nothing() {
-    let mut world = streaming_world(2);
+    let mut world = streaming_world(2).without_barriers();
     let (first_of_a, first_of_b) = (world.back_up(A), world.back_up(B));
     let run = world.start(A, 0);
     exchange(&mut world);

@@ -74,7 +74,7 @@ fn only_an_activity_with_limited_attempts_waits_for_its_own_start() {
 }
 
 #[test]
-fn a_deletion_is_acknowledged_when_the_replica_has_removed_the_run() {
+fn a_deletion_is_acknowledged_when_the_replica_has_hidden_the_run() {
     let mut world = world(0);
     let run = world.current(A).unwrap().run.run;
     let request = send(&mut world, Call::Delete);
@@ -82,7 +82,7 @@ fn a_deletion_is_acknowledged_when_the_replica_has_removed_the_run() {
         world.tick(1);
         world.deliver_frame();
     }
-    assert!(!world.has(B, run));
+    assert!(!world.state(B, run).is_visible());
 }
 
 #[test]
@@ -195,7 +195,7 @@ fn a_start_stands_while_a_retry_of_its_request_may_deliver_it() {
 }
 
 #[test]
-fn a_run_is_not_found_only_once_the_replica_has_removed_it() {
+fn a_run_is_not_found_only_once_the_replica_has_hidden_it() {
     let mut world = world(0);
     let run = world.current(A).unwrap().run.run;
     send(&mut world, Call::Delete);
@@ -207,7 +207,7 @@ fn a_run_is_not_found_only_once_the_replica_has_removed_it() {
         }
         world.deliver_frame();
     };
-    assert!(matches!(reply, Err(Failure::NotFound(_))) && !world.has(B, run), "{reply:?}");
+    assert!(matches!(reply, Err(Failure::NotFound(_))) && !world.state(B, run).is_visible(), "{reply:?}");
 }
 
 #[test]

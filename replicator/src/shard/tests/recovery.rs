@@ -20,7 +20,7 @@ pub(super) fn resume_namespace(world: &mut World, cluster: usize, backup: &(Stor
     let known = if world.namespace.failover_version > backup.1.failover_version { &world.namespace } else { &backup.1 };
     let resumed = resume(known, store_incarnation, world.now, &federation).expect("it rests").namespace;
     // Peers do not receive the fields that are local to this cluster.
-    let replicated = Namespace { resumed_in: None, ..resumed.clone() };
+    let replicated = Namespace { resumed_in: None, version_floor: Default::default(), ..resumed.clone() };
     world.namespace = replicated;
     let all: Vec<usize> = (0..world.clusters.len()).filter(|other| *other != cluster).collect();
     world.deliver_namespace(&all);
@@ -202,7 +202,7 @@ fn a_failover_during_the_outage_survives_the_restore() {
 /// over while `a` has no store, so the second run has lost when `a` returns. The signal is not lost, and is not written
 /// to a zombie.
 #[test]
-fn a_run_that_lost_during_recovery_closes_with_its_buffered_events() {
+fn a_run_that_lost_during_recovery_is_abandoned_and_its_buffered_signal_survives() {
     let mut world = streaming_world(2);
     let first = world.start(A, 0);
     exchange(&mut world);
@@ -214,11 +214,10 @@ fn a_run_that_lost_during_recovery_closes_with_its_buffered_events() {
     let second = world.current(A).expect("it went on").run.run;
     let backup = world.back_up(A);
     take_over(&mut world, &backup);
-    assert_eq!(
-        world.story(B, second),
-        "1@1:Started 2@1:TaskScheduled 3@1:TaskStarted 4@1:TaskFailed 5@1:!kept 6@1:Terminated"
-    );
-    assert_eq!(world.signals(B, first), "two kept~");
+    (0..3).for_each(|_| world.stabilize());
+    assert_eq!(world.story(A, second), "1@1:Started 2@1:TaskScheduled 3@1:TaskStarted 4@2:TaskFailed 5@2:Terminated");
+    assert_eq!(world.signals(A, first), "two kept");
+    assert_eq!(world.current(A).map(|it| it.run.run), Some(first));
 }
 
 /// `b` is permanently gone. `a` waits for it until an operator removes it from the namespace. Then `a` resumes, also

@@ -56,6 +56,7 @@ fn a_reset_shares_the_prefix_and_reapplies_later_inputs() {
 #[test]
 fn an_older_run_is_reset_when_the_last_one_was_deleted() {
     let (mut world, run) = run_with_two_tasks(2);
+    world = world.without_barriers();
     world.work(A, vec![continue_as_new()]);
     world.signal(A, "deleted");
     let last = world.current(A).unwrap().run.run;

@@ -173,7 +173,7 @@ fn join_c(world: &mut World) {
 fn a_cluster_that_joins_does_not_keep_what_was_removed_in_one_of_the_others() {
     for is_deleted in [true, false] {
         for is_a_first in [true, false] {
-            let mut world = without_c();
+            let mut world = without_c().without_barriers();
             let run = world.start(A, 0);
             exchange(&mut world);
             cut(&mut world, B);
@@ -301,7 +301,7 @@ fn writes_that_the_active_cluster_lacks_are_resynced_by_their_writer() {
 /// earlier runs.
 #[test]
 fn the_predecessor_of_a_deleted_run_does_not_become_current() {
-    let mut world = without_c();
+    let mut world = without_c().without_barriers();
     let run = world.start(A, 0);
     world.work(A, std::vec![continue_as_new()]);
     world.delete(A, None);

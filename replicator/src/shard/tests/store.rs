@@ -246,7 +246,11 @@ impl Store {
             }
             let all: Vec<_> = state.outstanding().collect();
             if state.execution.is_zombie() {
-                let own = [state.local.outstanding.reapply, state.local.outstanding.deletion];
+                let own = [
+                    state.local.outstanding.reapply,
+                    state.local.outstanding.deletion,
+                    state.local.outstanding.run_timeout,
+                ];
                 let is_kept = |(category, key): &(Category, TaskKey)| {
                     *category == Category::Divergence || own.contains(&Some(*key))
                 };

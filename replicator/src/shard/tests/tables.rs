@@ -208,6 +208,7 @@ fn suppress_the_current_run_and_revive_an_older_one() {
 #[test]
 fn without_a_current_run_a_zombie_that_closes_does_not_become_current() {
     let (mut world, older, _) = started_apart();
+    world = world.without_barriers();
     world.deliver_to(B);
     world.terminate(B);
     world.tick_far(2 * 86_400);
@@ -220,6 +221,7 @@ fn without_a_current_run_a_zombie_that_closes_does_not_become_current() {
 #[test]
 fn without_a_current_run_a_zombie_stays_one() {
     let (mut world, older, newer) = started_apart();
+    world = world.without_barriers();
     world.deliver_to(B);
     world.terminate(B);
     assert_eq!((world.phase(B, older), world.phase(B, newer)), ("zombie".into(), "terminated".into()));

@@ -172,7 +172,7 @@ fn a_task_is_not_acknowledged_to_temporal_while_its_fetched_successor_waits_for_
 
 #[test]
 fn the_successor_that_a_task_of_a_deleted_run_names_is_fetched() {
-    let mut world = World::new(2);
+    let mut world = World::new(2).without_barriers();
     world.start(A, 0);
     world.deliver_all();
     world.failover(B, &[B]);

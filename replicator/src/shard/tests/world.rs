@@ -150,6 +150,7 @@ impl World {
             world.clusters.push(cluster);
             world.open(index);
         }
+
         world
     }
 
@@ -163,6 +164,30 @@ impl World {
         }
         self.clusters[index].shard.handle_namespace(self.now, namespace);
         self.open_streams(index);
+    }
+
+    /// The clusters erase runs without waiting for each other, as after an eviction or with an older peer.
+    pub(super) fn without_barriers(mut self) -> Self {
+        self.topology.withhold([Feature::CausalStability].into());
+        for index in 0..self.count() {
+            let topology = self.topology_of(index);
+            self.clusters[index].shard.topology = topology;
+        }
+        self
+    }
+
+    fn topology_of(&self, index: usize) -> Topology {
+        let mut own = topology(index, self.count());
+        own.withhold(self.topology.withheld().clone());
+        own
+    }
+
+    /// Lets some seconds pass with frames flowing: time for a round of barriers, and for the erasures that waited for it.
+    pub(super) fn stabilize(&mut self) {
+        for _ in 0..100 {
+            self.tick(50);
+            while self.deliver_frame() {}
+        }
     }
 
     pub(super) fn open_streams(&mut self, index: usize) {
@@ -230,7 +255,7 @@ impl World {
         // Each process incarnation generates different ids.
         self.requests += 1;
         self.clusters[index].shard =
-            Shard::new(ShardId(1), topology(index, self.count()), 1000 * self.requests + index as u64);
+            Shard::new(ShardId(1), self.topology_of(index), 1000 * self.requests + index as u64);
         self.wires.retain(|wire| wire.from != index);
     }
 

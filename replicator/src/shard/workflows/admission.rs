@@ -164,12 +164,18 @@ mod tests {
             _ => InboundOrigin::Streamed(Box::default()),
         };
         let stream = StreamKey { cluster: ClusterId(2), shard: ShardId(1), role: StreamRole::Target };
-        let incoming = Incoming { task: TaskId(9), written_at: Timestamp::ZERO, run: run(), kind, preceding: None };
+        let incoming = Incoming::new(TaskId(9), Timestamp::ZERO, run(), kind);
         InboundTask { stream, incoming, origin }
     }
 
     fn removal(last: i64, is_expired: bool) -> Removal {
-        Removal { versions: VersionHistory::new(item(last)), is_expired, successor: None, current_task_id: None }
+        Removal {
+            versions: VersionHistory::new(item(last)),
+            is_expired,
+            successor: None,
+            current_task_id: None,
+            is_hidden: false,
+        }
     }
 
     fn item(event: i64) -> VersionHistoryItem {

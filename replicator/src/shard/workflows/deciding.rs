@@ -13,7 +13,7 @@ use super::{
 };
 use crate::{
     defects::{Defect, planted},
-    ids::{ClusterId, RunId, RunKey, TaskId},
+    ids::{ClusterId, EventId, RunId, RunKey, TaskId},
     io::{
         BacklogTask, CallId, CallOutcome, Dispatch, OutboundId, Output, Reply, Report, Request, RequestId, Response,
         StreamKey,
@@ -28,6 +28,7 @@ use crate::{
         tombstones::Tombstones,
         work::{InboundOrigin, InboundTask, Work},
     },
+    stability::{Horizon, VersionVector},
     stream::{
         Incoming,
         incoming::IncomingKind,
@@ -37,7 +38,7 @@ use crate::{
     },
     task::{Category, ExpiredBranch, HistoryTask, Removal, TaskKey, TaskKind, TimerTask, TransferTask},
     time::Timestamp,
-    version::{FailoverVersion, Gap, VersionHistoryItem},
+    version::{FailoverVersion, Gap, VersionHistory, VersionHistoryItem},
     workflow::{
         activities::activity_attempt::UndeliveredStart,
         conflicts::{buffered_events, failover},
@@ -48,9 +49,11 @@ use crate::{
         kinds::schedules,
         nexus::{self, lost_handlers},
         request::{self, Handled},
+        state::mutable_state::Hidden,
         tasks::{
             dispatch,
             due::{self, TimerOutcome},
+            retention,
         },
         transaction::draft::{Draft, Need},
     },
@@ -96,8 +99,10 @@ pub(super) struct Deletion {
 /// Why a run is removed.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum RemovalReason {
-    /// A caller of this cluster deleted the run, or it is a stale copy from a backup.
+    /// A caller of this cluster deleted the run.
     Deleted,
+    /// The run was hidden by a deletion, which is replicated already.
+    DeletedEverywhere,
     /// A peer replicated the deletion.
     Peer(ClusterId),
     /// The run was removed earlier without a tombstone, and a peer has sent a stale copy of it.
@@ -113,6 +118,7 @@ pub(super) struct AdmissionContext<'a> {
     pub(super) receiver: &'a Receiver,
     pub(super) quarantine: &'a Quarantine,
     pub(super) tombstones: &'a Tombstones,
+    pub(super) vector: Option<&'a VersionVector>,
     /// The store has existed at least since this time.
     pub(super) existed_since: Timestamp,
 }
@@ -209,9 +215,15 @@ impl Turn {
         fetching: &mut BTreeMap<RunId, Fetch>,
         context: &AdmissionContext<'_>,
     ) {
+        if core::mem::take(&mut inbound.incoming.is_orphaned)
+            && self.discard_orphan(draft, &mut inbound.incoming, context.tombstones)
+        {
+            return self.finish_incoming(inbound);
+        }
         let facts = AdmissionFacts {
             was_skipped: context.quarantine.was_removed(&inbound.origin),
-            is_redelivered: context.receiver.is_redelivered(&inbound),
+            is_redelivered: context.receiver.is_redelivered(&inbound)
+                || is_covered(draft, &inbound.incoming, context.vector),
             is_loaded: draft.runs.contains_key(&inbound.incoming.run.run),
             own_version: version_of_expired_runs(draft, &inbound.incoming, context.existed_since)
                 .filter(|_| !matches!(inbound.origin, InboundOrigin::Requested(_))),
@@ -257,6 +269,24 @@ impl Turn {
         }
     }
 
+    /// Names a branch in the report whose beginning no store has. Returns whether nothing else is left of the task.
+    fn discard_orphan(&mut self, draft: &Draft<'_>, incoming: &mut Incoming, tombstones: &Tombstones) -> bool {
+        let (run, remote) = match &incoming.kind {
+            IncomingKind::History(history) => (incoming.run.run, &history.versions),
+            IncomingKind::Reference { versions, .. } => (incoming.run.run, versions),
+            IncomingKind::Activity { .. } | IncomingKind::Deletion { .. } => return true,
+        };
+        if !tombstones.has_expired_branch(&incoming.run, remote.last().version) {
+            let start = VersionHistory::new(VersionHistoryItem {
+                event_id: EventId::FIRST,
+                version: draft.namespace.failover_version,
+            });
+            let local = draft.runs.get(&run).map_or(start, |run| run.state.histories.current().versions.clone());
+            self.expired_branches.push((run, ExpiredBranch { remote: remote.clone(), local }));
+        }
+        incoming.strip_deleted_runs(false, |other, _| other == run)
+    }
+
     /// Tells the peers to remove their copies of a run that ends with an event of this cluster's present version, and that was
     /// removed here. Without a tombstone, nothing else would.
     fn remove_peers_copy(&mut self, inbound: &InboundTask, facts: &AdmissionFacts<'_>) {
@@ -276,6 +306,15 @@ impl Turn {
         let stored = draft.runs.get(&run.run).map(|run| &run.state);
         let remote = match &incoming.kind {
             IncomingKind::Deletion { removal: Some(removal), .. } if removal.is_expired => &removal.versions,
+            // Temporal does not say why it has removed a run.
+            IncomingKind::Deletion { removal: Some(removal), .. }
+                if draft.topology.is_of_temporal(removal.last().version)
+                    && stored.is_some_and(|it| {
+                        draft.topology.owner(it.last_write_version()) == Some(draft.topology.current_id())
+                    }) =>
+            {
+                &removal.versions
+            }
             IncomingKind::History(history) if stored.is_none() => &history.versions,
             IncomingKind::Reference { versions, .. } if stored.is_none() => versions,
             _ => return,
@@ -302,11 +341,6 @@ impl Turn {
         if !is_known && !planted(Defect::ExpiredBranchIsNotReported) {
             self.expired_branches.push((run.run, branch));
         }
-    }
-
-    /// Deletes a run in every cluster, because its close is lost ([`placement::is_close_lost`]).
-    fn delete_stale_copy(&mut self, run: RunId) {
-        self.deletions.push(Deletion { run, completed_task: None, removal: None, reason: RemovalReason::Deleted });
     }
 
     /// Decides one item of work, or records what must happen first.
@@ -344,7 +378,7 @@ impl Turn {
             Work::Incoming(inbound) => self.decide_incoming(draft, inbound),
             Work::FlushBuffer(run) => {
                 self.mode = mode;
-                flush_buffered_events(draft, run.run);
+                self.resync_tasks.extend(flush_buffered_events(draft, run.run));
                 schedules::temporal::suspend(draft, run.run);
                 self.work_to_retry.push(Work::FlushBuffer(run));
             }
@@ -366,15 +400,7 @@ impl Turn {
             Work::RevertStart(start) => self.revert_start(draft, start),
             // Outbound requests are checked after every turn.
             Work::CheckOutbound(_) | Work::CheckBuffer => {}
-            Work::Resync(run, to) if placement::is_close_lost(draft, run.run) => {
-                self.mode = mode;
-                self.delete_stale_copy(run.run);
-                self.stop = Some(StopReason::NeedsWrite(Work::Resync(run, to)));
-            }
-            Work::Resync(run, to) => {
-                placement::terminate_own_zombie(draft, run.run);
-                self.resync_run(draft, run, to, mode);
-            }
+            Work::Resync(run, to) => self.resync_run(draft, run, to, mode),
         }
     }
 
@@ -454,19 +480,7 @@ impl Turn {
             return;
         }
         match task.kind {
-            TaskKind::Transfer(TransferTask::Delete) => {
-                let run = draft.runs.get(&task.run.run).filter(|run| run.state.local.is_deleted);
-                let completed_task = Some((Category::Transfer, task.key)).filter(|_| run.is_none());
-                if run.is_some() || !draft.runs.contains_key(&task.run.run) {
-                    self.deletions.push(Deletion {
-                        run: task.run.run,
-                        completed_task,
-                        removal: None,
-                        reason: RemovalReason::Deleted,
-                    });
-                }
-                self.work_to_retry.push(Work::Task(task));
-            }
+            TaskKind::Transfer(TransferTask::Delete) => self.delete(draft, task),
             TaskKind::Transfer(TransferTask::Reapply) => self.reapply(draft, task),
             TaskKind::Transfer(TransferTask::Call) => {
                 lost_children::recheck(draft, task.run.run);
@@ -486,18 +500,7 @@ impl Turn {
                 // If this turn's write fails, the task must be dispatched again.
                 self.work_to_retry.push(Work::Task(task));
             }
-            TaskKind::Timer(_) => {
-                match due::fire(draft, &task) {
-                    TimerOutcome::Delete => self.deletions.push(Deletion {
-                        run: task.run.run,
-                        completed_task: Some((Category::Timer, task.key)),
-                        removal: None,
-                        reason: RemovalReason::Retention(task.key.id),
-                    }),
-                    TimerOutcome::Changed | TimerOutcome::Stale => self.fired_timers.push(task.key),
-                }
-                self.work_to_retry.push(Work::Task(task));
-            }
+            TaskKind::Timer(_) => self.fire_timer(draft, task),
             TaskKind::Replication(_)
             | TaskKind::Quarantined(_)
             | TaskKind::Diverged
@@ -506,6 +509,46 @@ impl Turn {
             | TaskKind::ExpiredBranch(_)
             | TaskKind::Visibility(_) => {}
         }
+    }
+
+    /// Replicates a caller's deletion. The run is erased at once only if no member is waited for.
+    fn delete(&mut self, draft: &mut Draft<'_>, task: Box<HistoryTask>) {
+        let run = task.run.run;
+        let erase = |completed_task| Deletion { run, completed_task, removal: None, reason: RemovalReason::Deleted };
+        match draft.runs.get(&run).map(|run| run.state.local.is_deleted) {
+            None => self.deletions.push(erase(Some((Category::Transfer, task.key)))),
+            Some(true) if draft.horizon == Horizon::Untracked => self.deletions.push(erase(None)),
+            Some(true) => {
+                retention::hide_deleted(draft, run);
+                self.resync_tasks.extend(whole_run::deletion_task(draft, run, None));
+            }
+            Some(false) => {}
+        }
+        self.work_to_retry.push(Work::Task(task));
+    }
+
+    fn fire_timer(&mut self, draft: &mut Draft<'_>, task: Box<HistoryTask>) {
+        let run = task.run.run;
+        match due::fire(draft, &task) {
+            TimerOutcome::Delete => {
+                let is_deleted = draft.runs[&run].state.local.hidden == Some(Hidden::Deleted);
+                let reason =
+                    if is_deleted { RemovalReason::DeletedEverywhere } else { RemovalReason::Retention(task.key.id) };
+                self.deletions.push(Deletion {
+                    run,
+                    completed_task: Some((Category::Timer, task.key)),
+                    removal: None,
+                    reason,
+                });
+            }
+            TimerOutcome::Changed | TimerOutcome::Stale => self.fired_timers.push(task.key),
+        }
+        if task.kind == TaskKind::Timer(TimerTask::RunTimeout)
+            && draft.runs.get(&run).is_some_and(|it| it.state.execution.is_zombie())
+        {
+            placement::abandon_if_stable(draft, run);
+        }
+        self.work_to_retry.push(Work::Task(task));
     }
 
     fn reapply(&mut self, draft: &mut Draft<'_>, task: Box<HistoryTask>) {
@@ -568,8 +611,6 @@ impl Turn {
                 if let removal @ Some(_) = receive::removal_of_reopened(draft, inbound.incoming.run.run) {
                     let (run, reason) = (inbound.incoming.run.run, RemovalReason::Peer(from));
                     self.deletions.push(Deletion { run, completed_task: None, removal, reason });
-                } else if let Some(run) = receive::find_stale_copy(draft, &inbound.incoming) {
-                    self.delete_stale_copy(run);
                 } else if self.is_relaying {
                     self.resync_tasks.extend(relay::tasks(draft, &inbound.incoming, from));
                 }
@@ -638,19 +679,33 @@ impl Turn {
 /// buffered behind that task under the version that the namespace had then, so that the new active cluster receives
 /// them. If the run has since received events of a later version, the events stay buffered until this cluster is active
 /// again.
-fn flush_buffered_events(draft: &mut Draft<'_>, run: RunId) {
+///
+/// Returns the tasks that send them unflushed, if a lost store had buffered them.
+fn flush_buffered_events(draft: &mut Draft<'_>, run: RunId) -> Vec<BacklogTask> {
     let is_still_active = draft.require_active().is_ok() && draft.namespace.replication_state.pause().is_none();
-    let may_flush = !is_still_active && !draft.is_recovering;
-    let Some(mut transition) = draft.transition(run).filter(|_| may_flush) else { return };
-    let Some(buffered_under) = failover::buffered_version(&transition.run.state) else { return };
-    if buffered_under < transition.run.state.last_write_version() {
-        return;
+    let Some(state) = draft.runs.get(&run).map(|run| &run.state).filter(|_| !is_still_active) else {
+        return Vec::new();
+    };
+    let Some(version) = failover::buffered_version(state).filter(|it| state.last_write_version() <= *it) else {
+        return Vec::new();
+    };
+    if !draft.may_write_under(version) || state.execution.is_zombie() {
+        return whole_run::buffer_tasks(draft, run);
     }
-    if transition.run.state.execution.is_zombie() {
-        return placement::terminate_own_zombie(draft, run);
-    }
-    transition.version = buffered_under;
+    let mut transition = draft.transition(run).expect("it was just read");
+    transition.version = version;
     failover::flush_on_demotion(&mut transition);
+    Vec::new()
+}
+
+/// Whether a recovering peer sends events that this shard has had. If their run is not here, it was erased, and the peer
+/// will find that out by the same vector.
+fn is_covered(draft: &Draft<'_>, incoming: &Incoming, vector: Option<&VersionVector>) -> bool {
+    let IncomingKind::History(history) = &incoming.kind else { return false };
+    let last = history.batches.last().and_then(|batch| batch.events().last()).filter(|_| incoming.is_from_recovery);
+    last.zip(vector).is_some_and(|(last, it)| {
+        it.covers(draft.topology, draft.key, (FailoverVersion(last.version), TaskId(last.task_id)))
+    })
 }
 
 /// The version under which this cluster is active, if a task's events are old enough for their run to have expired, and

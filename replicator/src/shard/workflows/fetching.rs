@@ -6,6 +6,7 @@ use alloc::{
     string::{String, ToString},
     vec::Vec,
 };
+use core::time::Duration;
 
 use proto::{
     meridian::replication::v1::HistoryExtension,
@@ -45,7 +46,7 @@ impl Shard {
         let Some(slot) = self.workflows.get_mut(workflow) else { return };
         let run = inbound.incoming.run.run;
         if slot.fetched.remove(&run) == Some(gap) {
-            return self.reject_inbound(now, inbound, "the peer does not have the events before it".into());
+            return self.reject_inbound(now, inbound, EVENTS_MISSING_AT_PEER.into());
         }
         self.begin_fetch(workflow, inbound, run, gap);
     }
@@ -117,7 +118,7 @@ impl Shard {
             Loaded::PeerHistory(history) => {
                 parse_fetched_history(&history).map(Some).map_err(|malformed| malformed.0.to_string())
             }
-            Loaded::Failed(problem) => Err(alloc::format!("the events before it cannot be fetched: {problem}")),
+            Loaded::Failed(problem) => Err(alloc::format!("{FETCH_FAILED}: {problem}")),
             _ => Err("an answer to another question".to_string()),
         };
         let Some(slot) = self.workflows.get_mut(workflow) else { return };
@@ -146,6 +147,10 @@ impl Shard {
         }
         for inbound in removal.into_iter().chain(waiting).rev() {
             slot.parked.push_front(Work::Incoming(Box::new(inbound)));
+        }
+        // A failed write may have put the older run's close back behind the task that asked for it.
+        if is_other_run && gap.0.is_some() {
+            prioritize(slot.parked.make_contiguous(), run);
         }
         match rejected {
             Some((inbound, _)) if is_obsolete => self.skip_inbound(now, &inbound),
@@ -193,7 +198,7 @@ impl Shard {
         let is_of_temporal = self.topology.is_temporal(task.stream.cluster)
             && self.topology.follows_removals_of_temporal(namespace.failover_version, incoming.version());
         let is_expired = is_unknown && namespace.retention <= now.since(incoming.written_at);
-        if !is_of_temporal && !is_expired || self.receiver.has_restored_peer() {
+        if !incoming.hides_run && (!is_of_temporal && !is_expired || self.receiver.has_restored_peer()) {
             return None;
         }
         let versions = match &incoming.kind {
@@ -218,17 +223,17 @@ impl Shard {
         }
     }
 
-    /// Rejects a task that cannot currently be applied, and quarantines it. An activity's state is not worth
-    /// quarantining: events record how the activity ends, and the active cluster sends its state again.
-    pub(super) fn reject_inbound(&mut self, now: Timestamp, inbound: InboundTask, reason: String) {
+    /// Rejects a task that cannot currently be applied, and quarantines it. An activity's state is dropped instead,
+    /// unless a retry can succeed: events record how the activity ends.
+    pub(super) fn reject_inbound(&mut self, now: Timestamp, mut inbound: InboundTask, reason: String) {
         // Temporal takes an acknowledgement for proof that a task is applied, and sends nothing again.
-        let is_from_temporal = self.topology.is_temporal(inbound.stream.cluster);
+        let is_retried = self.topology.is_temporal(inbound.stream.cluster) || reason.starts_with(FETCH_FAILED);
         match (&inbound.incoming.kind, &inbound.origin) {
             (_, InboundOrigin::Requested(id)) => self.storage.fail_request(*id, Failure::FailedPrecondition(reason)),
-            (IncomingKind::Activity { .. }, InboundOrigin::Streamed(_)) if is_from_temporal => {
+            (IncomingKind::Activity { .. }, InboundOrigin::Streamed(_)) if is_retried => {
                 self.quarantine_inbound(now, inbound, reason);
             }
-            (IncomingKind::Activity { .. }, InboundOrigin::Quarantined(key)) if is_from_temporal => {
+            (IncomingKind::Activity { .. }, InboundOrigin::Quarantined(key)) if is_retried => {
                 self.quarantine.set_reason(*key, reason);
             }
             (
@@ -242,6 +247,13 @@ impl Shard {
             }
             (IncomingKind::History(_) | IncomingKind::Reference { .. }, InboundOrigin::Streamed(_)) => {
                 self.quarantine_inbound(now, inbound, reason)
+            }
+            (_, InboundOrigin::Quarantined(_))
+                if [RUN_REMOVED_AT_PEER, EVENTS_MISSING_AT_PEER].contains(&&*reason)
+                    && ORPHAN_AGE <= now.since(inbound.incoming.written_at) =>
+            {
+                inbound.incoming.is_orphaned = true;
+                self.park_work(&inbound.incoming.run.workflow.clone(), Work::Incoming(Box::new(inbound)));
             }
             // The task stays in quarantine and is retried.
             (IncomingKind::History(_) | IncomingKind::Reference { .. }, InboundOrigin::Quarantined(key)) => {
@@ -304,3 +316,17 @@ fn parse_fetched_history(
 const RUN_REMOVED_AT_PEER: &str = "the peer no longer has the run";
 /// The quarantine reason of a newer run's task, while the removal of the run before it may be in flight.
 const CLOSE_AWAITED: &str = "it would terminate a run that a third cluster may have closed";
+
+/// How the quarantine reason begins if the peer has not responded.
+const FETCH_FAILED: &str = "the events before it cannot be fetched";
+
+/// The same if the peer has the run, but not that branch of it.
+const EVENTS_MISSING_AT_PEER: &str = "the peer does not have the events before it";
+
+/// Until a task is this old, the removal of its run or a third cluster's events may be in flight.
+const ORPHAN_AGE: Duration = Duration::from_secs(60);
+
+/// Moves the replication tasks of `run` to the front, in their order.
+fn prioritize(parked: &mut [Work], run: RunId) {
+    parked.sort_by_key(|work| !matches!(work, Work::Incoming(it) if it.incoming.run.run == run));
+}

@@ -34,10 +34,12 @@ impl Shard {
         let is_expired = matches!(deletion.reason, RemovalReason::Retention(_));
         let current = self.workflows.get(key).and_then(|slot| slot.current);
         let successor = current.filter(|current| is_expired && *current != deletion.run);
-        let was_current = deletion.reason == RemovalReason::Deleted && current == Some(deletion.run);
+        let was_current = matches!(deletion.reason, RemovalReason::Deleted | RemovalReason::DeletedEverywhere)
+            && current == Some(deletion.run);
         let current_task_id = run.filter(|_| was_current).map(|state| state.last_event_task_id);
         let versions = run.map(|state| state.histories.current().versions.clone());
-        let from_state = versions.map(|versions| Removal { versions, is_expired, successor, current_task_id });
+        let from_state =
+            versions.map(|versions| Removal { versions, is_expired, successor, current_task_id, is_hidden: false });
         let unsettled = run.filter(|_| is_expired).and_then(|state| self.unsettled_loss(state));
         self.delete_run_state(key, deletion.run, closed);
         if let Some(branch) = unsettled {
@@ -114,6 +116,7 @@ impl Shard {
         let added: Vec<_> = closed.tasks.iter().filter(|task| task.run.run == id).map(|task| task.key).collect();
         closed.tasks.retain(|task| task.run.run != id);
         closed.visibility.retain(|VisibilityWrite::Put(record)| record.run.run != id);
+        closed.hidden.retain(|(hidden, _)| hidden.run != id);
         let own_branches: Vec<_> = run.state.histories.all().iter().map(|history| history.branch.id).collect();
         closed.history.retain(|batch| !own_branches.contains(&batch.branch));
         closed.completed.extend(run.state.outstanding().filter(|(_, key)| !added.contains(key)));
@@ -193,6 +196,7 @@ impl Shard {
             RemovalReason::Deleted
             | RemovalReason::StaleCopy
             | RemovalReason::Peer(_)
+            | RemovalReason::DeletedEverywhere
             | RemovalReason::NamespaceRemoved => Vec::new(),
         };
         let ids = self.storage.task_ids().expect("only an owner decides");

@@ -20,6 +20,7 @@ use crate::{
         Shard,
         failover::{InboundStreams, WorkflowStreams},
         in_flight::InFlightWrite,
+        timers::{Timer, record_write_delay},
         work::Work,
     },
     stream::{survivor, tail},
@@ -83,16 +84,15 @@ impl Shard {
     /// Decides the work that is parked at a ready slot.
     fn take_turn(&mut self, now: Timestamp, key: &WorkflowKey, is_allowed: fn(&Work) -> bool) {
         let (namespace, is_relaying) = (&self.namespaces[&key.namespace], self.is_relaying(key.namespace));
+        let (horizon, version_floor) = (self.horizon(now, namespace), self.version_floor(namespace));
         let ids = self.storage.task_ids().expect("only an owner decides");
         let slot = self.workflows.get_mut(key).expect("work is parked at its slot");
         assert_eq!(slot.phase, Phase::Ready, "a workflow has at most one read or write in flight");
         let min_task_id = ids.peek();
-        let stored_current = slot.current;
         let mut current = slot.current;
         let mut runs = core::mem::take(&mut slot.runs);
         let (loaded_ranges, absent) = (core::mem::take(&mut slot.loaded_ranges), core::mem::take(&mut slot.absent));
         slot.needed_run = None;
-        let quarantined = self.quarantine.recent_runs(key);
         let mut turn = Turn::new(self.failover.may_wait_for_writer(now, key), is_relaying);
         let is_restored = self.store_incarnation.is_some_and(|incarnation| incarnation != StoreIncarnation::FIRST);
         let streams = InboundStreams::new(self.id, &self.topology, &self.receiver);
@@ -111,8 +111,11 @@ impl Shard {
             loaded_ranges: &loaded_ranges,
             absent: &absent,
             is_recovering: self.failover.may_lack_own_events(key.namespace),
+            version_floor,
+            horizon,
+            unsettled_runs: &Vec::from_iter(self.queues.reapplications_of(key).map(|task| task.run.run)),
             fetched_gaps: &slot.fetched,
-            quarantined: &quarantined,
+            quarantined: &self.quarantine.recent_runs(key),
             tombstoned_version: self.tombstones.highest_version(key),
             has_expired_tombstone: self.tombstones.has_expired_run(key),
             deleted_clock,
@@ -122,12 +125,13 @@ impl Shard {
             task_ids: ids,
             runs: &mut runs,
             current: &mut current,
-            stored_current,
+            stored_current: slot.current,
             replies: Vec::new(),
             reports: Vec::new(),
         };
         let (receiver, quarantine, tombstones) = (&self.receiver, &self.quarantine, &self.tombstones);
-        let context = AdmissionContext { receiver, quarantine, tombstones, existed_since: self.existed_since };
+        let vector = self.stability.vector(key.namespace);
+        let context = AdmissionContext { receiver, quarantine, tombstones, vector, existed_since: self.existed_since };
         turn.decide_parked(&mut draft, &mut slot.parked, &mut slot.fetching, &context, is_allowed);
         let stop = turn.stop.take();
         if let Some(StopReason::Rejected(inbound, reason)) = stop {
@@ -148,8 +152,7 @@ impl Shard {
             let current = current.and_then(|id| runs.get(&id)).map(|run| &run.state);
             turn.outbound = self.outbound.begin(now, may_send(&runs, &slot.parked, stop.as_ref()), current, namespace);
         }
-        slot.runs = runs;
-        slot.current = current;
+        (slot.runs, slot.current) = (runs, current);
         if matches!(stop, Some(StopReason::NeedsRead(..))) {
             slot.absent = absent;
         }
@@ -291,6 +294,10 @@ impl Shard {
         closed.tasks.extend(turn.resync_tasks.iter().map(|row| row.task.clone()));
         let withdrawn = closed.withdrawn.into_iter().map(|(run, event)| Output::Withdraw(run, event));
         let after_commit = withdrawn.chain(closed.notifications.into_iter().map(Output::Notify)).collect();
+        if closed.awaits_stability {
+            self.stability.demand(now, key.namespace, closed.hidden.iter().map(|(_, bytes)| *bytes));
+            self.timers.set_if_unset(Timer::StoreAcks, now + record_write_delay(self.id, self.namespaces.count()));
+        }
         // The shard record piggybacks on a write that happens anyway.
         let (shard_state, replicated) = match self.take_dirty_record(now) {
             Some((state, replicated)) => (Some(state), replicated),
@@ -304,6 +311,7 @@ impl Shard {
             completed: closed.completed,
             replicated,
             visibility: closed.visibility,
+            hidden: closed.hidden.into_iter().map(|(run, _)| run).collect(),
             shard_state,
             ..self.storage.new_transaction().expect("only an owner decides")
         };

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use prost::Message;
 use proto::meridian::persistence::v1 as wire;
 
-use crate::{version::VersionHistories, workflow::state::encoding::MalformedRun};
+use crate::{time::Timestamp, version::VersionHistories, workflow::state::encoding::MalformedRun};
 
 /// The checksums of a stored run. They are equal in clusters that hold the same data, regardless of the order of
 /// arrival.
@@ -25,6 +25,10 @@ pub struct Summary {
     pub branches: Vec<(String, u64)>,
     /// Index of the current branch in `branches`.
     pub current: usize,
+    /// When the run closed.
+    pub close_time: Option<Timestamp>,
+    /// Whether it waits for its erasure. In this alone, equal clusters may differ.
+    pub is_hidden: bool,
 }
 
 impl Summary {
@@ -45,6 +49,8 @@ impl Summary {
         Ok(Self {
             state_digest: record.digest,
             phase: record.phase,
+            close_time: record.close.as_ref().map(|close| Timestamp(close.time)),
+            is_hidden: record.hidden != 0,
             // The record of an open run has no status.
             status: record.close.map_or(1, |close| close.status),
             current: branches.iter().position(|(versions, _)| *versions == current).unwrap_or_default(),

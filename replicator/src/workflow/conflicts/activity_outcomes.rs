@@ -29,6 +29,10 @@ pub(crate) fn reapply(draft: &mut Draft<'_>, run: RunId, events: &[&HistoryEvent
         };
         *started = 0;
         failover::on_version_change(&mut transition);
+        // The outcome is not that of an attempt which has started here since.
+        if let Some(activity) = transition.run.state.activities.table.get_mut(&scheduled) {
+            activity.started.take_if(|start| event.version < start.version.0);
+        }
         transition.end_activity(scheduled, Some(&identity), closing);
         is_changed = true;
     }

@@ -67,7 +67,12 @@ impl MutableState {
         self.buffer_task(self.local.peer_events.iter().chain(own).cloned().collect(), now, Some(to))
     }
 
-    fn buffer_task(&self, events: Vec<HistoryEvent>, now: Timestamp, to: Option<ClusterId>) -> Option<ReplicationTask> {
+    pub(crate) fn buffer_task(
+        &self,
+        events: Vec<HistoryEvent>,
+        now: Timestamp,
+        to: Option<ClusterId>,
+    ) -> Option<ReplicationTask> {
         let sync = SyncActivityTaskAttributes {
             version: events.last()?.version,
             namespace_id: self.run.workflow.namespace.to_string(),
@@ -172,6 +177,12 @@ pub(crate) fn deliver(draft: &mut Draft<'_>) -> bool {
         failover::on_version_change(&mut transition);
         match is_signal {
             true => transition.record_or_buffer(attributes, meta),
+            false
+                if matches!(attributes, Attributes::WorkflowExecutionPausedEventAttributes(_))
+                    && transition.run.state.pause().is_none() =>
+            {
+                request::record_pause(&mut transition, attributes, meta)
+            }
             false => transition.record_if_valid(event.event_time.map(Timestamp::from), attributes, meta),
         }
     }

@@ -1,5 +1,8 @@
 //! The logical clock that orders the runs of a workflow.
 
+use proto::temporal::api::history::v1::history_event::Attributes;
+
+use super::reapplied;
 use crate::{history::HistoryBatch, ids::TaskId, task::Removal, version::FailoverVersion, workflow::MutableState};
 
 /// A run's logical clock: the version of its last event, then that event's task id.
@@ -17,9 +20,16 @@ pub struct RunClock {
 }
 
 impl RunClock {
+    /// The exception: a zombie that the active cluster terminates must not overtake the run to which it has lost. It is a
+    /// zombie in every member by then.
+    const ABANDONED: Self = Self { version: FailoverVersion::EMPTY, task: TaskId(0) };
+
     /// The clock of a run's current branch.
     #[must_use]
     pub fn from_state(state: &MutableState) -> Self {
+        if state.execution.close().is_some_and(|close| close.abandoned) {
+            return Self::ABANDONED;
+        }
         Self { version: state.last_write_version(), task: state.last_event_task_id }
     }
 
@@ -39,6 +49,12 @@ impl RunClock {
     /// The clock of a run whose current branch ends with this batch.
     #[must_use]
     pub fn after_batch(batch: &HistoryBatch) -> Self {
+        if let Some(Attributes::WorkflowExecutionTerminatedEventAttributes(end)) =
+            batch.events().last().and_then(|it| it.attributes.as_ref())
+            && reapplied::is_abandonment(end)
+        {
+            return Self::ABANDONED;
+        }
         let task = batch.events().last().map_or(0, |event| event.task_id);
         Self { version: batch.version(), task: TaskId(task) }
     }

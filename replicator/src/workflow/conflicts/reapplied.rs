@@ -11,7 +11,8 @@ use prost::Message;
 use proto::{
     meridian::persistence::v1 as wire,
     temporal::api::{
-        enums::v1::UpdateAdmittedEventOrigin, history::v1::WorkflowExecutionUpdateAdmittedEventAttributes,
+        enums::v1::UpdateAdmittedEventOrigin,
+        history::v1::{WorkflowExecutionTerminatedEventAttributes, WorkflowExecutionUpdateAdmittedEventAttributes},
     },
 };
 
@@ -218,6 +219,25 @@ pub fn reapplied_attributes(attributes: Attributes) -> Attributes {
         other => other,
     }
 }
+
+/// Whether a termination says that its run has lost to another.
+#[must_use]
+pub fn is_loss(end: &WorkflowExecutionTerminatedEventAttributes) -> bool {
+    end.identity == SERVER && [LOST_REASON, ABANDONED_REASON].contains(&&*end.reason)
+}
+
+/// Whether the active cluster wrote a termination in place of the zombie's writer.
+#[must_use]
+pub fn is_abandonment(end: &WorkflowExecutionTerminatedEventAttributes) -> bool {
+    end.identity == SERVER && [ABANDONED_REASON, CLOSE_LOST_REASON].contains(&&*end.reason)
+}
+
+/// Termination reason for a zombie whose writer is gone.
+pub const ABANDONED_REASON: &str =
+    "lost to another run of the workflow: the cluster that wrote it was restored or removed";
+
+/// The same if the current run descends from it.
+pub const CLOSE_LOST_REASON: &str = "another run has continued it, and its close was lost with a store";
 
 /// Termination reason for a run that lost to another run. Every cluster recognises this text.
 pub const LOST_REASON: &str = "lost to another run of the workflow: its namespace was active in two clusters";

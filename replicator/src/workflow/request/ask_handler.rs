@@ -15,7 +15,7 @@ pub(super) fn handle(draft: &mut Draft<'_>, request: &Request, body: &AskHandler
     let done = Ok(Handled::Replied(Response::Done));
     let Some(id) = find_handler(draft, request, body) else {
         // A handler that an operator has deleted is not started again.
-        let is_deleted = draft.deleted_clock.is_some() || draft.runs.values().any(|run| run.state.local.is_deleted);
+        let is_deleted = draft.deleted_clock.is_some() || draft.runs.values().any(|run| !run.state.is_visible());
         return if is_deleted { done } else { Err(find::missing(request)) };
     };
     let run = draft.runs.get_mut(&id).expect("the run was just found");

@@ -10,7 +10,7 @@ use crate::{
 };
 
 pub(super) fn handle(draft: &Draft<'_>, request: &Request) -> Result<Response, Failure> {
-    let id = find::run(draft, request)?;
+    let id = find::stored_run(draft, request)?;
     let state = &draft.runs[&id].state;
     // A zombie has not necessarily lost, but it is not the current run.
     let current = draft.current.filter(|_| state.execution.is_zombie());
@@ -29,7 +29,7 @@ pub(super) fn handle(draft: &Draft<'_>, request: &Request) -> Result<Response, F
 
 /// The outcome of each input: as this cluster decided it, or as the workflow's current run shows it.
 pub(super) fn input_outcomes(draft: &Draft<'_>, request: &Request, inputs: &[Input]) -> Result<Response, Failure> {
-    let id = find::run(draft, request)?;
+    let id = find::stored_run(draft, request)?;
     let MutableState { local, lineage, histories, .. } = &draft.runs[&id].state;
     // The caller does not know which events a reset run shares with its base run.
     let with_writer = |Input { origin, request_id }: &Input| {

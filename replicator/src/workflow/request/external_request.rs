@@ -113,7 +113,7 @@ fn may_restart(draft: &Draft<'_>, from: &Sender) -> bool {
     if let Some(run) = current_child(draft, from) {
         return draft.runs[&run].state.execution.close().is_none_or(|close| !close.lost && close.next_run.is_none());
     }
-    let is_deleted = draft.tombstoned_version.is_some() || draft.runs.values().any(|run| run.state.local.is_deleted);
+    let is_deleted = draft.tombstoned_version.is_some() || draft.runs.values().any(|run| !run.state.is_visible());
     // An earlier child may have had the same id. A run that started later has superseded the lost one.
     let is_superseded = |run: RunId| from.version < draft.runs[&run].state.execution.start.version.0;
     !is_deleted && !draft.resolve(None).is_some_and(is_superseded)

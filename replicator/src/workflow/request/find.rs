@@ -21,6 +21,11 @@ pub(in crate::workflow) fn run(draft: &Draft<'_>, request: &Request) -> Result<R
     draft.resolve(request.run).ok_or_else(|| missing(request))
 }
 
+/// Like `run`, but a hidden run is found by its id. For peers and for the conflict report.
+pub(super) fn stored_run(draft: &Draft<'_>, request: &Request) -> Result<RunId, Failure> {
+    request.run.filter(|run| draft.runs.contains_key(run)).map_or_else(|| run(draft, request), Ok)
+}
+
 /// Like `run`, but the run must be open.
 pub(in crate::workflow) fn open_run(draft: &Draft<'_>, request: &Request) -> Result<RunId, Failure> {
     let run = run(draft, request)?;

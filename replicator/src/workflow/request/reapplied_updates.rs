@@ -59,7 +59,7 @@ fn call(update: &UpdateRequest) -> Option<(&str, Option<&Payloads>)> {
 }
 
 fn was_reapplied(draft: &Draft<'_>, run: &Run, update: &UpdateRequest) -> Result<bool, Need> {
-    if run.state.reapplied.table.is_empty() || run.state.is_open() || run.state.local.is_deleted {
+    if run.state.reapplied.table.is_empty() || run.state.is_open() || !run.state.is_visible() {
         return Ok(false);
     }
     let range = reset::required_range(run);

@@ -85,7 +85,7 @@ fn lost_branch(state: &MutableState, version: FailoverVersion) -> Option<EventRa
 /// A run, unless it was removed after its retention. A deleted run also counts as gone, though it may still be stored.
 fn retained_run<'a>(draft: &'a Draft<'_>, id: RunId) -> Result<Option<&'a Run>, Obstacle> {
     match draft.runs.get(&id) {
-        Some(run) => Ok((!run.state.local.is_deleted).then_some(run)),
+        Some(run) => Ok(run.state.is_visible().then_some(run)),
         None if draft.absent.contains(&id) => Ok(None),
         None => Err(Obstacle::Needs(Need::Run(id))),
     }

@@ -12,7 +12,7 @@ use super::find;
 use crate::{
     history::event::{Attributes, EventType, HistoryEvent},
     ids::EventId,
-    io::{Failure, Request, Response, RunView},
+    io::{Call, Failure, Request, Response, RunView},
     time::{Timestamp, proto_duration},
     workflow::{
         MutableState,
@@ -23,7 +23,11 @@ use crate::{
 };
 
 pub(super) fn handle(draft: &Draft<'_>, request: &Request) -> Result<Response, Failure> {
-    let run = find::run(draft, request)?;
+    let run = if request.call == Call::UnconfirmedView {
+        find::stored_run(draft, request)
+    } else {
+        find::run(draft, request)
+    }?;
     Ok(Response::View(Box::new(view(&draft.runs[&run].state))))
 }
 

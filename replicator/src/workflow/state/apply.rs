@@ -127,7 +127,7 @@ impl MutableState {
                 }
                 let ended = self.close_run(at, Status::Terminated, "");
                 if let Phase::Closed(close) = &mut self.execution.phase {
-                    close.lost = a.identity == SERVER && a.reason == reapplied::LOST_REASON;
+                    (close.lost, close.abandoned) = (reapplied::is_loss(a), reapplied::is_abandonment(a));
                 }
                 ended
             }
@@ -263,7 +263,7 @@ impl MutableState {
     /// Whether this event closed the run and no other run continues it.
     fn closes_chain(&self, closed: &Attributes) -> bool {
         let is_continued = matches!(closed, Attributes::WorkflowExecutionTerminatedEventAttributes(a)
-            if a.identity == SERVER && a.reason == reapplied::CONTINUED_REMOTELY_REASON);
+            if a.identity == SERVER && [reapplied::CONTINUED_REMOTELY_REASON, reapplied::CLOSE_LOST_REASON].contains(&&*a.reason));
         !is_continued
             && self.closed_without_replacement(closed)
             && self.execution.close().is_some_and(|close| close.next_run.is_none())

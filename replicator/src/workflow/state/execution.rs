@@ -113,6 +113,8 @@ pub struct Close {
     pub delete_after: Timestamp,
     /// Whether the run was terminated because it lost to another run of its workflow.
     pub lost: bool,
+    /// Whether the active cluster terminated it as a zombie whose writer was gone. That does not advance its clock.
+    pub abandoned: bool,
 }
 
 impl Close {
@@ -164,6 +166,7 @@ impl Execution {
             next_run,
             delete_after: Timestamp::MAX,
             lost: false,
+            abandoned: false,
         });
         Ok(())
     }

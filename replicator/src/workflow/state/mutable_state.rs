@@ -107,8 +107,14 @@ pub struct Local {
     pub digest: u64,
     /// The run created by the latest reset of this run.
     pub reset_run: Option<RunId>,
-    /// Whether a caller deleted the run. It is hidden from callers until a task removes it.
+    /// Whether a caller deleted the run. It is hidden from callers at once, and a task replicates that.
     pub is_deleted: bool,
+    /// Why callers no longer see the run, if it waits for its erasure.
+    pub hidden: Option<Hidden>,
+    /// The shard's next task id after the run last got events, was deleted or became a zombie.
+    pub changed_below: TaskId,
+    /// For a zombie: when to check next whether its writer can still terminate it.
+    pub zombie_check: Option<Timestamp>,
     /// The last event that a peer had when it deleted the run, if the run had progressed further here.
     pub survived_deletion: Option<VersionHistoryItem>,
     /// The shard's next task id when this cluster first wrote the run. Zero if unknown, or if the run won over an older
@@ -120,6 +126,15 @@ pub struct Local {
     pub sticky: Option<Sticky>,
     /// The activities that were pending when the run closed, as shown to operators at that time.
     pub abandoned_activities: Vec<proto::temporal::api::workflow::v1::PendingActivityInfo>,
+}
+
+/// Why a run is hidden. It does not exist for callers, and is an ordinary run for replication. The numbers are stored.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Hidden {
+    /// Its retention has expired, by this cluster's clock.
+    Expired = 1,
+    /// A caller of any cluster has deleted it.
+    Deleted = 2,
 }
 
 /// The sticky queue of a worker that has the run cached.
@@ -173,6 +188,12 @@ impl MutableState {
     #[must_use]
     pub fn is_open(&self) -> bool {
         self.execution.is_open()
+    }
+
+    /// Whether the run exists for callers.
+    #[must_use]
+    pub fn is_visible(&self) -> bool {
+        !self.local.is_deleted && self.local.hidden.is_none()
     }
 
     /// Version and task id of the event that created the run: its first event, or its reset.

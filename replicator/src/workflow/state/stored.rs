@@ -39,6 +39,7 @@ use crate::{
         external::pending::PendingExternals,
         messages::{signal::Signals, update::Updates},
         nexus::{Callbacks, Operations},
+        state::mutable_state::Hidden,
         tasks::{
             outstanding::{OutstandingTasks, WorkflowTaskRef},
             timer::Timers,
@@ -103,6 +104,9 @@ impl MutableState {
             reset_request_id: self.reset_request_id.clone(),
             reset_run: local.reset_run.map_or_else(Bytes::new, |run| Bytes::copy_from_slice(run.as_bytes())),
             is_deleted: local.is_deleted,
+            hidden: local.hidden.map_or(0, |why| why as i32),
+            changed_below: local.changed_below.0,
+            zombie_check: local.zombie_check.unwrap_or_default().0,
             survived_event: local.survived_deletion.map_or(0, |last| last.event_id.0),
             survived_version: local.survived_deletion.map_or(0, |last| last.version.0),
             born: local.first_write_task_id.0,
@@ -214,6 +218,9 @@ impl MutableState {
                 digest: record.digest,
                 reset_run: run_id(&record.reset_run),
                 is_deleted: record.is_deleted,
+                hidden: [Hidden::Expired, Hidden::Deleted].into_iter().find(|why| *why as i32 == record.hidden),
+                changed_below: TaskId(record.changed_below),
+                zombie_check: (record.zombie_check != 0).then_some(Timestamp(record.zombie_check)),
                 survived_deletion: optional_history_item(record.survived_event, record.survived_version),
                 first_write_task_id: TaskId(record.born),
                 close_replication_task_id: TaskId(record.told),
@@ -276,6 +283,7 @@ fn close_to_wire(close: &Close) -> wire::Close {
         next_run: close.next_run.map_or_else(Bytes::new, |run| Bytes::copy_from_slice(run.as_bytes())),
         delete_after: close.delete_after.0,
         lost: close.lost,
+        abandoned: close.abandoned,
     }
 }
 
@@ -293,6 +301,7 @@ fn close_from_wire(close: &wire::Close) -> Result<Close, MalformedRun> {
         next_run,
         delete_after: Timestamp(close.delete_after),
         lost: close.lost,
+        abandoned: close.abandoned,
     })
 }
 

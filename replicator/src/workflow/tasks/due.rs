@@ -14,20 +14,18 @@ use proto::temporal::api::{
     },
 };
 
+use super::retention;
 use crate::{
-    defects::{Defect, planted},
     history::event::Attributes,
     ids::{EventId, RunId},
     task::{HistoryTask, TaskKind, TimerTask},
-    time::Timestamp,
     workflow::{
-        EventMeta, MutableState,
+        EventMeta,
         activities::activity::Activity,
         chains::succession,
         conflicts::failover,
         failure, request,
         retry::Decision,
-        state::execution::Phase,
         transaction::draft::{Draft, Transition},
         workflow_tasks::{task_failure, workflow_task::WorkflowTask},
     },
@@ -48,8 +46,7 @@ pub enum TimerOutcome {
 pub fn fire(draft: &mut Draft<'_>, task: &HistoryTask) -> TimerOutcome {
     let run = task.run.run;
     let TaskKind::Timer(timer) = task.kind else { return TimerOutcome::Stale };
-    let (now, retention) = (draft.now, draft.namespace.retention);
-    let is_active = draft.require_active_for(run).is_ok();
+
     let Some(entry) = draft.runs.get_mut(&run) else { return TimerOutcome::Stale };
     // The task is no longer in a queue.
     let was_outstanding = entry.state.forget_task(task);
@@ -58,7 +55,7 @@ pub fn fire(draft: &mut Draft<'_>, task: &HistoryTask) -> TimerOutcome {
         return TimerOutcome::Changed;
     }
     if let TimerTask::Retention = timer {
-        return check_retention(&mut entry.state, now, retention, is_active);
+        return if retention::expire(draft, run) { TimerOutcome::Delete } else { TimerOutcome::Stale };
     }
     if !entry.state.execution.is_running() {
         return TimerOutcome::Stale;
@@ -147,36 +144,6 @@ fn is_attempt_lost(draft: &Draft<'_>, activity: &Activity) -> bool {
         && cluster.is_some_and(|cluster| {
             !draft.peers.is_quiesced(cluster, draft.namespace) && !draft.peers.is_connected(cluster)
         })
-}
-
-/// The retention timer fired: delete the run, or postpone its deletion.
-fn check_retention(state: &mut MutableState, now: Timestamp, retention: Duration, is_active: bool) -> TimerOutcome {
-    let is_recent = state.execution.close().is_some_and(|close| now < close.time + STANDBY_GRACE_PERIOD);
-    let has_pending_calls = state.pending_externals.needing_call().next().is_some() || state.callbacks.blocks_removal();
-    // A standby that lacks the winner knows only from the close that the run has lost. If its removal reached the active
-    // cluster before the run, the inputs would be dropped there.
-    let has_lost_elsewhere =
-        !is_active && state.local.suppressed_by.is_none() && state.execution.close().is_some_and(|close| close.lost);
-    let is_unsettled = (has_lost_elsewhere || state.local.pending_reapplications.has_pending(&state.histories))
-        && !planted(Defect::RetentionOvertakesReapplication);
-    let must_retain = (is_active || is_recent) && (has_pending_calls || is_unsettled)
-        || state.local.outstanding.archive.is_some() && !planted(Defect::RetentionOvertakesArchival);
-    let resolved = state.local.conflict_resolved_at;
-    match &mut state.execution.phase {
-        // The retention period was increased after the run closed.
-        Phase::Closed(close) if close.delete_after <= now && now < close.retention_end(resolved, retention) => {
-            close.delete_after = close.retention_end(resolved, retention);
-            TimerOutcome::Stale
-        }
-        // The run still has to notify its parent, close a child, deliver a callback or have its losing inputs reapplied,
-        // or it has not been archived yet.
-        Phase::Closed(close) if close.delete_after <= now && must_retain => {
-            close.delete_after = now + DELETION_RETRY_INTERVAL;
-            TimerOutcome::Stale
-        }
-        Phase::Closed(close) if close.delete_after <= now => TimerOutcome::Delete,
-        _ => TimerOutcome::Stale,
-    }
 }
 
 fn time_out_workflow_task(
@@ -281,12 +248,6 @@ fn close_timed_out(transition: &mut Transition<'_>, retry_state: RetryState, new
     let attributes = WorkflowExecutionTimedOutEventAttributes { retry_state: retry_state.into(), new_execution_run_id };
     transition.record(Attributes::WorkflowExecutionTimedOutEventAttributes(attributes));
 }
-
-/// How much longer a run is retained each time its deletion is postponed for a pending call.
-const DELETION_RETRY_INTERVAL: Duration = Duration::from_secs(60);
-/// A standby does not learn whether a parent or child was notified, or that a callback failed. Instead it retains the
-/// run for this long after the close.
-const STANDBY_GRACE_PERIOD: Duration = Duration::from_secs(120);
 
 /// The failure of an attempt that is retried after a failover.
 const LOST_ATTEMPT: &str = "the cluster that started this attempt was lost";

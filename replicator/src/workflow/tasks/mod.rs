@@ -3,6 +3,7 @@
 pub mod dispatch;
 pub mod due;
 pub mod outstanding;
+pub mod retention;
 pub mod task_generation;
 pub mod timer;
 mod tracking;

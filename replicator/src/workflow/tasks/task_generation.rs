@@ -244,6 +244,8 @@ impl TaskGenerator<'_> {
         let wake = temporal::wake_time(state);
         let backoff = backoff.or_else(|| DesiredTask::timer(wake?, start.version, TimerTask::WorkflowBackoff));
         let run_timeout = at(state.run_expiration(), TimerTask::RunTimeout);
+        let run_timeout =
+            run_timeout.or_else(|| DesiredTask::timer(state.local.zombie_check?, start.version, TimerTask::RunTimeout));
         let execution_timeout = at(state.execution_expiration(), TimerTask::ExecutionTimeout);
         let activity =
             state.activities.table.earliest().filter(|(time, _)| running && state.is_before_expiration(*time));
@@ -273,7 +275,7 @@ impl TaskGenerator<'_> {
         self.reconcile_timer(&mut outstanding.run_timeout, run_timeout, false);
         self.reconcile_timer(&mut outstanding.execution_timeout, execution_timeout, false);
         self.reconcile_timer(&mut outstanding.retention, retention, false);
-        if close.is_none() {
+        if close.is_none() || state.local.hidden.is_some() {
             self.reconcile_timer(&mut outstanding.archive, None, false);
         }
     }
@@ -313,6 +315,10 @@ impl TaskGenerator<'_> {
             let kind = TaskKind::Transfer(TransferTask::Delete);
             let version = state.histories.current().versions.last().version;
             *slot = Some(self.add(DesiredTask { fire_time: Timestamp::ZERO, version, kind }));
+        } else if !state.local.is_deleted
+            && let Some(key) = slot.take()
+        {
+            self.complete(Category::Transfer, key);
         }
     }
 

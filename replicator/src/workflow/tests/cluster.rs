@@ -116,6 +116,9 @@ impl Cluster {
             has_expired_tombstone: false,
             deleted_clock: None,
             deleted_run: None,
+            version_floor: Some(Default::default()),
+            horizon: crate::stability::Horizon::Untracked,
+            unsettled_runs: &[],
             now: self.now,
             entropy: &mut self.entropy,
             task_ids: &mut self.task_ids,
@@ -518,6 +521,7 @@ fn announced() -> AnnouncedFeatures {
 pub(super) fn namespace() -> Namespace {
     Namespace {
         resumed_in: None,
+        version_floor: Default::default(),
         sync_replica: None,
         next_sync_replica: None,
         kept_until: None,

@@ -74,6 +74,7 @@ fn phase(word: &str, time: &crate::time::Timestamp) -> Phase {
             next_run: None,
             delete_after: crate::time::Timestamp::MAX,
             lost: false,
+            abandoned: false,
         }),
     }
 }

@@ -46,6 +46,10 @@ pub struct ClosedDraft {
     pub completed: Vec<(Category, TaskKey)>,
     /// Visibility records that change.
     pub visibility: Vec<VisibilityWrite>,
+    /// Runs that are hidden, with the sizes of their histories.
+    pub hidden: Vec<(RunKey, u64)>,
+    /// Whether a run waits until it is causally stable.
+    pub awaits_stability: bool,
     /// Notifications for the runs that changed.
     pub notifications: Vec<Notification>,
     /// Workflow and activity tasks that are waiting for a worker but are no longer needed. They are withdrawn before
@@ -123,7 +127,7 @@ impl Draft<'_> {
     /// Finalise a run: flush buffered events, schedule a workflow task if needed, close the open batch, and set the
     /// deletion time.
     fn finish(&mut self, id: RunId) {
-        let retention = self.namespace.retention;
+        let (now, retention) = (self.now, self.namespace.retention);
         // A history file may be older than the retention period, which therefore counts from its import.
         let is_imported = self.runs[&id].state.last_event_task_id.0 < 0;
         let loaded_at =
@@ -146,11 +150,15 @@ impl Draft<'_> {
         }
         let run = transition.run;
         run.changes.finish_batch();
+        run.schedule_zombie_check(now);
         if let Phase::Closed(close) = &mut run.state.execution.phase
             && close.delete_after == Timestamp::MAX
         {
             close.delete_after = close.retention_end(run.state.local.conflict_resolved_at.max(loaded_at), retention);
             run.changes.archive_at = archive_at;
+            if run.state.local.hidden.is_some() {
+                (close.delete_after, run.changes.archive_at) = (now, None);
+            }
             run.changes.changed = true;
         }
         // Replicated events may have completed what callers are waiting for.
@@ -275,6 +283,10 @@ impl ClosedDraft {
             state.local.close_replication_task_id =
                 close_task.map_or(state.local.close_replication_task_id, |task| task.key.id);
         }
+        if changes.is_destabilized || !changes.batches.is_empty() || !changes.backfill.is_empty() {
+            state.local.changed_below = ids.peek();
+        }
+        self.awaits_stability |= changes.awaits_stability;
         self.tasks.extend(diff.added);
         self.completed.extend(diff.completed);
         self.withdrawn.extend(diff.withdrawn.into_iter().map(|scheduled| (state.run.clone(), scheduled)));
@@ -285,17 +297,23 @@ impl ClosedDraft {
         let change = put_run(state, changes.created);
         run.row_sizes.update(&change);
         self.runs.push(RunWrite { run: state.run.clone(), expected, change });
-        let pauses_changed = core::mem::take(&mut state.activities.pauses_changed);
-        let has_visibility_changes =
-            changes.batches.first().is_some_and(|batch| state.has_visibility_changes_since(batch.first()));
-        if changes.created || changes.visibility_changed || pauses_changed || has_visibility_changes {
-            self.visibility.push(state.visibility());
-        }
+        self.write_visibility(state, &changes);
         self.notifications.push(Notification {
             run: state.run.clone(),
             next_event_id: state.next_event_id(),
             is_open: state.is_open(),
         });
+    }
+
+    fn write_visibility(&mut self, state: &mut MutableState, changes: &Changes) {
+        let pauses_changed = core::mem::take(&mut state.activities.pauses_changed);
+        let has_changes =
+            changes.batches.first().is_some_and(|batch| state.has_visibility_changes_since(batch.first()));
+        if state.local.hidden.is_some() {
+            self.hidden.extend(changes.is_hidden.then(|| (state.run.clone(), state.local.history_size.unsigned_abs())));
+        } else if changes.created || changes.visibility_changed || pauses_changed || has_changes {
+            self.visibility.push(state.visibility());
+        }
     }
 
     /// Add a replication task for the signals that were buffered since the last one.

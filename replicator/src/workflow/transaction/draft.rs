@@ -26,6 +26,7 @@ use crate::{
     nexus::Endpoints,
     queue::Backlogs,
     routing::Routing,
+    stability::Horizon,
     task::HistoryTask,
     time::Timestamp,
     version::{AnnouncedFeatures, Base, ClusterName, FailoverVersion, Feature, Gap, TemporalServer, Topology},
@@ -74,6 +75,12 @@ pub struct Draft<'a> {
     /// Whether the store was restored from a backup and lacks its latest state. If so, nothing may be written under a
     /// previously used version.
     pub is_recovering: bool,
+    /// The lowest version under which this store may write; `None` while it is restored and does not know yet.
+    pub version_floor: Option<FailoverVersion>,
+    /// Which runs may be erased.
+    pub horizon: Horizon,
+    /// The runs of the workflow that have a reapplication task, as far as the shard holds those tasks.
+    pub unsettled_runs: &'a [RunId],
     /// By run, the gap most recently fetched from a peer, until the fetched events have closed it.
     pub fetched_gaps: &'a BTreeMap<RunId, Gap>,
     /// Runs with quarantined tasks that may be applied at any moment.
@@ -227,6 +234,12 @@ pub struct Changes {
     pub needs_redispatch: bool,
     /// Whether the run won over an older run that another cluster has open and must terminate.
     pub is_winner: bool,
+    /// Whether the run was hidden from callers.
+    pub is_hidden: bool,
+    /// Whether it waits until it is causally stable.
+    pub awaits_stability: bool,
+    /// Whether it got a change without events that must become stable.
+    pub is_destabilized: bool,
 }
 
 /// The shard's sequence of task ids.
@@ -419,6 +432,13 @@ impl Draft<'_> {
         Err(self.not_active(owner.map_or_else(String::new, |name| name.as_str().into())))
     }
 
+    /// Whether this store may add events under a version, even if another cluster is active by now. It may not if a lost
+    /// store had that version: a peer may have other events with the same ids.
+    #[must_use]
+    pub fn may_write_under(&self, version: FailoverVersion) -> bool {
+        self.topology.is_mine(version) && self.version_floor.is_some_and(|floor| floor <= version)
+    }
+
     /// Whether this shard has everything that was written under a failover version, and will ever receive.
     #[must_use]
     pub fn has_all_writes_of(&self, version: FailoverVersion) -> bool {
@@ -476,10 +496,10 @@ impl Draft<'_> {
         })
     }
 
-    /// The given run, or else the current run, unless it was deleted.
+    /// The given run, or else the current run, unless it is hidden.
     #[must_use]
     pub fn resolve(&self, run: Option<RunId>) -> Option<RunId> {
-        let exists = |run: &RunId| self.runs.get(run).is_some_and(|run| !run.state.local.is_deleted);
+        let exists = |run: &RunId| self.runs.get(run).is_some_and(|run| run.state.is_visible());
         run.or(*self.current).filter(exists)
     }
 }

@@ -12,6 +12,13 @@ use crate::{
 /// An event for metrics and logs. None needs a response.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Report {
+    /// Too many hidden runs have waited for a member, or for too long. They are erased without it.
+    MemberEvicted {
+        /// The namespace.
+        namespace: NamespaceId,
+        /// The member.
+        cluster: ClusterId,
+    },
     /// The shard is ready to process requests.
     Ready {
         /// Its range.

@@ -43,6 +43,8 @@ pub struct Transaction {
     pub replicated: Option<TaskId>,
     /// Visibility records that change.
     pub visibility: Vec<VisibilityWrite>,
+    /// Runs whose visibility record is deleted, although they stay. Each is also put by `runs`.
+    pub hidden: Vec<RunKey>,
     /// The shard's own record, if it changes.
     pub shard_state: Option<Bytes>,
 }
@@ -62,6 +64,7 @@ impl Transaction {
             completed: Vec::new(),
             replicated: None,
             visibility: Vec::new(),
+            hidden: Vec::new(),
             shard_state: None,
         }
     }

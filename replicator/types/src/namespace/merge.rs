@@ -216,6 +216,7 @@ fn parse(task: &NamespaceTaskAttributes) -> Result<Namespace, Refusal> {
         failover_version: FailoverVersion(task.failover_version),
         failover_history: parse_failover_history(&task.failover_history),
         resumed_in: None,
+        version_floor: Default::default(),
         sync_replica: None,
         next_sync_replica: None,
         kept_until: None,

@@ -53,6 +53,8 @@ pub struct Namespace {
     /// The store incarnation in which this cluster last resumed the namespace after a restore, having asked the other
     /// clusters ([`super::recovery`]). Local to the cluster.
     pub resumed_in: Option<StoreIncarnation>,
+    /// The lost store may have written under any lower version, so this one never does. Not replicated.
+    pub version_floor: FailoverVersion,
     /// The synchronous replica: the cluster that must have every write before it is acknowledged to the caller. Local
     /// to the cluster, and only used where the namespace is active.
     pub sync_replica: Option<ClusterName>,
@@ -149,6 +151,7 @@ impl Namespace {
             failover_version: FailoverVersion::EMPTY,
             failover_history: Vec::new(),
             resumed_in: None,
+            version_floor: Default::default(),
             sync_replica: None,
             next_sync_replica: None,
             kept_until: None,

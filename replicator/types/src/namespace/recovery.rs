@@ -9,7 +9,10 @@
 use proto::temporal::server::api::enums::v1::NamespaceOperation;
 
 use super::{Change, Federation, Namespace};
-use crate::{ids::StoreIncarnation, time::Timestamp};
+use crate::{
+    ids::{FailoverVersion, StoreIncarnation},
+    time::Timestamp,
+};
 
 /// Whether other clusters must be asked about a namespace before this cluster resumes it: once in every store
 /// incarnation except the first. This includes a local namespace, which may have become global after the backup.
@@ -39,7 +42,11 @@ pub fn resume(
     let me = federation.topology.current();
     let mut change = resume_unchanged(old, store_incarnation);
     if old.is_active_in(me) {
-        change.namespace.failover_version = federation.topology.version_after_restore(me, old.failover_version)?;
+        // Two restores of one backup must not resume under the same version.
+        let offset = i64::from(store_incarnation.random_part() % RANDOM_ROUNDS) * federation.topology.increment();
+        let base = FailoverVersion(old.failover_version.0.saturating_add(offset));
+        let version = federation.topology.version_after_restore(me, base)?;
+        (change.namespace.failover_version, change.namespace.version_floor) = (version, version);
         change.namespace.record_failover(now);
     }
     Some(change)
@@ -48,12 +55,18 @@ pub fn resume(
 /// Resumes under the record's version: the quorum has already assigned a new one, or the namespace is local.
 #[must_use]
 pub fn resume_unchanged(old: &Namespace, store_incarnation: StoreIncarnation) -> Change {
-    let namespace =
-        Namespace { resumed_in: Some(store_incarnation), ..super::handover::change::release(old).namespace };
+    let namespace = Namespace {
+        resumed_in: Some(store_incarnation),
+        version_floor: old.failover_version,
+        ..super::handover::change::release(old).namespace
+    };
     // A standby also sends the record: a change that it made after the backup may have reached only some clusters.
     let publish = namespace.is_replicated().then_some(NamespaceOperation::Update);
     Change { namespace, publish }
 }
+
+/// A restored cluster skips up to this many versions of its own at random.
+const RANDOM_ROUNDS: u32 = 1_000_000;
 
 #[cfg(test)]
 mod tests {
@@ -74,7 +87,11 @@ mod tests {
     #[test]
     fn a_namespace_is_resumed_once_in_each_store_incarnation_but_the_first() {
         check(&global(&["a", "b"], 11), 1, None);
-        let resumed = Namespace { resumed_in: Some(StoreIncarnation::from_number(2)), ..global(&["a", "b"], 10_011) };
+        let resumed = Namespace {
+            resumed_in: Some(StoreIncarnation::from_number(2)),
+            version_floor: FailoverVersion(10_011),
+            ..global(&["a", "b"], 10_011)
+        };
         check(&resumed, 2, None);
         check(&resumed, 3, Some("global, active a of a b, version 20011 (9s: 20011), told"));
     }

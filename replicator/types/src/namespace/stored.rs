@@ -38,6 +38,7 @@ pub fn encode(namespace: &Namespace) -> Vec<u8> {
         stamps: Some(namespace.stamps.to_wire()),
         failover_version: namespace.failover_version.0,
         failover_history: failover_history(&namespace.failover_history),
+        version_floor: namespace.version_floor.0,
         resumed_in: namespace
             .resumed_in
             .map(|store_incarnation| store_incarnation.as_bytes().to_vec().into())
@@ -98,6 +99,7 @@ pub fn decode(bytes: &[u8]) -> Result<Namespace, Corrupt> {
         stamps: Stamps::from_wire(row.stamps.as_ref(), row.config_version),
         failover_version: FailoverVersion(row.failover_version),
         failover_history: parse_failover_history(&row.failover_history),
+        version_floor: FailoverVersion(row.version_floor),
         resumed_in: row.resumed_in.as_ref().try_into().ok().map(StoreIncarnation::from_bytes),
         next_sync_replica: (!row.next_sync_replica.is_empty()).then(|| ClusterName::from(row.next_sync_replica)),
         sync_replica: (!row.partner.is_empty()).then(|| ClusterName::from(row.partner)),

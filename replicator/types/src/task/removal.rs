@@ -22,6 +22,8 @@ pub struct Removal {
     pub successor: Option<RunId>,
     /// If a caller deleted the run while it was the current one: the task id of its last event.
     pub current_task_id: Option<TaskId>,
+    /// Whether a caller has deleted the run, and it is only hidden so far. Its events can still be fetched.
+    pub is_hidden: bool,
 }
 
 impl Removal {
@@ -34,7 +36,7 @@ impl Removal {
     /// A deletion of which only the versions of the run's events are known.
     #[must_use]
     pub fn from_versions(versions: VersionHistory) -> Self {
-        Self { versions, is_expired: false, successor: None, current_task_id: None }
+        Self { versions, is_expired: false, successor: None, current_task_id: None, is_hidden: false }
     }
 
     /// The last event of the run.
@@ -60,6 +62,7 @@ impl Removal {
             version_history_items: items,
             is_over: self.is_expired,
             is_gone: false,
+            is_hidden: self.is_hidden,
             successor_run_id: self.successor.map(|run| run.to_string()).unwrap_or_default(),
             current_task_id: self.current_task_id.map(|task| task.0),
         }
@@ -76,7 +79,7 @@ impl Removal {
         let current_task_id = removed.current_task_id.map(TaskId);
         Some((
             RunId::parse(&removed.run_id).ok()?,
-            Self { versions, is_expired: removed.is_over, successor, current_task_id },
+            Self { versions, is_expired: removed.is_over, successor, current_task_id, is_hidden: removed.is_hidden },
         ))
     }
 }

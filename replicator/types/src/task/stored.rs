@@ -59,6 +59,7 @@ impl HistoryTask {
                     version: last.version.0,
                     before,
                     is_over: removal.is_expired,
+                    is_hidden: removal.is_hidden,
                     successor: successor(removal),
                     current_task_id: removal.current_task_id.map(|task| task.0),
                     to_cluster: to_cluster(*to),
@@ -161,6 +162,7 @@ impl HistoryTask {
             })),
             Kind::ReplicationDeletion(t) => {
                 let removal = removal(item(t.event, t.version), &t.before, t.is_over, &t.successor, t.current_task_id)?;
+                let removal = Removal { is_hidden: t.is_hidden, ..removal };
                 let (written, to) = (Timestamp(t.written), one_cluster(t.to_cluster));
                 TaskKind::Replication(ReplicationTask::Deletion { written, removal: Box::new(removal), to })
             }
@@ -260,7 +262,7 @@ fn removal(
         run => Some(RunId::from_bytes(id_bytes(run, "successor")?)),
     };
     let versions = versions(before, Some(last)).ok_or(MalformedTask("removed run"))?;
-    Ok(Removal { versions, is_expired, successor, current_task_id: current_task_id.map(TaskId) })
+    Ok(Removal { versions, is_expired, successor, current_task_id: current_task_id.map(TaskId), is_hidden: false })
 }
 
 fn new_run(new: wire::TaskNewRun) -> Result<(RunId, WrittenBatch), MalformedTask> {
@@ -370,6 +372,7 @@ mod tests {
             is_expired: true,
             successor: Some(RunId::from_bytes([7; 16])),
             current_task_id: Some(TaskId(12)),
+            is_hidden: false,
         };
         let local = crate::version::VersionHistory::new(removal.last());
         kinds.push(TaskKind::ExpiredBranch(Box::new(ExpiredBranch { remote: removal.versions.clone(), local })));

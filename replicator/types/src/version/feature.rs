@@ -42,11 +42,13 @@ pub enum Feature {
     BufferedSignals = 14,
     /// In-sync sets in the quorum's log, and replication of all buffered events.
     InSyncSets = 15,
+    /// Barriers, hidden runs, and the termination of zombies whose writer is gone.
+    CausalStability = 16,
 }
 
 impl Feature {
     /// The features that this release supports.
-    pub const ALL: [Self; 15] = [
+    pub const ALL: [Self; 16] = [
         Self::OtherWorkflows,
         Self::Updates,
         Self::ActivityControl,
@@ -62,6 +64,7 @@ impl Feature {
         Self::Resharding,
         Self::BufferedSignals,
         Self::InSyncSets,
+        Self::CausalStability,
     ];
 
     /// The features of Temporal, which announces none.
@@ -107,6 +110,7 @@ impl fmt::Display for Feature {
             Self::Resharding => "changes of a peer's shard count",
             Self::BufferedSignals => "replication of buffered signals",
             Self::InSyncSets => "in-sync sets",
+            Self::CausalStability => "causal stability",
         })
     }
 }

@@ -33,7 +33,8 @@ impl TemporalServer {
             | Feature::ChainConflicts
             | Feature::Resharding
             | Feature::BufferedSignals
-            | Feature::InSyncSets => false,
+            | Feature::InSyncSets
+            | Feature::CausalStability => false,
         }
     }
 

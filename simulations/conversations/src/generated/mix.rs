@@ -91,7 +91,12 @@ impl Template {
         };
         // Links contain failover versions, and each cluster has its own randomness.
         let is_stable = |step: &&str| !(step.starts_with("show") && step.contains("links") || step.contains("jitter"));
-        let steps: Vec<_> = lines.flat_map(|line| line.split(" & ")).filter(is_stable).map(bare).collect();
+        let steps: Vec<_> = lines
+            .flat_map(|line| line.split(" & "))
+            .filter(is_stable)
+            .filter(|step| *step != "without-barriers")
+            .map(bare)
+            .collect();
         let subject = SUBJECTS.into_iter().find(|begins| steps.iter().any(|step| step.contains(begins)));
         let is_local = steps.iter().flat_map(|step| step.split(' ')).any(|word| CLUSTER_LOCAL_STEPS.contains(&word));
         let is_long = steps.iter().any(|step| number_after("wait", step, |time| duration(time).ok()) > Some(MAX_WAIT));

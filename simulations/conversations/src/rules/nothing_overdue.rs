@@ -181,7 +181,7 @@ fn check_closed(context: Context<'_>, run: &MutableState) -> Verdict {
     let Some((close, record)) = run.execution.close().zip(here.records.get(&run.run.workflow.namespace)) else {
         return Ok(());
     };
-    if context.past.had(&[Disturbance::ChannelFault]) {
+    if context.past.had(&[Disturbance::ChannelFault]) || run.local.hidden.is_some() {
         return Ok(());
     }
     let since = run.local.conflict_resolved_at.map_or(close.time, |time| time.max(close.time));

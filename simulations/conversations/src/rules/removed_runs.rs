@@ -100,13 +100,14 @@ impl RemovedRuns {
         require(tombstone.is_none() || !awaits.is_empty() || may_come_late, "a tombstone has a reason")
     }
 
-    /// A run that a caller deleted is gone everywhere, unless there was a conflict.
+    /// A run that a caller deleted is hidden or erased everywhere, unless there was a conflict.
     fn check_deleted(&self, context: Context<'_>) -> Verdict {
         if context.past.had(&[Disturbance::NamespaceChange, Disturbance::Forgery]) {
             return Ok(());
         }
         let deleted = self.removed.iter().filter(|((at, _), old)| *at == context.at && !has_expired(context, old));
-        let cluster_with = |run| context.testbed.clusters.iter().position(|other| other.state(run).is_some());
+        let cluster_with =
+            |run| context.testbed.clusters.iter().position(|other| other.state(run).is_some_and(|it| it.is_visible()));
         same(
             "a cluster that has a deleted run",
             deleted.filter_map(|((_, run), _)| cluster_with(run)).next().map(name),
@@ -119,7 +120,7 @@ impl RemovedRuns {
 fn has_expired(context: Context<'_>, run: &MutableState) -> bool {
     let is_kept = context.here().records.get(&run.run.workflow.namespace).is_some_and(|record| !record.is_removed());
     let is_due = run.execution.close().is_some_and(|close| close.delete_after <= context.testbed.now);
-    is_kept && is_due && !run.local.is_deleted
+    is_kept && is_due && run.is_visible()
 }
 
 fn tombstone<'a>(transaction: &'a Transaction, old: &MutableState) -> Option<&'a Tombstone> {

@@ -42,12 +42,18 @@ impl Rule for RequiredFields {
                 })
             }
             ClusterEvent::Emitted(Output::Frame(_, frame)) => match &**frame {
-                // The announcement of features opens a stream, before the sender knows its watermark.
-                Frame::Tasks(it) if it.meridian.as_ref().is_some_and(|more| !more.features.is_empty()) => same(
-                    "the tasks and watermark of the first frame",
-                    (it.replication_tasks.len(), it.exclusive_high_watermark),
-                    (0, 0),
-                ),
+                // The announcement of features opens a stream, before the sender knows its watermark. Barriers need none.
+                Frame::Tasks(it)
+                    if it.meridian.as_ref().is_some_and(|more| {
+                        0 < more.features.len() + more.barrier_requests.len() + more.barrier_responses.len()
+                    }) =>
+                {
+                    same(
+                        "the tasks and watermark of an announcement",
+                        (it.replication_tasks.len(), it.exclusive_high_watermark),
+                        (0, 0),
+                    )
+                }
                 Frame::Tasks(tasks) => check(&reflect(tasks)),
                 Frame::Ack(ack) => check(&reflect(ack)),
             },

@@ -107,7 +107,8 @@ impl ResyncRequests {
         for id in more.rejoined_namespace_ids.iter().filter_map(|id| NamespaceId::parse(id).ok()) {
             let has_left = [at, to].into_iter().any(|member| self.members.get(&((at, member), id)) == Some(&true));
             let may_err = context.past.had(&[Disturbance::Restore, Disturbance::Forgery, Disturbance::InjectedRecord]);
-            require(has_left || may_err, "a rejoin is announced only to a cluster that had left")?;
+            let has_failed_over = context.here().records.get(&id).is_some_and(|it| !it.failover_history.is_empty());
+            require(has_left || has_failed_over || may_err, "a reminder goes only to a cluster that may lack writes")?;
         }
         let held = context
             .here()

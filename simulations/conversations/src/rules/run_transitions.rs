@@ -9,7 +9,11 @@ use replicator::{
     io::Transaction,
     namespace::NamespaceState,
     task::Category,
-    workflow::{MutableState, conflicts::reapplied::LOST_REASON, workflow_tasks::workflow_task::WorkflowTask},
+    workflow::{
+        MutableState,
+        conflicts::reapplied::{ABANDONED_REASON, LOST_REASON},
+        workflow_tasks::workflow_task::WorkflowTask,
+    },
 };
 use simulations::checkers::{
     has_evicted_worker, is_ordinary,
@@ -56,7 +60,7 @@ fn check_end(context: Context<'_>, old: &MutableState, run: &MutableState) -> Ve
     let Some(close) = run.execution.close().filter(|_| old.is_open()) else { return Ok(()) };
     let end = context.event(run, close.event.0).and_then(|event| event.attributes.as_ref());
     let says_so = matches!(end, Some(E::WorkflowExecutionTerminatedEventAttributes(it))
-        if it.identity == "history-service" && it.reason == LOST_REASON);
+        if it.identity == "history-service" && [LOST_REASON, ABANDONED_REASON].contains(&&*it.reason));
     same("whether it has lost", close.lost, says_so)
 }
 
@@ -168,6 +172,11 @@ fn check_retention(
     else {
         return Ok(());
     };
+    // A hidden run is gone for callers. The worlds check when it is erased.
+    if old.local.hidden.is_some() {
+        return Ok(());
+    }
+    let run = run.filter(|run| run.local.hidden.is_none());
     let record = context.here().records.get(&old.run.workflow.namespace);
     let Some(record) = record.filter(|it| !it.is_removed() && old.newest_version() <= it.failover_version) else {
         return Ok(());
@@ -175,7 +184,7 @@ fn check_retention(
     let may_notify = context.is_active(record.id) || now < close.time + Duration::from_secs(120);
     let has_notifications = old.pending_externals.needing_call().next().is_some() || old.callbacks.blocks_removal();
     let has_lost_elsewhere = close.lost && old.local.suppressed_by.is_none() && !context.is_active(record.id);
-    let is_unsettled = has_lost_elsewhere || old.local.pending_reapplications.has_pending(&old.histories);
+    let is_unsettled = old.local.pending_reapplications.has_pending(&old.histories);
     let waits = may_notify && (has_notifications || is_unsettled) || old.local.outstanding.archive.is_some();
     let retained_until =
         old.local.conflict_resolved_at.map_or(close.time, |time| time.max(close.time)) + record.retention;
@@ -187,9 +196,11 @@ fn check_retention(
         }
         None => require(!waits || old.local.is_deleted, "it is retained while it has pending work"),
         Some(later) if now < later && later == retained_until => Ok(()),
-        Some(later) if now < later && run.is_some_and(|run| run.histories == old.histories) => {
-            same("its deletion time", Some(later), waits.then_some(now + Duration::from_secs(60)))
-        }
+        Some(later) if now < later && run.is_some_and(|run| run.histories == old.histories) => same(
+            "its deletion time",
+            Some(later),
+            (waits || may_notify && has_lost_elsewhere).then_some(now + Duration::from_secs(60)),
+        ),
         Some(_) => Ok(()),
     }
 }

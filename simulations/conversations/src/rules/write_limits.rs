@@ -144,7 +144,7 @@ fn check_counted(context: Context<'_>, transaction: &Transaction, old: &MutableS
             it.execution.phase.clone(),
             it.local.buffered.len(),
             it.local.pending_reapplications.run_lost,
-            it.local.is_deleted,
+            (it.local.is_deleted, it.local.hidden),
         )
     };
     let is_same = || public(old) == public(run) && attempts(old) == attempts(run);

@@ -6,6 +6,7 @@ use replicator::{
     ids::TaskId,
     namespace::{Archival, archival::ArchivalSupport},
     routing::Version,
+    version::Feature,
 };
 use simulations::{checkers::Observation, trace::name};
 
@@ -57,6 +58,13 @@ impl Actors {
                     topology.remove(&word.into())
                 }
                 here.shard.handle_topology(now, topology.clone());
+            }
+            // As during an upgrade, every cluster erases runs without waiting for the others.
+            "without-barriers" => {
+                for cluster in &mut self.testbed.clusters {
+                    cluster.federation.topology.withhold([Feature::CausalStability].into());
+                    cluster.shard.handle_topology(now, cluster.federation.topology.clone());
+                }
             }
             "back-up" => self.backup = Some((self.here().store.clone(), self.here().records.clone())),
             "restore" => self.restore()?,

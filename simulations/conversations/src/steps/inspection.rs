@@ -38,7 +38,7 @@ impl Actors {
                     let marks = [only_if(is_current, "current"), only_if(state.execution.is_zombie(), "zombie")];
                     self.testbed.printer.names.shorten(&format!("{run} {status:?} {last} {}", words(marks)))
                 };
-                let mut runs: Vec<_> = here.states().map(run).collect();
+                let mut runs: Vec<_> = here.states().filter(|it| it.local.hidden.is_none()).map(run).collect();
                 runs.sort();
                 abridged(runs).chunks(usize::MAX).map(|runs| runs.join(", ")).collect()
             }

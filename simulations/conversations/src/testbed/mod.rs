@@ -306,10 +306,14 @@ impl Cluster {
 
     /// Replaces the store with a backup.
     pub(crate) fn restore(&mut self, backup: &Store) {
-        self.store = backup.restored(self.store.store_incarnation().number() as u32 + 1);
+        self.store = backup.restored(
+            self.store.store_incarnation().random_part()
+                + u32::from(self.store.store_incarnation() != backup.store_incarnation()),
+        );
         self.visibility.retain(|run, _| backup.run(run).is_some());
         self.runs.clear();
         backup.runs().for_each(|run| self.read(run));
+        self.visibility.retain(|run, _| self.runs[run].local.hidden.is_none());
     }
 }
 

@@ -157,6 +157,7 @@ impl Testbed {
             }
         }
         transaction.removed().for_each(|run| drop(here.visibility.remove(run)));
+        transaction.hidden.iter().for_each(|run| drop(here.visibility.remove(run)));
         for VisibilityWrite::Put(record) in &transaction.visibility {
             here.visibility.insert(record.run.clone(), (**record).clone());
         }

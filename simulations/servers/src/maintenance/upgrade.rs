@@ -86,7 +86,7 @@ const NEXT: Release = Release {
     steps: &[],
     formats: &[
         Format { number: 1, features: &[], backfills: &[] },
-        Format { number: 2, features: &[Feature::InSyncSets], backfills: &[] },
+        Format { number: 2, features: &[Feature::InSyncSets, Feature::CausalStability], backfills: &[] },
         Format {
             number: 3,
             features: &[Feature::WorkflowPause],

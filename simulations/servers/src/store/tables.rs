@@ -50,6 +50,9 @@ impl Tables {
             return CommitOutcome::ConditionFailed;
         }
         records.for_each(|record| self.visibility.put(record));
+        for RunKey { workflow, run } in &transaction.hidden {
+            self.visibility.remove(workflow.namespace, *run);
+        }
         for write in &transaction.runs {
             if matches!(write.change, RunChange::Put { .. }) && write.expected.is_none() {
                 self.trees.adopt(&write.run.workflow, write.run.run);

@@ -109,7 +109,7 @@ impl<'a> Exchange<'a> {
         }
         starts::check(self)?;
         let Some(after) = self.after else { return Ok(()) };
-        let isolated = self.before.filter(|before| self.is_isolated && !before.local.is_deleted);
+        let isolated = self.before.filter(|before| self.is_isolated && before.is_visible());
         if is_ordinary(after) {
             clients::check_waiting(self, after)?;
             resets::check(self, after)?;

@@ -131,7 +131,7 @@ pub(super) fn check(exchange: &Exchange<'_>) -> Verdict {
     if matches!(exchange.reply, Err(Failure::NotFound(_))) && may_refuse_restart(exchange, &start) {
         return require(begun.is_none(), "a refused start starts no run");
     }
-    match exchange.before.filter(|before| !before.local.is_deleted).zip(exchange.after) {
+    match exchange.before.filter(|before| before.is_visible()).zip(exchange.after) {
         Some((before, _)) if is_child_without_request_id(exchange.call, before) => {
             exchange.succeeds(true)?;
             return require(begun.is_none(), "a parent's retry starts no second child");
@@ -159,9 +159,7 @@ fn may_refuse_restart(exchange: &Exchange<'_>, start: &Start) -> bool {
             && tasks.any(|(_, task)| matches!(task.kind.unwrapped(), TaskKind::Tombstone(_)))
     };
     child.is_restart
-        && exchange
-            .before
-            .is_none_or(|before| before.local.is_deleted || is_later(before) || follows_removed_run(before))
+        && exchange.before.is_none_or(|before| !before.is_visible() || is_later(before) || follows_removed_run(before))
 }
 
 /// Whether a parent repeats the start of a child that an older peer has replicated without its request id.

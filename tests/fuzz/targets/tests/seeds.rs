@@ -325,6 +325,7 @@ fn resync(seeds: &mut Seeds) {
         .encode_to_vec()
     };
     let resynced = |is_complete| Seeded {
+        stable_vector: Vec::new(),
         intact_since: None,
         namespace_id: namespace_id.clone(),
         workflow_id: "workflow".into(),

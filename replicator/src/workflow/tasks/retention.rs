@@ -1,0 +1,117 @@
+//! The end of a run's life. Retention and deletion hide it from callers on time. It is erased when it is also
+//! [causally stable](crate::stability), and no conflict of its workflow needs it.
+
+use core::time::Duration;
+
+use crate::{
+    defects::{Defect, planted},
+    ids::{RunId, TaskId},
+    stability::Horizon,
+    time::Timestamp,
+    workflow::{
+        MutableState,
+        state::{execution::Phase, mutable_state::Hidden},
+        transaction::draft::{Draft, Run},
+    },
+};
+
+/// Handles a run's retention timer. Returns whether to erase the run; otherwise the timer is set again.
+pub(super) fn expire(draft: &mut Draft<'_>, id: RunId) -> bool {
+    let (now, state) = (draft.now, &draft.runs[&id].state);
+    let Some(close) = state.execution.close().filter(|close| close.delete_after <= now) else { return false };
+    // The retention period may have been increased after the run closed.
+    let end = close.retention_end(state.local.conflict_resolved_at, draft.namespace.retention);
+    let postponed = match state.local.hidden {
+        None if now < end => Some(end),
+        _ => has_pending_work(draft, state).then_some(now + RETRY_INTERVAL),
+    };
+    let unstable_for = draft.horizon.wait_for(state.local.changed_below);
+    // The settling of a loser reads the winner and its predecessors.
+    let is_needed = draft.horizon != Horizon::Untracked
+        && may_have_to_act(draft, state)
+        && !draft.unsettled_runs.is_empty()
+        && !draft.unsettled_runs.contains(&id);
+    let run = draft.runs.get_mut(&id).expect("it was just read");
+    if let Some(time) = postponed {
+        run.set_retention_timer(time);
+        return false;
+    }
+    let Some(delay) = unstable_for.or(is_needed.then_some(RETRY_INTERVAL)) else { return true };
+    run.hide(run.state.local.hidden.unwrap_or(Hidden::Expired));
+    run.changes.awaits_stability = unstable_for.is_some();
+    run.set_retention_timer(now + delay);
+    false
+}
+
+/// Whether a closed run has yet to notify its parent, close a child, deliver a callback, have its losing inputs
+/// reapplied, or be archived. A deletion waits only for the active cluster's reapplication.
+fn has_pending_work(draft: &Draft<'_>, state: &MutableState) -> bool {
+    let is_active = draft.require_active_for(state.run.run).is_ok();
+    let close = state.execution.close().expect("only a closed run expires");
+    let has_pending_calls = state.pending_externals.needing_call().next().is_some() || state.callbacks.blocks_removal();
+    // A standby that lacks the winner knows only from the close that the run has lost. If its removal reached the active
+    // cluster before the run, the inputs would be dropped there.
+    let has_lost_elsewhere =
+        draft.horizon == Horizon::Untracked && !is_active && close.lost && state.local.suppressed_by.is_none();
+    let is_unsettled = (has_lost_elsewhere || state.local.pending_reapplications.has_pending(&state.histories))
+        && !planted(Defect::RetentionOvertakesReapplication);
+    if state.local.hidden == Some(Hidden::Deleted) {
+        return is_active && is_unsettled;
+    }
+    may_have_to_act(draft, state) && (has_pending_calls || is_unsettled)
+        || state.local.outstanding.archive.is_some() && !planted(Defect::RetentionOvertakesArchival)
+}
+
+/// Whether what is pending of a closed run may fall to this cluster.
+fn may_have_to_act(draft: &Draft<'_>, state: &MutableState) -> bool {
+    draft.require_active_for(state.run.run).is_ok()
+        || state.execution.close().is_some_and(|close| draft.now < close.time + STANDBY_GRACE_PERIOD)
+}
+
+/// Hides a run that a caller of any cluster has deleted.
+pub(crate) fn hide_deleted(draft: &mut Draft<'_>, id: RunId) {
+    let delay = draft.horizon.wait_for(TaskId(i64::MAX));
+    let run = draft.runs.get_mut(&id).expect("the run is loaded");
+    run.hide(Hidden::Deleted);
+    run.state.local.is_deleted = false;
+    (run.changes.is_destabilized, run.changes.awaits_stability) = (true, delay.is_some());
+    run.set_retention_timer(draft.now + delay.unwrap_or_default());
+}
+
+impl Run {
+    fn hide(&mut self, why: Hidden) {
+        self.note_bookkeeping();
+        self.changes.is_hidden |= self.state.local.hidden.replace(why).is_none();
+    }
+
+    /// Shows a deleted run again, because a cluster that did not know of the deletion has continued it.
+    pub(crate) fn unhide(&mut self) {
+        self.state.local.is_deleted = false;
+        self.changes.visibility_changed |= self.state.local.hidden.take().is_some();
+    }
+
+    fn set_retention_timer(&mut self, time: Timestamp) {
+        if let Phase::Closed(close) = &mut self.state.execution.phase {
+            close.delete_after = time;
+        }
+    }
+
+    /// Sets the timer of a run that has become a zombie, and clears that of any other.
+    pub(in crate::workflow) fn schedule_zombie_check(&mut self, now: Timestamp) {
+        let check = &mut self.state.local.zombie_check;
+        if self.state.execution.is_zombie() != check.is_some() {
+            *check = check.is_none().then_some(now + ZOMBIE_CHECK_DELAY);
+            self.changes.is_destabilized = true;
+        }
+    }
+}
+
+/// How much longer a run is kept each time that it has pending work.
+const RETRY_INTERVAL: Duration = Duration::from_secs(60);
+
+/// A standby does not learn whether a parent or child was notified, or that a callback failed. Instead it retains the run for
+/// this long after the close.
+const STANDBY_GRACE_PERIOD: Duration = Duration::from_secs(120);
+
+/// A connected writer terminates its zombie well within this time.
+const ZOMBIE_CHECK_DELAY: Duration = Duration::from_secs(5);
