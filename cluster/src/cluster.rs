@@ -201,6 +201,16 @@ impl Cluster {
             let labels = [found.name.as_str(), found.from.as_str(), found.to.as_str()];
             families.namespace_name_collisions.with_label_values(&labels).set(1);
         }
+        let waiting = self.history.unstable_runs().await;
+        let gauges =
+            [&families.erasure_waiting_runs, &families.erasure_waiting_bytes, &families.erasure_waiting_seconds];
+        gauges.iter().for_each(|gauge| gauge.reset());
+        for (id, waiting) in waiting {
+            let [runs, bytes, seconds] = gauges.map(|it| it.with_label_values(&[self.operations.namespace_name(id)]));
+            runs.add(waiting.runs.cast_signed());
+            bytes.add(waiting.bytes.cast_signed());
+            seconds.set(seconds.get().max(self.lags.age(Some(waiting.since)).as_secs().cast_signed()));
+        }
         families.replication_quarantined.reset();
         for task in self.history.quarantined().await.into_values().flatten() {
             let namespace = self.operations.namespace_name(task.run.workflow.namespace);

@@ -58,6 +58,7 @@ use crate::{
     observability::timeline::Timeline,
     operations::{
         Operations,
+        anti_entropy::AntiEntropy,
         doctor::{self, Doctor, Monitor, SlowFindings},
         drill_schedules::Scheduler,
         drills::Drills,
@@ -291,6 +292,9 @@ impl Recovery {
         let evacuator =
             Evacuator { document, failovers: failovers.clone(), namespaces: namespaces.clone(), log: log.clone() };
         evacuator.start();
+        let anti_entropy =
+            AntiEntropy { here: (*failovers.operations).clone(), results: documents.verifications.clone() };
+        (ports.spawn)(Box::pin(anti_entropy.run()));
         let scheduler = Scheduler {
             document: documents.drill_schedules.clone(),
             metadata: base.metadata.clone(),

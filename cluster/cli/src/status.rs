@@ -37,6 +37,7 @@ use super::{
     CommandResult, Failed, Output, connection::Address, doctor::Findings, quorum::QuorumStatus, table::Table,
     text::Text, time::format_duration, upgrade::UpgradeStatus, write_all, write_failure,
 };
+use crate::time::format_timestamp;
 
 /// Show what is wrong, and the clusters, namespaces and replication lag, as seen by the queried cluster.
 #[derive(Debug, clap::Args)]
@@ -222,6 +223,8 @@ struct Namespace {
     /// Whether a write would succeed: `served`, `not-served` or `unknown`. And if not, why.
     availability: &'static str,
     reason: Option<Text>,
+    /// When this cluster was last found equal to all others of the namespace.
+    verified_at: Option<String>,
 }
 
 impl Status {
@@ -394,6 +397,7 @@ impl ClusterStatus {
                 Availability::Served => "served",
                 Availability::NotServed => "not-served",
             };
+            self.namespaces[index].verified_at = health.verify_time.map(|time| format_timestamp(time.into()));
             self.namespaces[index].reason = text(health.reason);
         }
     }
@@ -465,6 +469,7 @@ impl ClusterStatus {
                 failover_version: namespace.failover_version,
                 policy: "manual",
                 availability: UNKNOWN,
+                verified_at: None,
                 reason: None,
             });
         }
@@ -507,7 +512,7 @@ impl fmt::Display for ClusterStatus {
         if !(resyncs.is_empty() && self.catching_up.is_empty() && self.removals.is_empty()) {
             writeln!(f)?;
         }
-        let mut table = Table::new(&["NAMESPACE", "ACTIVE", "CLUSTERS", "VERSION", "STATE"]);
+        let mut table = Table::new(&["NAMESPACE", "ACTIVE", "CLUSTERS", "VERSION", "STATE", "VERIFIED"]);
         for namespace in &self.namespaces {
             let clusters = if namespace.global { Text::cells(&namespace.clusters, " ") } else { "local".to_owned() };
             table.row([
@@ -516,6 +521,10 @@ impl fmt::Display for ClusterStatus {
                 clusters,
                 namespace.failover_version.to_string(),
                 namespace.state.to_owned(),
+                namespace
+                    .verified_at
+                    .clone()
+                    .unwrap_or_else(|| if 1 < namespace.clusters.len() { "no" } else { "-" }.into()),
             ]);
         }
         table.fmt(f)?;
@@ -659,9 +668,9 @@ b        2        127.0.0.1:7333  connected    7             900          1.2 s
 c        3        127.0.0.1:7433  disabled     -             -            -
 d        4        127.0.0.1:7533  unreachable  -             -            -
 
-NAMESPACE  ACTIVE  CLUSTERS  VERSION  STATE
-mine       a       local     0        registered
-orders     b       b a       12       registered
+NAMESPACE  ACTIVE  CLUSTERS  VERSION  STATE       VERIFIED
+mine       a       local     0        registered  -
+orders     b       b a       12       registered  no
 ";
         assert_eq!(known(Some(&peers())).render(Output::Text), expected);
     }

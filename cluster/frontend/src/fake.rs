@@ -57,6 +57,7 @@ pub(crate) fn namespace(name: &str) -> Namespace {
     id[..name.len()].copy_from_slice(name.as_bytes());
     Namespace {
         resumed_in: None,
+        version_floor: Default::default(),
         sync_replica: None,
         next_sync_replica: None,
         kept_until: None,

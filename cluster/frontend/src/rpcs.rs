@@ -383,6 +383,7 @@ pub(crate) static OTHERS: [Service; 21] = {
                 local("ListRunDigests", Name(1), READ).and_peers(),
                 local("SumRunDigests", Name(1), READ).and_peers(),
                 local("ListBatchDigests", Name(1), READ).and_peers(),
+                local("CopyBranch", Name(1), ADMIN),
             ],
         },
         Service {

@@ -17,6 +17,7 @@ mod clusters;
 mod faults;
 
 mod preparedness;
+mod verifications;
 
 mod headline;
 
@@ -35,14 +36,16 @@ pub use self::{
 /// What is wrong now. If the peers were asked for their facts, also what would spoil a failover.
 #[must_use]
 pub fn diagnose(seen: &Observations) -> Diagnosis {
-    let mut findings = [clusters::check(seen), faults::check(seen)].concat();
+    let mut findings = [clusters::check(seen), faults::check(seen), verifications::check(seen)].concat();
     findings.extend(faults::refusals(seen, &findings));
     if seen.has_asked_peers {
         findings.extend(preparedness::check(seen));
     }
     findings.sort_by_key(|finding| -finding.severity);
 
-    let namespaces = Vec::from_iter(seen.all_namespaces().map(|it| seen.namespace_health(it)));
+    let (mut namespaces, verified) =
+        (Vec::from_iter(seen.all_namespaces().map(|it| seen.namespace_health(it))), verifications::times(seen));
+    namespaces.iter_mut().for_each(|it| it.verify_time = verified.get(&*it.name).map(|time| (*time).into()));
     Diagnosis {
         headline: headline::of(seen, &namespaces, &findings),
         replicated_namespaces: seen.names(|_| true),

@@ -13,6 +13,7 @@ use proto::meridian::{
     quorum::v1::{GetQuorumResponse, Member, MemberStatus, Mode},
     status::v1::PeerStatus,
     timeline::v1::FailoverLog,
+    verification::v1::Verifications,
 };
 use replicator_types::{
     ids::NamespaceId,
@@ -53,6 +54,8 @@ pub struct Observations {
     pub evacuations: Arc<Evacuations>,
     /// The latest failovers.
     pub failovers: Arc<FailoverLog>,
+    /// The latest background comparisons.
+    pub verifications: Arc<Verifications>,
     /// The number of tasks in its own quarantine.
     pub quarantined: BTreeMap<NamespaceId, usize>,
     /// Of itself, and of the peers that were asked and have responded.

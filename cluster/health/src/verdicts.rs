@@ -85,7 +85,7 @@ impl Observations {
                 (Availability::Unspecified, format!("cluster {active} answers, but does not report its health"))
             }
         };
-        NamespaceHealth { name: namespace.name.clone(), availability: availability.into(), reason }
+        NamespaceHealth { name: namespace.name.clone(), availability: availability.into(), reason, verify_time: None }
     }
 
     pub(crate) fn cluster_health(&self, name: &str) -> ClusterHealth {

@@ -6,7 +6,8 @@ use proto::meridian::verification::v1::{Aspect, Kind, RunDigest};
 pub(super) fn compare(here: Option<&RunDigest>, there: Option<&RunDigest>) -> Vec<Aspect> {
     let (Some(here), Some(there)) = (here, there) else {
         let describe = |side: Option<&RunDigest>| side.map(status).unwrap_or_default();
-        let is_same = here.is_none() && there.is_none();
+        // Each cluster erases a hidden run in its own time.
+        let is_same = here.or(there).is_none_or(|run| run.is_hidden);
         return if is_same { Vec::new() } else { vec![aspect(Kind::Missing, describe(here), describe(there))] };
     };
     let mut aspects = Vec::new();

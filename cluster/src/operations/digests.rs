@@ -199,10 +199,11 @@ pub(super) fn run_digest(run: &ScannedRun) -> Result<(RunDigest, u64), Status> {
         is_current: run.is_current,
         current_branch: i32::try_from(summary.current).unwrap_or(-1),
         branches: summary.branches.into_iter().map(|(versions, content)| BranchDigest { versions, content }).collect(),
-        record_version: 0,
+        ..RunDigest::default()
     };
     let number = content_hash(&digest.encode_to_vec());
     digest.record_version = run.record.0;
+    (digest.is_hidden, digest.close_time) = (summary.is_hidden, summary.close_time.map(Into::into));
     Ok((digest, number))
 }
 

@@ -21,6 +21,7 @@ use crate::{
     ports::{Clock, Spawner},
 };
 
+pub(crate) mod anti_entropy;
 mod comparison;
 mod digests;
 mod divergence;
@@ -30,6 +31,7 @@ pub(crate) mod drills;
 mod members;
 pub(crate) mod migration;
 mod quarantine;
+mod repair;
 mod routing;
 pub(crate) mod setup;
 pub(crate) mod status;

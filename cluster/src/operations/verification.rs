@@ -21,9 +21,9 @@ use proto::meridian::{
     quarantine::v1::{ListQuarantinedRequest, quarantine_service_client::QuarantineServiceClient},
     status::v1::{GetReplicationStatusRequest, status_service_client::StatusServiceClient},
     verification::v1::{
-        Difference, Kind, ListBatchDigestsRequest, ListBatchDigestsResponse, ListRunDigestsRequest,
-        ListRunDigestsResponse, Progress, RunDigest, RunName, ShardDigest, SumRunDigestsRequest, SumRunDigestsResponse,
-        Summary, VerifyNamespaceRequest, VerifyNamespaceResponse,
+        CopyBranchRequest, CopyBranchResponse, Difference, Kind, ListBatchDigestsRequest, ListBatchDigestsResponse,
+        ListRunDigestsRequest, ListRunDigestsResponse, Progress, RunDigest, RunName, ShardDigest, SumRunDigestsRequest,
+        SumRunDigestsResponse, Summary, VerifyNamespaceRequest, VerifyNamespaceResponse,
         verification_service_client::VerificationServiceClient, verification_service_server::VerificationService,
         verify_namespace_response::Found,
     },
@@ -41,6 +41,7 @@ use super::{
     comparison::compare,
     digests::{self, run_name},
     migration::verifying,
+    repair,
 };
 use crate::failover::readiness::Inspector;
 
@@ -67,6 +68,10 @@ impl VerificationService for Operations {
         }));
         let stream = stream::unfold(stream, |mut stream| async { stream.recv().await.map(|found| (found, stream)) });
         Ok(Response::new(Box::pin(stream)))
+    }
+
+    async fn copy_branch(&self, request: Request<CopyBranchRequest>) -> Result<Response<CopyBranchResponse>, Status> {
+        repair::copy_branch(self, request.into_inner()).await.map(Response::new)
     }
 
     async fn list_run_digests(

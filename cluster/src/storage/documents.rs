@@ -18,6 +18,7 @@ use proto::meridian::{
     drill::v1::DrillSchedules,
     evacuation::v1::Evacuations,
     timeline::v1::FailoverLog,
+    verification::v1::Verifications,
 };
 use store::{Store, Unavailable};
 use tokio::{
@@ -54,6 +55,7 @@ pub(crate) struct Documents {
     pub(crate) evacuations: Document<Evacuations>,
     pub(crate) failovers: Document<FailoverLog>,
     pub(crate) drill_schedules: Document<DrillSchedules>,
+    pub(crate) verifications: Document<Verifications>,
 }
 
 impl Documents {
@@ -64,7 +66,9 @@ impl Documents {
         evacuations.start();
         failovers.start();
         drill_schedules.start();
-        Ok(Self { evacuations, failovers, drill_schedules })
+        let verifications = Document::open(parts).await?;
+        verifications.start();
+        Ok(Self { evacuations, failovers, drill_schedules, verifications })
     }
 }
 
@@ -76,6 +80,7 @@ impl DocumentService for Documents {
             <Evacuations as Replicated>::NAME => self.evacuations.receive(content).await?,
             <FailoverLog as Replicated>::NAME => self.failovers.receive(content).await?,
             <DrillSchedules as Replicated>::NAME => self.drill_schedules.receive(content).await?,
+            <Verifications as Replicated>::NAME => self.verifications.receive(content).await?,
             _ => return Err(Status::unimplemented(format!("name: there is no document {name:?}"))),
         };
         Ok(Response::new(wire::Document { name, content }))

@@ -1,5 +1,6 @@
 //! Several clusters: replication, failovers, conflicts, restores and the quorum.
 
+mod anti_entropy;
 mod clusters;
 mod conflict_outcomes;
 mod conflict_report;

@@ -100,6 +100,7 @@ impl Monitor {
             setup_obstacle: state.setup_obstacle.clone(),
             evacuations: self.documents.evacuations.get(),
             failovers: self.documents.failovers.get(),
+            verifications: self.documents.verifications.get(),
             ..Observations::default()
         };
         let (mut namespaces, before) = (self.metadata.namespaces().list(), std::mem::take(&mut state.refused));
