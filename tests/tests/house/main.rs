@@ -118,6 +118,7 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
     // Whole servers in a simulated world.
     ("servers", &["chance", "cluster", "config", "membership", "proto", "replicator", "simulations", "store"]),
     ("chance", &[]),
+    ("model", &["replicator"]),
     ("mutants", &[]),
     ("conversations", &["proto", "replicator", "simulations"]),
     ("simulate", &["conversations", "mutants", "servers", "simulations"]),
