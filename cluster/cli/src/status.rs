@@ -680,7 +680,7 @@ orders     b       b a       12       registered  no
         let mut known = known(Some(&peers()));
         known.collisions.push(Collision::of(NameCollision { text: "one name, two".into(), ..Default::default() }));
         let text = known.render(Output::Text);
-        assert!(text.ends_with("12       registered\n\nName collision: one name, two\n"), "{text}");
+        assert!(text.ends_with("12       registered  no\n\nName collision: one name, two\n"), "{text}");
     }
 
     #[test]

@@ -160,6 +160,7 @@ mod tests {
             "SetDraining",
             "RetryQuarantined",
             "SkipQuarantined",
+            "CopyBranch",
             "RebuildVisibility",
             "AddMember",
             "RemoveMember",

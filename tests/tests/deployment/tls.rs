@@ -154,6 +154,10 @@ fn every_certificate_is_replaced_under_load() {
         runs.iter().for_each(|run| assert_eq!(run.result(), json!("Hello, Ada!")));
     };
     work();
+    // The first verification opens a connection of its own, which the one in the background then uses.
+    for server in [&a, &b] {
+        let _ = cli::meridian_with(&client, &["replication", "verify", "default", "--address", server.address()]).ok();
+    }
     let connections = || [&a, &b].map(|server| server.metric("tls_connections"));
     let before = connections();
     // Trust both CAs for a while, or the first server to switch would be refused.
