@@ -155,8 +155,11 @@ fn may_refuse_restart(exchange: &Exchange<'_>, start: &Start) -> bool {
     };
     let follows_removed_run = |run: &MutableState| {
         let mut tasks = exchange.store.tasks().filter(|(_, task)| task.run.workflow == run.run.workflow);
+        let keys = exchange.store.runs().filter(|key| key.workflow == run.run.workflow);
+        let mut runs = keys.filter_map(|key| MutableState::decode(exchange.store.run(key)?).ok());
         run.execution.start.request_id != start.request_id
-            && tasks.any(|(_, task)| matches!(task.kind.unwrapped(), TaskKind::Tombstone(_)))
+            && (tasks.any(|(_, task)| matches!(task.kind.unwrapped(), TaskKind::Tombstone(_)))
+                || runs.any(|it| !it.is_visible()))
     };
     child.is_restart
         && exchange.before.is_none_or(|before| !before.is_visible() || is_later(before) || follows_removed_run(before))
