@@ -95,6 +95,11 @@ impl Failover {
         self.recoveries.is_recovering(namespace)
     }
 
+    /// Handles the restore of a peer while this cluster may be recovering.
+    pub(super) fn on_peer_restored(&mut self, peer: ClusterId) {
+        self.recoveries.on_peer_restored(peer);
+    }
+
     /// Whether peers may have events of this cluster that a restore has erased here.
     pub(crate) fn may_lack_own_events(&self, namespace: NamespaceId) -> bool {
         self.is_recovering(namespace) || self.recoveries.interrupted.contains(&namespace)

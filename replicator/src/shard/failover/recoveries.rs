@@ -77,6 +77,14 @@ impl Recoveries {
         }
     }
 
+    /// Forgets what a peer has said that it had: it may lack a run now without having removed it.
+    pub(super) fn on_peer_restored(&mut self, peer: ClusterId) {
+        for recovery in self.running.values_mut() {
+            recovery.intact_peers.retain(|stream| stream.cluster != peer);
+            recovery.peer_vectors.retain(|stream, _| stream.cluster != peer);
+        }
+    }
+
     /// Whether the namespace's decisions are suspended.
     pub(super) fn is_recovering(&self, namespace: NamespaceId) -> bool {
         self.running.contains_key(&namespace)

@@ -114,6 +114,7 @@ impl Shard {
     /// Records that a peer was restored from a backup, and looks for the children and handlers that it may have lost.
     pub(in crate::shard) fn on_peer_restored(&mut self, now: Timestamp, peer: ClusterId) {
         self.receiver.losses.of_mut(peer).restored = Some(now);
+        self.failover.on_peer_restored(peer);
         self.timers.set(Timer::Record, now);
         let shared = self.namespaces.keys().filter(|namespace| self.is_member(peer, **namespace));
         for namespace in shared.copied().collect::<Vec<_>>() {
