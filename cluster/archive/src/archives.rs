@@ -45,8 +45,8 @@ impl Archives {
         Self { store, history, visibility, memory_budget: Semaphore::new(MEMORY_BUDGET_KB as usize) }
     }
 
-    /// Ensures that a run is in each archive that both the cluster and its namespace enable. Does nothing for a deleted
-    /// or open run. With `skip_existing`, objects that already exist are not uploaded. Returns whether any object was
+    /// Ensures that a run is in each archive that both the cluster and its namespace enable. A close that has
+    /// lost is withdrawn. With `skip_existing`, objects that already exist are not uploaded. Returns whether any object was
     /// created.
     ///
     /// # Errors
@@ -71,7 +71,12 @@ impl Archives {
             Loaded::Failed(why) => return Err(Unavailable(why)),
             _ => return Ok(false),
         };
-        let Some(close) = state.execution.close() else { return Ok(false) };
+        let Some(close) = state.execution.close() else {
+            if let Some(location) = location(&self.visibility, &namespace.extra_config.visibility_archival)? {
+                self.remove_losing_records(&location, shard, &state, None).await?;
+            }
+            return Ok(false);
+        };
         let mut is_new = false;
         // Write the history first, so that every listed run has one.
         if let Some(location) = location(&self.history, &namespace.extra_config.history_archival)? {
@@ -93,7 +98,7 @@ impl Archives {
                 json::write(&visibility::info(*record), &mut text)?;
                 is_new |= location.put_if_absent(&name, text).await?;
             }
-            self.remove_losing_records(&location, shard, &state, &name).await?;
+            self.remove_losing_records(&location, shard, &state, Some(&name)).await?;
         }
         Ok(is_new)
     }
@@ -116,13 +121,13 @@ impl Archives {
     }
 
     /// Removes visibility records of losing branches. The run may have closed on such a branch and been archived from
-    /// it, and would then be listed twice.
+    /// it. In a bucket that forbids deletes, a marker supersedes the record.
     async fn remove_losing_records(
         &self,
         location: &Location,
         shard: ShardId,
         state: &MutableState,
-        kept: &str,
+        kept: Option<&str>,
     ) -> Result<(), Unavailable> {
         for lost in state.histories.all().iter().filter(|history| history.branch != state.histories.current().branch) {
             let end = lost.versions.last().event_id.next();
@@ -131,11 +136,10 @@ impl Archives {
             let batch = page.map_err(read_error)?.batches.pop().and_then(|batch| History::decode(batch.events).ok());
             let Some(time) = batch.and_then(|batch| batch.events.last()?.event_time) else { continue };
             let name = layout::record(&state.run, Timestamp::from(&time));
-            if name != kept && location.exists(&name).await? {
+            if Some(&*name) != kept && location.exists(&name).await? {
                 match location.objects.delete(&location.path(&name)).await {
-                    Err(cause @ object_store::Error::PermissionDenied { .. }) => {
-                        tracing::warn!(%cause, "the archive lists a run twice, because the record of its losing branch cannot be \
-                             deleted");
+                    Err(object_store::Error::PermissionDenied { .. }) => {
+                        location.put_if_absent(&format!("{name}{}", layout::SUPERSEDED), Vec::new()).await?;
                     }
                     deleted => deleted.map_err(archive_error)?,
                 }

@@ -31,6 +31,17 @@ impl HistoryWriter {
     }
 }
 
+/// The JSON document of a history, as the archive has it and `meridian import` reads it.
+///
+/// # Errors
+///
+/// If an event has no JSON form.
+pub fn history_json(events: &[HistoryEvent]) -> Result<String, Unavailable> {
+    let mut text = HistoryWriter::default();
+    events.iter().try_for_each(|event| text.add(event))?;
+    String::from_utf8(text.finish()).map_err(archive_error)
+}
+
 /// Selects the events to read.
 #[derive(Clone, Copy, Debug)]
 pub enum EventSelection {

@@ -42,3 +42,6 @@ pub(crate) fn workflow_suffix(workflow: &str) -> String {
 pub(crate) fn record(run: &RunKey, closed: Timestamp) -> String {
     format!("{}_{}{}", time_prefix(closed), run.run, workflow_suffix(run.workflow.workflow.as_str()))
 }
+
+/// Appended to the name of a record, this names the empty object that marks it as void.
+pub(crate) const SUPERSEDED: &str = ".superseded";

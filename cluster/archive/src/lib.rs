@@ -16,7 +16,7 @@ mod archives;
 
 pub use crate::{
     archives::Archives,
-    histories::{EventPage, EventSelection},
+    histories::{EventPage, EventSelection, history_json},
 };
 
 #[cfg(test)]

@@ -1,6 +1,8 @@
 //! Lists archived runs. There is no index: object names order the records by close time, and a filter reads them one by
 //! one.
 
+use std::collections::BTreeSet;
+
 use futures_util::future::try_join_all;
 use object_store::{Error, ObjectStoreExt as _};
 use prost::Message as _;
@@ -47,8 +49,14 @@ pub(crate) async fn list(
         }
         rounds += 1;
         if let Some((folder, _)) = left.pop_if(|(_, size)| size.is_none()) {
-            let children =
-                location.children(&folder).await?.into_iter().map(|(name, size)| (format!("{folder}/{name}"), size));
+            let children = location.children(&folder).await?;
+            let superseded = BTreeSet::from_iter(
+                children.keys().filter_map(|name| Some(name.strip_suffix(layout::SUPERSEDED)?.to_owned())),
+            );
+            let children = children
+                .into_iter()
+                .filter(|(name, _)| !superseded.contains(name))
+                .map(|(name, size)| (format!("{folder}/{name}"), size));
             let is_within = |name: &String| *name < before && (from <= *name || from.starts_with(name));
             left.extend(children.filter(|(name, size)| is_within(name) && (size.is_none() || name.ends_with(&ending))));
             continue;

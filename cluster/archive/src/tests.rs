@@ -74,7 +74,11 @@ async fn pages_of_any_size_have_what_the_filter_says_latest_first() {
         let mut text = Vec::new();
         json::write(&visibility::info(record.clone()), &mut text).unwrap();
         place.put_if_absent(&layout::record(&run, closed), text).await.unwrap();
-        all.insert(0, record);
+        if number % 23 == 0 {
+            place.put_if_absent(&(layout::record(&run, closed) + layout::SUPERSEDED), Vec::new()).await.unwrap();
+        } else {
+            all.insert(0, record);
+        }
     }
     for query in ["", "WorkflowId = 'w3'", "CloseTime BETWEEN 7 AND 90000000000000", "CloseTime = 9", "CloseTime < 0"] {
         let condition = filter::parse(query, Names::new(&BTreeMap::new())).unwrap().condition;
