@@ -120,9 +120,9 @@ exemptions! {
         KnownLimit(RemovedRuns),
         "An input may be missing if retention removed its run before the conflict was resolved, and the report names \
          that run, an earlier one of its side, or a later one that lost.";
-    WritesLostWithStore = "writes-lost-with-store",
+    OnlyCopyLost = "only-copy-lost",
         KnownLimit(Restores),
-        "Acknowledged writes to a workflow may be missing if a restore erased data of it that no other cluster had.";
+        "A write has no further effect if a restore has erased that very write from the only store that had it.";
     InputRecordedAsLost = "input-recorded-as-lost",
         KnownLimit(EffectsThatStay),
         "An acknowledged signal or update may be missing if a run records that it could not be reapplied.";
@@ -176,29 +176,9 @@ exemptions! {
     OlderOptionWithOldPeer = "older-option-with-old-peer",
         KnownLimit(OlderPeers),
         "An older change of an option may follow a newer one in an earlier run if a cluster runs an earlier release.";
-    TerminationBeforeReplacementArrives = "termination-before-replacement-arrives",
-        KnownLimit(EffectsThatStay),
-        "A termination may be reapplied although the run that followed it loses, if that run has not arrived yet.";
-    OrphanOfErasedParent = "orphan-of-erased-parent",
-        KnownLimit(Restores),
-        "A child may keep running if a restore erased data of its parent that no other cluster had.";
-    OrphanOfRemovedParent = "orphan-of-removed-parent",
-        KnownLimit(RemovedRuns),
-        "The child of a losing branch may keep running if its parent's run was deleted, or is reported as removed \
-         before the conflict was resolved.";
-    OperationOfExpiredHandler = "operation-of-expired-handler",
-        KnownLimit(RemovedRuns),
-        "A Nexus operation may fail if its handler is gone after a failover, and retention may have removed it.";
-    OrphanWithOldPeer = "orphan-with-old-peer",
-        KnownLimit(OlderPeers),
-        "The child of a losing branch may keep running if a cluster runs an earlier release.";
     BatchProgressOnOtherBranch = "batch-progress-on-other-branch",
         KnownLimit(RepeatedWork),
         "The progress of a batch job may go back when another branch becomes current.";
-    CallbackStillDue = "callback-still-due",
-        KnownLimit(RepeatedWork),
-        "A standby may still have a callback as due at the end of a world that has three or more clusters, or where \
-         conflicts are possible.";
     EarlyOperationTimeout = "early-operation-timeout",
         Inherent("a clock may be behind"),
         "In a world where a clock jumps or drifts, a Nexus operation may time out early under another failover \
@@ -213,18 +193,9 @@ exemptions! {
         KnownLimit(RepeatedWork),
         "A cluster may give an attempt of an activity or workflow task with the same scheduled event id and number \
          to a second worker once another branch is current.";
-    AttemptLostWithStore = "attempt-lost-with-store",
-        KnownLimit(Restores),
-        "A restored cluster may start an attempt again if it lost data of that workflow that no other cluster had.";
     SpeculativeTaskAttempt = "speculative-task-attempt",
         Inherent("a discarded task's id is used again"),
         "A speculative workflow task is not checked for going to one worker only; each skip counts.";
-    RetryAfterConflict = "retry-after-conflict",
-        KnownLimit(RepeatedWork),
-        "The activities of a run that has more than one branch need not follow their retry policy.";
-    RetryAfterRestore = "retry-after-restore",
-        KnownLimit(Restores),
-        "The activities of a run that existed before a restore need not follow their retry policy.";
     RetryDelayOfLargeFailure = "retry-delay-of-large-failure",
         Inherent("the stored failure is truncated"),
         "A retry may have any delay after a failure that is large enough to be truncated.";
@@ -240,9 +211,6 @@ exemptions! {
     LosingBranchOfDeletedRun = "losing-branch-of-deleted-run",
         KnownLimit(RemovedRuns),
         "A cluster whose deletion of a run has lost a conflict may lack the losing branch that it deleted.";
-    RemovalLostWithStore = "removal-lost-with-store",
-        KnownLimit(Restores),
-        "The simulator removes a namespace again if a restore erased its removal before any peer had it.";
     RemovedRunRemains = "removed-run-remains",
         KnownLimit(RemovedRuns),
         "A removed run may still be stored at the end if another cluster has continued it under a higher version.";
@@ -255,10 +223,6 @@ exemptions! {
     RunExpiredBeforeAgreement = "run-expired-before-agreement",
         KnownLimit(RemovedRuns),
         "Clusters may remove a run with different events if the report of one of them says so.";
-    TerminatedForRemovedRun = "terminated-for-removed-run",
-        KnownLimit(RemovedRuns),
-        "A standby that learns of a later run's removal before an open run's close terminates that run, and the close \
-         then wins.";
     ArchiveOfDeletedRun = "archive-of-deleted-run",
         Inherent("a caller has deleted it"),
         "A run that a caller deleted need not be archived.";
@@ -347,19 +311,11 @@ exemptions! {
         "What a shard reports as unreplicated is not checked while it reports the count as incomplete; each skip \
          counts.";
 
-    // The final phase, and repairs by the simulator.
-    CallbackToLostCallerRefused = "callback-to-lost-caller-refused",
-        KnownLimit(RepeatedWork),
-        "Once clusters have caught up, the simulator turns a reply that the target of a Nexus request is not ready \
-         into a final refusal.";
+    // The final phase.
     PromptnessNotChecked = "promptness-not-checked",
         Unchecked("such worlds queue up work"),
         "A world without faults is not checked for delays if it is large or scripted, or has a limited cache or small \
          pages; counts once per world.";
-    RepliesWithSyncReplica = "replies-with-sync-replica",
-        Unchecked("a reply may wait for the replica"),
-        "In a world with a synchronous replica, no check requires a shard to reply promptly or at all; counts once \
-         per world.";
     IdleShardsNotChecked = "idle-shards-not-checked",
         Unchecked("such worlds do not report callers that left"),
         "The shards of a large or scripted world are not checked for waiting callers, cache size and stream status at \
@@ -454,7 +410,7 @@ mod tests {
 
     #[test]
     fn only_an_excused_failure_counts() {
-        let (mut exemptions, exemption) = (Exemptions::default(), Exemption::RetryAfterRestore);
+        let (mut exemptions, exemption) = (Exemptions::default(), Exemption::OnlyCopyLost);
         assert_eq!(exemptions.excuse(Ok::<(), &str>(()), true, exemption), Ok(()));
         assert_eq!(exemptions.excuse(Err("wrong"), false, exemption), Err("wrong"));
         assert_eq!(exemptions.used().count(), 0);

@@ -4,7 +4,11 @@
 mod caveats;
 mod effects;
 
-use std::{collections::BTreeMap, fmt};
+use std::{
+    collections::BTreeMap,
+    fmt,
+    path::{Path, PathBuf},
+};
 
 use proto::meridian::divergence::v1::{
     self as wire, DescribeDivergenceRequest, Fate, ListDivergencesRequest,
@@ -42,6 +46,9 @@ pub struct Report {
     /// Show only branches that lost to this failover version.
     #[arg(long, value_name = "VERSION")]
     won_by: Option<i64>,
+    /// Save the histories that could not be merged to this folder, as files for `meridian import --file`.
+    #[arg(long, value_name = "FOLDER")]
+    save: Option<PathBuf>,
     #[command(flatten)]
     address: Address,
 }
@@ -66,11 +73,29 @@ pub struct ExpiredBranch {
     local: String,
     /// The last event common to both.
     kept_up_to: Option<String>,
+    /// The file to which `--save` writes the events that this cluster has dropped.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    history_file: Option<String>,
+}
+
+fn history_file(expired: &wire::ExpiredBranch) -> Option<String> {
+    let run = replicator_types::ids::RunId::parse(&expired.run_id).ok().filter(|_| !expired.history_json.is_empty())?;
+    Some(format!("{run}-{}-{}.json", expired.remote.last()?.version, expired.first_event_id))
+}
+
+fn save_history(folder: &Path, expired: &wire::ExpiredBranch) -> Result<(), Failed> {
+    let Some(name) = history_file(expired) else { return Ok(()) };
+    let (path, partial) = (folder.join(&name), folder.join(format!(".{name}")));
+    let saved = std::fs::create_dir_all(folder)
+        .and_then(|()| std::fs::write(&partial, &expired.history_json))
+        .and_then(|()| std::fs::rename(&partial, &path));
+    saved.map_err(|cause| Failed(format!("--save: cannot write {}: {cause}", path.display())))
 }
 
 impl From<wire::ExpiredBranch> for ExpiredBranch {
     fn from(expired: wire::ExpiredBranch) -> Self {
         Self {
+            history_file: history_file(&expired),
             workflow_id: expired.workflow_id.into(),
             run_id: expired.run_id.into(),
             remote: branch(&expired.remote),
@@ -83,6 +108,13 @@ impl From<wire::ExpiredBranch> for ExpiredBranch {
 impl fmt::Display for ExpiredBranch {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { workflow_id, run_id, remote, local, .. } = self;
+        if let Some(file) = &self.history_file {
+            return write!(
+                f,
+                "Workflow {workflow_id}, run {run_id}: another cluster had removed the run, so these events were not merged. \
+                 `meridian replication report --save` writes them to {file}."
+            );
+        }
         write!(
             f,
             "Workflow {workflow_id}, run {run_id}: another cluster had [{remote}] and this one [{local}]. One was \
@@ -212,6 +244,9 @@ impl Report {
             let page = client.list_divergences(request.clone()).await;
             let page = page.map_err(|status| self.address.failed("list the conflicts", &status))?.into_inner();
             runs.extend(page.runs.into_iter().map(Run::from));
+            if let Some(folder) = &self.save {
+                page.expired_branches.iter().try_for_each(|expired| save_history(folder, expired))?;
+            }
             expired_branches.extend(page.expired_branches.into_iter().map(ExpiredBranch::from));
             request.next_page_token = page.next_page_token;
             if request.next_page_token.is_empty() {

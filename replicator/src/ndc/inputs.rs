@@ -10,7 +10,7 @@ use crate::{
     history::event::{self, Attributes, HistoryEvent, event_type},
     ids::{RunId, TaskId},
     schedule,
-    version::FailoverVersion,
+    version::{FailoverVersion, Feature},
     workflow::{
         EventMeta, MutableState,
         conflicts::{failover, reapplied::reapplied_attributes, settings},
@@ -88,6 +88,9 @@ impl Loser<'_> {
     /// Reapply an input to the current run, if it is needed there.
     pub(super) fn reapply(&self, draft: &mut Draft<'_>, event: &HistoryEvent) -> InputOutcome {
         let attributes = match self.judge(draft, event) {
+            Ok(Attributes::WorkflowExecutionTerminatedEventAttributes(_)) if may_have_replacement(draft, event) => {
+                return InputOutcome::WriterLost;
+            }
             Ok(attributes) => attributes,
             Err(outcome) => return outcome,
         };
@@ -125,6 +128,18 @@ impl Loser<'_> {
         }
         InputOutcome::Reapplied
     }
+}
+
+/// Whether the writer of a termination may have started another run that has not arrived. Reapplying the termination would
+/// then leave no run open. An older peer may never announce the end of its writes, so its open stream must suffice.
+fn may_have_replacement(draft: &Draft<'_>, termination: &HistoryEvent) -> bool {
+    let writer =
+        draft.topology.owner(FailoverVersion(termination.version)).filter(|it| *it != draft.topology.current_id());
+    writer.is_some_and(|writer| {
+        let is_streaming =
+            draft.peers.is_connected(writer) && !draft.peer_features.supports(writer, Feature::ChainConflicts);
+        !draft.peers.is_quiesced(writer, draft.namespace) && !is_streaming
+    })
 }
 
 /// Check that an input of `source` is meant for `winner`, too.

@@ -138,12 +138,15 @@ fn become_current(draft: &mut Draft<'_>, id: RunId, suppresses: bool) {
     }
 }
 
-/// Whether the run closed before this cluster started the current run, whose start clock is `current`. A current run
+/// Whether this cluster had the closed run when it started the current run, whose start clock is `current`. A current run
 /// that a peer started does not count: it may follow a different close of this run.
 #[must_use]
 pub fn is_followed_by_local_run(state: &MutableState, current: Option<RunClock>, topology: &Topology) -> bool {
-    let started_later_here =
-        |current: RunClock| topology.is_mine(current.version) && RunClock::from_state(state) < current;
+    let started_later_here = |current: RunClock| {
+        topology.is_mine(current.version)
+            && RunClock::from_state(state) < current
+            && state.local.first_write_task_id <= current.task
+    };
     current.is_some_and(started_later_here) && !state.is_open()
 }
 
@@ -405,6 +408,7 @@ fn undo_loss(draft: &mut Draft<'_>, id: RunId) {
 /// - it started after the current run, by version: a cluster that starts a run knows all earlier runs of
 ///   that version; or
 /// - this cluster started the current run without knowing this one;
+/// - the current run belongs to its chain, and has missed it;
 /// - another run of its chain has lost (`chains.rs`); or
 /// - two clusters each started a chain for the same request, such as one time of a schedule.
 fn update_lost_flag(draft: &mut Draft<'_>, id: RunId) {
@@ -414,9 +418,10 @@ fn update_lost_flag(draft: &mut Draft<'_>, id: RunId) {
     let (start, winner) = (RunClock::at_start(state), RunClock::at_start(other));
     let pending = &state.local.pending_reapplications;
     let overlaps = start > winner && state.execution.close().is_some_and(|close| !close.lost);
-    let with_chain = (pending.lost_with_chain || overlaps || is_repeated_start(state, other))
-        && other.descends_from(state) == Some(false)
-        && !planted(Defect::DescendantDoesNotLose);
+    let with_chain =
+        (pending.lost_with_chain || overlaps || other.has_missed(state) || is_repeated_start(state, other))
+            && other.descends_from(state) == Some(false)
+            && !planted(Defect::DescendantDoesNotLose);
     let lost = match &state.execution.phase {
         Phase::Running => false,
         Phase::Closed(close) => close.lost || with_chain,

@@ -128,7 +128,8 @@ fn settle(draft: &mut Draft<'_>, source: RunId, may_wait: bool) -> Result<Reappl
             InputOutcome::WorkflowClosed
             | InputOutcome::NotApplicable
             | InputOutcome::Overridden
-            | InputOutcome::Replaced => discarded += 1,
+            | InputOutcome::Replaced
+            | InputOutcome::WriterLost => discarded += 1,
         }
         lost_updates.extend(effects::update_with_callbacks(event).filter(|_| outcome == InputOutcome::WorkflowClosed));
         record_outcome(draft, source, event, if is_partial { InputOutcome::Overridden } else { outcome });

@@ -14,7 +14,7 @@ use super::{
 use crate::{
     defects::{Defect, planted},
     entropy::Entropy,
-    history::{EventRange, HistoryBatch, LoadedRanges},
+    history::{EventRange, HistoryBatch, LoadedRanges, event},
     ids::EventId,
     version::{VersionHistory, VersionHistoryItem},
     workflow::transaction::draft::Run,
@@ -118,6 +118,8 @@ pub fn backfill(
         }
         run.state.histories.append_to(index, item);
         run.changes.backfill.push((index, batch.clone()));
+        run.changes.has_lost_close |=
+            batch.events().iter().filter_map(|it| it.attributes.as_ref()).any(event::closes_run);
     }
     run.changes.passive = true;
     run.changes.changed = true;

@@ -41,6 +41,8 @@ pub struct Incoming {
     pub hides_run: bool,
     /// Whether the events before the task are lost for good, so that it can only be reported.
     pub is_orphaned: bool,
+    /// Whether it is a removal that this shard has inferred, without proof that the peer had all of the run's events.
+    pub is_inferred: bool,
     /// Whether the source was recovering from a backup, which may have runs that were erased since.
     pub is_from_recovery: bool,
 }
@@ -143,6 +145,7 @@ impl Incoming {
             preceding: None,
             hides_run: false,
             is_orphaned: false,
+            is_inferred: false,
             is_from_recovery: false,
         }
     }

@@ -13,6 +13,7 @@ pub mod queue;
 pub mod receive;
 pub mod relay;
 pub mod resync;
+pub mod salvage;
 pub mod source;
 pub mod survivor;
 pub mod tail;

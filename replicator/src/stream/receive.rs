@@ -696,7 +696,7 @@ fn create_reset_run(
     let events = draft.loaded_ranges.get(range).map(Vec::as_slice).unwrap_or_default();
     let mut run = reset::fork(&from.state, branch, base.last, id, events, draft.entropy)?;
     run.state.reset_request_id = base.request_id.clone();
-    run.state.chain.set_reopen_time(history.chain.reopen_time());
+    run.state.chain.apply_reset(&history.chain);
     resolution::extend(&mut run, &history.batches)?;
     placement::create(draft, id, run);
     reset::record_reset_run(draft, base.run, id, true);

@@ -1,5 +1,4 @@
-//! Passes a peer's write on to third clusters. The active cluster shows such a write to callers, so its synchronous
-//! replica must get it even if the writer cannot reach that replica.
+//! Passes a peer's write on to third clusters, which its writer may not reach.
 
 use alloc::vec::Vec;
 
@@ -8,9 +7,30 @@ use crate::{
     history::HistoryBatch,
     ids::{ClusterId, EventId, RunId},
     io::BacklogTask,
-    version::VersionHistoryItem,
+    version::{Topology, VersionHistoryItem},
     workflow::transaction::draft::Draft,
 };
+
+/// Which writes a shard relays. It relays only what is new to it, so no write travels in a circle.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub enum Relay {
+    /// None: the shard is joining, and everything is new to it.
+    #[default]
+    None,
+    /// Those that did not come from their writer. What it has failed to deliver here, others may lack too.
+    Indirect,
+    /// All. The active cluster shows them to callers, so its synchronous replica must get them.
+    All,
+}
+
+impl Relay {
+    /// Whether a task that came from a peer is relayed.
+    #[must_use]
+    pub fn includes(self, topology: &Topology, incoming: &Incoming, from: ClusterId) -> bool {
+        self == Self::All
+            || self == Self::Indirect && topology.owner(incoming.version()) != Some(from) && !topology.is_temporal(from)
+    }
+}
 
 /// The tasks that send what the draft has just applied to every peer except `from`.
 pub fn tasks(draft: &mut Draft<'_>, incoming: &Incoming, from: ClusterId) -> Vec<BacklogTask> {
@@ -39,11 +59,13 @@ pub fn tasks(draft: &mut Draft<'_>, incoming: &Incoming, from: ClusterId) -> Vec
     rows
 }
 
-/// Callers do not see a losing branch.
 fn events(draft: &mut Draft<'_>, run: RunId, batches: &[HistoryBatch], to: ClusterId) -> Option<Vec<BacklogTask>> {
     let (state, last) = (&draft.runs.get(&run)?.state, batches.last()?);
     let last = VersionHistoryItem { event_id: last.last(), version: last.version() };
-    let branch = Some(state.histories.current()).filter(|branch| branch.versions.contains(last))?;
+    let branch = [state.histories.current()]
+        .into_iter()
+        .chain(state.histories.all())
+        .find(|branch| branch.versions.contains(last))?;
     let tasks = whole_run::history_tasks(state, branch, batches, None, draft.now, to);
     Some(whole_run::assign_ids(state, tasks, draft.task_ids))
 }

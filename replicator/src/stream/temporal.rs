@@ -196,6 +196,7 @@ impl News<'_> {
         let incoming = |kind, preceding| Incoming {
             hides_run: false,
             is_orphaned: false,
+            is_inferred: false,
             is_from_recovery: false,
             task: TaskId(task.source_task_id),
             written_at,

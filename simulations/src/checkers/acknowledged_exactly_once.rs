@@ -17,6 +17,7 @@ use replicator::{
 
 use super::{
     Checker, Fact, Finding, Observation,
+    lost_writes::LostWrites,
     workflows::{History, Run, Workflow, Workflows},
 };
 use crate::{
@@ -29,13 +30,12 @@ pub(super) struct AcknowledgedExactlyOnce {
     /// Whether a cluster runs an earlier release, which does not pass on what a chain has consumed.
     has_old_wire: bool,
     facts: Vec<Fact>,
-    /// Workflows that permanently lost data, because a store was lost and no other cluster had a copy.
-    lost: BTreeSet<WorkflowKey>,
+    lost: LostWrites,
 }
 
 impl AcknowledgedExactlyOnce {
     pub(super) fn new(has_old_wire: bool) -> Self {
-        Self { has_old_wire, facts: Vec::new(), lost: BTreeSet::new() }
+        Self { has_old_wire, facts: Vec::new(), lost: LostWrites::default() }
     }
 
     /// No input of a chain occurs twice. Worlds are too small to exceed the bounds of a chain's record.
@@ -83,7 +83,7 @@ impl Checker for AcknowledgedExactlyOnce {
 
     fn observe(&mut self, seen: &Observation<'_>, _: &mut Exemptions) -> Result<(), Finding> {
         match seen {
-            Observation::Restored { lost, .. } => self.lost.extend(lost.iter().cloned()),
+            Observation::Restoring { lost, others } => self.lost.add(lost, others),
             Observation::Acknowledged { fact } => self.facts.push((*fact).clone()),
             _ => {}
         }
@@ -92,21 +92,23 @@ impl Checker for AcknowledgedExactlyOnce {
 
     fn check_workflows(&mut self, workflows: &Workflows<'_>, exemptions: &mut Exemptions) -> Result<(), Finding> {
         for fact in &self.facts {
-            let (key, is_lost) = (fact.workflow(), self.lost.contains(fact.workflow()));
+            let (key, is_lost) = (fact.workflow(), self.lost.contains(fact));
             let missing =
                 || Finding { subject: Some(key.workflow.clone()), text: format!("no cluster has had {fact:?}") };
             match (workflows.get(key), fact) {
                 (Some(workflow), Fact::Signaled { request_id, .. }) => {
-                    check_input(workflow, Input::Signal(request_id), exemptions)?;
+                    let result = check_input(workflow, Input::Signal(request_id), exemptions);
+                    exemptions.excuse(result, is_lost, Exemption::OnlyCopyLost)?;
                 }
                 (Some(workflow), Fact::Updated { request_id, .. }) => {
-                    check_input(workflow, Input::Update(request_id), exemptions)?;
+                    let result = check_input(workflow, Input::Update(request_id), exemptions);
+                    exemptions.excuse(result, is_lost, Exemption::OnlyCopyLost)?;
                 }
                 (Some(workflow), _) if is_present(workflow, fact) => {}
                 (workflow, _) => {
                     let exemption = first_applicable([
                         (workflow.is_some_and(|it| it.is_deleted_with(&[])), Exemption::WritesOfDeletedRun),
-                        (is_lost, Exemption::WritesLostWithStore),
+                        (is_lost, Exemption::OnlyCopyLost),
                     ]);
                     exemptions.hit(exemption.ok_or_else(missing)?);
                 }

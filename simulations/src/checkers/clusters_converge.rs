@@ -16,7 +16,7 @@ use super::{
     workflows::Workflows,
 };
 use crate::{
-    exemption::{Exemption, Exemptions, first_applicable},
+    exemption::{Exemption, Exemptions},
     store::Store,
     trace::name,
 };
@@ -118,11 +118,7 @@ impl Checker for ClustersConverge {
                         .all(|side| it.state.histories.containing(side.current_branch().versions.last()).is_some())
                 };
                 let applies = workflow.is_reported_as_expired(run) || run.replicas.iter().any(has_both);
-                let exemption = first_applicable([
-                    (applies, Exemption::RunExpiredBeforeAgreement),
-                    (workflow.has_lost_data(), Exemption::WritesLostWithStore),
-                ]);
-                exemptions.hit(exemption.ok_or_else(|| Finding::of(run.key(), text))?);
+                exemptions.excuse(Err(Finding::of(run.key(), text)), applies, Exemption::RunExpiredBeforeAgreement)?;
             }
         }
         Ok(())

@@ -18,6 +18,7 @@ mod erased_when_stable;
 mod history_is_contiguous;
 mod inputs_reapplied_in_order;
 mod latest_setting_wins;
+mod lost_writes;
 pub(crate) mod namespaces_converge;
 mod newest_option_wins;
 mod nexus_operation_ends_once;
@@ -130,6 +131,13 @@ pub enum Observation<'a> {
         store: &'a Store,
         /// Workflows that permanently lost data, because no other cluster had it.
         lost: &'a BTreeSet<WorkflowKey>,
+    },
+    /// A cluster's store is about to be replaced by a backup.
+    Restoring {
+        /// That store.
+        lost: &'a Store,
+        /// Those of the other clusters.
+        others: &'a [&'a Store],
     },
     /// A stopped cluster was copied to a store with another number of shards.
     Resharded {

@@ -44,6 +44,8 @@ pub(crate) fn replicated_part(namespace: &Namespace) -> Namespace {
     Namespace {
         resumed_in: None,
         version_floor: Default::default(),
+        min_next_version: Default::default(),
+        resumed_as_standby_at: None,
         sync_replica: None,
         kept_until: None,
         ..namespace.clone()

@@ -89,7 +89,7 @@ fn check_losers(workflow: &Workflow<'_>, exemptions: &mut Exemptions) -> Result<
             InputOutcome::Overridden => has_newer,
             InputOutcome::Known => has_newer || is_in_force,
             InputOutcome::WorkflowClosed | InputOutcome::NotApplicable => true,
-            InputOutcome::Reapplied | InputOutcome::Replaced => false,
+            InputOutcome::Reapplied | InputOutcome::Replaced | InputOutcome::WriterLost => false,
         };
         if workflow.outcomes(change.origin).any(is_true) {
             continue;

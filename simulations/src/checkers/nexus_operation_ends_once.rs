@@ -1,19 +1,15 @@
 //! A Nexus operation ends once, with the outcome that its handler determines. That it ends at all is checked as part of
 //! quiescence.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use replicator::{
     history::event::{self, Attributes, HistoryEvent, OperationEvent},
-    ndc::placement::CLOSED_REMOTELY_REASON,
     time::Timestamp,
     workflow::nexus::lost_handlers::LOST_REASON,
 };
 
-use super::{
-    Checker, Finding, Observation, QuiescentWorld, state_of,
-    workflows::{Run, Workflows},
-};
+use super::{Checker, Finding, Observation, QuiescentWorld, state_of, workflows::Workflows};
 use crate::{
     exemption::{Exemption, Exemptions},
     plan::Plan,
@@ -25,20 +21,12 @@ use crate::{
 pub(super) struct NexusOperationEndsOnce {
     /// Whether any run has had an operation.
     is_used: bool,
-    /// Whether callback updates may be replicated before the close of their run, in which case they are dropped.
-    may_overtake: bool,
     has_steady_clocks: bool,
-    has_retention: bool,
 }
 
 impl NexusOperationEndsOnce {
     pub(super) fn new(plan: &Plan) -> Self {
-        Self {
-            is_used: false,
-            may_overtake: plan.may_conflict() || 2 < plan.clusters(),
-            has_steady_clocks: plan.has_steady_clocks(),
-            has_retention: plan.retention.is_some(),
-        }
+        Self { is_used: false, has_steady_clocks: plan.has_steady_clocks() }
     }
 }
 
@@ -48,7 +36,6 @@ impl Checker for NexusOperationEndsOnce {
     }
 
     fn observe(&mut self, seen: &Observation<'_>, _: &mut Exemptions) -> Result<(), Finding> {
-        self.may_overtake |= matches!(seen, Observation::ConflictsPossible { .. });
         let Observation::Committed { runs, .. } = seen else { return Ok(()) };
         self.is_used |= runs.iter().any(|run| !run.operations.table.is_empty());
         let mut standalone = runs.iter().filter(|run| run.is_operation());
@@ -58,15 +45,12 @@ impl Checker for NexusOperationEndsOnce {
         }
     }
 
-    fn check_quiescent(&mut self, world: &QuiescentWorld<'_>, exemptions: &mut Exemptions) -> Result<(), Finding> {
+    fn check_quiescent(&mut self, world: &QuiescentWorld<'_>, _: &mut Exemptions) -> Result<(), Finding> {
         for (cluster, store) in world.stores.iter().enumerate().filter(|_| self.is_used) {
             for run in store.runs() {
                 let state = state_of(store, run)?;
                 if state.callbacks.due().next().is_some() {
-                    let finding = Finding::of(run, format!("{} would deliver its callback again", name(cluster)));
-                    let record = world.records[cluster].get(&run.workflow.namespace);
-                    let is_standby = record.is_some_and(|record| !record.is_active_in(&name(cluster).into()));
-                    exemptions.excuse(Err(finding), self.may_overtake && is_standby, Exemption::CallbackStillDue)?;
+                    return Err(Finding::of(run, format!("{} would deliver its callback again", name(cluster))));
                 }
             }
         }
@@ -75,23 +59,15 @@ impl Checker for NexusOperationEndsOnce {
 
     fn check_workflows(&mut self, workflows: &Workflows<'_>, exemptions: &mut Exemptions) -> Result<(), Finding> {
         let mut runs = workflows.values().filter(|_| self.is_used).flat_map(|workflow| workflow.runs.values());
-        let is_closed_remotely = |run: &&Run<'_>| {
-            matches!(run.current().end(), Some(Attributes::WorkflowExecutionTerminatedEventAttributes(it))
-                if it.reason == CLOSED_REMOTELY_REASON)
-        };
-        let expired = runs.clone().filter(is_closed_remotely);
-        let expired = BTreeSet::from_iter(expired.map(|run| run.state().execution.start.request_id.as_str()));
         runs.try_for_each(|run| {
-            check(self, run.current().events(), &expired, exemptions).map_err(|text| Finding::of(run.key(), text))
+            check(self, run.current().events(), exemptions).map_err(|text| Finding::of(run.key(), text))
         })
     }
 }
 
-/// `expired`: the requests that started a run which was terminated because a peer had closed and removed it.
 fn check<'a>(
     world: &NexusOperationEndsOnce,
     events: impl Iterator<Item = &'a HistoryEvent>,
-    expired: &BTreeSet<&str>,
     exemptions: &mut Exemptions,
 ) -> Result<(), String> {
     let mut pending = BTreeMap::new();
@@ -109,17 +85,6 @@ fn check<'a>(
             Attributes::NexusOperationCompletedEventAttributes(done) => done.result.as_ref().is_some_and(|result| {
                 (result.data == request) == (handler == SYNCHRONOUS) && handler != NEVER && !handler.ends_with("fail")
             }),
-            Attributes::NexusOperationFailedEventAttributes(failed)
-                if expired.contains(request)
-                    || failed
-                        .failure
-                        .as_ref()
-                        .and_then(|it| it.cause.as_ref())
-                        .is_some_and(|it| it.message == LOST_REASON) =>
-            {
-                exemptions.hit(Exemption::OperationOfExpiredHandler);
-                world.has_retention
-            }
             Attributes::NexusOperationFailedEventAttributes(_) => handler.ends_with("fail"),
             Attributes::NexusOperationCanceledEventAttributes(canceled) => {
                 let cause = canceled.failure.as_ref().and_then(|failure| failure.cause.as_ref());

@@ -43,17 +43,11 @@ impl Checker for OneWorkerPerAttempt {
     }
 
     fn observe(&mut self, seen: &Observation<'_>, exemptions: &mut Exemptions) -> Result<(), Finding> {
-        if let Observation::Restored { cluster, lost, .. } = seen {
-            // A workflow whose data no other cluster had starts over.
-            self.holders.retain(|(of, attempt), _| of != cluster || !lost.contains(&attempt.run.workflow));
-        }
         let Observation::AttemptStarted { cluster, attempt, request_id } = seen else { return Ok(()) };
         let holder = self.holders.entry((*cluster, (*attempt).clone())).or_insert_with(|| {
             let earlier = self.starts.entry((attempt.run.run, attempt.scheduled, attempt.attempt)).or_default();
             let start = (*cluster, attempt.version, attempt.branch);
-            if earlier.contains(&start) {
-                exemptions.hit(Exemption::AttemptLostWithStore);
-            } else if earlier.iter().any(|(by, _, branch)| by == cluster && *branch != attempt.branch) {
+            if earlier.iter().any(|(by, _, branch)| by == cluster && *branch != attempt.branch) {
                 exemptions.hit(Exemption::AttemptRepeatedOnOtherBranch);
             } else if !earlier.is_empty() {
                 exemptions.hit(Exemption::AttemptRepeatedAfterFailover);

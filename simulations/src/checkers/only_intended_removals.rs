@@ -7,7 +7,7 @@ use std::{
 };
 
 use replicator::{
-    ids::{NamespaceId, RunId, WorkflowKey},
+    ids::{NamespaceId, RunId},
     version::FailoverVersion,
 };
 
@@ -29,8 +29,6 @@ pub(super) struct OnlyIntendedRemovals {
     namespaces: BTreeSet<NamespaceId>,
     /// The version of each run's last event when it was first deleted or removed.
     versions: BTreeMap<RunId, FailoverVersion>,
-    /// Workflows of which a restore erased data that no other cluster had.
-    erased: BTreeSet<WorkflowKey>,
     /// The clusters that have recorded a run's deletion or removed it, and were not restored to a state before that.
     removed_by: BTreeMap<RunId, BTreeSet<usize>>,
 }
@@ -40,8 +38,8 @@ impl OnlyIntendedRemovals {
         // A clock may jump back between a decision and its write.
         let is_steady = plan.has_steady_clocks();
         let retention = plan.retention.map(Duration::from_millis);
-        let (runs, deleted, namespaces, versions, erased, removed_by) = Default::default();
-        Self { retention, is_steady, runs, deleted, namespaces, versions, erased, removed_by }
+        let (runs, deleted, namespaces, versions, removed_by) = Default::default();
+        Self { retention, is_steady, runs, deleted, namespaces, versions, removed_by }
     }
 }
 
@@ -53,14 +51,12 @@ impl Checker for OnlyIntendedRemovals {
     fn observe(&mut self, seen: &Observation<'_>, exemptions: &mut Exemptions) -> Result<(), Finding> {
         match seen {
             Observation::NamespaceRemoved { namespace } => drop(self.namespaces.insert(*namespace)),
-            Observation::Restored { cluster, runs, lost, .. } => {
-                self.erased.extend(lost.iter().cloned());
-                for state in runs.iter().filter(|state| !state.local.is_deleted) {
-                    self.removed_by.entry(state.run.run).or_default().remove(cluster);
-                }
+            Observation::Restored { cluster, runs, .. } => {
+                let is_kept = |run: &RunId| runs.iter().any(|state| state.run.run == *run && state.is_deleted());
+                self.removed_by.iter_mut().filter(|(run, _)| !is_kept(run)).for_each(|(_, by)| _ = by.remove(cluster));
             }
             Observation::Committed { cluster, transaction, runs, .. } => {
-                let deleted = runs.iter().filter(|state| state.local.is_deleted).map(|state| &state.run);
+                let deleted = runs.iter().filter(|state| state.is_deleted()).map(|state| &state.run);
                 for run in transaction.removed().chain(deleted) {
                     self.removed_by.entry(run.run).or_default().insert(*cluster);
                 }
@@ -103,12 +99,11 @@ impl Checker for OnlyIntendedRemovals {
             for run in store.runs().filter(|run| self.runs.contains(&run.run)) {
                 let is_continued = self.versions[&run.run] < state_of(store, run)?.last_write_version();
                 let finding = Finding::of(run, "it was deleted, but is still stored".into());
-                let is_erased = self.deleted.contains(&run.run)
-                    && (self.erased.contains(&run.workflow)
-                        || self.removed_by.get(&run.run).is_none_or(BTreeSet::is_empty));
+                let is_erased =
+                    self.deleted.contains(&run.run) && self.removed_by.get(&run.run).is_none_or(BTreeSet::is_empty);
                 let exemption = first_applicable([
                     (is_continued, Exemption::RemovedRunRemains),
-                    (is_erased, Exemption::WritesLostWithStore),
+                    (is_erased, Exemption::OnlyCopyLost),
                 ]);
                 exemptions.hit(exemption.ok_or(finding)?);
             }

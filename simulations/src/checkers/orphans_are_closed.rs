@@ -17,19 +17,18 @@ use super::{
     workflows::{History, Run, Workflow, Workflows},
 };
 use crate::{
-    exemption::{Exemption, Exemptions, first_applicable},
+    exemption::{Exemption, Exemptions},
     plan::{BEGIN, Plan},
 };
 
 /// Finds the children that ran on until they ended by themselves.
 pub(super) struct OrphansAreClosed {
     healed: Timestamp,
-    has_old_wire: bool,
 }
 
 impl OrphansAreClosed {
     pub(super) fn new(plan: &Plan) -> Self {
-        Self { healed: BEGIN + plan.duration, has_old_wire: plan.old_wire.contains(&true) }
+        Self { healed: BEGIN + plan.duration }
     }
 
     fn check(
@@ -61,16 +60,13 @@ impl OrphansAreClosed {
         if adopters.iter().any(is_reset) || end_time(child.last_successor(first)) < due + GRACE {
             return Ok(());
         }
-        let is_removed =
-            parent.is_deleted_with(&written) || written.iter().any(|it| parent.is_reported_as_expired(it.run));
-        let exemption = first_applicable([
-            (parent.has_lost_data(), Exemption::OrphanOfErasedParent),
-            (is_removed, Exemption::OrphanOfRemovedParent),
-            (self.has_old_wire, Exemption::OrphanWithOldPeer),
-        ]);
-        let text = || format!("it kept running, and {initiated:?} of {} has lost", parent.key.workflow);
-        exemptions.hit(exemption.ok_or_else(|| Finding::of(first.key(), text()))?);
-        Ok(())
+        let text = format!("it kept running, and {initiated:?} of {} has lost", parent.key.workflow);
+        // Only the initiated event has the policy.
+        exemptions.excuse(
+            Err(Finding::of(first.key(), text)),
+            written.is_empty() && parent.has_lost_data(),
+            Exemption::OnlyCopyLost,
+        )
     }
 }
 

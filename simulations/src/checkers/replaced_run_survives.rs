@@ -8,7 +8,7 @@ use super::{
     Checker, Finding, Observation,
     workflows::{History, Run, Workflow, Workflows},
 };
-use crate::exemption::{Exemption, Exemptions};
+use crate::exemption::Exemptions;
 
 /// Checks the reapplied terminations once the world is quiescent.
 pub(super) struct ReplacedRunSurvives;
@@ -22,19 +22,14 @@ impl Checker for ReplacedRunSurvives {
         Ok(())
     }
 
-    fn check_workflows(&mut self, workflows: &Workflows<'_>, exemptions: &mut Exemptions) -> Result<(), Finding> {
-        workflows
-            .values()
-            .try_for_each(|workflow| workflow.surviving().try_for_each(|it| check(workflow, it, exemptions)))
+    fn check_workflows(&mut self, workflows: &Workflows<'_>, _: &mut Exemptions) -> Result<(), Finding> {
+        workflows.values().try_for_each(|workflow| workflow.surviving().try_for_each(|it| check(workflow, it)))
     }
 }
 
-fn check(workflow: &Workflow<'_>, history: History<'_>, exemptions: &mut Exemptions) -> Result<(), Finding> {
+fn check(workflow: &Workflow<'_>, history: History<'_>) -> Result<(), Finding> {
     let is_terminated = matches!(history.end(), Some(E::WorkflowExecutionTerminatedEventAttributes(_)));
     let Some(origin) = history.events().next_back().and_then(Origin::from_links).filter(|_| is_terminated) else {
-        return Ok(());
-    };
-    let Some(&(cluster, applied)) = history.run.entry.closed.get(&history.branch().versions.last()) else {
         return Ok(());
     };
     let is_lost_replacement = |run: &&Run<'_>| {
@@ -42,11 +37,7 @@ fn check(workflow: &Workflow<'_>, history: History<'_>, exemptions: &mut Exempti
             && workflow.last_successor(run).has_lost()
             && workflow.surviving().all(|survivor| survivor.run.id() != run.id())
     };
-    for replacement in workflow.runs.values().filter(is_lost_replacement) {
-        let was_known = replacement.entry.arrived.get(&cluster).is_some_and(|arrived| *arrived < applied);
-        let text = format!("it is terminated by {origin:?}, and run {} that followed that has lost", replacement.id());
-        let finding = Finding::of(history.run.key(), text);
-        exemptions.excuse(Err(finding), !was_known, Exemption::TerminationBeforeReplacementArrives)?;
-    }
-    Ok(())
+    let Some(replacement) = workflow.runs.values().find(is_lost_replacement) else { return Ok(()) };
+    let text = format!("it is terminated by {origin:?}, and run {} that followed that has lost", replacement.id());
+    Err(Finding::of(history.run.key(), text))
 }

@@ -11,7 +11,11 @@ use proto::temporal::api::{
     enums::v1::{RetryState, TimeoutType},
     failure::v1::{Failure, TimeoutFailureInfo, failure::FailureInfo},
 };
-use replicator::{ids::RunId, time::Timestamp, workflow::activities::activity::Activity};
+use replicator::{
+    ids::{EventId, RunId},
+    time::Timestamp,
+    workflow::activities::activity::Activity,
+};
 
 use super::{
     Checker, Finding, LOST_ATTEMPT, Observation,
@@ -24,9 +28,8 @@ use crate::exemption::{Exemption, Exemptions};
 /// Compares each activity before and after a decision.
 #[derive(Default)]
 pub(super) struct RetriesFollowPolicy {
-    runs: BTreeSet<RunId>,
-    /// Those that existed when a store was restored.
-    before_restore: BTreeSet<RunId>,
+    /// The retries that were checked when a cluster decided them. Another may replicate them again.
+    decided: BTreeSet<(RunId, EventId, i32, Option<Timestamp>)>,
     /// Whether the namespaces ask a failover to retry the attempts of a lost cluster.
     retries_lost: bool,
 }
@@ -43,22 +46,18 @@ impl Checker for RetriesFollowPolicy {
     }
 
     fn observe(&mut self, seen: &Observation<'_>, exemptions: &mut Exemptions) -> Result<(), Finding> {
-        match seen {
-            Observation::Restored { runs, .. } => {
-                self.before_restore.extend(self.runs.iter().chain(runs.iter().map(|state| &state.run.run)));
-            }
-            Observation::Decided { after, .. } => drop(self.runs.insert(after.run.run)),
-            _ => {}
-        }
         let Observation::Decided { before: Some(before), after, .. } = seen else { return Ok(()) };
-        let mut both =
-            after.activities.table.iter().filter_map(|(id, new)| Some((before.activities.table.get(id)?, new)));
-        let result = both
-            .try_for_each(|(old, new)| check(old, new, self.retries_lost, exemptions))
-            .map_err(|text| Finding::of(&after.run, text));
-        // After a conflict or a restore, a peer may replicate this cluster's own later attempts back to it.
-        let result = exemptions.excuse(result, 1 < after.histories.all().len(), Exemption::RetryAfterConflict);
-        exemptions.excuse(result, self.before_restore.contains(&after.run.run), Exemption::RetryAfterRestore)
+        let is_new = |(id, new): &(&EventId, &Activity)| {
+            self.decided.insert((after.run.run, **id, new.attempt, new.last_attempt_complete_time))
+        };
+        let mut both = after
+            .activities
+            .table
+            .iter()
+            .filter(is_new)
+            .filter_map(|(id, new)| Some((before.activities.table.get(id)?, new)));
+        both.try_for_each(|(old, new)| check(old, new, self.retries_lost, exemptions))
+            .map_err(|text| Finding::of(&after.run, text))
     }
 }
 

@@ -52,8 +52,6 @@ pub(super) struct RunEntry {
     pub(super) is_deleted: bool,
     /// Whether a report says that one of its branches expired before it was replicated.
     pub(super) has_expired_branch: bool,
-    /// For each close event: the cluster that wrote it, and when.
-    pub(super) closed: BTreeMap<VersionHistoryItem, (usize, u64)>,
 }
 
 /// One cluster's copy of a run.
@@ -123,9 +121,6 @@ impl RunLog {
                     entry.arrived.entry(cluster).or_insert(self.commits);
                     entry.is_deleted |= state.local.is_deleted;
                     entry.hidden = entry.hidden.or(state.local.hidden.map(|_| self.commits));
-                    if !state.is_open() {
-                        entry.closed.entry(last_item(state)).or_insert((cluster, self.commits));
-                    }
                 }
                 self.note_current(cluster, runs, store);
             }

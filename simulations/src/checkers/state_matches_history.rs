@@ -79,7 +79,10 @@ fn difference(rebuilt: &MutableState, stored: &MutableState) -> Option<&'static 
         ("cancellation request", rebuilt.execution.cancel_requested == stored.execution.cancel_requested),
         ("backoff", rebuilt.execution.backoff_pending == stored.execution.backoff_pending),
         ("set of timers", rebuilt.timers.table.keys().eq(stored.timers.table.keys())),
-        ("count of signals", rebuilt.signals.count == stored.signals.count),
+        (
+            "count of signals",
+            (rebuilt.signals.count, rebuilt.signals.sent) == (stored.signals.count, stored.signals.sent),
+        ),
         ("set of signals", rebuilt.signals.requests.keys().eq(stored.signals.requests.keys())),
         ("set of activities", activities(rebuilt) == activities(stored)),
         ("workflow task", task(rebuilt) == task(stored)),

@@ -147,8 +147,8 @@ impl Workflow<'_> {
 
     /// Whether a conflict report says that an input had no effect, because no run was there for it.
     pub(super) fn is_reported_as_discarded(&self, origin: Origin) -> bool {
-        use InputOutcome::{NotApplicable, Replaced, WorkflowClosed};
-        self.outcomes(origin).any(|outcome| matches!(outcome, WorkflowClosed | NotApplicable | Replaced))
+        use InputOutcome::{NotApplicable, Replaced, WorkflowClosed, WriterLost};
+        self.outcomes(origin).any(|outcome| matches!(outcome, WorkflowClosed | NotApplicable | Replaced | WriterLost))
     }
 
     /// Why an input need neither survive nor be reported, if there is a reason. `written`: the histories that have it.
@@ -156,7 +156,6 @@ impl Workflow<'_> {
         first_applicable([
             (written.iter().any(|history| self.has_ended_unopposed(*history)), Exemption::InputInConcurrentChain),
             (self.is_deleted_with(written), Exemption::WritesOfDeletedRun),
-            (self.has_lost_data(), Exemption::WritesLostWithStore),
             (written.iter().any(|it| self.is_reported_as_expired(it.run)), Exemption::ConflictWithExpiredRun),
         ])
     }

@@ -164,8 +164,7 @@ impl World {
         if let Some(arrived) = call.arrived.filter(|_| self.plan.is_varied) {
             self.drive(arrived.node, |core, _| core.handle_caller_gone(&arrived.request.workflow, arrived.id));
             // The shard need not reply to a read, or to a caller that was waiting for a third party.
-            let needs_no_reply =
-                self.plan.is_paired || arrived.waits_for_worker() || !arrived.request.call.acknowledges_write();
+            let needs_no_reply = arrived.waits_for_worker() || !arrived.request.call.acknowledges_write();
             if let Some(node) = self.nodes.get_mut(&arrived.node).filter(|_| needs_no_reply) {
                 node.callers.remove(&arrived.id);
             }

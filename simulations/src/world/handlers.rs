@@ -18,7 +18,6 @@ use replicator::{
 
 use super::{World, calls::Purpose, shards::NodeId};
 use crate::{
-    exemption::Exemption,
     plan::namespace_name,
     program::{self, NEVER, Program, SYNCHRONOUS},
 };
@@ -88,11 +87,6 @@ impl World {
         let delivery = match reply.filter(|_| !is_lost) {
             Some(Ok(_) | Err(Failure::AlreadyStarted { .. })) => success,
             Some(Err(Failure::NotFound(why))) if success == Delivery::Accepted => {
-                Delivery::Refused(program::failure(&why))
-            }
-            // A real cluster would wait for days for a caller that was lost in a failover.
-            Some(Err(Failure::WorkflowNotReady(why))) if self.is_caught_up => {
-                self.coverage.exemptions.hit(Exemption::CallbackToLostCallerRefused);
                 Delivery::Refused(program::failure(&why))
             }
             _ => Delivery::Failed(program::failure("no answer")),

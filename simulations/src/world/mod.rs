@@ -276,8 +276,6 @@ enum Event {
     Offer(Offer),
     /// A worker has finished its work.
     Work(Box<Job>),
-    /// An operator checks that the removal of a namespace has survived a restore.
-    CheckRemoval(usize),
     /// A cluster sends a namespace record to another.
     Publish(usize, usize, usize),
     /// A cluster receives a namespace record.
@@ -455,7 +453,6 @@ impl World {
             Event::Work(job) => self.on_work(*job),
             Event::Publish(from, to, namespace) => self.on_publish(from, to, namespace),
             Event::Published(from, to, task) => self.on_published(from, to, task),
-            Event::CheckRemoval(namespace) => self.repeat_lost_removal(namespace),
             Event::Sweep(cluster, namespace) => self.sweep(cluster, namespace),
             Event::Refresh(cluster, from, namespace) => self.on_refresh(cluster, from, namespace),
             Event::Join(cluster, number) => self.join_one(cluster, number),

@@ -104,6 +104,7 @@ impl World {
             let (active, version) = (new.active.clone(), new.failover_version);
             let is_forwarded = operation_to_forward(old, &new).is_some();
             let has_left = !new.is_on(&name(cluster).into());
+            self.namespaces.iter_mut().filter(|it| it.id == id).for_each(|it| it.is_removed |= new.is_removed());
             here.records.insert(id, new);
             if has_left {
                 // The cluster may learn only now of a departure that the others have already undone.

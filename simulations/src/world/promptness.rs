@@ -37,7 +37,7 @@ impl World {
 
     /// This also applies during and after a handover, even an aborted one.
     fn late_reply(&self) -> Option<Finding> {
-        let mut waiting = self.calls.values().filter_map(|call| call.arrived.as_ref()).filter(|_| !self.plan.is_paired);
+        let mut waiting = self.calls.values().filter_map(|call| call.arrived.as_ref());
         let late = waiting.find(|call| {
             MAX_DELAY < self.now.since(call.time) && (!call.waits_for_worker() || self.is_stranded(call))
         })?;

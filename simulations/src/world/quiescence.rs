@@ -121,7 +121,7 @@ impl World {
         let may_be_late = self.is_faultless && !self.must_be_prompt();
         let exemptions = &mut self.coverage.exemptions;
         exemptions.hit_if(may_be_late, Exemption::PromptnessNotChecked);
-        exemptions.hit_if(self.plan.is_paired, Exemption::RepliesWithSyncReplica);
+
         exemptions.hit_if(!self.plan.is_varied, Exemption::IdleShardsNotChecked);
     }
 

@@ -17,11 +17,7 @@ use crate::{
 impl World {
     /// An operator removes a namespace in its active cluster.
     pub(super) fn remove_namespace(&mut self, number: usize) {
-        self.remove_namespace_in(self.namespaces[number].active, number);
-    }
-
-    /// Does nothing unless the cluster is up, and the namespace is active there by its own record.
-    pub(super) fn remove_namespace_in(&mut self, active: usize, number: usize) {
+        let active = self.namespaces[number].active;
         let id = self.namespaces[number].id;
         let now = self.local_time(active);
         let here = &mut self.clusters[active];

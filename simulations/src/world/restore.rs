@@ -17,7 +17,6 @@ use replicator::{
 use super::{Event, RunSummary, World, namespaces::attributes};
 use crate::{
     checkers::Observation,
-    exemption::Exemption,
     network::SendOutcome,
     random::Random,
     store::Store,
@@ -51,6 +50,12 @@ impl World {
             self.observe(&Observation::ConflictsPossible { namespace });
         }
         let lost = self.known_nowhere_else(cluster);
+        let mut stores = Vec::from_iter(self.clusters.iter().map(|any| &any.store));
+        if let Err((invariant, finding)) =
+            self.checkers.observe(&Observation::Restoring { lost: stores.remove(cluster), others: &stores })
+        {
+            self.report_violation(invariant, finding);
+        }
         self.clusters[cluster].restarts_from_backup_at = self.now + time;
 
         let here = &mut self.clusters[cluster];
@@ -73,30 +78,12 @@ impl World {
         for other in self.clusters[cluster].unfetched_peers.clone() {
             self.after(time, Event::FetchNamespaces(cluster, other));
         }
-        for number in
-            (0..self.namespaces.len()).filter(|number| self.namespaces[*number].is_removed).collect::<Vec<_>>()
-        {
-            self.after(time, Event::CheckRemoval(number));
+        // The lost store may have had the only record of a removal.
+        for tracked in &mut self.namespaces {
+            tracked.is_removed = records.iter().any(|record| record.id == tracked.id && record.is_removed());
         }
         // For the case that there are no peers to ask.
         self.resume_all(cluster);
-    }
-
-    /// An operator removes a namespace again if a restore has erased the only record of its removal.
-    pub(super) fn repeat_lost_removal(&mut self, number: usize) {
-        let id = self.namespaces[number].id;
-        if !self.clusters.iter().any(|any| any.records.get(&id).is_some_and(Namespace::is_removed)) {
-            self.coverage.exemptions.hit(Exemption::RemovalLostWithStore);
-            // The restore may also have erased the last failover.
-            let records = self.clusters.iter().filter_map(|any| any.records.get(&id));
-            let active = records.max_by_key(|record| record.failover_version).map(|record| record.active.clone());
-            if let Some(cluster) =
-                (0..self.clusters.len()).find(|it| active.as_ref().is_some_and(|active| active.as_str() == name(*it)))
-            {
-                self.remove_namespace_in(cluster, number);
-            }
-            self.after(RETRY_DELAY, Event::CheckRemoval(number));
-        }
     }
 
     /// The workflows of which a cluster has data that no other cluster has.

@@ -71,6 +71,10 @@ fn input_fate(event: EventType, outcome: Option<InputOutcome>) -> (Fate, Discard
         Some(InputOutcome::Overridden) => {
             discarded(DiscardCause::Overridden, "it changed a setting, and the winner has a newer value")
         }
+        Some(InputOutcome::WriterLost) => discarded(
+            DiscardCause::WriterLost,
+            "its cluster was lost before it showed whether a new run followed; terminate again if none should run",
+        ),
         Some(InputOutcome::Replaced) => discarded(
             DiscardCause::Replaced,
             "it stopped this run to replace it with another, which lost; the workflow continues in the winner",

@@ -1,7 +1,11 @@
 //! Lists the conflicts that were not resolved, because one side had been removed. They follow the diverged
 //! runs in the report, and are read from the shards' queues of tombstones.
 
-use proto::meridian::divergence::v1::{ExpiredBranch, ListDivergencesResponse};
+use prost::Message;
+use proto::{
+    meridian::divergence::v1::{ExpiredBranch, ListDivergencesResponse},
+    temporal::api::history::v1::History,
+};
 use replicator::{
     ids::{NamespaceId, ShardId, TaskId},
     task::{Category, HistoryTask, TaskKey, TaskKind},
@@ -55,9 +59,11 @@ impl Operations {
             let tasks = self.stored_tasks(shard, category, after).await?;
             after = tasks.last().map(|task| task.key).or(is_overflow.then_some(END_OF_OVERFLOW));
             for task in &tasks {
-                page.expired_branches
-                    .extend(to_wire(task, version).filter(|_| task.run.workflow.namespace == namespace));
-                if page.expired_branches.len() == size || began.elapsed() >= PAGE_TIME {
+                if let Some(listed) = to_wire(task, version).filter(|_| task.run.workflow.namespace == namespace) {
+                    page.expired_branches.push(with_history(listed, task)?);
+                }
+                let bytes: usize = page.expired_branches.iter().map(|listed| listed.history_json.len()).sum();
+                if MAX_PAGE_BYTES <= bytes || page.expired_branches.len() == size || began.elapsed() >= PAGE_TIME {
                     return Ok(ListDivergencesResponse { next_page_token: token(shard, task.key).into(), ..page });
                 }
             }
@@ -70,6 +76,18 @@ impl Operations {
 }
 
 const END_OF_OVERFLOW: TaskKey = TaskKey::last_at(Timestamp(-1));
+
+/// A page ends when its histories reach this size.
+const MAX_PAGE_BYTES: usize = 1 << 20;
+
+fn with_history(listed: ExpiredBranch, task: &HistoryTask) -> Result<ExpiredBranch, Status> {
+    let TaskKind::ExpiredBranch(branch) = task.kind.unwrapped() else { return Ok(listed) };
+    let unreadable = |cause: String| Status::data_loss(format!("the salvaged events of run {}: {cause}", task.run.run));
+    let History { events } = History::decode(branch.salvaged.clone()).map_err(|cause| unreadable(cause.to_string()))?;
+    let Some(first) = events.first() else { return Ok(listed) };
+    let history_json = archive::history_json(&events).map_err(|cause| unreadable(cause.0))?;
+    Ok(ExpiredBranch { history_json, first_event_id: first.event_id, ..listed })
+}
 
 fn to_wire(task: &HistoryTask, version: i64) -> Option<ExpiredBranch> {
     let TaskKind::ExpiredBranch(branch) = task.kind.unwrapped() else { return None };
@@ -85,6 +103,7 @@ fn to_wire(task: &HistoryTask, version: i64) -> Option<ExpiredBranch> {
         remote: items(&branch.remote),
         local: items(&branch.local),
         kept_up_to: shared.map(item),
+        ..ExpiredBranch::default()
     })
 }
 

@@ -58,6 +58,7 @@ fn a_discarded_input_has_a_cause() {
         (InputOutcome::NotApplicable, Fate::Discarded, DiscardCause::NotApplicable),
         (InputOutcome::Overridden, Fate::Discarded, DiscardCause::Overridden),
         (InputOutcome::Replaced, Fate::Discarded, DiscardCause::Replaced),
+        (InputOutcome::WriterLost, Fate::Discarded, DiscardCause::WriterLost),
     ];
     let mut report = Conflict::default();
     for (outcome, fate, cause) in table {

@@ -39,6 +39,8 @@ impl Shard {
         }
         if previous.is_none_or(|previous| !previous.is_on(&me)) {
             self.recover_if_unknown(now, id);
+        } else if previous.is_some_and(|previous| previous.resumed_in.is_some()) && namespace.resumed_in.is_none() {
+            self.recover_namespace(now, id);
         }
         match (previous, was_active, namespace.is_active_in(&me)) {
             (None, _, is_active) => {

@@ -54,7 +54,7 @@ impl Shard {
         }
     }
 
-    fn recover_namespace(&mut self, now: Timestamp, id: NamespaceId) {
+    pub(super) fn recover_namespace(&mut self, now: Timestamp, id: NamespaceId) {
         // The cluster may have rejoined after the backup, and peers count on what it received then.
         if self.has_left(id) && self.failover.recoveries.interrupted.insert(id) {
             self.timers.set(Timer::Record, now);
@@ -192,8 +192,8 @@ impl Shard {
             return (false, Some(deadline));
         }
         let (is_swept, due) = self.advance_sweep(now, id, deadline);
-        let is_resumed =
-            |it: &Namespace| !it.is_active_in(self.topology.current()) || it.resumed_in == self.store_incarnation;
+        // Until then, the record may lack members.
+        let is_resumed = |it: &Namespace| !it.is_on(self.topology.current()) || it.resumed_in == self.store_incarnation;
         (is_swept && self.namespaces.get(&id).is_some_and(is_resumed), due)
     }
 

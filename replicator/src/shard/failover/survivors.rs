@@ -16,6 +16,7 @@ use crate::{
     ids::{ClusterId, NamespaceId},
     namespace::Namespace,
     shard::{Shard, timers::Timer},
+    stream::relay::Relay,
     time::Timestamp,
     version::FailoverVersion,
 };
@@ -76,11 +77,17 @@ impl Shard {
         self.is_synced(id).then_some(version)
     }
 
-    /// Whether this cluster passes its peers' writes of a namespace on to the other peers.
-    pub(in crate::shard) fn is_relaying(&self, id: NamespaceId) -> bool {
-        self.failover.earlier_writes.complete.contains_key(&id)
-            && self.is_active(id)
-            && !self.failover.is_recovering(id)
+    /// Which of its peers' writes of a namespace this cluster passes on to the other peers.
+    pub(in crate::shard) fn relay(&self, id: NamespaceId) -> Relay {
+        if self.failover.is_recovering(id) {
+            Relay::None
+        } else if self.failover.earlier_writes.complete.contains_key(&id) && self.is_active(id) {
+            Relay::All
+        } else if self.receiver.resyncs().has_completed(id) {
+            Relay::Indirect
+        } else {
+            Relay::None
+        }
     }
 
     /// Whether a cluster owns a version between `since` and the present one.

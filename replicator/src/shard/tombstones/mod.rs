@@ -34,7 +34,7 @@ use crate::{
     ids::{ClusterId, NamespaceId, RunId, RunKey, WorkflowId, WorkflowKey},
     ndc::RunClock,
     stream::{Incoming, resync::ResyncCursor},
-    task::{HistoryTask, Removal, TaskKey, Tombstone},
+    task::{HistoryTask, Removal, TaskKey, TaskKind, Tombstone},
     time::Timestamp,
     version::{FailoverVersion, VersionHistoryItem},
 };
@@ -66,7 +66,8 @@ impl Tombstones {
 
     /// The row for a new tombstone or expired branch, in the queue that has room for it.
     pub(crate) fn place(&mut self, task: HistoryTask, limit: usize) -> HistoryTask {
-        if self.by_expiry.len() < limit.min(MAX_HELD) {
+        let has_events = matches!(&task.kind, TaskKind::ExpiredBranch(branch) if !branch.salvaged.is_empty());
+        if !has_events && self.by_expiry.len() < limit.min(MAX_HELD) {
             return task;
         }
         self.overflow.on_writing(&task.run.workflow);

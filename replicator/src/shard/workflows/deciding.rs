@@ -33,7 +33,8 @@ use crate::{
         Incoming,
         incoming::IncomingKind,
         receive::{self, BranchSwitch, ReceiveOutcome},
-        relay, survivor,
+        relay::{self, Relay},
+        salvage, survivor,
         whole_run::{self, WholeRunTasks},
     },
     task::{Category, ExpiredBranch, HistoryTask, Removal, TaskKey, TaskKind, TimerTask, TransferTask},
@@ -165,15 +166,15 @@ pub(super) struct Turn {
     may_wait_for_writer: bool,
     /// Whether one waits for it; `None` if none was decided.
     pub(super) awaits_writer: Option<bool>,
-    /// Whether peers' writes are passed on to the other peers.
-    is_relaying: bool,
+    /// Which of the peers' writes are passed on to the other peers.
+    relay: Relay,
     /// Why the turn stopped early, if it did.
     pub(super) stop: Option<StopReason>,
 }
 
 impl Turn {
-    pub(super) fn new(may_wait_for_writer: bool, is_relaying: bool) -> Self {
-        Self { may_wait_for_writer, is_relaying, ..Self::default() }
+    pub(super) fn new(may_wait_for_writer: bool, relay: Relay) -> Self {
+        Self { may_wait_for_writer, relay, ..Self::default() }
     }
 
     /// Decides parked work in order, until an item needs a read or a write first.
@@ -271,18 +272,21 @@ impl Turn {
 
     /// Names a branch in the report whose beginning no store has. Returns whether nothing else is left of the task.
     fn discard_orphan(&mut self, draft: &Draft<'_>, incoming: &mut Incoming, tombstones: &Tombstones) -> bool {
-        let (run, remote) = match &incoming.kind {
-            IncomingKind::History(history) => (incoming.run.run, &history.versions),
-            IncomingKind::Reference { versions, .. } => (incoming.run.run, versions),
+        let (run, remote, batches) = match &incoming.kind {
+            IncomingKind::History(history) => (incoming.run.run, &history.versions, &history.batches[..]),
+            IncomingKind::Reference { versions, .. } => (incoming.run.run, versions, &[][..]),
             IncomingKind::Activity { .. } | IncomingKind::Deletion { .. } => return true,
         };
-        if !tombstones.has_expired_branch(&incoming.run, remote.last().version) {
+        if !batches.is_empty() || !tombstones.has_expired_branch(&incoming.run, remote.last().version) {
             let start = VersionHistory::new(VersionHistoryItem {
                 event_id: EventId::FIRST,
                 version: draft.namespace.failover_version,
             });
             let local = draft.runs.get(&run).map_or(start, |run| run.state.histories.current().versions.clone());
-            self.expired_branches.push((run, ExpiredBranch { remote: remote.clone(), local }));
+            self.expired_branches.push((
+                run,
+                ExpiredBranch { remote: remote.clone(), local, salvaged: Default::default() }.with_events(batches),
+            ));
         }
         incoming.strip_deleted_runs(false, |other, _| other == run)
     }
@@ -348,6 +352,12 @@ impl Turn {
         let mode = match &work {
             Work::Incoming(_) => Mode::Passive,
             Work::Task(task) if task.kind.needs_migration() => Mode::Passive,
+            Work::Task(task)
+                if task.kind == TaskKind::Timer(TimerTask::Archive)
+                    && draft.runs.get(&task.run.run).is_some_and(|run| run.state.is_open()) =>
+            {
+                Mode::Passive
+            }
             _ => Mode::Active,
         };
         if self.mode != Mode::Unset && self.mode != mode {
@@ -441,10 +451,7 @@ impl Turn {
                 self.completed_calls.push(id.clone());
                 self.work_to_retry.push(Work::CallCompleted(id, outcome));
             }
-            Err(Postponed::Needs(need)) => {
-                self.stop = Some(StopReason::NeedsRead(Work::CallCompleted(id, outcome), need))
-            }
-            Err(Postponed::AfterWrite) => self.stop = Some(StopReason::NeedsWrite(Work::CallCompleted(id, outcome))),
+            Err(postponed) => self.postpone(Work::CallCompleted(id, outcome), postponed),
         }
     }
 
@@ -611,26 +618,14 @@ impl Turn {
                 if let removal @ Some(_) = receive::removal_of_reopened(draft, inbound.incoming.run.run) {
                     let (run, reason) = (inbound.incoming.run.run, RemovalReason::Peer(from));
                     self.deletions.push(Deletion { run, completed_task: None, removal, reason });
-                } else if self.is_relaying {
+                } else if self.relay.includes(draft.topology, &inbound.incoming, from) {
                     self.resync_tasks.extend(relay::tasks(draft, &inbound.incoming, from));
                 }
                 self.finish_incoming(inbound);
             }
             ReceiveOutcome::Duplicate => self.finish_incoming(inbound),
             ReceiveOutcome::Deleted(removal) => {
-                self.mode = Mode::Passive;
-                draft.deleted_clock = draft.deleted_clock.max(RunClock::from_removal(&removal));
-                let run = inbound.incoming.run.run;
-                self.deletions.push(Deletion {
-                    run,
-                    completed_task: None,
-                    removal: Some(removal),
-                    reason: RemovalReason::Peer(from),
-                });
-                if let InboundOrigin::Streamed(_) = inbound.origin {
-                    self.reports.push(applied(&inbound));
-                }
-                self.finish_incoming(inbound);
+                self.remove_for_peer(draft, inbound, removal);
             }
             ReceiveOutcome::Survives(last) => self.resend_surviving_run(draft, inbound, last),
             ReceiveOutcome::MissingEvents { after, before } => {
@@ -645,6 +640,38 @@ impl Turn {
             ReceiveOutcome::AfterWrite => self.stop = Some(StopReason::NeedsWrite(Work::Incoming(inbound))),
             ReceiveOutcome::Refused(reason) => self.stop = Some(StopReason::Rejected(inbound, reason)),
         }
+    }
+
+    fn remove_for_peer(&mut self, draft: &mut Draft<'_>, inbound: Box<InboundTask>, removal: Removal) {
+        let (run, from) = (inbound.incoming.run.run, inbound.stream.cluster);
+        if let Some(salvaged) = salvage::before_removal(draft, &inbound.incoming, &removal) {
+            // The record with the events takes the place of one without.
+            self.expired_branches.retain(|(other, _)| *other != run);
+            match salvaged {
+                Ok(branch) => self.expired_branches.push((run, branch)),
+                Err(postponed) => return self.postpone(Work::Incoming(inbound), postponed),
+            }
+        }
+        self.mode = Mode::Passive;
+        draft.deleted_clock = draft.deleted_clock.max(RunClock::from_removal(&removal));
+
+        self.deletions.push(Deletion {
+            run,
+            completed_task: None,
+            removal: Some(removal),
+            reason: RemovalReason::Peer(from),
+        });
+        if let InboundOrigin::Streamed(_) = inbound.origin {
+            self.reports.push(applied(&inbound));
+        }
+        self.finish_incoming(inbound);
+    }
+
+    fn postpone(&mut self, work: Work, until: Postponed) {
+        self.stop = Some(match until {
+            Postponed::Needs(need) => StopReason::NeedsRead(work, need),
+            Postponed::AfterWrite => StopReason::NeedsWrite(work),
+        });
     }
 
     /// Sends a run that survives a peer's deletion back to the peers. The deletion is acknowledged with that write.

@@ -12,6 +12,7 @@ use crate::{
     ids::{ClusterId, EventId, RunId, RunKey, WorkflowKey},
     io::{CurrentWrite, RunChange, RunWrite, VisibilityWrite},
     shard::{Shard, sender::RunFootprint},
+    stream::relay::Relay,
     task::{ExpiredBranch, HistoryTask, Removal, ReplicationTask, TaskKey, TaskKind, Tombstone},
     time::Timestamp,
     version::{VersionHistory, VersionHistoryItem},
@@ -148,7 +149,7 @@ impl Shard {
         let has_several_writers = footprint.as_ref().is_some_and(RunFootprint::has_several_writers);
         let was_open = footprint.as_ref().is_some_and(RunFootprint::is_open);
         let is_from_peer = footprint.as_ref().is_some_and(RunFootprint::is_closed_by_peer);
-        let is_relayed = footprint.is_some() && !removal.is_expired && self.is_relaying(run.workflow.namespace);
+        let is_relayed = footprint.is_some() && !removal.is_expired && self.relay(run.workflow.namespace) == Relay::All;
         let has_expired_remotely = footprint.as_ref().is_some_and(RunFootprint::has_expired_remotely);
         let awaits = footprint
             .map(|footprint| self.clusters_with_open_copy(&run.workflow, &footprint, ended))
@@ -176,7 +177,10 @@ impl Shard {
         }
         // If every cluster knows that the run closed, any cluster that continues it has a winning branch, unless that
         // branch has expired already.
-        let may_continue = awaits.is_empty() && matches!(reason, RemovalReason::Retention(_)) && !has_expired_remotely;
+        // Temporal cannot be told that a run has expired, and continues it too.
+        let may_continue = awaits.iter().all(|cluster| self.topology.is_temporal(*cluster))
+            && matches!(reason, RemovalReason::Retention(_))
+            && !has_expired_remotely;
         let is_expired = removal.is_expired && !may_continue;
         let removal = Removal { is_expired, ..removal };
         // As long as the run would have been retained.

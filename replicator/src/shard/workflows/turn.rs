@@ -83,7 +83,7 @@ impl Shard {
 
     /// Decides the work that is parked at a ready slot.
     fn take_turn(&mut self, now: Timestamp, key: &WorkflowKey, is_allowed: fn(&Work) -> bool) {
-        let (namespace, is_relaying) = (&self.namespaces[&key.namespace], self.is_relaying(key.namespace));
+        let (namespace, relay) = (&self.namespaces[&key.namespace], self.relay(key.namespace));
         let (horizon, version_floor) = (self.horizon(now, namespace), self.version_floor(namespace));
         let ids = self.storage.task_ids().expect("only an owner decides");
         let slot = self.workflows.get_mut(key).expect("work is parked at its slot");
@@ -93,7 +93,7 @@ impl Shard {
         let mut runs = core::mem::take(&mut slot.runs);
         let (loaded_ranges, absent) = (core::mem::take(&mut slot.loaded_ranges), core::mem::take(&mut slot.absent));
         slot.needed_run = None;
-        let mut turn = Turn::new(self.failover.may_wait_for_writer(now, key), is_relaying);
+        let mut turn = Turn::new(self.failover.may_wait_for_writer(now, key), relay);
         let is_restored = self.store_incarnation.is_some_and(|incarnation| incarnation != StoreIncarnation::FIRST);
         let streams = InboundStreams::new(self.id, &self.topology, &self.receiver);
         let (deleted_clock, deleted_run) = self.tombstones.deleted_current(key).unzip();

@@ -24,6 +24,29 @@ impl MutableState {
         self.descends_from_start(other, other.start_clock())
     }
 
+    /// Whether `other` is a run of this chain that this run certainly neither continues nor has replaced by a reset. Its
+    /// inputs then have had no effect here. Every cluster gives the same answer, in whatever order the runs arrive.
+    #[must_use]
+    pub fn has_missed(&self, other: &Self) -> bool {
+        let start = other.start_clock();
+        // One cluster writes under a version, so whoever knew a run also knew the earlier ones of that version.
+        let covers = |last: &StartClock| last.0 == start.0 && start <= *last;
+        self.is_same_chain(other)
+            && self.descends_from(other) == Some(false)
+            && self.replaced_runs().is_some_and(|replaced| !replaced.iter().any(covers))
+    }
+
+    /// The runs that a reset replaces while this one is current: itself, and all that it knows.
+    pub(in crate::workflow) fn runs_replaced_by_reset(&self) -> Option<Vec<StartClock>> {
+        let ancestors = if self.is_first_of_chain() { Vec::new() } else { self.chain.ancestors()? };
+        Some(self.starts().chain(ancestors).chain(self.replaced_runs()?).collect())
+    }
+
+    fn replaced_runs(&self) -> Option<Vec<StartClock>> {
+        let is_original = self.is_first_of_chain() && self.lineage.resets().is_empty();
+        self.chain.replaced().or(is_original.then(Vec::new))
+    }
+
     /// The current branch of `other` may have ended by starting a successor. Returns whether this is a later run of the
     /// same chain that certainly does not descend from that successor.
     #[must_use]
@@ -79,7 +102,9 @@ impl MutableState {
             inputs: inputs.into_iter().map(|(event, input)| (version_of(event), input)).collect(),
             settings: self.setting_versions(),
         };
-        self.chain.extended(&run, now)
+        let mut record = self.chain.extended(&run, now);
+        record.set_replaced(self.replaced_runs());
+        record
     }
 
     /// The events that created the runs whose history this run has: its first event, and its resets.

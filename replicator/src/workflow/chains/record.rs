@@ -3,7 +3,11 @@
 //! The cluster that starts a run computes its record, and replicates it with the first event. It never changes, so every
 //! cluster gives the same answer to whether the chain has consumed an input, and to whether a run is an ancestor.
 
-use alloc::{sync::Arc, vec::Vec};
+use alloc::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    vec::Vec,
+};
 use core::time::Duration;
 
 use bytes::Bytes;
@@ -105,6 +109,34 @@ impl ChainRecord {
         if let Some(time) = time {
             Arc::make_mut(self.0.get_or_insert_default()).reopen_time = Some(time.0);
         }
+    }
+
+    /// For each version, the last run that a reset of the chain has replaced; `None` if that is not known.
+    pub(in crate::workflow) fn replaced(&self) -> Option<Vec<StartClock>> {
+        Some(self.0.as_ref()?.replaced.as_ref()?.runs.iter().copied().map(clock).collect())
+    }
+
+    /// For each version, the last of the earlier runs; `None` unless all are known.
+    pub(in crate::workflow) fn ancestors(&self) -> Option<Vec<StartClock>> {
+        let record = self.of_earlier_runs().filter(|record| record.known_since.is_none())?;
+        Some(record.ancestors.iter().copied().map(clock).collect())
+    }
+
+    /// Sets [`Self::replaced`] for a new run.
+    pub(in crate::workflow) fn set_replaced(&mut self, runs: Option<Vec<StartClock>>) {
+        let last_by_version = runs.map(|runs| BTreeMap::from_iter(BTreeSet::from_iter(runs)));
+        let replaced = last_by_version
+            .filter(|runs| runs.len() <= MAX_VERSIONS)
+            .map(|runs| wire::ReplacedRuns { runs: runs.into_iter().map(run_start).collect() });
+        if replaced.is_some() || self.0.is_some() {
+            Arc::make_mut(self.0.get_or_insert_default()).replaced = replaced;
+        }
+    }
+
+    /// Takes what a peer's reset has added to the record of its base run.
+    pub fn apply_reset(&mut self, received: &Self) {
+        self.set_reopen_time(received.reopen_time());
+        self.set_replaced(received.replaced());
     }
 
     /// The record, unless it knows no earlier run.

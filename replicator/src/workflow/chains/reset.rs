@@ -83,9 +83,11 @@ pub fn reset(draft: &mut Draft<'_>, params: ResetParams<'_>, id: RunId) -> Resul
         )));
     }
     run.state.reapplied.carry_over(&base.state.reapplied, false);
+    let current = draft.current.and_then(|current| draft.runs.get(&current)).map(|run| &run.state);
+    let current = current.filter(|current| current.is_same_chain(&base.state));
+    run.state.chain.set_replaced(current.and_then(MutableState::runs_replaced_by_reset));
     if base.state.execution.start.attributes.parent_workflow_execution.is_some() {
-        let current = draft.current.and_then(|current| draft.runs.get(&current)).map(|run| &run.state);
-        let running = current.filter(|current| current.execution.is_running() && current.is_same_chain(&base.state));
+        let running = current.filter(|current| current.execution.is_running());
         run.state.chain.set_reopen_time(running.map_or(Some(draft.now), |current| current.chain.reopen_time()));
     }
     run.state.reset_request_id = params.request_id.to_string();

@@ -21,14 +21,18 @@ use crate::{
     history::event::Attributes,
     ids::RunId,
     version::Feature,
-    workflow::{EventMeta, api_values::execution, external::pending::ExternalKind},
+    workflow::{
+        EventMeta,
+        api_values::execution,
+        external::{pending::ExternalKind, signal_ids},
+    },
 };
 
 impl Completion<'_, '_> {
     pub(super) fn signal_external(
         &mut self,
         command: &SignalExternalWorkflowExecutionCommandAttributes,
-        meta: EventMeta,
+        mut meta: EventMeta,
     ) -> Result<(), Refusal> {
         const BAD: Cause = Cause::BadSignalWorkflowExecutionAttributes;
         const NAME: &str = "SignalExternalWorkflowExecutionCommand";
@@ -50,7 +54,7 @@ impl Completion<'_, '_> {
         let kind = "SignalExternalWorkflowExecutionCommandAttributes.Input";
         check_size(BAD, kind, command.input.as_ref(), limits.blob_size)?;
         self.check_pending(
-            |kind| matches!(kind, ExternalKind::Signal(_)),
+            |kind| matches!(kind, ExternalKind::Signal(..)),
             limits.pending_signals,
             ("signals to external workflows", Cause::PendingSignalsLimitExceeded),
         )?;
@@ -65,6 +69,13 @@ impl Completion<'_, '_> {
             child_workflow_only: command.child_workflow_only,
             header: command.header.clone(),
         };
+        // An older peer would retry the signal under another id.
+        if self.transition.namespace.is_replicated()
+            && self.transition.cluster_lacking(Feature::CausalStability).is_none()
+        {
+            let state = &self.transition.run.state;
+            meta.links.push(signal_ids::link(state.run.run, state.signals.sent, &target.name, &attributes));
+        }
         let attributes = Attributes::SignalExternalWorkflowExecutionInitiatedEventAttributes(attributes);
         self.transition.record_with(attributes, meta);
         Ok(())

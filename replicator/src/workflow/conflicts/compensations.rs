@@ -46,8 +46,7 @@ impl Draft<'_> {
         let policy = child.parent_close_policy();
         if policy == ParentClosePolicy::Abandon
             || schedules::is_initiated_by_schedule(child.workflow_task_completed_event_id)
-            // A run that loses as a whole applies the policy when it closes.
-            || keeps_child(state)
+            || keeps_child(state) && !state.local.pending_reapplications.run_lost
             || current.is_some_and(|run| keeps_child(&run.state))
             || planted(Defect::OrphanIsLeftRunning)
         {

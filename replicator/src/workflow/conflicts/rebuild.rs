@@ -98,6 +98,7 @@ impl Run {
             state.execution.phase = Phase::Zombie;
         }
 
+        self.changes.has_lost_close |= !self.state.is_open();
         self.state = state;
         self.changes.changed = true;
         self.changes.passive = true;

@@ -37,6 +37,7 @@ use proto::{
 use super::{
     lost_children::{self, Postponed},
     pending::{Child, ExternalKind, PendingExternal},
+    revocation,
 };
 use crate::{
     history::event::{Attributes, HistoryEvent},
@@ -90,13 +91,13 @@ pub fn build_request(
             (execution(&attributes.workflow_id, &run.to_string()), errand::What::AskChild(ask))
         }
         ExternalKind::Child(child) => start_child(state, child, name, request_id, namespace_id == namespace.id),
-        ExternalKind::Signal(signal)
+        ExternalKind::Signal(signal, _)
             if signal.control == schedules::REQUEST_CLOSE_REPORT
                 && schedules::is_initiated_by_schedule(signal.workflow_task_completed_event_id) =>
         {
             (signal.workflow_execution.clone().unwrap_or_default(), errand::What::AskChild(AskChild::default()))
         }
-        ExternalKind::Signal(signal) => {
+        ExternalKind::Signal(signal, named_id) => {
             let to = signal.workflow_execution.clone().unwrap_or_default();
             let request = SignalWorkflowExecutionRequest {
                 namespace: name.into(),
@@ -104,7 +105,7 @@ pub fn build_request(
                 signal_name: signal.signal_name.clone(),
                 input: signal.input.clone(),
                 identity: SERVER.into(),
-                request_id,
+                request_id: named_id.clone().unwrap_or(request_id),
                 header: signal.header.clone(),
                 ..SignalWorkflowExecutionRequest::default()
             };
@@ -134,7 +135,7 @@ pub fn build_request(
         ExternalKind::NotifyParent(closed) if state.execution.start.attributes.parent_workflow_execution.is_none() => {
             notify_schedule(state, closed, name, request_id)
         }
-        ExternalKind::NotifyParent(closed) => notify_parent(state, current, closed),
+        ExternalKind::NotifyParent(closed) => notify_parent(state, current, namespace, closed),
     };
     let wait_until = wait_until(state, namespace, &body);
     request_to(namespace_id, &to, Errand { from: Some(from), what: Some(body), wait_until: wait_until.map(Into::into) })
@@ -242,7 +243,12 @@ fn notify_schedule(state: &MutableState, closed: &HistoryEvent, name: &str, requ
     (to, errand::What::Signal(Signal { request: Some(request), child_only: false }))
 }
 
-fn notify_parent(state: &MutableState, current: Option<&MutableState>, closed: &HistoryEvent) -> TargetAndBody {
+fn notify_parent(
+    state: &MutableState,
+    current: Option<&MutableState>,
+    namespace: &Namespace,
+    closed: &HistoryEvent,
+) -> TargetAndBody {
     let start = &state.execution.start;
     let has_lost = state.execution.close().is_some_and(|close| close.lost);
     let is_reopened = reset::replacement(state).is_some()
@@ -254,6 +260,7 @@ fn notify_parent(state: &MutableState, current: Option<&MutableState>, closed: &
         event: (!has_lost && !is_reopened).then(|| closed.clone()),
         workflow_type: start.attributes.workflow_type.clone(),
         first_run_id: start.first_run.to_string(),
+        is_revocable: revocation::is_revocable(state, current.map(|it| it.run.run), namespace, closed),
         initiated_event_version: start.attributes.parent_initiated_event_version,
     };
     let parent = start.attributes.parent_workflow_execution.clone().unwrap_or_default();
@@ -264,7 +271,7 @@ fn notify_parent(state: &MutableState, current: Option<&MutableState>, closed: &
 fn target_namespace<'a>(state: &'a MutableState, own: &'a Namespace, kind: &'a ExternalKind) -> (NamespaceId, &'a str) {
     let (id, name) = match kind {
         ExternalKind::Child(child) => (&child.attributes.namespace_id, &child.attributes.namespace),
-        ExternalKind::Signal(signal) => (&signal.namespace_id, &signal.namespace),
+        ExternalKind::Signal(signal, _) => (&signal.namespace_id, &signal.namespace),
         ExternalKind::Cancel(cancel) => (&cancel.namespace_id, &cancel.namespace),
         ExternalKind::NotifyParent(_) => {
             let start = &state.execution.start.attributes;
@@ -328,6 +335,11 @@ pub fn handle_response(
     else {
         return Ok(());
     };
+    if let (ExternalKind::NotifyParent(closed), CallOutcome::Refused(RefusalReason::AlreadyExists)) =
+        (&external.kind, outcome)
+    {
+        return revocation::revoke_termination(draft, run, closed);
+    }
     let entry = draft.runs.get_mut(&run).expect("it was just read");
     if was_after_close {
         entry.state.pending_externals.table.remove(&event);
@@ -410,7 +422,7 @@ fn outcome_event(
     let (name, id) = (name.to_string(), id.to_string());
     Some(match &external.kind {
         ExternalKind::Child(child) => return child_start_event(child, initiated, outcome, name, id),
-        ExternalKind::Signal(signal) => {
+        ExternalKind::Signal(signal, _) => {
             let workflow_execution = signal.workflow_execution.clone();
             match outcome {
                 CallOutcome::Done(_) => Attributes::ExternalWorkflowExecutionSignaledEventAttributes(

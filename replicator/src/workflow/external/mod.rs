@@ -3,3 +3,5 @@
 pub mod external_request;
 pub mod lost_children;
 pub mod pending;
+pub mod revocation;
+pub mod signal_ids;

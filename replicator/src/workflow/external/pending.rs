@@ -62,13 +62,12 @@ pub struct PendingExternal {
 }
 
 /// The kind of a pending external.
-#[expect(clippy::large_enum_variant, reason = "most entries are children")]
 #[derive(Clone, Debug, PartialEq)]
 pub enum ExternalKind {
     /// A child workflow.
     Child(Child),
-    /// A signal to another workflow.
-    Signal(Arc<SignalExternalWorkflowExecutionInitiatedEventAttributes>),
+    /// A signal to another workflow, with the request id that its event names.
+    Signal(Arc<SignalExternalWorkflowExecutionInitiatedEventAttributes>, Option<String>),
     /// A cancel request to another workflow.
     Cancel(Arc<RequestCancelExternalWorkflowExecutionInitiatedEventAttributes>),
     /// The run is itself a child and closed with this event. Its parent must be notified.
@@ -259,6 +258,11 @@ impl PendingExternals {
         }
     }
 
+    /// Whether an effect of a losing branch has yet to be undone.
+    pub(in crate::workflow) fn has_compensations(&self) -> bool {
+        self.compensations().next().is_some()
+    }
+
     fn compensations(&self) -> impl Iterator<Item = (EventId, &PendingExternal, &wire::Compensation)> {
         self.table.iter().map_while(|(key, external)| match &external.kind {
             ExternalKind::Compensation(request) => Some((*key, external, &**request)),
@@ -300,7 +304,7 @@ impl ItemCollection for PendingExternals {
         };
         let (kind, started) = match &external.kind {
             ExternalKind::Child(child) => (wire::tie::What::Child(child.attributes.as_ref().clone()), child.started),
-            ExternalKind::Signal(signal) => (wire::tie::What::Signal(signal.as_ref().clone()), None),
+            ExternalKind::Signal(signal, _) => (wire::tie::What::Signal(signal.as_ref().clone()), None),
             ExternalKind::Cancel(cancel) => (wire::tie::What::Cancel(cancel.as_ref().clone()), None),
             ExternalKind::NotifyParent(closed) => (wire::tie::What::Closed(closed.as_ref().clone()), None),
             ExternalKind::Compensation(request) => (wire::tie::What::Compensation(request.as_ref().clone()), None),
@@ -311,6 +315,7 @@ impl ItemCollection for PendingExternals {
             started: started.map_or(0, |(event, _)| event.0),
             run: started.map_or_else(Bytes::new, |(_, run)| Bytes::copy_from_slice(run.as_bytes())),
             is_left: external.is_after_close,
+            request_id: if let ExternalKind::Signal(_, id) = &external.kind { id.clone() } else { None },
             user_metadata,
             is_unsure: matches!(&external.kind, ExternalKind::Child(child) if child.needs_recheck),
         };
@@ -331,7 +336,7 @@ impl ItemCollection for PendingExternals {
                     restart: None,
                 })
             }
-            wire::tie::What::Signal(signal) => ExternalKind::Signal(signal.into()),
+            wire::tie::What::Signal(signal) => ExternalKind::Signal(signal.into(), external.request_id),
             wire::tie::What::Cancel(cancel) => ExternalKind::Cancel(cancel.into()),
             wire::tie::What::Closed(closed) => ExternalKind::NotifyParent(closed.into()),
             wire::tie::What::Compensation(request) => ExternalKind::Compensation(request.into()),
@@ -404,7 +409,7 @@ impl Item<EventId> for PendingExternal {
             |payloads: Option<&Payloads>, bytes: usize| size::count_payloads(payloads) * size::PAYLOAD_OVERHEAD + bytes;
         match &self.kind {
             ExternalKind::Child(child) => payloads(child.attributes.input.as_ref(), child.attributes.encoded_len()),
-            ExternalKind::Signal(signal) => payloads(signal.input.as_ref(), signal.encoded_len()),
+            ExternalKind::Signal(signal, _) => payloads(signal.input.as_ref(), signal.encoded_len()),
             ExternalKind::Cancel(cancel) => cancel.encoded_len(),
             ExternalKind::NotifyParent(closed) => size::PAYLOAD_OVERHEAD + closed.encoded_len(),
             ExternalKind::Compensation(request) => size_of::<wire::Compensation>() + request.encoded_len(),

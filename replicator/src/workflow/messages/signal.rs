@@ -24,6 +24,8 @@ use crate::{
 pub struct Signals {
     /// Number of signals that the run has received.
     pub count: i64,
+    /// Number of signals to other workflows whose initiated event names their request id.
+    pub sent: i64,
     /// Request ids of the signals that had one; the same id means the same signal. The event carries the id, so peers
     /// know it too. Maps to the signal's event, which is [`EventId::NONE`] in rows of earlier releases.
     pub requests: Table<String, EventId>,

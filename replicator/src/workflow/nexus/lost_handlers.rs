@@ -23,7 +23,7 @@ use super::{Operation, events::failure};
 use crate::{
     defects::{Defect, planted},
     history::event::{self, Attributes},
-    ids::{EventId, NamespaceId, RunId, TaskId},
+    ids::{EventId, RunId, TaskId},
     io::{CallOutcome, RefusalReason},
     workflow::{
         MutableState,
@@ -104,12 +104,8 @@ pub fn handle_response(draft: &mut Draft<'_>, id: RunId, key: EventId, outcome: 
     };
     let scheduled = EventId(-key.0);
     let Some(operation) = run.state.operations.by_request_id(scheduled, &asked.request_id) else { return Ok(()) };
-    let target = NamespaceId::parse(&call.namespace_id).ok().and_then(|id| draft.namespaces.get(&id));
-    // Otherwise the handler may have finished, and been removed.
-    let is_retained = target.is_some_and(|target| draft.now < operation.scheduled_time + target.retention);
-    let is_canceled = operation.cancellation.is_some();
-    if is_canceled || !is_retained {
-        fail(draft, id, scheduled, is_canceled);
+    if operation.cancellation.is_some() {
+        cancel(draft, id, scheduled);
         return Ok(());
     }
     if !run.changes.batches.is_empty() || !run.changes.events.is_empty() {
@@ -128,15 +124,15 @@ pub fn handle_response(draft: &mut Draft<'_>, id: RunId, key: EventId, outcome: 
     Ok(())
 }
 
-fn fail(draft: &mut Draft<'_>, id: RunId, scheduled: EventId, is_canceled: bool) {
+fn cancel(draft: &mut Draft<'_>, id: RunId, scheduled: EventId) {
     let mut transition = draft.transition(id).expect("the run is loaded");
     failover::on_version_change(&mut transition);
     let info = FailureInfo::ServerFailureInfo(ServerFailureInfo { non_retryable: true });
     let failure = Some(failure(LOST_REASON, info));
-    transition.end_operation(scheduled, Outcome { result: None, failure, is_canceled }, Vec::new());
+    transition.end_operation(scheduled, Outcome { result: None, failure, is_canceled: true }, Vec::new());
     request::enforce_limit(draft, id);
     request::release_callers(draft, id);
 }
 
-/// The failure of an operation whose handler is not started again.
+/// The cause of a canceled operation whose handler is not started again.
 pub const LOST_REASON: &str = "the workflow that handled the operation no longer exists after a failover";

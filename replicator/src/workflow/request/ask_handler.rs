@@ -15,7 +15,7 @@ pub(super) fn handle(draft: &mut Draft<'_>, request: &Request, body: &AskHandler
     let done = Ok(Handled::Replied(Response::Done));
     let Some(id) = find_handler(draft, request, body) else {
         // A handler that an operator has deleted is not started again.
-        let is_deleted = draft.deleted_clock.is_some() || draft.runs.values().any(|run| !run.state.is_visible());
+        let is_deleted = draft.deleted_clock.is_some() || draft.runs.values().any(|run| run.state.is_deleted());
         return if is_deleted { done } else { Err(find::missing(request)) };
     };
     let run = draft.runs.get_mut(&id).expect("the run was just found");
@@ -39,7 +39,9 @@ pub(super) fn handle(draft: &mut Draft<'_>, request: &Request, body: &AskHandler
 /// The last run of the chain that handles the operation. The run that the caller knows may have lost to another that
 /// has taken over its callbacks, and a handler that was started again has another run id.
 fn find_handler(draft: &Draft<'_>, request: &Request, body: &AskHandler) -> Option<RunId> {
-    let named = request.run.and_then(|run| draft.resolve(Some(run))).map(|run| &draft.runs[&run].state);
+    // A run that has expired still has its result.
+    let exists = |run: &RunId| draft.runs.get(run).is_some_and(|run| !run.state.is_deleted());
+    let named = request.run.filter(exists).map(|run| &draft.runs[&run].state);
     let attached = &body.attached_request_id;
     let is_attachment_lost = named.is_some_and(|state| {
         !attached.is_empty() && state.execution.start.request_id != *attached && !is_attached(state, attached)
@@ -55,5 +57,5 @@ fn find_handler(draft: &Draft<'_>, request: &Request, body: &AskHandler) -> Opti
             || state.execution.start.request_id == body.request_id
             || is_attached(state, &body.request_id)
     };
-    draft.resolve(None).filter(is_handler).or(named.map(|state| state.run.run))
+    draft.current.filter(exists).filter(is_handler).or(named.map(|state| state.run.run))
 }

@@ -9,10 +9,7 @@ use alloc::{
 use proto::{
     meridian::errand::v1::{CloseOrphan, Errand, RetractClose, Sender, StartChild},
     temporal::{
-        api::history::v1::{
-            WorkflowExecutionCancelRequestedEventAttributes, WorkflowExecutionOptionsUpdatedEventAttributes,
-        },
-        server::api::history::v1 as history,
+        api::history::v1::WorkflowExecutionCancelRequestedEventAttributes, server::api::history::v1 as history,
     },
 };
 
@@ -23,13 +20,14 @@ use crate::{
         event::{self, Attributes, ExternalEvent, HistoryEvent},
     },
     ids::{EventId, NamespaceId, RunId},
-    io::{Failure, Report, Request, Response},
+    io::{Failure, Request, Response},
     time::Timestamp,
     version::{FailoverVersion, Feature, VersionHistoryItem},
     workflow::{
         EventMeta, MutableState,
         chains::reset,
-        conflicts::{compensations::ORPHAN_REASON, failover, rebuild},
+        conflicts::{compensations::ORPHAN_REASON, rebuild},
+        external::revocation,
         identity::SERVER,
         transaction::draft::{Draft, Need},
     },
@@ -152,7 +150,7 @@ pub(super) fn retract_close(
     let read = draft.loaded_ranges;
     let Some(batches) = read.get(&range) else { return Ok(Handled::Needs(Need::Events(range))) };
     if let Some(shared) = batches_before_close(state, batches, initiated.event_id, FailoverVersion(from.version)) {
-        fork(draft, id, shared)?;
+        revocation::fork(draft, id, shared)?;
     }
     done
 }
@@ -201,36 +199,6 @@ fn batches_before_close<'a>(
     let first = batches[index].first();
     let is_after_reset = state.lineage.resets().last().is_none_or(|reset| reset.event < first);
     (state.workflow_task.last_completed < first && is_after_reset).then_some(&batches[..index])
-}
-
-/// Continue the run on a new branch after `shared`. The old branch loses, and its inputs are reapplied.
-fn fork(draft: &mut Draft<'_>, id: RunId, shared: &[HistoryBatch]) -> Result<(), Failure> {
-    let Some(last) = shared.last() else { return Ok(()) };
-    let after = VersionHistoryItem { event_id: last.last(), version: last.version() };
-    let mut run = draft.runs[&id].clone();
-    let state = &mut run.state;
-    let (lost, size) = (state.histories.current().versions.clone(), state.local.history_size);
-    let index = state.histories.fork(state.histories.current_index(), after, draft.entropy);
-    state.local.pending_reapplications.set_reapplied_through(index, after.event_id);
-    state.local.branch_checksums.recompute(index, shared);
-    run.rebuild_from_branch(index, shared, false).map_err(Failure::InvalidArgument)?;
-    run.changes.passive = false;
-    run.state.local.conflict_resolved_at = Some(draft.now);
-    run.state.pending_externals.recheck_children();
-    draft.runs.insert(id, run);
-    let mut transition = draft.transition(id).expect("it was just replaced");
-    // A branch wins by its last event. Workers ignore this one, and it changes nothing.
-    if !failover::on_version_change(&mut transition) {
-        let nothing = WorkflowExecutionOptionsUpdatedEventAttributes { identity: SERVER.into(), ..Default::default() };
-        transition.record(Attributes::WorkflowExecutionOptionsUpdatedEventAttributes(nothing));
-    }
-    let state = &draft.runs[&id].state;
-    let (events, bytes) = (lost.last().event_id.0 - after.event_id.0, size - state.local.history_size);
-    draft.reports.extend([
-        Report::Conflict { run: state.run.clone(), won: state.histories.current().versions.clone(), lost },
-        Report::EventsLost { run: state.run.clone(), events, bytes },
-    ]);
-    Ok(())
 }
 
 /// There is nothing to undo here, unless events of the sender's version are still to arrive.

@@ -52,7 +52,10 @@ fn may_still_arrive(draft: &Draft<'_>, request: &Request, reference: &Reference,
     let is_recent =
         completion.close_time.is_none_or(|closed| draft.now < Timestamp::from(closed) + REPLICATION_WAIT_TIMEOUT);
     let has_failed_over = scheduled.version != draft.namespace.failover_version;
-    has_failed_over && !is_known && is_recent && !planted(Defect::EarlyCompletionIsRefused)
+    let has_all_writes = scheduled.version < draft.namespace.failover_version
+        && draft.namespace.peers(draft.topology).all(|peer| draft.peers.is_quiesced(peer, draft.namespace))
+        && draft.peers.are_former_members_quiesced(draft.namespace);
+    has_failed_over && !has_all_writes && !is_known && is_recent && !planted(Defect::EarlyCompletionIsRefused)
 }
 
 /// How long after the operation's close the handler is still asked to retry.

@@ -25,12 +25,14 @@ use crate::{
     io::{CallOutcome, Failure, Request, Response},
     schedule,
     time::Timestamp,
-    version::{FailoverVersion, VersionHistoryItem},
+    version::{FailoverVersion, Feature, VersionHistoryItem},
     workflow::{
         EventMeta, MutableState,
         chains::reset,
         conflicts::failover,
-        external::{external_request::child_start_event, lost_children, pending::Child},
+        external::{
+            external_request::child_start_event, lost_children, pending::Child, revocation::PARENT_CLOSE_REASON,
+        },
         identity::SERVER,
         kinds::schedules,
         transaction::draft::{Draft, Need, Transition},
@@ -325,17 +327,56 @@ fn child_closed(
     let Some((run, initiated)) = named.into_iter().chain(*draft.current).find_map(waiting) else {
         return Ok(Response::Done);
     };
-    if closed.event.is_none() {
+    let is_same_namespace = NamespaceId::parse(&from.namespace_id).is_ok_and(|id| id == draft.key.namespace);
+    let parent = &draft.runs[&run].state;
+    if closed.event.is_none() || is_same_namespace && is_from_losing_twin(parent, initiated, initiated_at, from, closed)
+    {
         draft.runs.get_mut(&run).expect("the run is loaded").recheck_child(initiated);
         return Ok(Response::Done);
     }
+    // Only a close of this run terminates its children, so that close has lost, or will be applied when it arrives.
+    if closed.is_revocable
+        && is_same_namespace
+        && request.run == Some(run)
+        && draft.require_feature(Feature::ChainConflicts).is_ok()
+    {
+        let (message, first_run) = ("the parent is still running".into(), parent.execution.start.first_run);
+        return Err(Failure::AlreadyStarted { message, start_request_id: Default::default(), run, first_run });
+    }
+    record_child_close(draft, run, initiated, from, closed)
+}
+
+/// Whether the sender was initiated by a losing branch, and had closed before the parent initiated the child that it waits
+/// for. That child is another run, with a result of its own, unless its start has adopted the sender.
+fn is_from_losing_twin(
+    parent: &MutableState,
+    awaited: EventId,
+    initiated_at: VersionHistoryItem,
+    from: &Sender,
+    closed: &ChildClosed,
+) -> bool {
+    let branch = &parent.histories.current().versions;
+    let started = parent.pending_externals.child(awaited).and_then(|child| child.started);
+    initiated_at.version.0 != 0
+        && !branch.contains(initiated_at)
+        && Some(FailoverVersion(from.version)) < branch.version_of(awaited)
+        && started.map(|(_, run)| run) != RunId::parse(&closed.first_run_id).ok()
+}
+
+fn record_child_close(
+    draft: &mut Draft<'_>,
+    run: RunId,
+    initiated: EventId,
+    from: &Sender,
+    closed: &ChildClosed,
+) -> Result<Response, Failure> {
     let mut transition = draft.transition(run).expect("the run is loaded");
     // After a reset, this is not the run that the child knows as its parent.
     failover::on_version_change(&mut transition);
     let Some(child) = transition.run.state.pending_externals.child(initiated).cloned() else {
         return Ok(Response::Done);
     };
-    if !is_sender(&child) || is_close_buffered(&transition, initiated) {
+    if is_close_buffered(&transition, initiated) {
         return Ok(Response::Done);
     }
     let Some(close_event) = child_closed_event(&child, initiated, from, closed) else {
@@ -455,6 +496,3 @@ fn child_closed_event(child: &Child, initiated: EventId, from: &Sender, closed: 
         _ => return None,
     })
 }
-
-/// Termination reason for children that are closed with their parent.
-const PARENT_CLOSE_REASON: &str = "by parent close policy";

@@ -18,7 +18,10 @@ use crate::{
         MutableState,
         chains::lineage::Reset,
         conflicts::reapplied,
-        external::pending::{Child, ExternalKind},
+        external::{
+            pending::{Child, ExternalKind},
+            signal_ids,
+        },
         identity::{RESETTER, SERVER},
         request::closed_before_completion,
         views::describe,
@@ -204,7 +207,9 @@ impl MutableState {
                 Ok(())
             }
             A::SignalExternalWorkflowExecutionInitiatedEventAttributes(a) => {
-                self.pending_externals.add(at, ExternalKind::Signal(a.clone().into()));
+                let request_id = signal_ids::request_id(event);
+                self.signals.sent += i64::from(request_id.is_some());
+                self.pending_externals.add(at, ExternalKind::Signal(a.clone().into(), request_id));
                 Ok(())
             }
             A::RequestCancelExternalWorkflowExecutionInitiatedEventAttributes(a) => {

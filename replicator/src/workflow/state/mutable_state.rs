@@ -196,6 +196,12 @@ impl MutableState {
         !self.local.is_deleted && self.local.hidden.is_none()
     }
 
+    /// Whether a caller of any cluster has deleted the run.
+    #[must_use]
+    pub fn is_deleted(&self) -> bool {
+        self.local.is_deleted || self.local.hidden == Some(Hidden::Deleted)
+    }
+
     /// Version and task id of the event that created the run: its first event, or its reset.
     #[must_use]
     pub fn start_clock(&self) -> StartClock {

@@ -48,10 +48,15 @@ pub fn fire(draft: &mut Draft<'_>, task: &HistoryTask) -> TimerOutcome {
     let TaskKind::Timer(timer) = task.kind else { return TimerOutcome::Stale };
 
     let Some(entry) = draft.runs.get_mut(&run) else { return TimerOutcome::Stale };
+    let is_untouched = !entry.changes.is_touched();
     // The task is no longer in a queue.
     let was_outstanding = entry.state.forget_task(task);
     entry.changes.changed = true;
     if let TimerTask::Archive = timer {
+        // A standby runs this timer too, and must decide nothing for an open run.
+        if entry.state.is_open() && is_untouched {
+            (entry.changes.passive, entry.changes.is_bookkeeping) = (true, true);
+        }
         return TimerOutcome::Changed;
     }
     if let TimerTask::Retention = timer {

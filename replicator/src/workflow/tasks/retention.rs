@@ -44,7 +44,7 @@ pub(super) fn expire(draft: &mut Draft<'_>, id: RunId) -> bool {
 }
 
 /// Whether a closed run has yet to notify its parent, close a child, deliver a callback, have its losing inputs
-/// reapplied, or be archived. A deletion waits only for the active cluster's reapplication.
+/// reapplied, or be archived. A deletion waits only until the active cluster has settled its losing branches.
 fn has_pending_work(draft: &Draft<'_>, state: &MutableState) -> bool {
     let is_active = draft.require_active_for(state.run.run).is_ok();
     let close = state.execution.close().expect("only a closed run expires");
@@ -56,7 +56,7 @@ fn has_pending_work(draft: &Draft<'_>, state: &MutableState) -> bool {
     let is_unsettled = (has_lost_elsewhere || state.local.pending_reapplications.has_pending(&state.histories))
         && !planted(Defect::RetentionOvertakesReapplication);
     if state.local.hidden == Some(Hidden::Deleted) {
-        return is_active && is_unsettled;
+        return is_active && (is_unsettled || state.pending_externals.has_compensations());
     }
     may_have_to_act(draft, state) && (has_pending_calls || is_unsettled)
         || state.local.outstanding.archive.is_some() && !planted(Defect::RetentionOvertakesArchival)

@@ -275,7 +275,7 @@ impl TaskGenerator<'_> {
         self.reconcile_timer(&mut outstanding.run_timeout, run_timeout, false);
         self.reconcile_timer(&mut outstanding.execution_timeout, execution_timeout, false);
         self.reconcile_timer(&mut outstanding.retention, retention, false);
-        if close.is_none() || state.local.hidden.is_some() {
+        if state.local.hidden.is_some() {
             self.reconcile_timer(&mut outstanding.archive, None, false);
         }
     }

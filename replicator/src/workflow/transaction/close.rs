@@ -151,6 +151,9 @@ impl Draft<'_> {
         let run = transition.run;
         run.changes.finish_batch();
         run.schedule_zombie_check(now);
+        if run.changes.has_lost_close && run.state.local.hidden.is_none() {
+            run.changes.archive_at = archive_at;
+        }
         if let Phase::Closed(close) = &mut run.state.execution.phase
             && close.delete_after == Timestamp::MAX
         {

@@ -197,7 +197,9 @@ pub struct Changes {
     pub backfill: Vec<(usize, HistoryBatch)>,
     /// Events of the batch that is still open. They have ids and are applied.
     pub events: Vec<HistoryEvent>,
-    /// When to archive the run, if it has just closed.
+    /// Whether a branch that ends with a close has lost. Some cluster may have archived that close.
+    pub has_lost_close: bool,
+    /// When to bring the archive up to date, if the run has just closed or a close has lost.
     pub archive_at: Option<Timestamp>,
     /// Whether the run did not exist before.
     pub created: bool,

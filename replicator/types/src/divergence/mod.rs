@@ -125,15 +125,25 @@ pub enum InputOutcome {
     Overridden = 5,
     /// The input stopped a run that was then replaced by another, which lost.
     Replaced = 6,
+    /// The input is a termination, and its cluster was lost before it showed whether another run replaced this one.
+    WriterLost = 7,
 }
 
 impl InputOutcome {
     /// Converts from the stored number.
     #[must_use]
     pub fn from_number(number: i32) -> Option<Self> {
-        [Self::Reapplied, Self::Known, Self::WorkflowClosed, Self::NotApplicable, Self::Overridden, Self::Replaced]
-            .into_iter()
-            .find(|outcome| *outcome as i32 == number)
+        [
+            Self::Reapplied,
+            Self::Known,
+            Self::WorkflowClosed,
+            Self::NotApplicable,
+            Self::Overridden,
+            Self::Replaced,
+            Self::WriterLost,
+        ]
+        .into_iter()
+        .find(|outcome| *outcome as i32 == number)
     }
 }
 

@@ -27,6 +27,7 @@ use proto::temporal::server::api::{enums::v1::NamespaceOperation, replication::v
 use super::{
     Namespace, NamespaceState, ReplicationState, Stamps,
     federation::distinct,
+    recovery,
     refusal::{Refusal, invalid},
     removal,
     replication::{parse_extra_config, parse_failover_history},
@@ -74,7 +75,7 @@ pub fn merge(
             Ok((new != *old).then_some(new))
         }
         ExistingNamespaces { by_id: Some(old), by_name: Some(same) } if old.id == same.id => {
-            let new = merge_parts(old, received, has_stamps);
+            let new = recovery::suspend_if_outdated(merge_parts(old, received, has_stamps), here);
             Ok((new != *old).then_some(new))
         }
         _ => invalid("namespace replication encountered name / UUID collision"),
@@ -107,6 +108,7 @@ pub fn operation_to_forward(old: Option<&Namespace>, new: &Namespace) -> Option<
 /// Merges the settings and the active cluster of two records.
 fn merge_parts(old: &Namespace, received: Namespace, has_stamps: bool) -> Namespace {
     let (mut new, _) = merge_settings(old, &received, has_stamps);
+    new.min_next_version = old.min_next_version.max(received.min_next_version);
     if old.failover_version < received.failover_version && !planted(Defect::FailoverIsNotBelieved) {
         new.is_global = true;
         new.active = received.active;
@@ -217,6 +219,8 @@ fn parse(task: &NamespaceTaskAttributes) -> Result<Namespace, Refusal> {
         failover_history: parse_failover_history(&task.failover_history),
         resumed_in: None,
         version_floor: Default::default(),
+        min_next_version: FailoverVersion(task.meridian.as_ref().map_or(0, |ours| ours.min_next_version)),
+        resumed_as_standby_at: None,
         sync_replica: None,
         next_sync_replica: None,
         kept_until: None,

@@ -55,6 +55,10 @@ pub struct Namespace {
     pub resumed_in: Option<StoreIncarnation>,
     /// The lost store may have written under any lower version, so this one never does. Not replicated.
     pub version_floor: FailoverVersion,
+    /// A failover takes a version from this one on, because the lost store of a standby may have used lower ones.
+    pub min_next_version: FailoverVersion,
+    /// When this cluster resumed as a standby after a restore. Local to this cluster.
+    pub resumed_as_standby_at: Option<Timestamp>,
     /// The synchronous replica: the cluster that must have every write before it is acknowledged to the caller. Local
     /// to the cluster, and only used where the namespace is active.
     pub sync_replica: Option<ClusterName>,
@@ -117,6 +121,12 @@ pub struct Pause {
 }
 
 impl Namespace {
+    /// The version from which that of the next failover is counted.
+    #[must_use]
+    pub fn failover_base(&self) -> FailoverVersion {
+        self.failover_version.max(self.min_next_version)
+    }
+
     /// The entry of the data for [`Self::retries_lost_activities`]. It is not in the quorum's log, because a forced
     /// failover needs no quorum.
     pub const RETRY_ACTIVITIES_KEY: &str = "meridian.retry-activities";
@@ -152,6 +162,8 @@ impl Namespace {
             failover_history: Vec::new(),
             resumed_in: None,
             version_floor: Default::default(),
+            min_next_version: Default::default(),
+            resumed_as_standby_at: None,
             sync_replica: None,
             next_sync_replica: None,
             kept_until: None,

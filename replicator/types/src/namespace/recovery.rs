@@ -12,6 +12,7 @@ use super::{Change, Federation, Namespace};
 use crate::{
     ids::{FailoverVersion, StoreIncarnation},
     time::Timestamp,
+    version::ClusterName,
 };
 
 /// Whether other clusters must be asked about a namespace before this cluster resumes it: once in every store
@@ -41,13 +42,15 @@ pub fn resume(
     }
     let me = federation.topology.current();
     let mut change = resume_unchanged(old, store_incarnation);
+    // Two restores of one backup must not resume under the same version.
+    let offset = i64::from(store_incarnation.random_part() % RANDOM_ROUNDS) * federation.topology.increment();
+    let version =
+        federation.topology.version_after_restore(me, FailoverVersion(old.failover_base().0.saturating_add(offset)))?;
     if old.is_active_in(me) {
-        // Two restores of one backup must not resume under the same version.
-        let offset = i64::from(store_incarnation.random_part() % RANDOM_ROUNDS) * federation.topology.increment();
-        let base = FailoverVersion(old.failover_version.0.saturating_add(offset));
-        let version = federation.topology.version_after_restore(me, base)?;
         (change.namespace.failover_version, change.namespace.version_floor) = (version, version);
         change.namespace.record_failover(now);
+    } else {
+        (change.namespace.min_next_version, change.namespace.resumed_as_standby_at) = (version, Some(now));
     }
     Some(change)
 }
@@ -58,11 +61,25 @@ pub fn resume_unchanged(old: &Namespace, store_incarnation: StoreIncarnation) ->
     let namespace = Namespace {
         resumed_in: Some(store_incarnation),
         version_floor: old.failover_version,
+        resumed_as_standby_at: None,
         ..super::handover::change::release(old).namespace
     };
     // A standby also sends the record: a change that it made after the backup may have reached only some clusters.
     let publish = namespace.is_replicated().then_some(NamespaceOperation::Update);
     Change { namespace, publish }
+}
+
+/// Suspends a namespace again if a failover to this cluster arrives that is older than its recovery. The lost store may
+/// have written under that version.
+pub(super) fn suspend_if_outdated(mut namespace: Namespace, here: &ClusterName) -> Namespace {
+    let failed_over_at = namespace.failover_history.last().map(|(time, _)| *time);
+    if namespace.is_active_in(here)
+        && namespace.failover_version < namespace.min_next_version
+        && failed_over_at < namespace.resumed_as_standby_at
+    {
+        namespace.resumed_in = None;
+    }
+    namespace
 }
 
 /// A restored cluster skips up to this many versions of its own at random.

@@ -2,16 +2,19 @@
 
 use alloc::{boxed::Box, string::ToString, vec::Vec};
 
-use proto::temporal::{
-    api::{
-        enums::v1 as enums,
-        namespace::v1::{BadBinaries, NamespaceConfig, NamespaceInfo},
-        replication::v1::{ClusterReplicationConfig, FailoverStatus, NamespaceReplicationConfig},
-    },
-    server::api::{
-        adminservice::v1::GetNamespaceResponse,
-        enums::v1::{NamespaceOperation, ReplicationTaskType},
-        replication::v1::{NamespaceTaskAttributes, ReplicationTask, replication_task::Attributes},
+use proto::{
+    meridian::replication::v1::SettingStamps,
+    temporal::{
+        api::{
+            enums::v1 as enums,
+            namespace::v1::{BadBinaries, NamespaceConfig, NamespaceInfo},
+            replication::v1::{ClusterReplicationConfig, FailoverStatus, NamespaceReplicationConfig},
+        },
+        server::api::{
+            adminservice::v1::GetNamespaceResponse,
+            enums::v1::{NamespaceOperation, ReplicationTaskType},
+            replication::v1::{NamespaceTaskAttributes, ReplicationTask, replication_task::Attributes},
+        },
     },
 };
 
@@ -74,7 +77,7 @@ pub fn describe(namespace: &Namespace) -> GetNamespaceResponse {
         failover_version: namespace.failover_version.0,
         failover_history: failover_history(&namespace.failover_history),
         is_global_namespace: namespace.is_global,
-        meridian: Some(namespace.stamps.to_wire()),
+        meridian: Some(SettingStamps { min_next_version: namespace.min_next_version.0, ..namespace.stamps.to_wire() }),
     }
 }
 

@@ -79,7 +79,8 @@ pub fn update(
         }
         let promotion = !old.is_global;
         if promotion || failover {
-            let next = federation.topology.next_version(&new.active, old.failover_version);
+            let base = if new.active == old.active { old.failover_version } else { old.failover_base() };
+            let next = federation.topology.next_version(&new.active, base);
             let Some(next) = next else { return invalid(format!("Invalid cluster name: {}", new.active)) };
             new.failover_version = next;
         }

@@ -2,9 +2,11 @@
 
 use alloc::{string::ToString, vec::Vec};
 
+use bytes::Bytes;
 use proto::{meridian::replication::v1 as ours, temporal::server::api::history::v1 as wire};
 
 use crate::{
+    history::HistoryBatch,
     ids::{ClusterId, EventId, RunId, TaskId},
     version::{FailoverVersion, VersionHistory, VersionHistoryItem},
 };
@@ -100,14 +102,28 @@ pub struct ExpiredBranch {
     pub remote: VersionHistory,
     /// This cluster's branch.
     pub local: VersionHistory,
+    /// The events that this cluster has dropped, as a serialized `History`. Empty if it has dropped none.
+    pub salvaged: Bytes,
 }
 
 impl ExpiredBranch {
+    /// Every store takes a row of this size.
+    pub const MAX_SALVAGED_BYTES: i64 = 4 << 20;
+
     /// `None` unless each of the two branches has events that the other lacks.
     #[must_use]
     pub fn between(remote: &VersionHistory, local: &VersionHistory) -> Option<Self> {
         let has_forked = !local.contains(remote.last()) && !remote.contains(local.last());
-        has_forked.then(|| Self { remote: remote.clone(), local: local.clone() })
+        has_forked.then(|| Self { remote: remote.clone(), local: local.clone(), salvaged: Bytes::new() })
+    }
+
+    /// Keeps events with the record, unless they are too large for a row.
+    #[must_use]
+    pub fn with_events(self, batches: &[HistoryBatch]) -> Self {
+        let fits = batches.iter().map(HistoryBatch::size).sum::<i64>() <= Self::MAX_SALVAGED_BYTES;
+        // Concatenated messages are one message with the events of all.
+        let bytes = batches.iter().filter(|_| fits).flat_map(|batch| batch.bytes().iter().copied());
+        Self { salvaged: bytes.collect(), ..self }
     }
 
     /// The last event that both branches have.

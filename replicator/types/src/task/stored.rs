@@ -77,6 +77,7 @@ impl HistoryTask {
             TaskKind::ExpiredBranch(branch) => Kind::ExpiredBranch(wire::TaskExpiredBranch {
                 remote: items(branch.remote.items()),
                 local: items(branch.local.items()),
+                salvaged: branch.salvaged.clone(),
             }),
             TaskKind::Visibility(change) => Kind::Visibility(change.clone()),
             TaskKind::Timer(TimerTask::WorkflowTaskStartToClose { scheduled, attempt: n }) => {
@@ -238,7 +239,11 @@ fn one_cluster(to: i32) -> Option<ClusterId> {
 
 fn expired_branch(stored: &wire::TaskExpiredBranch) -> Result<Box<ExpiredBranch>, MalformedTask> {
     let branch = |items| versions(items, None).ok_or(MalformedTask("expired branch"));
-    Ok(Box::new(ExpiredBranch { remote: branch(&stored.remote)?, local: branch(&stored.local)? }))
+    Ok(Box::new(ExpiredBranch {
+        remote: branch(&stored.remote)?,
+        local: branch(&stored.local)?,
+        salvaged: stored.salvaged.clone(),
+    }))
 }
 
 fn last_and_before(removal: &Removal) -> (VersionHistoryItem, Vec<history::VersionHistoryItem>) {
@@ -375,7 +380,11 @@ mod tests {
             is_hidden: false,
         };
         let local = crate::version::VersionHistory::new(removal.last());
-        kinds.push(TaskKind::ExpiredBranch(Box::new(ExpiredBranch { remote: removal.versions.clone(), local })));
+        kinds.push(TaskKind::ExpiredBranch(Box::new(ExpiredBranch {
+            remote: removal.versions.clone(),
+            local,
+            salvaged: "events".into(),
+        })));
         let awaits = vec![ClusterId(2), ClusterId(3)];
         kinds.push(TaskKind::Tombstone(Box::new(Tombstone { removal: removal.clone(), awaits })));
         kinds

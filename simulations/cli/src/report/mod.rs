@@ -72,12 +72,12 @@ mod tests {
         let mut tally = Tally::default();
         for (index, uses) in [3, 0, 4].into_iter().enumerate() {
             let mut coverage = Coverage::default();
-            (0..uses).for_each(|_| coverage.exemptions.hit(Exemption::WritesLostWithStore));
+            (0..uses).for_each(|_| coverage.exemptions.hit(Exemption::OnlyCopyLost));
             let (case, simulated, took) = (Case::Seed(7), Duration::ZERO, Duration::ZERO);
             tally.add(CaseResult { index, case, violation: None, coverage, simulated, events: 0, hash: 0, took });
         }
         let (document, unused) = (json::document(&tally), json::document(&Tally::default()));
-        let entry = &document["exemptions"]["writes-lost-with-store"];
+        let entry = &document["exemptions"]["only-copy-lost"];
         assert_eq!((entry["worlds"].as_u64(), entry["uses"].as_u64()), (Some(2), Some(7)));
         assert_eq!(document["exemptions"]["task-of-removed-run"]["worlds"], 0);
         assert_eq!((&document["exercised"], &document["never"]), (&unused["exercised"], &unused["never"]));
@@ -87,7 +87,7 @@ mod tests {
         let text = String::from_utf8(text).unwrap();
         let (_, table) = text.split_once("exemptions (worlds, uses, reason)").unwrap();
         let words: Vec<&str> = table.split_whitespace().collect();
-        assert_eq!(words.join(" "), "writes-lost-with-store 2 7 known limit: A restore loses what no peer has");
+        assert_eq!(words.join(" "), "only-copy-lost 2 7 known limit: A restore loses what no peer has");
     }
 
     /// A corpus seed that passed and a fresh one that violated an invariant.

@@ -111,7 +111,7 @@ impl<'a> Validator<'a> {
             counts: [
                 run.activities.table.len(),
                 count_externals(|what| matches!(what, ExternalKind::Child(_))),
-                count_externals(|what| matches!(what, ExternalKind::Signal(_))),
+                count_externals(|what| matches!(what, ExternalKind::Signal(..))),
                 count_externals(|what| matches!(what, ExternalKind::Cancel(_))),
                 run.operations.table.len(),
             ],

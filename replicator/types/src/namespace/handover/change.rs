@@ -152,7 +152,7 @@ fn check_version(namespace: &Namespace, version: FailoverVersion) -> Result<(), 
 }
 
 fn failed_over(old: &Namespace, to: &ClusterName, now: Timestamp, federation: &Federation) -> Change {
-    let version = federation.topology.next_version(to, old.failover_version).expect("a known cluster");
+    let version = federation.topology.next_version(to, old.failover_base()).expect("a known cluster");
     let mut namespace = Namespace {
         active: to.clone(),
         replication_state: ReplicationState::Normal,

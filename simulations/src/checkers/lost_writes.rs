@@ -1,0 +1,81 @@
+//! The writes that a restore has erased from the only store that had them.
+
+use std::collections::BTreeSet;
+
+use proto::temporal::api::history::v1::HistoryEvent;
+use replicator::{
+    history::event::{Attributes, delivered_update_id},
+    ids::{EventId, RunId, WorkflowKey},
+    workflow::MutableState,
+};
+
+use super::Fact;
+use crate::store::Store;
+
+/// Those of all restores so far.
+#[derive(Debug, Default)]
+pub(super) struct LostWrites(BTreeSet<(WorkflowKey, Write)>);
+
+#[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
+enum Write {
+    Run(RunId),
+    /// A signal, an update or an attached start, by its caller's id.
+    Request(String),
+    /// The completion of the task that this event has scheduled.
+    Completion(RunId, EventId),
+    Termination,
+}
+
+impl LostWrites {
+    pub(super) fn add(&mut self, lost: &Store, others: &[&Store]) {
+        let kept = BTreeSet::from_iter(others.iter().flat_map(|store| writes_in(store)));
+        self.0.extend(writes_in(lost).into_iter().filter(|write| !kept.contains(write)));
+    }
+
+    pub(super) fn contains(&self, fact: &Fact) -> bool {
+        let write = match fact {
+            Fact::Started { run, .. } => Write::Run(*run),
+            Fact::Attached { request_id, .. }
+            | Fact::Signaled { request_id, .. }
+            | Fact::Updated { request_id, .. } => Write::Request(request_id.clone()),
+            Fact::WorkflowTaskCompleted { run, scheduled } | Fact::ActivityCompleted { run, scheduled } => {
+                Write::Completion(run.run, *scheduled)
+            }
+            Fact::Terminated { .. } => Write::Termination,
+        };
+        self.0.contains(&(fact.workflow().clone(), write))
+    }
+}
+
+fn writes_in(store: &Store) -> Vec<(WorkflowKey, Write)> {
+    let mut writes = Vec::new();
+    for state in store.runs().filter_map(|run| MutableState::decode(store.run(run)?).ok()) {
+        let branches = state.histories.all().iter();
+        let batches =
+            branches.flat_map(|it| store.events(&it.branch, EventId::FIRST, it.versions.last().event_id.next()));
+        let events = batches
+            .flat_map(|batch| batch.iter())
+            .chain(state.local.buffered.iter())
+            .chain(state.local.peer_events.iter());
+        writes.extend(events.filter_map(|event| Some((state.run.workflow.clone(), write_of(state.run.run, event)?))));
+    }
+    writes
+}
+
+fn write_of(run: RunId, event: &HistoryEvent) -> Option<Write> {
+    Some(match event.attributes.as_ref()? {
+        Attributes::WorkflowExecutionStartedEventAttributes(_) => Write::Run(run),
+        Attributes::WorkflowExecutionSignaledEventAttributes(it) => Write::Request(it.request_id.clone()),
+        Attributes::WorkflowExecutionOptionsUpdatedEventAttributes(it) => {
+            Write::Request(it.attached_request_id.clone())
+        }
+        Attributes::WorkflowTaskCompletedEventAttributes(it) => Write::Completion(run, EventId(it.scheduled_event_id)),
+        Attributes::ActivityTaskCompletedEventAttributes(it) => Write::Completion(run, EventId(it.scheduled_event_id)),
+        // A standalone activity is the second event of its run, and ends with it.
+        Attributes::WorkflowExecutionCompletedEventAttributes(it) if it.workflow_task_completed_event_id <= 0 => {
+            Write::Completion(run, EventId(2))
+        }
+        Attributes::WorkflowExecutionTerminatedEventAttributes(_) => Write::Termination,
+        other => Write::Request(delivered_update_id(other)?.into()),
+    })
+}
