@@ -111,7 +111,7 @@ impl fmt::Display for ExpiredBranch {
         if let Some(file) = &self.history_file {
             return write!(
                 f,
-                "Workflow {workflow_id}, run {run_id}: another cluster had removed the run, so these events were not merged. \
+                "Workflow {workflow_id}, run {run_id}: another cluster had removed the run, so this one has dropped its events. \
                  `meridian replication report --save` writes them to {file}."
             );
         }

@@ -6,12 +6,13 @@ use super::{
     Shard,
     in_flight::InFlightWrite,
     tasks::is_local,
-    timers::{RETRY_DELAY, Timer, record_write_delay},
+    timers::{RETRY_DELAY, Timer},
     work::Work,
 };
 use crate::{
     defects::{Defect, planted},
     io::{Failure, Output, Report, TransactionId},
+    shard::sender::schedule_frontier,
     task::{Category, HistoryTask, TaskKind},
     time::Timestamp,
 };
@@ -29,12 +30,14 @@ impl Shard {
                 TaskKind::Quarantined(_) => self.on_quarantined(task),
                 TaskKind::Tombstone(_) => {
                     self.tombstones.add(&task);
-                    self.send_late_removal(&task.run);
+                    self.sender.send_late_removal(&task.run, &self.tombstones, &self.meta, &mut self.storage);
                 }
                 TaskKind::Overflow(overflow) => {
                     let removed = matches!(overflow.kind, TaskKind::Tombstone(_)).then(|| task.run.clone());
                     self.tombstones.add_overflow(task);
-                    removed.iter().for_each(|run| self.send_late_removal(run));
+                    removed.iter().for_each(|run| {
+                        self.sender.send_late_removal(run, &self.tombstones, &self.meta, &mut self.storage)
+                    });
                 }
                 TaskKind::ExpiredBranch(_) => self.tombstones.add(&task),
                 TaskKind::Transfer(_) if task.offer().is_none() => {
@@ -49,10 +52,10 @@ impl Shard {
         }
         for row in in_flight.replication_tasks {
             self.add_unconfirmed(&row.task);
-            self.schedule_frontier(now);
+            schedule_frontier(&mut self.timers, &self.meta, now);
             // Persist a new segment, so that the backlog limit holds across restarts.
             if self.sender.add(now, row) {
-                self.timers.set_if_unset(Timer::Record, now + record_write_delay(self.id, self.namespaces.count()));
+                self.timers.set_for_progress(Timer::Record, now, &self.meta);
             }
         }
         self.storage.on_committed(id);
@@ -64,13 +67,13 @@ impl Shard {
         self.on_applied(now, &in_flight.applied);
         self.on_runs_resynced(now, &in_flight.resynced_runs);
         if let Some((key, last)) = in_flight.last_removal {
-            self.on_removals_written(key, last, true);
+            self.sender.on_removals_written(key, last, true);
         }
         if let Some(key) = in_flight.workflow {
             self.workflows.on_committed(&key, id);
             self.offer_tasks();
             self.check_buffer_flushed(&key);
-            let is_active = self.is_active(key.namespace);
+            let is_active = self.meta.is_active(key.namespace);
             let is_due = |task: &HistoryTask| is_active || is_local(&task.kind);
             for task in immediate.into_iter().filter(is_due) {
                 if !self.defer_reapplication(now, &task) {
@@ -99,7 +102,7 @@ impl Shard {
 
     /// Handles a failed write condition: the cached state is stale, so it is reloaded and the work is decided again.
     pub(super) fn on_condition_failed(&mut self, now: Timestamp, id: TransactionId, in_flight: InFlightWrite) {
-        self.report(Report::ConditionFailed { workflow: in_flight.workflow.clone() });
+        self.storage.report(Report::ConditionFailed { workflow: in_flight.workflow.clone() });
         let key = in_flight.workflow.clone();
         self.on_write_failed(now, id, in_flight);
         if let Some(key) = key {
@@ -143,11 +146,11 @@ impl Shard {
         }
         self.on_drain_proof_failed(&in_flight.drained);
         if let Some((key, last)) = in_flight.last_removal.take() {
-            self.on_removals_written(key, last, false);
+            self.sender.on_removals_written(key, last, false);
             self.timers.set_if_unset(Timer::Send, now + RETRY_DELAY);
         }
         self.on_quarantine_removal_failed(&in_flight.completed);
-        self.on_tombstone_removal_failed(&in_flight.completed);
+        self.tombstones.on_tombstone_removal_failed(&in_flight.completed);
         if let Some(gaps) = in_flight.record_gaps.take() {
             self.receiver.requeue_gaps(gaps);
             self.sender.on_truncation_failed();

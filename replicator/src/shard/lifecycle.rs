@@ -12,7 +12,7 @@ use super::{
     in_flight::InFlightWrite,
     restore::Restore,
     storage::ReadPurpose,
-    timers::{LARGE_RECORD_NAMESPACES, RETRY_DELAY, Timer, staggered},
+    timers::{LARGE_RECORD_NAMESPACES, RETRY_DELAY, Timer},
     work::Work,
 };
 use crate::{
@@ -20,6 +20,7 @@ use crate::{
     ids::{ClusterId, NamespaceId, StoreIncarnation, TaskId},
     io::{CommitOutcome, Load, Loaded, Report, Transaction},
     resharding,
+    shard::sender::schedule_frontier,
     stability::{Barriers, StabilityTracker},
     task::{Category, TaskKey},
     time::Timestamp,
@@ -57,6 +58,7 @@ impl Shard {
         self.used_task_ids.add(watermarks);
         if self.storage.is_retained()
             && self
+                .meta
                 .store_incarnation
                 .is_some_and(|own| self.used_task_ids.may_contain(own, self.storage.next_task_id()))
         {
@@ -72,10 +74,10 @@ impl Shard {
         };
         // An unreadable record is treated as missing: peers are sent tasks that they may already have.
         let mut record = ShardRecord::decode(state).unwrap_or_default();
-        let retired = self.topology.retired();
+        let retired = self.meta.topology.retired();
         let has_retired_peer =
             record.peer_shard_counts.iter().any(|peer| retired.contains(&ClusterId(peer.cluster_id)));
-        resharding::follow_topology(&mut record, self.id, &self.topology);
+        resharding::follow_topology(&mut record, self.meta.shard, &self.meta.topology);
         let written_in = store_incarnation_of(&record);
         let is_restored =
             written_in.is_some_and(|written| written != store_incarnation) && !planted(Defect::RestoredIsTrusted);
@@ -90,31 +92,32 @@ impl Shard {
         if written_in != Some(store_incarnation) || has_retired_peer {
             self.timers.set(Timer::Record, now);
         }
-        self.store_incarnation = Some(store_incarnation);
+        self.meta.store_incarnation = Some(store_incarnation);
         self.failover.restore(&record);
+        self.recoveries.restore(&record);
         (self.stability, self.barriers) =
             (StabilityTracker::from_record(&record, store_incarnation), Barriers::default());
-        self.restore = Restore::from_record(&record);
+        self.meta.restore = Restore::from_record(&record);
         self.existed_since = match record.existed_since {
             0 => self.existed_since.min(now),
             since => Timestamp(since),
         };
         if let Some(written_in) = written_in.filter(|_| is_restored) {
-            self.restore = Some(Restore::of_backup(now, &record, written_in, self.storage.next_task_id()));
+            self.meta.restore = Some(Restore::of_backup(now, &record, written_in, self.storage.next_task_id()));
             // The in-memory state belongs to the previous store incarnation.
             self.receiver.clear_stored();
             self.sender.clear_queue();
-            self.is_record_loaded = false;
+            self.meta.is_record_loaded = false;
         }
         // After the first load, the in-memory state is newer than the record.
-        let is_first = !core::mem::replace(&mut self.is_record_loaded, true);
+        let is_first = !core::mem::replace(&mut self.meta.is_record_loaded, true);
         self.sender.restore(&record, self.storage.next_task_id(), is_first);
         if is_first {
             self.receiver.restore(&record);
         }
         if is_restored {
             self.sender.assume_sent_below(self.storage.next_task_id());
-            self.begin_recovery(now);
+            self.recoveries.begin_recovery(now, &mut self.receiver, &self.meta, &mut self.storage, &mut self.timers);
         }
         // If no other owner came between two ranges, the queues are as this one left them.
         if self.exhausted_range.take().is_some_and(|before| before.next(false) == range) && !is_restored {
@@ -171,16 +174,16 @@ impl Shard {
     }
 
     fn become_ready(&mut self, now: Timestamp, are_queues_new: bool) {
-        self.queues_loaded = true;
+        self.storage.set_queues_loaded(true);
         self.postpone_ownership_check(now);
         if let Some(range) = self.storage.range() {
-            self.report(Report::Ready { range, tasks: self.queues.held() });
+            self.storage.report(Report::Ready { range, tasks: self.queues.held() });
         }
         // Peers' tasks that could not be written to quarantine yet must precede the tasks that arrive from here on.
         self.retry_due_quarantined(now);
-        for namespace in self.namespaces.clone().values() {
+        for namespace in self.meta.namespaces.clone().values() {
             self.update_memberships(now, namespace.id);
-            if !namespace.is_active_in(self.topology.current()) {
+            if !namespace.is_active_in(self.meta.topology.current()) {
                 self.begin_quiescing(now, namespace);
             } else if self.failover.is_paused(namespace.id) {
                 // A pause may have begun before the queues were loaded, and they show which runs have a started
@@ -188,16 +191,16 @@ impl Shard {
                 self.flush_buffers(now, namespace.id);
             }
         }
-        let ids: Vec<_> = self.namespaces.keys().copied().filter(|_| are_queues_new).collect();
+        let ids: Vec<_> = self.meta.namespaces.keys().copied().filter(|_| are_queues_new).collect();
         self.reprocess_tasks(now, ids);
         // A stream may have opened before the record showed which clusters had left.
-        self.remind_rejoined_peers();
-        self.recheck_acked_resyncs(now);
+        self.sender.remind_rejoined_peers(&self.meta, &mut self.storage);
+        self.sender.recheck_acked_resyncs(now, &self.meta, &mut self.timers);
         for key in self.workflows.with_parked_work() {
             self.advance(now, &key);
         }
         self.send_to_all_peers(now);
-        self.schedule_frontier(now);
+        schedule_frontier(&mut self.timers, &self.meta, now);
         self.schedule_barriers(now);
         self.request_resyncs(now);
         self.advance_resyncs();
@@ -206,7 +209,7 @@ impl Shard {
     /// Catches up on what needed the runs with a started workflow task, if the first page of timers did not have them all.
     pub(super) fn on_started_tasks_known(&mut self, now: Timestamp) {
         let needs_flush = |id: &NamespaceId| self.failover.is_quiescing(*id) || self.failover.is_paused(*id);
-        for id in Vec::from_iter(self.namespaces.keys().copied().filter(needs_flush)) {
+        for id in Vec::from_iter(self.meta.namespaces.keys().copied().filter(needs_flush)) {
             self.flush_buffers(now, id);
         }
         for key in self.failover.workflows_awaiting_flush() {
@@ -235,7 +238,7 @@ impl Shard {
     /// Requests whose write has an unknown outcome get an error that says so; their callers learn the outcome by
     /// retrying. Parked work waits until the shard is reacquired; the tasks of closed streams are then dropped.
     pub(super) fn on_ownership_lost(&mut self, now: Timestamp, outcome: CommitOutcome) {
-        self.report(Report::OwnershipLost { outcome });
+        self.storage.report(Report::OwnershipLost { outcome });
         self.reload(now);
     }
 
@@ -251,7 +254,7 @@ impl Shard {
         self.tombstones.clear();
         self.outbound.clear();
         self.exhausted_range = None;
-        self.queues_loaded = false;
+        self.storage.set_queues_loaded(false);
         self.failover.on_ownership_lost();
         self.sender.rewind();
         self.sender.abandon_reads();
@@ -268,49 +271,41 @@ impl Shard {
         self.queues.abandon_read(Category::Timer);
         self.quarantine.abandon_read();
         self.tombstones.abandon_reads(now);
-        self.exhausted_range = self.storage.range().filter(|_| self.queues_loaded);
-        self.queues_loaded = false;
+        self.exhausted_range = self.storage.range().filter(|_| self.storage.queues_loaded());
+        self.storage.set_queues_loaded(false);
         self.acquire();
     }
 
     /// If the shard record is dirty, returns it with the last replication task that can be deleted. Only one record
     /// write is in flight at a time: writes may commit in any order, so the older record could overwrite the newer.
     pub(super) fn take_dirty_record(&mut self, now: Timestamp) -> Option<(Bytes, Option<TaskId>)> {
-        let is_small = self.namespaces.count() < LARGE_RECORD_NAMESPACES;
+        let is_small = self.meta.namespaces.count() < LARGE_RECORD_NAMESPACES;
         if !self.timers.get(Timer::Record).is_some_and(|due| is_small || due <= now)
             || self.storage.writes_in_flight().any(|in_flight| in_flight.record_gaps.is_some())
         {
             return None;
         }
         self.timers.clear(Timer::Record);
-        let replicated = self.truncate_queue(now);
+        let replicated = self.sender.truncate_queue(now, &self.meta, &self.storage);
         let mut record = ShardRecord {
             life: self
+                .meta
                 .store_incarnation
                 .map(|store_incarnation| Bytes::copy_from_slice(store_incarnation.as_bytes()))
                 .unwrap_or_default(),
             written_at: now.0,
             existed_since: self.existed_since.0,
-            restore: self.restore.map(Restore::to_stored),
-            peer_shard_counts: resharding::peer_shard_counts(&self.topology),
+            restore: self.meta.restore.map(Restore::to_stored),
+            peer_shard_counts: resharding::peer_shard_counts(&self.meta.topology),
             ..ShardRecord::default()
         };
         self.sender.save(&mut record);
         self.receiver.save(&mut record);
         self.failover.save(&mut record);
-        self.stability.save(&mut record, &self.namespaces);
+        self.recoveries.save(&mut record);
+        self.stability.save(&mut record, &self.meta.namespaces);
         self.timers.clear(Timer::StoreAcks);
         Some((record.encode_to_vec().into(), replicated))
-    }
-
-    /// Marks the record as dirty after a change that every new namespace causes in every shard. A large record waits for
-    /// more such changes.
-    pub(super) fn write_record_soon(&mut self, now: Timestamp) {
-        if self.namespaces.count() < LARGE_RECORD_NAMESPACES {
-            self.timers.set(Timer::Record, now);
-        } else {
-            self.timers.set_no_later_than(Timer::Record, now + staggered(self.id, COALESCING_DELAY));
-        }
     }
 
     /// Persists peers' progress in a write of its own, because no other write came to carry the record.
@@ -330,9 +325,6 @@ impl Shard {
 fn store_incarnation_of(record: &ShardRecord) -> Option<StoreIncarnation> {
     record.life.as_ref().try_into().ok().map(StoreIncarnation::from_bytes)
 }
-
-/// How long a large record waits for further namespaces.
-const COALESCING_DELAY: Duration = Duration::from_secs(5);
 
 /// Tombstones per read.
 const PAGE_SIZE: usize = 1000;

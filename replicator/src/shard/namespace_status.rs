@@ -18,13 +18,14 @@ impl Shard {
     /// What this shard knows of a namespace and its clusters; `None` until it is ready and has the namespace.
     #[must_use]
     pub fn namespace_status(&self, id: NamespaceId) -> Option<NamespaceStatus> {
-        let namespace = self.namespaces.get(&id).filter(|_| self.is_ready())?;
+        let namespace = self.meta.namespaces.get(&id).filter(|_| self.is_ready())?;
         let is_known = |name: &ClusterName| {
-            self.topology
+            self.meta
+                .topology
                 .id_of(name)
-                .is_some_and(|id| self.topology.is_temporal(id) || self.sender.peer_features().contains(id))
+                .is_some_and(|id| self.meta.topology.is_temporal(id) || self.sender.peer_features().contains(id))
         };
-        let unannounced = namespace.members().filter(|name| *name != self.topology.current() && !is_known(name));
+        let unannounced = namespace.members().filter(|name| *name != self.meta.topology.current() && !is_known(name));
         Some(NamespaceStatus {
             failover_version: namespace.failover_version,
             unannounced: unannounced.cloned().collect(),
@@ -38,11 +39,12 @@ impl Shard {
             cluster: cluster.to_string(),
             time: time.map(Into::into),
         };
-        let restored = self.restore.map(|it| caveat(self.topology.current(), CaveatKind::Restored, Some(it.time)));
+        let restored =
+            self.meta.restore.map(|it| caveat(self.meta.topology.current(), CaveatKind::Restored, Some(it.time)));
         let mut caveats = Vec::from_iter(restored);
         let first_failover = namespace.failover_history.first().map(|(time, _)| *time);
         for peer in self.sender.known_members(namespace.id) {
-            let Some(name) = self.topology.name_of(peer) else { continue };
+            let Some(name) = self.meta.topology.name_of(peer) else { continue };
             let (losses, features) = (self.receiver.losses(), self.sender.peer_features());
             let is_older = features.contains(peer) && !features.supports(peer, Feature::ChainConflicts);
             let is_quarantined =
@@ -69,14 +71,14 @@ impl Shard {
         if self.receiver.resyncs().pending_streams(namespace.id).any(|stream| stream.cluster == peer) {
             return false;
         }
-        if self.topology.name_of(peer) == Some(&namespace.active) {
+        if self.meta.topology.name_of(peer) == Some(&namespace.active) {
             return self.inbound_streams(peer).all(|key| self.receiver.target(key).is_some_and(|it| it.is_open));
         }
-        InboundStreams::new(self.id, &self.topology, &self.receiver).is_quiesced(peer, namespace)
+        InboundStreams::new(self.meta.shard, &self.meta.topology, &self.receiver).is_quiesced(peer, namespace)
     }
 
     fn inbound_streams(&self, cluster: ClusterId) -> impl Iterator<Item = StreamKey> + '_ {
-        let shards = self.topology.overlapping_shards(self.id, cluster);
+        let shards = self.meta.topology.overlapping_shards(self.meta.shard, cluster);
         shards.map(move |shard| StreamKey { cluster, shard, role: StreamRole::Target })
     }
 }

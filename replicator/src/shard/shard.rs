@@ -9,7 +9,7 @@ use super::{
     outbound::Outbound,
     quarantine::Quarantine,
     receiver::Receiver,
-    restore::{Restore, UsedTaskIds},
+    restore::UsedTaskIds,
     sender::Sender,
     status::CacheStats,
     storage::{ReadPurpose, Storage},
@@ -21,15 +21,16 @@ use super::{
 use crate::{
     defects::{Defect, planted},
     entropy::Entropy,
-    ids::{ClusterId, NamespaceId, RangeId, ShardId, StoreIncarnation, WorkflowKey},
+    ids::{NamespaceId, RangeId, ShardId, WorkflowKey},
     io::{
-        CommitOutcome, Failure, LoadId, Loaded, Output, Report, Request, RequestId, StreamEvent, StreamKey, StreamRole,
+        CommitOutcome, Failure, LoadId, Loaded, Output, Request, RequestId, StreamEvent, StreamKey, StreamRole,
         TransactionId,
     },
     namespace::{Namespace, NamespaceSnapshot},
     nexus::Endpoints,
     queue::{QueueLimits, Queues},
     routing::Routings,
+    shard::{metadata::Metadata, recovery::Recoveries, sender::schedule_frontier_for},
     stability::{Barriers, StabilityTracker},
     stream::BacklogLimit,
     tables::TablePool,
@@ -52,16 +53,12 @@ use crate::{
 /// Every method that makes a decision takes `now`; the shard never reads a clock.
 #[derive(Debug)]
 pub struct Shard {
-    /// The shard's id.
-    pub(super) id: ShardId,
-    /// The known clusters.
-    pub(super) topology: Topology,
+    /// What every component may read.
+    pub(super) meta: Metadata,
     /// The source of random ids.
     pub(super) entropy: Entropy,
     /// Ownership, the reads and writes in flight, and the outputs.
     pub(super) storage: Storage,
-    /// The namespaces that this shard knows.
-    pub(super) namespaces: NamespaceSnapshot,
     /// The size limits of runs.
     pub(super) limits: Arc<Limits>,
     /// The Nexus endpoints that runs may call.
@@ -72,8 +69,6 @@ pub struct Shard {
     pub(super) workflows: Workflows,
     /// Transfer and timer tasks.
     pub(super) queues: Queues,
-    /// Whether the first page of each queue has been loaded from the store.
-    pub(super) queues_loaded: bool,
     /// The range that has run out of task ids, while the next one is being acquired.
     pub(super) exhausted_range: Option<RangeId>,
     /// Requests of runs to other workflows, to Nexus handlers and to the archives.
@@ -90,16 +85,12 @@ pub struct Shard {
     pub(super) stability: StabilityTracker,
     /// The barriers that wait for this shard's response.
     pub(super) barriers: Barriers,
-    /// What a namespace waits for during a failover, a handover or a recovery.
+    /// The namespaces that wait because the store was restored from a backup.
+    pub(super) recoveries: Recoveries,
+    /// What a namespace waits for during a failover or a handover.
     pub(super) failover: Failover,
     /// The deadlines that no component keeps itself.
     pub(super) timers: Timers,
-    /// Whether the shard record has been loaded at least once.
-    pub(super) is_record_loaded: bool,
-    /// The store incarnation, once it has been loaded.
-    pub(super) store_incarnation: Option<StoreIncarnation>,
-    /// The last restore of the store, if this release has seen one.
-    pub(super) restore: Option<Restore>,
     /// The task ids that other incarnations of the store have used.
     pub(super) used_task_ids: UsedTaskIds,
     /// The store has existed at least since this time. Older events may be those of a cluster that was rebuilt.
@@ -113,17 +104,15 @@ impl Shard {
     #[must_use]
     pub fn new(id: ShardId, topology: Topology, seed: u64) -> Self {
         Self {
-            id,
-            topology,
+            meta: Metadata::new(id, topology),
+            recoveries: Recoveries::default(),
             entropy: Entropy::new(seed),
             storage: Storage::new(id),
-            namespaces: NamespaceSnapshot::default(),
             limits: Arc::default(),
             endpoints: Arc::default(),
             routings: Arc::default(),
             workflows: Workflows::new(),
             queues: Queues::default(),
-            queues_loaded: false,
             exhausted_range: None,
             outbound: Outbound::default(),
             sender: Sender::default(),
@@ -134,9 +123,6 @@ impl Shard {
             barriers: Barriers::default(),
             failover: Failover::default(),
             timers: Timers::default(),
-            is_record_loaded: false,
-            store_incarnation: None,
-            restore: None,
             used_task_ids: UsedTaskIds::default(),
             existed_since: Timestamp::MAX,
             is_multi_host: false,
@@ -231,7 +217,7 @@ impl Shard {
     /// Dispatches all tasks that wait for workers again, because matching has lost some of them.
     pub fn redispatch_tasks(&mut self, now: Timestamp) {
         if self.is_ready() {
-            let namespaces: Vec<NamespaceId> = self.namespaces.keys().copied().collect();
+            let namespaces: Vec<NamespaceId> = self.meta.namespaces.keys().copied().collect();
             self.reprocess_tasks(now, namespaces);
         }
     }
@@ -240,12 +226,12 @@ impl Shard {
     pub fn handle_request(&mut self, now: Timestamp, id: RequestId, request: Request) {
         self.failover.set_time(now);
         let key = request.workflow.clone();
-        if !self.namespaces.contains_key(&key.namespace) {
+        if !self.meta.namespaces.contains_key(&key.namespace) {
             let failure = Failure::Unavailable("the namespace is not known to the shard yet".into());
             self.storage.fail_request(id, failure);
             return;
         }
-        if self.failover.is_recovering(key.namespace) {
+        if self.recoveries.is_recovering(key.namespace) {
             let failure = Failure::Unavailable("the store was restored from a backup and is catching up".into());
             self.storage.fail_request(id, failure);
             return;
@@ -291,12 +277,12 @@ impl Shard {
             }
             Some(ReadPurpose::Queue(category)) => self.on_queue_loaded(now, category, loaded),
             Some(ReadPurpose::Window { category, .. }) => self.on_window_loaded(now, category, loaded),
-            Some(ReadPurpose::Tombstones(key)) => self.on_tombstones_loaded(now, key, loaded),
+            Some(ReadPurpose::Tombstones(key)) => self.on_tombstones_loaded(now, &key, loaded),
             Some(ReadPurpose::TombstonePass(limit)) => self.on_tombstone_pass_loaded(now, limit, loaded),
-            Some(ReadPurpose::Removals(stream)) => self.on_removals_loaded(now, stream, id, loaded),
+            Some(ReadPurpose::Removals(stream)) => self.resync_removals(now, stream, id, loaded),
             Some(ReadPurpose::Quarantine) => self.on_quarantine_loaded(now, loaded),
-            Some(ReadPurpose::Runs(stream)) => self.on_runs_loaded(now, stream, id, loaded),
-            Some(ReadPurpose::Backlog(stream)) => self.on_backlog_loaded(now, stream, id, loaded),
+            Some(ReadPurpose::Runs(stream)) => self.resync_page(now, stream, id, loaded),
+            Some(ReadPurpose::Backlog(stream)) => self.send_backlog(now, stream, id, loaded),
             Some(ReadPurpose::Sweep(namespace, run)) => self.on_sweep_read(now, namespace, id, run.as_deref(), loaded),
             Some(ReadPurpose::PeerHistory(key, run)) => self.on_fetched(now, &key, run, loaded),
         }
@@ -346,19 +332,21 @@ impl Shard {
 
     /// Handles a change of the set of clusters. Nothing keeps waiting for a cluster that was removed.
     pub fn handle_topology(&mut self, now: Timestamp, topology: Topology) {
-        self.record_removed_clusters(now, &topology);
+        for (id, cluster) in self.sender.record_removed_clusters(now, &topology, &self.storage, &mut self.timers) {
+            self.on_member_left(now, id, cluster);
+        }
         self.sender.retain(&topology);
         self.receiver.retain(&topology);
-        let before = core::mem::replace(&mut self.topology, topology);
-        if before != self.topology {
+        let before = core::mem::replace(&mut self.meta.topology, topology);
+        if before != self.meta.topology {
             self.stability.on_topology_changed();
             self.schedule_barriers(now);
         }
-        if before.retired() != self.topology.retired() {
+        if before.retired() != self.meta.topology.retired() {
             self.timers.set(Timer::Record, now);
         }
-        if before.withheld() != self.topology.withheld() {
-            self.announce_new_features(now);
+        if before.withheld() != self.meta.topology.withheld() {
+            self.receiver.announce_new_features(now, &mut self.timers);
         }
         self.request_resyncs(now);
     }
@@ -366,14 +354,14 @@ impl Shard {
     /// Handles a new or changed namespace.
     pub fn handle_namespace(&mut self, now: Timestamp, namespace: Namespace) {
         let id = namespace.id;
-        self.handle_namespaces(now, &self.namespaces.with(namespace), &[id]);
+        self.handle_namespaces(now, &self.meta.namespaces.with(namespace), &[id]);
     }
 
     /// Handles a snapshot in which these namespaces, and no others, are new or have changed. The cost does not depend on
     /// how many others there are.
     pub fn handle_namespaces(&mut self, now: Timestamp, snapshot: &NamespaceSnapshot, changed: &[NamespaceId]) {
         self.failover.set_time(now);
-        let before = core::mem::replace(&mut self.namespaces, snapshot.clone());
+        let before = core::mem::replace(&mut self.meta.namespaces, snapshot.clone());
         for namespace in changed.iter().filter_map(|id| snapshot.get(id)) {
             let (id, previous) = (namespace.id, before.get(&namespace.id));
             let is_resumed = self.update_pause(now, namespace);
@@ -384,10 +372,10 @@ impl Shard {
             }
             self.update_memberships(now, id);
             if namespace.is_replicated() && previous != Some(namespace) {
-                self.schedule_frontier_for(now, namespace.retention);
+                schedule_frontier_for(&mut self.timers, &self.meta, now, namespace.retention);
             }
         }
-        self.remind_rejoined_peers();
+        self.sender.remind_rejoined_peers(&self.meta, &mut self.storage);
         self.send_to_all_peers(now);
         self.request_resyncs_of(now, changed);
         if changed.iter().any(|id| before.get(id) != snapshot.get(id)) {
@@ -411,41 +399,25 @@ impl Shard {
     /// that was opened under it. It is released, and a new one converts its record ([`crate::resharding`]).
     #[must_use]
     pub fn is_outdated_by(&self, topology: &Topology) -> bool {
-        self.topology.differs_in_shard_counts(topology)
+        self.meta.topology.differs_in_shard_counts(topology)
     }
 
     /// The shard's id.
     #[must_use]
     pub fn id(&self) -> ShardId {
-        self.id
+        self.meta.shard
     }
 
     /// Whether the shard can make decisions: it is owned, and has the first page of each queue.
     #[must_use]
     pub fn is_ready(&self) -> bool {
-        self.storage.is_owned() && self.queues_loaded
+        self.storage.is_ready()
     }
 
     /// Whether any write is in flight.
     #[must_use]
     pub fn is_writing(&self) -> bool {
         self.storage.writes_in_flight().next().is_some()
-    }
-
-    /// Emits a report for operators' metrics and logs.
-    pub(super) fn report(&mut self, report: Report) {
-        self.storage.emit(Output::Report(Box::new(report)));
-    }
-
-    /// Whether this cluster is the namespace's active cluster.
-    pub(super) fn is_active(&self, id: NamespaceId) -> bool {
-        self.namespaces.get(&id).is_some_and(|namespace| namespace.is_active_in(self.topology.current()))
-    }
-
-    /// Whether the cluster is currently a member of the namespace.
-    pub(super) fn is_member(&self, cluster: ClusterId, id: NamespaceId) -> bool {
-        let name = self.topology.name_of(cluster);
-        name.zip(self.namespaces.get(&id)).is_some_and(|(name, namespace)| namespace.is_on(name))
     }
 }
 

@@ -27,7 +27,12 @@ impl Shard {
         while self.is_ready() && self.has_capacity() {
             let can_run = |group: TimerGroup| match group.class {
                 TimerClass::Archival => self.outbound.archival_due(group.namespace) < limit,
-                _ => can_run(group, self.namespaces.get(&group.namespace), self.topology.current(), &self.failover),
+                _ => can_run(
+                    group,
+                    self.meta.namespaces.get(&group.namespace),
+                    self.meta.topology.current(),
+                    &self.failover,
+                ),
             };
             let Some(task) = self.queues.pop_due(now, can_run) else { break };
             if task.kind == TaskKind::Timer(TimerTask::Archive) {
@@ -52,16 +57,17 @@ impl Shard {
     /// A workflow task that was started before a failover cannot be completed, so it need not wait for its timeout.
     pub(super) fn find_lost_workflow_tasks(&mut self) {
         self.queues.find_lost_workflow_tasks(|id, version| {
-            let namespace = self.namespaces.get(&id).filter(|it| it.is_active_in(self.topology.current()));
+            let namespace = self.meta.namespaces.get(&id).filter(|it| it.is_active_in(self.meta.topology.current()));
             namespace.is_some_and(|it| version < it.failover_version)
-                && !self.failover.holds_tasks(id)
+                && !(self.recoveries.is_recovering(id) || self.failover.holds_tasks(id))
                 && !self.failover.is_unanswered(id)
         });
     }
 
     /// Routes a task to its workflow, if this cluster executes it now.
     pub(super) fn execute_task(&mut self, now: Timestamp, task: HistoryTask) {
-        if self.defer_reapplication(now, &task) || !is_local(&task.kind) && !self.is_active(task.run.workflow.namespace)
+        if self.defer_reapplication(now, &task)
+            || !is_local(&task.kind) && !self.meta.is_active(task.run.workflow.namespace)
         {
             return;
         }
@@ -98,7 +104,7 @@ impl Shard {
             && self.has_capacity()
             && let Some(run) = self.queues.next_lost()
         {
-            if self.is_active(run.workflow.namespace) {
+            if self.meta.is_active(run.workflow.namespace) {
                 self.run_in_background(now, run.workflow.clone(), Work::RetryLostTasks(run));
             }
         }
@@ -113,11 +119,11 @@ impl Shard {
         }
         // Nothing is offered for a run that has seen a later failover than this cluster.
         let may_offer = |task: &HistoryTask| {
-            self.namespaces.get(&task.run.workflow.namespace).is_some_and(|namespace| {
-                namespace.is_active_in(self.topology.current())
+            self.meta.namespaces.get(&task.run.workflow.namespace).is_some_and(|namespace| {
+                namespace.is_active_in(self.meta.topology.current())
                     && task.version <= namespace.failover_version
                     && !namespace.is_removed()
-                    && !self.failover.is_recovering(namespace.id)
+                    && !self.recoveries.is_recovering(namespace.id)
             })
         };
         let is_being_deleted = |task: &HistoryTask| {
@@ -134,7 +140,12 @@ impl Shard {
         while self.is_ready() && self.timers.get(Timer::QueueRead).is_none() {
             let can_resume = |group: TimerGroup| match group.class {
                 TimerClass::Archival => self.outbound.archival_due(group.namespace) <= limit / 2,
-                _ => can_run(group, self.namespaces.get(&group.namespace), self.topology.current(), &self.failover),
+                _ => can_run(
+                    group,
+                    self.meta.namespaces.get(&group.namespace),
+                    self.meta.topology.current(),
+                    &self.failover,
+                ),
             };
             let Some(read) = self.queues.next_read(now, can_resume) else { return };
             self.storage

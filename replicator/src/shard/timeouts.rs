@@ -14,7 +14,8 @@ impl Shard {
             return self.deadline(Timer::Acquire);
         }
         // The shard checks these once its queues are loaded.
-        let can_wait = |timer: &Timer| !self.queues_loaded && matches!(timer, Timer::Quarantine | Timer::Tombstones);
+        let can_wait =
+            |timer: &Timer| !self.storage.queues_loaded() && matches!(timer, Timer::Quarantine | Timer::Tombstones);
         Timer::ALL.iter().filter(|timer| !can_wait(timer)).filter_map(|timer| self.deadline(*timer)).min()
     }
 
@@ -35,16 +36,18 @@ impl Shard {
     /// A component's deadline is derived from its state, so the two cannot disagree.
     fn deadline(&self, timer: Timer) -> Option<Timestamp> {
         match timer {
-            Timer::Tasks => self.queues.next_due().filter(|_| self.queues_loaded && self.has_capacity()),
+            Timer::Tasks => self.queues.next_due().filter(|_| self.storage.queues_loaded() && self.has_capacity()),
             Timer::Failover => self.failover.next_due(),
             Timer::Quarantine => self.quarantine.next_due(),
             Timer::Outbound => self.outbound.next_due(),
             Timer::Tombstones => self.tombstones.next_due(),
             Timer::WorkflowRetry => self.workflows.next_due(),
             // An acknowledgement reports what is quarantined, and the peer relies on that to confirm writes.
-            Timer::Ack => self.timers.get(timer).filter(|_| self.queues_loaded && self.quarantine.is_counted()),
-            Timer::Frontier | Timer::Barriers | Timer::LostTargets => {
-                self.timers.get(timer).filter(|_| self.queues_loaded)
+            Timer::Ack => {
+                self.timers.get(timer).filter(|_| self.storage.queues_loaded() && self.quarantine.is_counted())
+            }
+            Timer::Frontier | Timer::Barriers | Timer::LostTargets | Timer::EarlierWrites => {
+                self.timers.get(timer).filter(|_| self.storage.queues_loaded())
             }
             Timer::Acquire
             | Timer::QueueRead
@@ -83,10 +86,18 @@ impl Shard {
             Timer::ResyncRetry => self.retry_unreadable_runs(now),
             Timer::UnknownNamespaces => self.expire_unknown_namespaces(now),
             Timer::KeepAlive => self.keep_streams_alive(now),
-            Timer::Ack => self.send_acks(now),
+            Timer::Ack => self.receiver.send_acks(
+                now,
+                &|id| self.recoveries.is_recovering(id),
+                &self.quarantine,
+                &self.meta,
+                &mut self.storage,
+                &mut self.timers,
+            ),
             Timer::Send => self.schedule_send(now),
-            Timer::Frontier => self.announce_frontier(),
+            Timer::Frontier => self.sender.announce_frontier(&self.meta, &mut self.storage),
             Timer::Barriers => self.advance_barriers(now),
+            Timer::EarlierWrites => self.check_earlier_writes(now),
             Timer::LostTargets => self.recheck_callers(now),
             Timer::OwnershipCheck => {
                 self.postpone_ownership_check(now);

@@ -4,7 +4,7 @@
 
 use core::{fmt, time::Duration};
 
-use crate::{ids::ShardId, time::Timestamp};
+use crate::{ids::ShardId, shard::metadata::Metadata, time::Timestamp};
 
 /// Defines [`Timer`] together with the list of its variants.
 macro_rules! timers {
@@ -38,6 +38,8 @@ timers! {
     Reapply,
     /// Look for children and Nexus handlers that a failover or a restore may have lost.
     LostTargets,
+    /// Ask the survivors of a failover for a lost cluster's writes.
+    EarlierWrites,
     /// Retry workflows whose read or write failed.
     WorkflowRetry,
     /// Resume the namespaces of a restored store even though some tasks are still quarantined.
@@ -97,10 +99,28 @@ impl Timers {
         self.set(timer, self.get(timer).unwrap_or(due));
     }
 
+    /// Marks the record as dirty after a change that every new namespace causes in every shard. A large record waits for
+    /// more such changes.
+    pub(super) fn write_record_soon(&mut self, now: Timestamp, meta: &Metadata) {
+        if meta.namespaces.count() < LARGE_RECORD_NAMESPACES {
+            self.set(Timer::Record, now);
+        } else {
+            self.set_no_later_than(Timer::Record, now + staggered(meta.shard, COALESCING_DELAY));
+        }
+    }
+
+    /// Sets a timer for the next write of peers' progress.
+    pub(super) fn set_for_progress(&mut self, timer: Timer, now: Timestamp, meta: &Metadata) {
+        self.set_if_unset(timer, now + record_write_delay(meta.shard, meta.namespaces.count()));
+    }
+
     pub(super) fn set_no_later_than(&mut self, timer: Timer, due: Timestamp) {
         self.set(timer, self.get(timer).map_or(due, |known| known.min(due)));
     }
 }
+
+/// How long a large record waits for further namespaces.
+const COALESCING_DELAY: Duration = Duration::from_secs(5);
 
 /// The delay before a failed read is retried.
 pub(super) const RETRY_DELAY: Duration = Duration::from_millis(100);

@@ -41,7 +41,7 @@ pub struct Incoming {
     pub hides_run: bool,
     /// Whether the events before the task are lost for good, so that it can only be reported.
     pub is_orphaned: bool,
-    /// Whether it is a removal that this shard has inferred, without proof that the peer had all of the run's events.
+    /// Whether it is a removal that this shard has inferred. The history is kept, so that a mistake destroys nothing.
     pub is_inferred: bool,
     /// Whether the source was recovering from a backup, which may have runs that were erased since.
     pub is_from_recovery: bool,

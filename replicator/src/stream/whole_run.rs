@@ -4,6 +4,7 @@
 use alloc::{boxed::Box, vec::Vec};
 
 use prost::Message;
+use proto::temporal::api::history::v1::HistoryEvent;
 
 use crate::{
     history::{EventRange, HistoryBatch},
@@ -11,7 +12,7 @@ use crate::{
     io::BacklogTask,
     task::{HistoryReplicationTask, HistoryTask, Removal, ReplicationTask, TaskKey, TaskKind, WrittenBatch},
     time::Timestamp,
-    version::{Feature, VersionHistoryItem, histories::BranchHistory},
+    version::{FailoverVersion, Feature, VersionHistoryItem, histories::BranchHistory},
     workflow::{
         MutableState,
         activities::sync_activity,
@@ -83,12 +84,31 @@ pub fn deletion_task(draft: &mut Draft<'_>, id: RunId, to: Option<ClusterId>) ->
 
 /// The tasks that give the peers the events that a lost store had buffered. This one may not flush them under their
 /// version, so the active cluster delivers them.
-pub fn buffer_tasks(draft: &mut Draft<'_>, id: RunId) -> Vec<BacklogTask> {
+pub fn buffer_tasks(draft: &mut Draft<'_>, id: RunId, events: &[HistoryEvent]) -> Vec<BacklogTask> {
     let state = &draft.runs[&id].state;
     let peers =
         draft.namespace.peers(draft.topology).filter(|peer| draft.peer_features.supports(*peer, Feature::InSyncSets));
-    let tasks = peers.filter_map(|peer| state.buffer_task(state.local.buffered.clone(), draft.now, Some(peer)));
+    let tasks = peers.filter_map(|peer| state.buffer_task(events.into(), draft.now, Some(peer)));
     assign_ids(state, tasks.map(|task| (task, Vec::new())).collect(), draft.task_ids)
+}
+
+/// The buffer of a run, if a lost store has filled it. Replicated events displace such a buffer.
+#[must_use]
+pub fn lost_buffer(draft: &Draft<'_>, id: RunId) -> Vec<HistoryEvent> {
+    let buffered = draft.runs.get(&id).into_iter().flat_map(|run| &run.state.local.buffered);
+    buffered.filter(|event| !draft.may_write_under(FailoverVersion(event.version))).cloned().collect()
+}
+
+/// Leaves the signals of a displaced buffer that the run now lacks to the active cluster, whether that is this one or a peer.
+pub fn rescue_signals(draft: &mut Draft<'_>, id: RunId, mut buffer: Vec<HistoryEvent>) -> Vec<BacklogTask> {
+    let Some(state) = draft.runs.get(&id).map(|run| &run.state) else { return Vec::new() };
+    buffer.retain(|event| state.lacks(event));
+    if buffer.is_empty() {
+        return Vec::new();
+    }
+    let versions = state.histories.current().versions.clone();
+    draft.keep_peer_events(id, &versions, &buffer);
+    buffer_tasks(draft, id, &buffer)
 }
 
 /// A replication task that has no id yet, and its events.

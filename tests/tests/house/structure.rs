@@ -34,6 +34,17 @@ fn fields_of_a_part_of_the_shard_are_private_to_its_folder() {
 }
 
 #[test]
+fn the_components_of_replication_do_not_know_the_shard() {
+    let folders = ["sender", "receiver", "recovery", "erasure", "tombstones"]
+        .map(|it| Path::new("replicator/src/shard").join(it));
+    let files = core()
+        .filter(|(file, code)| folders.iter().any(|folder| file.starts_with(folder)) && code.contains("impl Shard "));
+    none(&Vec::from_iter(
+        files.map(|(file, _)| format!("{}: return a decision, and route it in `routing`", file.display())),
+    ));
+}
+
+#[test]
 fn no_two_files_import_each_other() {
     let mut findings = Vec::new();
     for package in ["replicator/src", "replicator/types/src"] {

@@ -27,7 +27,7 @@ use crate::{
 impl Shard {
     /// Updates the namespace's synchronous replicas from its record.
     pub(in crate::shard) fn update_sync_replica(&mut self, previous: Option<&Namespace>, namespace: &Namespace) {
-        let (id, is_active) = (namespace.id, namespace.is_active_in(self.topology.current()));
+        let (id, is_active) = (namespace.id, namespace.is_active_in(self.meta.topology.current()));
         let has_new_version = previous.is_none_or(|previous| previous.failover_version < namespace.failover_version);
         if has_new_version && namespace.sync_replica.is_some() {
             self.receiver.announce_failover(id);
@@ -68,7 +68,7 @@ impl Shard {
     /// Handles the failover versions that a peer's acknowledgement names.
     pub(in crate::shard) fn on_peer_versions(&mut self, versions: &[Settled]) {
         for Settled { namespace_id, failover_version } in versions {
-            let known = NamespaceId::parse(namespace_id).ok().and_then(|id| self.namespaces.get(&id));
+            let known = NamespaceId::parse(namespace_id).ok().and_then(|id| self.meta.namespaces.get(&id));
             if let Some(known) = known.filter(|known| known.failover_version.0 < *failover_version) {
                 let newest = self.failover.confirmations.newer_versions.entry(known.id).or_default();
                 *newest = FailoverVersion(*failover_version).max(*newest);
@@ -80,7 +80,8 @@ impl Shard {
     pub(in crate::shard) fn add_unconfirmed(&mut self, task: &HistoryTask) {
         let workflow = &task.run.workflow;
         let Some(replicas) = self.failover.confirmations.sync_replicas.get(&workflow.namespace) else { return };
-        if !replicas.names.iter().any(|name| self.topology.id_of(name).is_none_or(|replica| task.is_for(replica))) {
+        if !replicas.names.iter().any(|name| self.meta.topology.id_of(name).is_none_or(|replica| task.is_for(replica)))
+        {
             return;
         }
         let has_events = match &task.kind {
@@ -189,7 +190,7 @@ impl Shard {
 
     /// Whether what an output depends on may be in no replication task yet.
     fn is_unreplicated(&self, workflow: &WorkflowKey, dependency: &Dependency) -> bool {
-        let version = self.namespaces.get(&workflow.namespace).map(|it| it.failover_version).unwrap_or_default();
+        let version = self.meta.namespaces.get(&workflow.namespace).map(|it| it.failover_version).unwrap_or_default();
         let mut runs = self.workflows.get(workflow).into_iter().flat_map(Slot::runs).map(|run| &run.state).peekable();
         let is_cached = runs.peek().is_some();
         match dependency {
@@ -207,7 +208,7 @@ impl Shard {
         let confirmations = &self.failover.confirmations;
         let mut names = confirmations.sync_replicas.get(&namespace).into_iter().flat_map(|replicas| &replicas.names);
         !confirmations.newer_versions.contains_key(&namespace)
-            && names.all(|name| self.has_applied(name, namespace, watermark))
+            && names.all(|name| self.sender.has_applied(name, namespace, watermark, &self.meta))
     }
 
     /// Emits the held outputs whose writes the synchronous replicas have applied.
@@ -225,7 +226,7 @@ impl Shard {
 
     /// Returns the namespace's synchronous replication status, or `None` if it is not known yet.
     pub fn poll_confirmation(&mut self, now: Timestamp, namespace: NamespaceId) -> Option<ConfirmationStatus> {
-        if !self.queues_loaded || !self.queues.knows_started_tasks() {
+        if !self.storage.queues_loaded() || !self.queues.knows_started_tasks() {
             return None;
         }
         let end = self.storage.next_task_id();
@@ -240,11 +241,13 @@ impl Shard {
             }
         }
         let previous_watermark = self.failover.confirmations.last_poll_watermarks.insert(namespace, end);
-        let has_applied = |name: &ClusterName, watermark: TaskId| self.has_applied(name, namespace, watermark);
-        let (record, confirmations) = (self.namespaces.get(&namespace), &self.failover.confirmations);
+        let has_applied =
+            |name: &ClusterName, watermark: TaskId| self.sender.has_applied(name, namespace, watermark, &self.meta);
+        let (record, confirmations) = (self.meta.namespaces.get(&namespace), &self.failover.confirmations);
         let caught_up = (record.into_iter().flat_map(|record| &record.clusters))
             .filter(|name| previous_watermark.is_some_and(|watermark| has_applied(name, watermark)));
-        let replicas = confirmations.sync_replicas.get(&namespace).filter(|_| !self.failover.is_recovering(namespace));
+        let replicas =
+            confirmations.sync_replicas.get(&namespace).filter(|_| !self.recoveries.is_recovering(namespace));
         let backlog = replicas.and_then(|replicas| replicas.names.last().zip(replicas.initial_backlog.as_ref()));
         let oldest = confirmations.waiting.get(&namespace).and_then(|waiting| waiting.oldest());
         Some(ConfirmationStatus {

@@ -39,7 +39,8 @@ impl Shard {
     /// If the namespace is active here, returns an upper bound on the lag of each peer for which one is known. The
     /// bound is as tight as the polls are frequent.
     pub fn poll_lags(&mut self, now: Timestamp, id: NamespaceId) -> BTreeMap<ClusterName, Duration> {
-        let Some(namespace) = self.namespaces.get(&id).filter(|_| self.is_ready() && self.is_active(id)) else {
+        let Some(namespace) = self.meta.namespaces.get(&id).filter(|_| self.is_ready() && self.meta.is_active(id))
+        else {
             return BTreeMap::new();
         };
         self.failover.write_times.sample(self.storage.next_task_id(), now);
@@ -50,7 +51,8 @@ impl Shard {
         let buffered = buffered.filter(|event| event.event_type() != EventType::ActivityTaskStarted);
         let oldest_buffered = buffered.filter_map(|event| event.event_time).map(Timestamp::from).fold(now, Ord::min);
         let lag = |name: &ClusterName| {
-            let until = self.failover.write_times.applied_until(|next| self.has_applied(name, id, next))?;
+            let until =
+                self.failover.write_times.applied_until(|next| self.sender.has_applied(name, id, next, &self.meta))?;
             Some((name.clone(), now.since(until.min(oldest_buffered))))
         };
         namespace.clusters.iter().filter_map(lag).collect()

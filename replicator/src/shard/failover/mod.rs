@@ -1,8 +1,7 @@
 //! What a namespace waits for in a shard when its active cluster changes or may change.
 //!
 //! Each concern has one file for its state and one for the shard's steps that change it: `gates` and `promoting`
-//! (failover), `handovers` and `pausing` (graceful failover), `recoveries` and `recovering` (a restored store),
-//! `sweeps` and `sweeping` (its obsolete runs), `confirmations` and `confirming` (synchronous replication, with
+//! (failover), `handovers` and `pausing` (graceful failover), `confirmations` and `confirming` (synchronous replication, with
 //! `dependencies` and `unconfirmed`), `lag` and `survivors` (what the quorum must know of standbys),
 //! `reapplications` and `reapplying` (the inputs of losing branches). `quiescence` tells whether a peer's last writes have arrived.
 
@@ -17,11 +16,7 @@ mod promoting;
 mod quiescence;
 mod reapplications;
 mod reapplying;
-mod recoveries;
-mod recovering;
 mod survivors;
-mod sweeping;
-mod sweeps;
 mod unconfirmed;
 
 use alloc::{collections::BTreeSet, vec::Vec};
@@ -34,13 +29,11 @@ use self::{
     gates::Gates,
     handovers::{Handovers, is_allowed_while_paused},
     reapplications::Reapplications,
-    recoveries::Recoveries,
 };
 use crate::{
     ids::{ClusterId, NamespaceId, TaskId, WorkflowKey},
-    io::{Call, Output, RequestId, StreamKey},
+    io::{Call, Output, RequestId},
     shard::{work::Work, workflows::Slot},
-    stability::VersionVector,
     time::Timestamp,
 };
 
@@ -51,8 +44,6 @@ pub(crate) struct Failover {
     gates: Gates,
     /// Namespaces that are active here and are being handed over.
     handovers: Handovers,
-    /// Namespaces that wait because the store was restored from a backup.
-    recoveries: Recoveries,
     /// Outputs that are held until another cluster has the writes that they depend on.
     confirmations: Confirmations,
     /// When the shard's task ids were allocated.
@@ -67,8 +58,8 @@ pub(crate) struct Failover {
 
 impl Failover {
     /// Returns a predicate for the work of the namespace that may currently proceed.
-    pub(crate) fn work_filter(&self, namespace: NamespaceId) -> fn(&Work) -> bool {
-        if self.recoveries.is_recovering(namespace) {
+    pub(crate) fn work_filter(&self, namespace: NamespaceId, is_recovering: bool) -> fn(&Work) -> bool {
+        if is_recovering {
             // Two clusters that were both restored resync each other.
             |work| matches!(work, Work::Incoming(_) | Work::Resync(..))
         } else if self.gates.is_closed(namespace) {
@@ -82,27 +73,12 @@ impl Failover {
 
     /// Whether the namespace's tasks wait at their workflows.
     pub(crate) fn holds_tasks(&self, namespace: NamespaceId) -> bool {
-        self.is_recovering(namespace) || self.gates.is_closed(namespace) || self.is_paused(namespace)
+        self.gates.is_closed(namespace) || self.is_paused(namespace)
     }
 
     /// Whether a connected cluster has yet to react to the namespace's failover.
     pub(crate) fn is_unanswered(&self, namespace: NamespaceId) -> bool {
         self.gates.unanswered.range((namespace, ClusterId(0))..).next().is_some_and(|(id, _)| *id == namespace)
-    }
-
-    /// Whether the namespace's decisions are suspended because the store was restored.
-    pub(crate) fn is_recovering(&self, namespace: NamespaceId) -> bool {
-        self.recoveries.is_recovering(namespace)
-    }
-
-    /// Handles the restore of a peer while this cluster may be recovering.
-    pub(super) fn on_peer_restored(&mut self, peer: ClusterId) {
-        self.recoveries.on_peer_restored(peer);
-    }
-
-    /// Whether peers may have events of this cluster that a restore has erased here.
-    pub(crate) fn may_lack_own_events(&self, namespace: NamespaceId) -> bool {
-        self.is_recovering(namespace) || self.recoveries.interrupted.contains(&namespace)
     }
 
     /// Whether the namespace's writes are paused for a handover.
@@ -175,20 +151,6 @@ impl Failover {
         }
     }
 
-    /// If the namespace is recovering, makes it wait for these clusters as well.
-    pub(crate) fn add_recovery_sources(&mut self, namespace: NamespaceId, clusters: impl Iterator<Item = ClusterId>) {
-        self.recoveries.add_sources(namespace, clusters);
-    }
-
-    /// If the namespace is recovering, records which writes a peer's shard has had.
-    pub(crate) fn note_peer_vector(&mut self, peer: StreamKey, namespace: NamespaceId, vector: VersionVector) {
-        if let Some(recovery) =
-            self.recoveries.running.get_mut(&namespace).filter(|_| vector != VersionVector::default())
-        {
-            recovery.peer_vectors.insert(peer, vector);
-        }
-    }
-
     /// Records that the namespace's resync has ended. Returns whether reapplications may have been waiting for it.
     pub(crate) fn on_resync_complete(&mut self, namespace: NamespaceId) -> bool {
         self.reapplications.on_resync_complete(namespace)
@@ -201,13 +163,11 @@ impl Failover {
 
     /// Restores the state from the shard record.
     pub(crate) fn restore(&mut self, record: &ShardRecord) {
-        self.recoveries.restore(record);
         self.earlier_writes.restore(record);
     }
 
     /// Saves the state to the shard record.
     pub(crate) fn save(&self, record: &mut ShardRecord) {
-        self.recoveries.save(record);
         self.earlier_writes.save(record);
     }
 

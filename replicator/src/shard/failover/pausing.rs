@@ -35,7 +35,7 @@ impl Shard {
     /// Pauses or resumes writes according to the namespace record. Returns whether a pause has just ended.
     pub(in crate::shard) fn update_pause(&mut self, now: Timestamp, namespace: &Namespace) -> bool {
         let id = namespace.id;
-        let is_active = namespace.is_active_in(self.topology.current());
+        let is_active = namespace.is_active_in(self.meta.topology.current());
         let pause = namespace.replication_state.pause().filter(|pause| is_active && now < pause.until);
         let Some(pause) = pause else {
             self.failover.handovers.catching_up.retain(|catching_up, _| is_active || *catching_up != id);
@@ -92,7 +92,7 @@ impl Shard {
             .handovers
             .catching_up
             .iter()
-            .filter(|(id, to)| self.is_nearly_caught_up(to, **id))
+            .filter(|(id, to)| self.sender.is_nearly_caught_up(to, **id, &self.meta, &self.storage))
             .map(|(id, _)| *id);
         for id in caught_up.collect::<Vec<_>>() {
             self.failover.handovers.catching_up.remove(&id);
@@ -103,7 +103,9 @@ impl Shard {
         }
         // A resync writes tasks above any watermark that was recorded earlier.
         let resyncing: Vec<NamespaceId> = (self.failover.handovers.paused.iter())
-            .filter(|(id, state)| state.pause.to.as_ref().is_some_and(|to| self.is_resyncing_to(to, **id)))
+            .filter(|(id, state)| {
+                state.pause.to.as_ref().is_some_and(|to| self.sender.is_resyncing_to(to, **id, &self.meta))
+            })
             .map(|(id, _)| *id)
             .collect();
         for id in &resyncing {
@@ -165,12 +167,12 @@ impl Shard {
 
     fn is_target_caught_up(&self, id: NamespaceId, state: &PauseState) -> bool {
         let (Some(watermark), Some(to)) = (state.watermark, &state.pause.to) else { return false };
-        self.has_acknowledged(to, id, watermark)
+        self.sender.has_acknowledged(to, id, watermark, &self.meta)
     }
 
     /// Fails the namespace's parked requests with a retryable error. All other work stays parked.
     fn fail_parked_requests(&mut self, id: NamespaceId) {
-        let name = self.namespaces.get(&id).map(|namespace| namespace.name.clone()).unwrap_or_default();
+        let name = self.meta.namespaces.get(&id).map(|namespace| namespace.name.clone()).unwrap_or_default();
         for request in self.workflows.take_requests_in(id) {
             let text = format!("namespace {name} is being handed over to another cluster; try again");
             self.storage.fail_request(request, Failure::Unavailable(text));

@@ -32,15 +32,16 @@ impl Shard {
         namespace: &Namespace,
     ) {
         let id = namespace.id;
-        let me = self.topology.current().clone();
+        let me = self.meta.topology.current().clone();
         let was_active = previous.is_some_and(|previous| previous.is_active_in(&me));
         if previous.is_some_and(|previous| previous.failover_version < namespace.failover_version) {
             self.schedule_recheck(now, id);
+            self.schedule_earlier_writes(now, namespace);
         }
         if previous.is_none_or(|previous| !previous.is_on(&me)) {
-            self.recover_if_unknown(now, id);
+            self.recoveries.recover_if_unknown(now, id, &mut self.receiver, &self.meta, &mut self.timers);
         } else if previous.is_some_and(|previous| previous.resumed_in.is_some()) && namespace.resumed_in.is_none() {
-            self.recover_namespace(now, id);
+            self.recoveries.recover_namespace(now, id, &mut self.receiver, &self.meta, &mut self.timers);
         }
         match (previous, was_active, namespace.is_active_in(&me)) {
             (None, _, is_active) => {
@@ -97,10 +98,10 @@ impl Shard {
         version: FailoverVersion,
     ) {
         // The peer knows of a newer failover. The cluster that initiated it may be unable to replicate it.
-        if self.namespaces.get(&id).is_some_and(|known| version > known.failover_version) {
+        if self.meta.namespaces.get(&id).is_some_and(|known| version > known.failover_version) {
             self.storage.emit(Output::RefreshNamespace { namespace: id, from: stream.cluster });
         }
-        if self.namespaces.get(&id).is_some_and(|known| self.has_answered(stream.cluster, known))
+        if self.meta.namespaces.get(&id).is_some_and(|known| self.has_answered(stream.cluster, known))
             && self.failover.gates.unanswered.remove(&(id, stream.cluster))
         {
             self.find_lost_workflow_tasks();
@@ -114,7 +115,7 @@ impl Shard {
 
     /// Handles the completion of a namespace's resync on one stream.
     pub(in crate::shard) fn on_resync_complete(&mut self, now: Timestamp, stream: StreamKey, id: NamespaceId) {
-        let Some(version) = self.namespaces.get(&id).map(|namespace| namespace.failover_version) else { return };
+        let Some(version) = self.meta.namespaces.get(&id).map(|namespace| namespace.failover_version) else { return };
         if self.receiver.target(stream).is_some_and(|target| target.is_quiesced(id, version)) {
             self.on_peer_quiesced(now, stream, id, version);
         }
@@ -147,8 +148,9 @@ impl Shard {
     /// A cluster that has not reacted to a failover is lost, unless it is connected. Then the results of its tasks may
     /// still arrive, and a retry would conflict with them.
     fn check_unquiesced_peers(&mut self, id: NamespaceId) {
-        let Some(namespace) = self.namespaces.get(&id).filter(|_| self.is_active(id)) else { return };
-        let peers = namespace.members().filter(|it| **it != namespace.active).filter_map(|it| self.topology.id_of(it));
+        let Some(namespace) = self.meta.namespaces.get(&id).filter(|_| self.meta.is_active(id)) else { return };
+        let peers =
+            namespace.members().filter(|it| **it != namespace.active).filter_map(|it| self.meta.topology.id_of(it));
         for cluster in Vec::from_iter(peers.filter(|it| !self.has_answered(*it, namespace))) {
             if self.receiver.targets().any(|target| target.is_open && target.key.cluster == cluster) {
                 self.failover.gates.unanswered.insert((id, cluster));
@@ -180,22 +182,24 @@ impl Shard {
     /// whose last events have not arrived. Each cluster replicates only its own writes.
     #[must_use]
     pub fn unquiesced_peers(&self, id: NamespaceId) -> BTreeSet<ClusterName> {
-        let Some(namespace) = self.namespaces.get(&id) else { return BTreeSet::new() };
-        let streams = InboundStreams::new(self.id, &self.topology, &self.receiver);
-        let is_quiesced =
-            |peer: &ClusterName| self.topology.id_of(peer).is_some_and(|peer| streams.is_quiesced(peer, namespace));
-        let others = namespace.members().filter(|name| *name != self.topology.current() && **name != namespace.active);
+        let Some(namespace) = self.meta.namespaces.get(&id) else { return BTreeSet::new() };
+        let streams = InboundStreams::new(self.meta.shard, &self.meta.topology, &self.receiver);
+        let is_quiesced = |peer: &ClusterName| {
+            self.meta.topology.id_of(peer).is_some_and(|peer| streams.is_quiesced(peer, namespace))
+        };
+        let others =
+            namespace.members().filter(|name| *name != self.meta.topology.current() && **name != namespace.active);
         others.filter(|peer| !is_quiesced(peer)).cloned().collect()
     }
 
     /// Whether a cluster has announced the namespace as quiesced, and its last events have arrived.
     pub(in crate::shard) fn has_quiesced(&self, cluster: ClusterId, namespace: &Namespace) -> bool {
-        InboundStreams::new(self.id, &self.topology, &self.receiver).is_quiesced(cluster, namespace)
+        InboundStreams::new(self.meta.shard, &self.meta.topology, &self.receiver).is_quiesced(cluster, namespace)
     }
 
     /// Whether a member of the namespace other than `peer` may have written what has not arrived.
     pub(in crate::shard) fn has_unquiesced_third_peer(&self, id: NamespaceId, peer: ClusterId) -> bool {
-        self.unquiesced_peers(id).iter().any(|name| self.topology.id_of(name) != Some(peer))
+        self.unquiesced_peers(id).iter().any(|name| self.meta.topology.id_of(name) != Some(peer))
     }
 
     /// Notes that a namespace has failed over, or that one of its clusters was restored.
@@ -210,22 +214,22 @@ impl Shard {
         let may_lack_writes = |id: &NamespaceId| {
             self.receiver.has_restored_peer()
                 || !self.unquiesced_peers(*id).is_empty()
-                || self.namespaces.get(id).is_some_and(|it| was_restored(it, &self.topology))
+                || self.meta.namespaces.get(id).is_some_and(|it| was_restored(it, &self.meta.topology))
         };
         let lacking: Vec<_> = self.failover.failed_over.iter().copied().filter(may_lack_writes).collect();
         self.failover.failed_over.clear();
         // A promotion has covered the namespace's own runs, but not those that a restored peer has sent since.
         let includes_own = self.receiver.has_restored_peer();
         let callers =
-            self.namespaces.keys().copied().filter(|id| lacking.iter().any(|other| includes_own || other != id));
-        for id in callers.filter(|id| self.is_active(*id)).collect::<Vec<_>>() {
+            self.meta.namespaces.keys().copied().filter(|id| lacking.iter().any(|other| includes_own || other != id));
+        for id in callers.filter(|id| self.meta.is_active(*id)).collect::<Vec<_>>() {
             self.queues.sweep(Selection::Calls(id));
         }
         self.advance_queues(now);
     }
 
     fn promote(&mut self, now: Timestamp, namespace: &Namespace, from: &ClusterName) {
-        let peer = self.topology.id_of(from);
+        let peer = self.meta.topology.id_of(from);
         let streams = self.receiver.targets().filter(|target| target.is_open && Some(target.key.cluster) == peer);
         let has_quiesced = |target: &&Target| target.is_quiesced(namespace.id, namespace.failover_version);
         let awaited_streams =
@@ -241,7 +245,11 @@ impl Shard {
 
     fn open_gate(&mut self, now: Timestamp, id: NamespaceId) {
         let Some(gate) = self.failover.gates.open(id) else { return };
-        self.report(Report::Promoted { namespace: id, version: gate.version, unheard: gate.awaited_streams.len() });
+        self.storage.report(Report::Promoted {
+            namespace: id,
+            version: gate.version,
+            unheard: gate.awaited_streams.len(),
+        });
         self.check_unquiesced_peers(id);
         if !planted(Defect::PromotionOffersNothing) {
             self.reprocess_tasks(now, [id]);
@@ -274,7 +282,7 @@ impl Shard {
     /// Updates and queries are served by the active cluster, so the callers that wait for one here are redirected to
     /// it.
     fn redirect_callers(&mut self, namespace: &Namespace) {
-        let here = self.topology.current().as_str();
+        let here = self.meta.topology.current().as_str();
         for request in self.workflows.take_callers_in(namespace.id) {
             let failure = Failure::NotActive {
                 namespace: namespace.name.clone(),

@@ -26,7 +26,7 @@ impl Shard {
         let workflow = &task.run.workflow;
         let is_quarantined = self.quarantine.contains_workflow(workflow);
         let is_deferred = self.failover.reapplications.defer_for_quarantine(now, task, is_quarantined)
-            || self.is_receiving_resync(workflow.namespace)
+            || self.receiver.is_receiving_resync(workflow.namespace)
                 && self.failover.reapplications.defer_for_resync(now, workflow.namespace);
         if is_deferred {
             self.timers.set_if_unset(Timer::Reapply, now + REAPPLY_RETRY_DELAY);

@@ -143,7 +143,7 @@ impl Shard {
             };
             let Ok(task) = ReplicationTask::decode(quarantined.message) else { continue };
             let Ok(incoming) = Incoming::parse(&task) else { continue };
-            if !self.namespaces.contains_key(&run.workflow.namespace) {
+            if !self.meta.namespaces.contains_key(&run.workflow.namespace) {
                 continue;
             }
             let stream = StreamKey { cluster: quarantined.cluster, shard: quarantined.shard, role: StreamRole::Target };
@@ -167,7 +167,7 @@ impl Shard {
         let blocked_reason = || "blocked behind an earlier task of its run".to_string();
         let reason = if quarantined.reason.is_empty() { blocked_reason() } else { quarantined.reason };
         let run = (task.run != unknown_run()).then_some(task.run);
-        self.report(Report::Quarantined { from: quarantined.cluster, task: quarantined.source, run, reason });
+        self.storage.report(Report::Quarantined { from: quarantined.cluster, task: quarantined.source, run, reason });
     }
 
     /// Handles a task whose write to quarantine failed.
@@ -200,7 +200,7 @@ impl Shard {
             self.resume_reapplications(now, &run.workflow);
             self.quarantine.has_inherited &=
                 !self.quarantine.runs.is_empty() || 0 < self.quarantined_in_store() || !self.quarantine.is_counted();
-            self.report(Report::Released { from: quarantined.cluster, task: quarantined.source, run });
+            self.storage.report(Report::Released { from: quarantined.cluster, task: quarantined.source, run });
             self.timers.set_if_unset(Timer::Ack, now);
             // The tasks behind it may be on the next page.
             self.quarantine.window.read_at = Some(now);

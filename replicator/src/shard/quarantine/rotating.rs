@@ -118,7 +118,7 @@ impl Shard {
         let Some(((), page)) = quarantine.window.reader.finish(tasks, &uncommitted) else { return };
         let is_rotating = quarantine.window.is_counted();
         for mut task in page.tasks {
-            resharding::follow_source_shard(&mut task, &self.topology);
+            resharding::follow_source_shard(&mut task, &self.meta.topology);
             quarantine.load(now, task, is_rotating || quarantine.run_by_key.len() < limits.tasks);
         }
         quarantine.window.counted = quarantine.window.counted.max(page.through);

@@ -8,13 +8,18 @@ mod resyncing;
 mod temporal;
 mod unknown_namespaces;
 
+pub(super) use self::{
+    frontiers::Frontiers,
+    receiving::{Announcement, Received},
+    temporal::KEEP_ALIVE_INTERVAL,
+    unknown_namespaces::UNKNOWN_NAMESPACE_TIMEOUT,
+};
+
 use alloc::{collections::BTreeMap, vec::Vec};
 
 use proto::meridian::persistence::v1::ShardRecord;
 
-use self::{
-    acknowledged::AckedWatermarks, frontiers::Frontiers, losses::PeerLosses, unknown_namespaces::UnknownNamespaces,
-};
+use self::{acknowledged::AckedWatermarks, losses::PeerLosses, unknown_namespaces::UnknownNamespaces};
 use crate::{
     ids::{NamespaceId, TaskId},
     io::StreamKey,

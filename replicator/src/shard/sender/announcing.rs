@@ -11,32 +11,48 @@ use proto::{
     temporal::server::api::replication::v1 as wire,
 };
 
+use super::Sender;
 use crate::{
     defects::{Defect, planted},
     io::{Frame, Output, StreamKey},
-    shard::{Shard, timers::Timer},
+    shard::{
+        metadata::Metadata,
+        storage::Storage,
+        timers::{Timer, Timers},
+    },
     time::Timestamp,
     version::Feature,
 };
 
-impl Shard {
+impl Sender {
+    /// Sends the frontier to every peer, if it has changed.
+    pub(in crate::shard) fn announce_frontier(&mut self, meta: &Metadata, storage: &mut Storage) {
+        self.frontier.announce(&self.sources, meta, storage);
+    }
+
     /// Sends the first frame of a stream. It has no watermark, so it need not wait until the shard is ready.
-    pub(super) fn announce_features(&mut self, key: StreamKey) {
-        let extension = StreamExtension { features: self.topology.announced_features(), ..StreamExtension::default() };
+    pub(super) fn announce_features(&mut self, key: StreamKey, meta: &Metadata, storage: &mut Storage) {
+        let extension = StreamExtension { features: meta.topology.announced_features(), ..StreamExtension::default() };
         let messages = wire::WorkflowReplicationMessages { meridian: Some(extension), ..Default::default() };
-        self.storage.emit(Output::Frame(key, Box::new(Frame::Tasks(messages))));
+        storage.emit(Output::Frame(key, Box::new(Frame::Tasks(messages))));
     }
 
     /// Learns the features of a peer shard from an acknowledgement.
-    pub(super) fn learn_features_from_ack(&mut self, now: Timestamp, key: StreamKey, extension: Option<&AckExtension>) {
+    pub(super) fn learn_features_from_ack(
+        &mut self,
+        now: Timestamp,
+        key: StreamKey,
+        extension: Option<&AckExtension>,
+        timers: &mut Timers,
+    ) {
         let features = extension.map_or_else(Feature::of_temporal, |ours| Feature::from_numbers(&ours.features));
-        let is_new = self.sender.features_of(key.cluster, key.shard) != Some(&features);
-        let Some(source) = self.sender.sources.get_mut(&key) else { return };
+        let is_new = self.features_of(key.cluster, key.shard) != Some(&features);
+        let Some(source) = self.sources.get_mut(&key) else { return };
         if is_new || source.features.as_ref() != Some(&features) {
             source.features = Some(features);
-            self.sender.source_features.0.insert((key.cluster, key.shard), None);
-            self.sender.update_features(key.cluster);
-            self.timers.set(Timer::Record, now);
+            self.source_features.0.insert((key.cluster, key.shard), None);
+            self.update_features(key.cluster);
+            timers.set(Timer::Record, now);
         }
     }
 
@@ -47,11 +63,12 @@ impl Shard {
         now: Timestamp,
         key: StreamKey,
         extension: Option<&StreamExtension>,
+        timers: &mut Timers,
     ) -> bool {
         if planted(Defect::FeaturesNeedAcknowledgement) {
             return true;
         }
-        let before = self.sender.features_of(key.cluster, key.shard).cloned();
+        let before = self.features_of(key.cluster, key.shard).cloned();
         let in_release_0_2 = |all: BTreeSet<Feature>| all.into_iter().filter(|it| it.is_in_release_0_2()).collect();
         let (shown, is_conclusive) = match extension {
             Some(ours) if !ours.features.is_empty() => (Some(Feature::from_numbers(&ours.features)), true),
@@ -63,10 +80,10 @@ impl Shard {
             // Release 0.1 or Temporal, which only an acknowledgement tells apart.
             None => (None, true),
         };
-        self.sender.source_features.0.insert((key.cluster, key.shard), shown);
-        if self.sender.features_of(key.cluster, key.shard) != before.as_ref() {
-            self.sender.update_features(key.cluster);
-            self.timers.set(Timer::Record, now);
+        self.source_features.0.insert((key.cluster, key.shard), shown);
+        if self.features_of(key.cluster, key.shard) != before.as_ref() {
+            self.update_features(key.cluster);
+            timers.set(Timer::Record, now);
         }
         is_conclusive
     }

@@ -14,7 +14,11 @@ use proto::{
 use crate::{
     ids::{ClusterId, TaskId},
     io::{Frame, Output, StreamKey, StreamRole},
-    shard::{Shard, timers::Timer},
+    shard::{
+        metadata::Metadata,
+        storage::Storage,
+        timers::{Timer, Timers},
+    },
     stream::Source,
     time::Timestamp,
 };
@@ -66,50 +70,49 @@ impl OwnFrontier {
         let sent_below = if is_receiving { 0 } else { sent.next().0 };
         PeerProgress { cluster_id: cluster.0, applied_below: progress.applied_below.0, sent_below }
     }
-}
-
-impl Shard {
-    /// Makes sure that a change of the frontier is announced well within the retention period.
-    pub(in crate::shard) fn schedule_frontier(&mut self, now: Timestamp) {
-        if self.timers.get(Timer::Frontier).is_none() && self.has_several_peers() {
-            let retention = self.namespaces.values().filter(|it| it.is_replicated()).map(|it| it.retention).min();
-            self.schedule_frontier_for(now, retention.unwrap_or(Duration::MAX));
-        }
-    }
-
-    /// The same for a namespace with this retention period, which may be new.
-    pub(in crate::shard) fn schedule_frontier_for(&mut self, now: Timestamp, retention: Duration) {
-        if self.has_several_peers() {
-            self.timers.set_no_later_than(Timer::Frontier, now + (retention / 8).clamp(MIN_INTERVAL, MAX_INTERVAL));
-        }
-    }
-
-    fn has_several_peers(&self) -> bool {
-        self.topology.clusters().nth(2).is_some()
-    }
 
     /// Sends the frontier to every peer, if it has changed.
-    pub(in crate::shard) fn announce_frontier(&mut self) {
-        let (sender, here) = (&mut self.sender, self.topology.current_id());
-        sender.frontier.peer_progress.retain(|cluster, _| self.topology.name_of(*cluster).is_some());
-        let peers = self.topology.clusters().map(|(_, id)| id).filter(|id| *id != here).map(|cluster| {
-            let source = |shard| sender.sources.get(&StreamKey { cluster, shard, role: StreamRole::Source });
-            let sources: Vec<_> = self.topology.overlapping_shards(self.id, cluster).map(source).collect();
-            sender.frontier.progress(cluster, &sources)
+    pub(super) fn announce(&mut self, sources: &BTreeMap<StreamKey, Source>, meta: &Metadata, storage: &mut Storage) {
+        let here = meta.topology.current_id();
+        self.peer_progress.retain(|cluster, _| meta.topology.name_of(*cluster).is_some());
+        let peers = meta.topology.clusters().map(|(_, id)| id).filter(|id| *id != here).map(|cluster| {
+            let source = |shard| sources.get(&StreamKey { cluster, shard, role: StreamRole::Source });
+            let sources: Vec<_> = meta.topology.overlapping_shards(meta.shard, cluster).map(source).collect();
+            self.progress(cluster, &sources)
         });
-        let frontier = Some(Frontier { peers: peers.collect(), written_below: sender.frontier.written_below.0 });
-        if core::mem::replace(&mut sender.frontier.last_frontier, frontier.clone()) == frontier {
+        let frontier = Some(Frontier { peers: peers.collect(), written_below: self.written_below.0 });
+        if core::mem::replace(&mut self.last_frontier, frontier.clone()) == frontier {
             return;
         }
         let extension = Some(StreamExtension { frontier, ..StreamExtension::default() });
-        for source in sender.sources.values().filter(|source| source.is_open) {
+        for source in sources.values().filter(|source| source.is_open) {
             let messages = wire::WorkflowReplicationMessages {
                 exclusive_high_watermark: source.sent.next().0,
                 meridian: extension.clone(),
                 ..Default::default()
             };
-            self.storage.emit(Output::Frame(source.key, Box::new(Frame::Tasks(messages))));
+            storage.emit(Output::Frame(source.key, Box::new(Frame::Tasks(messages))));
         }
+    }
+}
+
+/// Makes sure that a change of the frontier is announced well within the retention period.
+pub(in crate::shard) fn schedule_frontier(timers: &mut Timers, meta: &Metadata, now: Timestamp) {
+    if timers.get(Timer::Frontier).is_none() && meta.has_several_peers() {
+        let retention = meta.namespaces.values().filter(|it| it.is_replicated()).map(|it| it.retention).min();
+        schedule_frontier_for(timers, meta, now, retention.unwrap_or(Duration::MAX));
+    }
+}
+
+/// The same for a namespace with this retention period, which may be new.
+pub(in crate::shard) fn schedule_frontier_for(
+    timers: &mut Timers,
+    meta: &Metadata,
+    now: Timestamp,
+    retention: Duration,
+) {
+    if meta.has_several_peers() {
+        timers.set_no_later_than(Timer::Frontier, now + (retention / 8).clamp(MIN_INTERVAL, MAX_INTERVAL));
     }
 }
 

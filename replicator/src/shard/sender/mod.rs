@@ -32,7 +32,12 @@ use crate::{
     version::{AnnouncedFeatures, FailoverVersion, Feature, Topology},
 };
 
-pub(crate) use self::memberships::RunFootprint;
+pub(super) use self::{
+    frontier::{schedule_frontier, schedule_frontier_for},
+    memberships::RunFootprint,
+    rejoining::MembershipChange,
+    sending::{FrameFlags, next_tick},
+};
 
 /// The sending side of a shard.
 #[derive(Debug, Default)]

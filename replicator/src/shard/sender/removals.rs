@@ -6,29 +6,36 @@
 
 use alloc::{boxed::Box, vec, vec::Vec};
 
-use super::resyncs::{RemovalProgress, ResyncScan};
+use super::{
+    Sender,
+    resyncs::{RemovalProgress, ResyncScan},
+};
 use crate::{
     defects::{Defect, planted},
     ids::{NamespaceId, RunKey},
     io::{BacklogTask, Load, LoadId, Loaded, StreamKey, Transaction},
     shard::{
-        Shard,
         in_flight::InFlightWrite,
-        storage::ReadPurpose,
-        timers::{RETRY_DELAY, Timer},
+        metadata::Metadata,
+        storage::{ReadPurpose, Storage},
+        timers::{RETRY_DELAY, Timer, Timers},
+        tombstones::Tombstones,
     },
     stream::resync::RemovalCursor,
     task::{Category, HistoryTask, Removal, ReplicationTask, TaskKey, TaskKind, overflow_range},
     time::Timestamp,
 };
 
-impl Shard {
+impl Sender {
     /// Begins to send a peer the next page of removed runs. Returns `false` if all have been sent.
     pub(super) fn send_removals(
         &mut self,
         key: StreamKey,
         namespace: NamespaceId,
         after: Option<RemovalCursor>,
+        tombstones: &Tombstones,
+        meta: &Metadata,
+        storage: &mut Storage,
     ) -> bool {
         let (first, last) = overflow_range(namespace);
         let after = match after {
@@ -36,20 +43,19 @@ impl Shard {
             Some(RemovalCursor::Stored(after)) => after,
             held => {
                 let after = if let Some(RemovalCursor::Held(run)) = &held { Some(run) } else { None };
-                let removed =
-                    self.tombstones.of_namespace(namespace, after).filter(|(run, _)| self.is_on_stream(key, run));
+                let removed = tombstones.of_namespace(namespace, after).filter(|(run, _)| meta.is_on_stream(key, run));
                 let removed: Vec<_> = removed.take(PAGE_SIZE).map(|(run, removal)| (run, removal.clone())).collect();
                 if let Some(last) = removed.last().map(|(run, _)| (run.workflow.workflow.clone(), run.run)) {
-                    return self.write_removals(key, removed, Some(RemovalCursor::Held(last)));
+                    return self.write_removals(key, removed, Some(RemovalCursor::Held(last)), storage);
                 }
                 first
             }
         };
-        if last <= after || !self.tombstones.has_overflow() {
+        if last <= after || !tombstones.has_overflow() {
             return false;
         }
         let load = Load::Tasks { category: Category::TombstoneOverflow, after: Some(after), limit: PAGE_SIZE };
-        let id = self.storage.begin_read(ReadPurpose::Removals(key), load);
+        let id = storage.begin_read(ReadPurpose::Removals(key), load);
         if let Some(scan) = self.scan_mut(key) {
             scan.loading = Some(id);
             scan.removals = Some(RemovalProgress { cursor: Some(RemovalCursor::Stored(after)), is_writing: false });
@@ -57,45 +63,25 @@ impl Shard {
         true
     }
 
-    /// Handles a page of the overflow queue.
-    pub(in crate::shard) fn on_removals_loaded(&mut self, now: Timestamp, key: StreamKey, id: LoadId, loaded: Loaded) {
-        let Some(scan) = self.scan_mut(key).filter(|scan| scan.loading == Some(id)) else { return };
-        scan.loading = None;
-        let namespace = scan.namespace;
-        let Loaded::Tasks(rows) = loaded else { return self.timers.set_if_unset(Timer::Send, now + RETRY_DELAY) };
-        let last = rows.last().filter(|_| PAGE_SIZE <= rows.len()).map_or(TaskKey::MAX, |row| row.key);
-        let rows =
-            rows.into_iter().filter(|row| row.run.workflow.namespace == namespace && self.is_on_stream(key, &row.run));
-        let removed = rows.filter_map(|row| match row.kind.unwrapped() {
-            TaskKind::Tombstone(tombstone) => Some((row.run.clone(), tombstone.removal.clone())),
-            _ => None,
-        });
-        let removed: Vec<_> = removed.collect();
-        if removed.is_empty() {
-            self.on_removals_written(key, RemovalCursor::Stored(last), true);
-            self.advance_resync(key);
-        } else if self.is_ready() {
-            self.write_removals(key, removed, Some(RemovalCursor::Stored(last)));
-        }
-    }
-
-    fn is_on_stream(&self, key: StreamKey, run: &RunKey) -> bool {
-        self.topology.is_stream_for(&run.workflow, key.cluster, key.cluster, key.shard)
-    }
-
     /// Sends a new removal to the peers whose resync of the namespace may already be past its position among the
     /// removed runs.
-    pub(in crate::shard) fn send_late_removal(&mut self, run: &RunKey) {
+    pub(in crate::shard) fn send_late_removal(
+        &mut self,
+        run: &RunKey,
+        tombstones: &Tombstones,
+        meta: &Metadata,
+        storage: &mut Storage,
+    ) {
         let namespace = run.workflow.namespace;
         let is_past = |scan: &ResyncScan| {
             let has_begun = |removed: &RemovalProgress| removed.is_writing || removed.cursor.is_some();
             scan.namespace == namespace && scan.removals.as_ref().is_none_or(has_begun)
         };
-        let scans = self.sender.resyncs.0.iter().filter(|(_, session)| session.scan.as_ref().is_some_and(is_past));
-        let keys: Vec<StreamKey> = scans.map(|(key, _)| *key).filter(|key| self.is_on_stream(*key, run)).collect();
+        let scans = self.resyncs.0.iter().filter(|(_, session)| session.scan.as_ref().is_some_and(is_past));
+        let keys: Vec<StreamKey> = scans.map(|(key, _)| *key).filter(|key| meta.is_on_stream(*key, run)).collect();
         for key in keys {
-            if let Some(removal) = self.tombstones.removal(run).cloned() {
-                self.write_removals(key, vec![(run.clone(), removal)], None);
+            if let Some(removal) = tombstones.removal(run).cloned() {
+                self.write_removals(key, vec![(run.clone(), removal)], None, storage);
             }
         }
     }
@@ -107,18 +93,18 @@ impl Shard {
         key: StreamKey,
         removed: Vec<(RunKey, Removal)>,
         cursor: Option<RemovalCursor>,
+        storage: &mut Storage,
     ) -> bool {
-        let Some(ids) = self.storage.task_ids() else { return false };
+        let Some(ids) = storage.task_ids() else { return false };
         let min_task_id = ids.peek();
         let tasks = removed.into_iter().map(|(run, removal)| {
             let (version, removal) = (removal.last().version, Box::new(removal));
-            let deletion =
-                ReplicationTask::Deletion { written: self.sender.last_send_tick, removal, to: Some(key.cluster) };
+            let deletion = ReplicationTask::Deletion { written: self.last_send_tick, removal, to: Some(key.cluster) };
             let key = TaskKey { fire_time: Timestamp::ZERO, id: ids.next() };
             HistoryTask { key, run, version, kind: TaskKind::Replication(deletion) }
         });
         let tasks: Vec<HistoryTask> = tasks.collect();
-        let Some(transaction) = self.storage.new_transaction() else { return false };
+        let Some(transaction) = storage.new_transaction() else { return false };
         let transaction = Transaction { tasks: tasks.clone(), ..transaction };
         let rows = tasks.into_iter().map(|task| BacklogTask { task, events: Vec::new(), new_run_events: None });
         if let Some(progress) = self.scan_mut(key).and_then(|scan| scan.removals.as_mut()) {
@@ -127,7 +113,7 @@ impl Shard {
         let last_removal = cursor.map(|cursor| (key, cursor));
         let in_flight =
             InFlightWrite { min_task_id, replication_tasks: rows.collect(), last_removal, ..InFlightWrite::default() };
-        self.storage.begin_write(transaction, in_flight);
+        storage.begin_write(transaction, in_flight);
         true
     }
 
@@ -139,6 +125,41 @@ impl Shard {
                 removed.cursor = Some(last);
             }
         }
+    }
+
+    /// Handles a page of the overflow queue. Returns whether it had nothing to send, so that the scan can go on.
+    pub(in crate::shard) fn on_removals_loaded(
+        &mut self,
+        now: Timestamp,
+        key: StreamKey,
+        (id, loaded): (LoadId, Loaded),
+        meta: &Metadata,
+        storage: &mut Storage,
+        timers: &mut Timers,
+    ) -> bool {
+        let Some(scan) = self.scan_mut(key).filter(|scan| scan.loading == Some(id)) else { return false };
+        scan.loading = None;
+        let namespace = scan.namespace;
+        let Loaded::Tasks(rows) = loaded else {
+            timers.set_if_unset(Timer::Send, now + RETRY_DELAY);
+            return false;
+        };
+        let last = rows.last().filter(|_| PAGE_SIZE <= rows.len()).map_or(TaskKey::MAX, |row| row.key);
+        let rows =
+            rows.into_iter().filter(|row| row.run.workflow.namespace == namespace && meta.is_on_stream(key, &row.run));
+        let removed = rows.filter_map(|row| match row.kind.unwrapped() {
+            TaskKind::Tombstone(tombstone) => Some((row.run.clone(), tombstone.removal.clone())),
+            _ => None,
+        });
+        let removed: Vec<_> = removed.collect();
+        if removed.is_empty() {
+            self.on_removals_written(key, RemovalCursor::Stored(last), true);
+            return true;
+        }
+        if storage.is_ready() {
+            self.write_removals(key, removed, Some(RemovalCursor::Stored(last)), storage);
+        }
+        false
     }
 }
 

@@ -9,7 +9,7 @@ use self::{outbox::Outbox, ownership::Ownership};
 use crate::{
     defects::{Defect, planted},
     ids::{NamespaceId, RangeId, RunId, RunKey, ShardId, TaskId, WorkflowKey},
-    io::{Failure, Load, LoadId, Output, RequestId, StreamKey, Transaction, TransactionId},
+    io::{Failure, Load, LoadId, Output, Report, RequestId, StreamKey, Transaction, TransactionId},
     shard::in_flight::InFlightWrite,
     task::Category,
     workflow::transaction::draft::TaskIds,
@@ -30,6 +30,8 @@ pub(crate) struct Storage {
     last_committed: TransactionId,
     /// Whether the store has refused a write, and taken none since.
     is_failing: bool,
+    /// Whether the first page of each queue has been loaded.
+    queues_loaded: bool,
 }
 
 impl Storage {
@@ -44,6 +46,7 @@ impl Storage {
             last_id: 1,
             last_committed: TransactionId(0),
             is_failing: false,
+            queues_loaded: false,
         }
     }
 
@@ -84,6 +87,19 @@ impl Storage {
     /// Whether decisions may be made.
     pub(crate) fn is_owned(&self) -> bool {
         self.ownership.is_owned()
+    }
+
+    /// Whether the shard is owned, and has the first page of each queue.
+    pub(crate) fn is_ready(&self) -> bool {
+        self.is_owned() && self.queues_loaded
+    }
+
+    pub(crate) fn queues_loaded(&self) -> bool {
+        self.queues_loaded
+    }
+
+    pub(crate) fn set_queues_loaded(&mut self, are_loaded: bool) {
+        self.queues_loaded = are_loaded;
     }
 
     /// Whether the shard is owned and is not being released.
@@ -250,6 +266,11 @@ impl Storage {
     /// Emits an output immediately.
     pub(crate) fn emit(&mut self, output: Output) {
         self.outbox.push(output);
+    }
+
+    /// Emits a report for operators' metrics and logs.
+    pub(crate) fn report(&mut self, report: Report) {
+        self.emit(Output::Report(Box::new(report)));
     }
 
     /// Emits an output once the write is durable.

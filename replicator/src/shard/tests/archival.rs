@@ -1,6 +1,6 @@
 //! Closed runs are archived before retention removes them.
 
-use super::world::{A, B, World, workflow};
+use super::world::{A, B, World, done, workflow};
 use crate::ids::RunId;
 
 fn closed_in_both() -> (World, RunId) {
@@ -52,4 +52,24 @@ fn a_restart_retries_the_attempts_in_flight() {
     world.restart(A);
     world.tick(1);
     assert_eq!(complete_archival(&mut world, A, true), 1);
+}
+
+#[test]
+fn both_clusters_withdraw_a_close_that_has_lost() {
+    let mut world = World::new(2);
+    world.enable_archival();
+    let run = world.start(A, 0);
+    world.deliver_all();
+    world.failover(B, &[B]);
+    world.signal(B, "won");
+    world.work(A, [done()].into());
+    world.tick(1);
+    assert_eq!(complete_archival(&mut world, A, true), 1);
+    world.deliver_namespace(&[A]);
+    world.deliver_all();
+    world.tick_far(61);
+    assert!(world.state(A, run).is_open());
+    assert_eq!([A, B].map(|cluster| complete_archival(&mut world, cluster, true)), [1, 1]);
+    world.deliver_all();
+    world.assert_converged();
 }

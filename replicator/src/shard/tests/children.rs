@@ -403,3 +403,77 @@ fn a_child_that_a_failover_lost_is_started_again() {
     world.tick(100);
     assert!(external_events(&world, B).ends_with("ChildWorkflowExecutionStarted ChildWorkflowExecutionCompleted"));
 }
+
+/// Lets both clusters of a conflict exchange everything, and settle it.
+fn reconcile(world: &mut World) {
+    world.deliver_namespace(&[A, B]);
+    for _ in 0..4 {
+        world.deliver_all();
+        world.tick(200);
+    }
+    world.deliver_all();
+    world.assert_converged();
+}
+
+/// A parent that waits for its child, and has a workflow task, in both clusters.
+fn with_running_child() -> World {
+    let mut world = World::new(2);
+    world.start(A, 0);
+    world.work(A, vec![start_child(ParentClosePolicy::Terminate)]);
+    world.tick(100);
+    world.deliver_all();
+    world
+}
+
+#[test]
+fn a_signal_that_both_branches_send_arrives_once() {
+    for (lost, won, count) in
+        [(&["pay"][..], &["pay"][..], 1), (&["pay"], &["refund"], 2), (&["pay"], &["pay", "pay"], 2)]
+    {
+        let mut world = with_running_child();
+        world.failover(B, &[B]);
+        // The branches differ in their event ids.
+        world.signal(B, "first");
+        for (cluster, names) in [(A, lost), (B, won)] {
+            world.work(cluster, names.iter().copied().map(signal_child).collect());
+        }
+        reconcile(&mut world);
+        assert_eq!(current(&world, B, &child_key()).unwrap().signals.count, count, "{won:?}");
+    }
+}
+
+#[test]
+fn a_child_continues_only_if_the_close_that_terminated_it_has_lost() {
+    for close_loses in [true, false] {
+        let mut world = with_running_child();
+        world.failover(B, &[B]);
+        world.work(A, vec![done()]);
+        world.tick(100);
+        assert!(!current(&world, A, &child_key()).unwrap().is_open());
+        if close_loses {
+            world.work(B, vec![]);
+        }
+        reconcile(&mut world);
+        let (parent, child) = (world.current(B).unwrap(), current(&world, B, &child_key()).unwrap());
+        assert_eq!([parent.is_open(), child.is_open()], [close_loses; 2]);
+        assert!(external_events(&world, B).ends_with("ChildWorkflowExecutionStarted"));
+    }
+}
+
+#[test]
+fn a_parent_waits_for_its_own_child_although_that_of_a_losing_branch_has_completed() {
+    let mut world = World::new(2);
+    world.start(A, 0);
+    world.deliver_all();
+    world.failover(B, &[B]);
+    for cluster in [A, B] {
+        world.work(cluster, vec![start_child(ParentClosePolicy::Terminate)]);
+        world.tick(100);
+    }
+    work_on(&mut world, A, &child_key(), vec![done()]);
+    reconcile(&mut world);
+    assert!(external_events(&world, B).ends_with("ChildWorkflowExecutionStarted"));
+    work_on(&mut world, B, &child_key(), vec![done()]);
+    reconcile(&mut world);
+    assert!(external_events(&world, B).ends_with("ChildWorkflowExecutionCompleted"));
+}

@@ -10,7 +10,7 @@ use super::{
     store::Store,
     world::{A, B, World},
 };
-use crate::{ids::RunId, namespace::Namespace};
+use crate::{history::HistoryBatch, ids::RunId, namespace::Namespace, task::TaskKind};
 
 const TWO_DAYS: u64 = 2 * 86_400;
 
@@ -127,4 +127,16 @@ fn both_clusters_report_the_restore_also_after_a_restart() {
         world.restart(cluster);
         assert_eq!(caveats(&world, cluster), ["Restored b"]);
     }
+}
+
+#[test]
+fn the_history_of_a_removed_run_is_kept_for_the_report() {
+    let (mut world, run, backup) = with_removed_run(A, false);
+    recover(&mut world, A, &backup);
+    let rows = world.clusters[A].store.tasks.values().filter(|row| row.run.run == run);
+    let kept = rows.filter_map(|row| match row.kind.unwrapped() {
+        TaskKind::ExpiredBranch(branch) => Some(HistoryBatch::from_bytes(branch.salvaged.clone()).unwrap()),
+        _ => None,
+    });
+    assert_eq!(Vec::from_iter(kept.map(|events| (events.first().0, events.last().0))), [(1, 2)]);
 }

@@ -2,8 +2,11 @@
 
 use std::{format, vec, vec::Vec};
 
-use super::world::{A, B, C, World, continue_as_new, done};
-use crate::{ids::RunId, io::Report, shard::failover::MAX_REAPPLY_DELAY};
+use super::{
+    resync::{exchange, streaming_world},
+    world::{A, B, C, World, continue_as_new, done},
+};
+use crate::{divergence::InputOutcome, ids::RunId, io::Report, shard::failover::MAX_REAPPLY_DELAY};
 
 fn split_brain(clusters: usize) -> (World, RunId) {
     let mut world = World::new(clusters);
@@ -243,7 +246,7 @@ fn buffered_events_are_written_before_they_lose() {
 }
 
 #[test]
-fn a_request_to_cancel_and_to_terminate_reaches_the_winner() {
+fn a_request_to_cancel_reaches_the_winner() {
     let (mut world, run) = split_brain(2);
     world.cancel(A);
     world.signal(B, "won");
@@ -253,15 +256,29 @@ fn a_request_to_cancel_and_to_terminate_reaches_the_winner() {
     world.deliver_all();
     world.assert_converged();
     assert!(world.state(B, run).execution.cancel_requested.is_some());
+}
 
-    let (mut world, run) = split_brain(2);
-    world.terminate(A);
-    world.signal(B, "won");
-    world.deliver_all();
-    world.tick_far(10);
-    world.deliver_all();
-    world.assert_converged();
-    assert_eq!(world.phase(B, run), "terminated");
+#[test]
+fn a_termination_reaches_the_winner_only_if_its_writer_has_quiesced() {
+    for (has_quiesced, phase, outcome) in
+        [(true, "terminated", InputOutcome::Reapplied), (false, "running", InputOutcome::WriterLost)]
+    {
+        let mut world = streaming_world(2);
+        let run = world.start(A, 0);
+        exchange(&mut world);
+        world.failover(B, &[B]);
+        world.tick(1_000);
+        world.terminate(A);
+        world.signal(B, "won");
+        if has_quiesced {
+            world.deliver_namespace(&[A]);
+        }
+        exchange(&mut world);
+        world.tick_far(15);
+        exchange(&mut world);
+        let outcomes = Vec::from_iter(world.state(B, run).local.input_outcomes.iter().map(|(_, it)| it.outcome));
+        assert_eq!((&*world.phase(B, run), &*outcomes), (phase, &[outcome][..]));
+    }
 }
 
 /// A close that the server initiated is not an input. A request to stop a run does not apply to a run that was started

@@ -143,7 +143,8 @@ fn a_cluster_that_never_learned_that_it_had_left_is_resynced() {
 fn a_cluster_that_is_reminded_before_it_knows_the_namespace_asks_all_others() {
     let mut world = streaming_world(3);
     let id = streaming_world(3).another_namespace().namespace;
-    world.clusters[C].shard.on_rejoined(world.now, stream(B, StreamRole::Target), id);
+    let shard = &mut world.clusters[C].shard;
+    shard.receiver.on_rejoined(world.now, stream(B, StreamRole::Target), id, &shard.meta, &mut shard.timers);
     world.another_namespace();
     let asked: Vec<_> = world.clusters[C].shard.pending_resyncs().map(|(_, from)| from).collect();
     assert_eq!(asked, [A, B].map(|peer| stream(peer, StreamRole::Target)));

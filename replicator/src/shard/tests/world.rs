@@ -171,7 +171,7 @@ impl World {
         self.topology.withhold([Feature::CausalStability].into());
         for index in 0..self.count() {
             let topology = self.topology_of(index);
-            self.clusters[index].shard.topology = topology;
+            self.clusters[index].shard.meta.topology = topology;
         }
         self
     }

@@ -48,5 +48,6 @@ impl Index {
 
 /// Whether a later tombstone of a run takes the place of an earlier one.
 pub(super) fn supersedes(later: &Tombstone, earlier: &Tombstone) -> bool {
-    !earlier.removal.is_expired && later.removal.covers(earlier.removal.last())
+    earlier.removal.last().version < later.removal.last().version
+        || !earlier.removal.is_expired && later.removal.covers(earlier.removal.last())
 }

@@ -36,6 +36,8 @@ pub(super) struct AdmissionFacts<'a> {
     pub(super) was_skipped: bool,
     /// The task was already acknowledged, and the peer has sent it again.
     pub(super) is_redelivered: bool,
+    /// Its sender cannot be told that a run has expired, so a higher version of that run wins, as over a deletion.
+    pub(super) is_from_temporal: bool,
     /// The task's run exists here.
     pub(super) is_loaded: bool,
     /// The failover version under which this store is writing, if the task is old. The store has had every event of that
@@ -56,7 +58,9 @@ pub(super) fn admit(inbound: &mut InboundTask, facts: &AdmissionFacts<'_>) -> Ad
     let workflow = incoming.run.workflow.clone();
     let extends_tombstone = tombstones.is_extended_by(incoming);
     let is_removed = |run, last: VersionHistoryItem| {
-        tombstones.covers(&workflow, run, last) || facts.own_version == Some(last.version)
+        let removal = || tombstones.removal(&RunKey { workflow: workflow.clone(), run });
+        let is_continued = facts.is_from_temporal && removal().is_some_and(|it| it.last().version < last.version);
+        tombstones.covers(&workflow, run, last) && !is_continued || facts.own_version == Some(last.version)
     };
     let is_stale = |run, last| facts.is_redelivered || !extends_tombstone && is_removed(run, last);
     // A deletion does not wait for quarantined tasks: it makes them obsolete.
@@ -140,6 +144,7 @@ mod tests {
                 tombstones.add(&HistoryTask { key: KEY, run: run(), version: FailoverVersion(1), kind });
             }
             let facts = AdmissionFacts {
+                is_from_temporal: false,
                 was_skipped: known.contains("skipped"),
                 is_redelivered: known.contains("repeated"),
                 is_loaded: known.contains("loaded"),

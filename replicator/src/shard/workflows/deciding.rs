@@ -13,7 +13,7 @@ use super::{
 };
 use crate::{
     defects::{Defect, planted},
-    ids::{ClusterId, EventId, RunId, RunKey, TaskId},
+    ids::{EventId, RunId, RunKey, TaskId},
     io::{
         BacklogTask, CallId, CallOutcome, Dispatch, OutboundId, Output, Reply, Report, Request, RequestId, Response,
         StreamKey,
@@ -23,6 +23,7 @@ use crate::{
         reapplication::{self, ReapplyOutcome},
     },
     shard::{
+        erasure::RemovalReason,
         quarantine::Quarantine,
         receiver::Receiver,
         tombstones::Tombstones,
@@ -95,23 +96,6 @@ pub(super) struct Deletion {
     pub(super) removal: Option<Removal>,
     /// Why the run is removed.
     pub(super) reason: RemovalReason,
-}
-
-/// Why a run is removed.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(super) enum RemovalReason {
-    /// A caller of this cluster deleted the run.
-    Deleted,
-    /// The run was hidden by a deletion, which is replicated already.
-    DeletedEverywhere,
-    /// A peer replicated the deletion.
-    Peer(ClusterId),
-    /// The run was removed earlier without a tombstone, and a peer has sent a stale copy of it.
-    StaleCopy,
-    /// The run's retention has expired. It had closed when this task id was allocated.
-    Retention(TaskId),
-    /// The run's namespace was removed. No peer can resurrect the run.
-    NamespaceRemoved,
 }
 
 /// The components that are consulted to admit a peer's task.
@@ -229,6 +213,7 @@ impl Turn {
             own_version: version_of_expired_runs(draft, &inbound.incoming, context.existed_since)
                 .filter(|_| !matches!(inbound.origin, InboundOrigin::Requested(_))),
             tombstones: context.tombstones,
+            is_from_temporal: draft.topology.is_temporal(inbound.stream.cluster),
             blocker: &|run| match blocking_fetch(fetching, run) {
                 Some(fetched) => Some(Blocker::Fetch(fetched)),
                 None => context.quarantine.contains_run(run).then_some(Blocker::Quarantine),
@@ -597,8 +582,10 @@ impl Turn {
             return self.finish_incoming(inbound);
         }
         let from = inbound.stream.cluster;
+        let buffer = whole_run::lost_buffer(draft, inbound.incoming.run.run);
         match receive::receive(draft, &inbound.incoming) {
             ReceiveOutcome::Applied { digest_differs, conflict, lost } => {
+                self.resync_tasks.extend(whole_run::rescue_signals(draft, inbound.incoming.run.run, buffer));
                 self.mode = Mode::Passive;
                 let run = || inbound.incoming.run.clone();
                 // Tasks that leave quarantine may be applied in a different order than they arrived, so an activity's
@@ -717,7 +704,8 @@ fn flush_buffered_events(draft: &mut Draft<'_>, run: RunId) -> Vec<BacklogTask> 
         return Vec::new();
     };
     if !draft.may_write_under(version) || state.execution.is_zombie() {
-        return whole_run::buffer_tasks(draft, run);
+        let buffered = state.local.buffered.clone();
+        return whole_run::buffer_tasks(draft, run, &buffered);
     }
     let mut transition = draft.transition(run).expect("it was just read");
     transition.version = version;

@@ -184,7 +184,7 @@ impl Shard {
     /// for clock skew.
     fn may_have_expired(&self, now: Timestamp, workflow: &WorkflowKey, run: RunId) -> bool {
         let run = self.workflows.get(workflow).and_then(|slot| slot.runs.get(&run));
-        run.zip(self.namespaces.get(&workflow.namespace))
+        run.zip(self.meta.namespaces.get(&workflow.namespace))
             .is_none_or(|(run, namespace)| now.since(run.state.execution.start.time) >= namespace.retention / 2)
     }
 
@@ -194,9 +194,9 @@ impl Shard {
     /// `None` while a peer is restored from a backup, because it may still get the run back.
     fn implied_removal(&self, now: Timestamp, task: &InboundTask, is_unknown: bool) -> Option<InboundTask> {
         let incoming = &task.incoming;
-        let namespace = self.namespaces.get(&incoming.run.workflow.namespace)?;
-        let is_of_temporal = self.topology.is_temporal(task.stream.cluster)
-            && self.topology.follows_removals_of_temporal(namespace.failover_version, incoming.version());
+        let namespace = self.meta.namespaces.get(&incoming.run.workflow.namespace)?;
+        let is_of_temporal = self.meta.topology.is_temporal(task.stream.cluster)
+            && self.meta.topology.follows_removals_of_temporal(namespace.failover_version, incoming.version());
         let is_expired = is_unknown && namespace.retention <= now.since(incoming.written_at);
         if !incoming.hides_run && (!is_of_temporal && !is_expired || self.receiver.has_restored_peer()) {
             return None;
@@ -227,7 +227,7 @@ impl Shard {
     /// unless a retry can succeed: events record how the activity ends.
     pub(super) fn reject_inbound(&mut self, now: Timestamp, mut inbound: InboundTask, reason: String) {
         // Temporal takes an acknowledgement for proof that a task is applied, and sends nothing again.
-        let is_retried = self.topology.is_temporal(inbound.stream.cluster) || reason.starts_with(FETCH_FAILED);
+        let is_retried = self.meta.topology.is_temporal(inbound.stream.cluster) || reason.starts_with(FETCH_FAILED);
         match (&inbound.incoming.kind, &inbound.origin) {
             (_, InboundOrigin::Requested(id)) => self.storage.fail_request(*id, Failure::FailedPrecondition(reason)),
             (IncomingKind::Activity { .. }, InboundOrigin::Streamed(_)) if is_retried => {

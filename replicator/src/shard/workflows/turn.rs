@@ -8,7 +8,7 @@ use alloc::{
 };
 
 use super::{
-    deciding::{AdmissionContext, StopReason, Turn},
+    deciding::{AdmissionContext, Deletion, StopReason, Turn},
     slot::Phase,
 };
 use crate::{
@@ -18,9 +18,11 @@ use crate::{
     routing::Routing,
     shard::{
         Shard,
+        erasure::{RemovalReason, unsettled_loss},
         failover::{InboundStreams, WorkflowStreams},
         in_flight::InFlightWrite,
-        timers::{Timer, record_write_delay},
+        sender::RunFootprint,
+        timers::Timer,
         work::Work,
     },
     stream::{survivor, tail},
@@ -45,7 +47,7 @@ impl Shard {
             if !self.is_ready() {
                 return;
             }
-            let is_allowed = self.failover.work_filter(key.namespace);
+            let is_allowed = self.failover.work_filter(key.namespace, self.recoveries.is_recovering(key.namespace));
             let Some(slot) = self.workflows.get_mut(key) else { return };
             idle_turns = if slot.parked.len() < fewest_parked { 0 } else { idle_turns + 1 };
             fewest_parked = fewest_parked.min(slot.parked.len());
@@ -71,11 +73,11 @@ impl Shard {
                     slot.requested_run.map(|run| Load::Run(RunKey { workflow: key.clone(), run }))
                 }
             };
-            let has_tombstones = self.require_tombstones(key);
+            let has_tombstones = self.tombstones.require(key, &mut self.storage);
             match load {
                 Some(load) => return self.load_slot(key, load),
                 // Work waits for its namespace: a retention timer may be due before the shard knows it.
-                None if !has_tombstones || !self.namespaces.contains_key(&key.namespace) => return,
+                None if !has_tombstones || !self.meta.namespaces.contains_key(&key.namespace) => return,
                 None => self.take_turn(now, key, is_allowed),
             }
         }
@@ -83,25 +85,25 @@ impl Shard {
 
     /// Decides the work that is parked at a ready slot.
     fn take_turn(&mut self, now: Timestamp, key: &WorkflowKey, is_allowed: fn(&Work) -> bool) {
-        let (namespace, relay) = (&self.namespaces[&key.namespace], self.relay(key.namespace));
-        let (horizon, version_floor) = (self.horizon(now, namespace), self.version_floor(namespace));
+        let (namespace, relay) = (&self.meta.namespaces[&key.namespace], self.relay(key.namespace));
+        let (horizon, version_floor) =
+            (self.horizon(now, namespace), self.recoveries.version_floor(namespace, &self.meta));
         let ids = self.storage.task_ids().expect("only an owner decides");
         let slot = self.workflows.get_mut(key).expect("work is parked at its slot");
         assert_eq!(slot.phase, Phase::Ready, "a workflow has at most one read or write in flight");
-        let min_task_id = ids.peek();
-        let mut current = slot.current;
+        let (min_task_id, mut current) = (ids.peek(), slot.current);
         let mut runs = core::mem::take(&mut slot.runs);
         let (loaded_ranges, absent) = (core::mem::take(&mut slot.loaded_ranges), core::mem::take(&mut slot.absent));
         slot.needed_run = None;
         let mut turn = Turn::new(self.failover.may_wait_for_writer(now, key), relay);
-        let is_restored = self.store_incarnation.is_some_and(|incarnation| incarnation != StoreIncarnation::FIRST);
-        let streams = InboundStreams::new(self.id, &self.topology, &self.receiver);
+        let is_restored = self.meta.store_incarnation.is_some_and(|incarnation| incarnation != StoreIncarnation::FIRST);
+        let streams = InboundStreams::new(self.meta.shard, &self.meta.topology, &self.receiver);
         let (deleted_clock, deleted_run) = self.tombstones.deleted_current(key).unzip();
         let mut draft = Draft {
             key,
             namespace,
-            namespaces: &self.namespaces,
-            topology: &self.topology,
+            namespaces: &self.meta.namespaces,
+            topology: &self.meta.topology,
             peer_features: self.sender.peer_features(),
             peers: &WorkflowStreams::new(streams, &self.sender, self.quarantine.contains_workflow(key), is_restored),
             limits: self.limits.for_namespace(&namespace.name),
@@ -110,7 +112,7 @@ impl Shard {
             backlogs: self.queues.backlogs(),
             loaded_ranges: &loaded_ranges,
             absent: &absent,
-            is_recovering: self.failover.may_lack_own_events(key.namespace),
+            is_recovering: self.recoveries.may_lack_own_events(key.namespace),
             version_floor,
             horizon,
             unsettled_runs: &Vec::from_iter(self.queues.reapplications_of(key).map(|task| task.run.run)),
@@ -147,7 +149,7 @@ impl Shard {
         turn.dispatches.retain(|dispatched| is_still_needed(&runs, dispatched));
         turn.completed_calls.drain(..).for_each(|id| self.outbound.end_call(&id));
         turn.completed_deliveries.drain(..).for_each(|id| self.outbound.end_request(&id));
-        if namespace.is_active_in(self.topology.current()) && !self.failover.is_recovering(key.namespace) {
+        if namespace.is_active_in(self.meta.topology.current()) && !self.recoveries.is_recovering(key.namespace) {
             turn.dispatches.extend(closed.speculative_tasks.iter().filter_map(Dispatch::of));
             let current = current.and_then(|id| runs.get(&id)).map(|run| &run.state);
             turn.outbound = self.outbound.begin(now, may_send(&runs, &slot.parked, stop.as_ref()), current, namespace);
@@ -190,13 +192,13 @@ impl Shard {
             }
             Some((transaction, after_commit)) => {
                 // Nothing is sent for a run that has seen a later failover than this cluster.
-                let version = self.namespaces[&key.namespace].failover_version;
+                let version = self.meta.namespaces[&key.namespace].failover_version;
                 let is_ahead = transaction.tasks.iter().any(|task| version < task.version);
                 let in_flight = InFlightWrite {
                     workflow: Some(key.clone()),
                     min_task_id,
                     tasks: transaction.tasks.clone(),
-                    is_undispatched: is_ahead || !self.is_active(key.namespace),
+                    is_undispatched: is_ahead || !self.meta.is_active(key.namespace),
                     completed: transaction.completed.clone(),
                     replication_tasks: replication_tasks(&transaction, turn.resync_tasks),
                     applied: turn.applied,
@@ -226,7 +228,7 @@ impl Shard {
         if let Some(is_waiting) = turn.awaits_writer {
             self.set_waiting_for_writer(now, key, is_waiting);
         }
-        if has_new_run && !self.is_active(key.namespace) {
+        if has_new_run && !self.meta.is_active(key.namespace) {
             self.recheck_reapplications(now, key);
         }
         self.handle_turn_stop(now, key, stop);
@@ -281,7 +283,7 @@ impl Shard {
         }
         // After the removals, which discard the other tasks of their runs.
         for (run, branch) in core::mem::take(&mut turn.expired_branches) {
-            self.add_expired_branch(now, RunKey { workflow: key.clone(), run }, branch, &mut closed);
+            closed.tasks.extend(self.expired_branch_tasks(now, &RunKey { workflow: key.clone(), run }, branch));
         }
         for task in closed.tasks.iter_mut().filter(|task| task.kind.category() == Category::Tombstone) {
             *task = self.tombstones.place(task.clone(), self.queues.limits().tasks);
@@ -296,7 +298,7 @@ impl Shard {
         let after_commit = withdrawn.chain(closed.notifications.into_iter().map(Output::Notify)).collect();
         if closed.awaits_stability {
             self.stability.demand(now, key.namespace, closed.hidden.iter().map(|(_, bytes)| *bytes));
-            self.timers.set_if_unset(Timer::StoreAcks, now + record_write_delay(self.id, self.namespaces.count()));
+            self.timers.set_for_progress(Timer::StoreAcks, now, &self.meta);
         }
         // The shard record piggybacks on a write that happens anyway.
         let (shard_state, replicated) = match self.take_dirty_record(now) {
@@ -316,6 +318,34 @@ impl Shard {
             ..self.storage.new_transaction().expect("only an owner decides")
         };
         Some((transaction, after_commit))
+    }
+
+    /// Adds the removal of a run to the transaction of a closed draft.
+    fn remove_run(&mut self, now: Timestamp, key: &WorkflowKey, deletion: Deletion, closed: &mut ClosedDraft) {
+        let Deletion { run, completed_task, removal, reason } = deletion;
+        let slot = self.workflows.get_mut(key).expect("a run is deleted during its slot's turn");
+        let state = slot.runs.get(&run).map(|run| &run.state);
+        let footprint = state
+            .map(|it| RunFootprint::from_state(it, &self.meta.topology, self.meta.restore.map(|it| it.backup_end)));
+        let expired = state.filter(|_| matches!(reason, RemovalReason::Retention(_)));
+        let unsettled = expired.and_then(|state| unsettled_loss(state, &self.meta, &self.sender));
+        let (removal, has_inbound_tasks) = (removal.or(slot.removal_of(run, reason)), slot.has_inbound_tasks());
+        closed.completed.extend(completed_task);
+        slot.delete_run(key, run, closed);
+        let run = RunKey { workflow: key.clone(), run };
+        if let Some(branch) = unsettled {
+            closed.tasks.extend(self.expired_branch_tasks(now, &run, branch));
+        }
+        if let Some(removal) = removal {
+            closed.tasks.extend(self.tombstone_tasks(
+                now,
+                &run,
+                footprint.as_ref(),
+                removal,
+                reason,
+                has_inbound_tasks,
+            ));
+        }
     }
 }
 

@@ -86,7 +86,7 @@ impl MutableState {
         Some(ReplicationTask::SyncActivity { written: now, scheduled: EventId::FIRST, attributes, to })
     }
 
-    fn lacks(&self, signal: &HistoryEvent) -> bool {
+    pub(crate) fn lacks(&self, signal: &HistoryEvent) -> bool {
         request_id(signal).is_some_and(|id| !self.has_signal_request(id))
     }
 }
@@ -137,6 +137,8 @@ impl Draft<'_> {
         let version = FailoverVersion(signal.version);
         let is_awaited = || match version < run.state.last_write_version() {
             false => run.state.is_open(),
+            // The lost store of this cluster had buffered it, and nobody will flush it.
+            true if self.topology.is_mine(version) && !self.may_write_under(version) => run.state.is_open(),
             // Until the writer learns of the failover, it takes an acknowledgement for a confirmation. It then flushes the
             // signal to a losing branch, from which it is reapplied.
             true => {

@@ -98,6 +98,11 @@ impl Run {
             state.execution.phase = Phase::Zombie;
         }
 
+        self.replace_state(state);
+        Ok(())
+    }
+
+    fn replace_state(&mut self, state: MutableState) {
         self.changes.has_lost_close |= !self.state.is_open();
         self.state = state;
         self.changes.changed = true;
@@ -109,7 +114,6 @@ impl Run {
             query.sent_with = None;
         }
         self.updates.sent.clear();
-        Ok(())
     }
 }
 

@@ -48,7 +48,8 @@ pub(in crate::workflow) fn link(
 }
 
 /// The request id that an initiated event names.
-pub(in crate::workflow) fn request_id(initiated: &HistoryEvent) -> Option<String> {
+#[must_use]
+pub fn request_id(initiated: &HistoryEvent) -> Option<String> {
     initiated.links.iter().find_map(|link| match &link.variant {
         Some(Variant::WorkflowEvent(WorkflowEvent { reference: Some(Reference::RequestIdRef(signal)), .. })) => {
             Some(signal.request_id.clone())

@@ -73,7 +73,7 @@ impl MutableState {
         self.generate_tasks(now, Scope::All, ids, &Backlogs::default())
     }
 
-    /// Schedule archival of the closed run. A task for a close on a losing branch is replaced, even if it is in
+    /// Schedule an update of the archive. A task for a close on a losing branch is replaced, even if it is in
     /// progress.
     pub(in crate::workflow) fn schedule_archival(
         &mut self,

@@ -151,7 +151,8 @@ impl Draft<'_> {
         let run = transition.run;
         run.changes.finish_batch();
         run.schedule_zombie_check(now);
-        if run.changes.has_lost_close && run.state.local.hidden.is_none() {
+        // A zombie does this when it closes.
+        if run.changes.has_lost_close && !run.state.execution.is_zombie() && run.state.local.hidden.is_none() {
             run.changes.archive_at = archive_at;
         }
         if let Phase::Closed(close) = &mut run.state.execution.phase

@@ -113,6 +113,18 @@ mod tests {
         check(&resumed, 3, Some("global, active a of a b, version 20011 (9s: 20011), told"));
     }
 
+    #[test]
+    fn a_restored_standby_is_not_active_under_a_version_that_its_lost_store_may_have_had() {
+        let standby =
+            resume(&global(&["b", "a"], 12), StoreIncarnation::from_number(2), at(9), &abc()).unwrap().namespace;
+        assert_eq!(standby.failover_base(), FailoverVersion(10_021));
+        for (seconds, is_suspended) in [(8, true), (10, false)] {
+            let mut late = Namespace { active: "a".into(), failover_version: FailoverVersion(21), ..standby.clone() };
+            late.record_failover(at(seconds));
+            assert_eq!(suspend_if_outdated(late, &"a".into()).resumed_in.is_none(), is_suspended);
+        }
+    }
+
     #[track_caller]
     fn check(namespace: &Namespace, store_incarnation: i64, expected: Option<&str>) {
         let resumed = resume(namespace, StoreIncarnation::from_number(store_incarnation), at(9), &abc())

@@ -1,11 +1,18 @@
 //! The namespaces that are recovering because the store was restored from a backup.
 
-use alloc::collections::{BTreeMap, BTreeSet};
+mod recovering;
+mod sweeping;
+mod sweeps;
+
+use alloc::{
+    collections::{BTreeMap, BTreeSet},
+    vec::Vec,
+};
 
 use bytes::Bytes;
 use proto::meridian::persistence::v1::{self as stored, ShardRecord};
 
-use super::sweeps::Sweep;
+use self::sweeps::Sweep;
 use crate::{
     ids::{ClusterId, NamespaceId, ShardId},
     io::{StreamKey, StreamRole},
@@ -15,15 +22,15 @@ use crate::{
 
 /// The namespaces that are suspended because the store lost their latest state.
 #[derive(Debug, Default)]
-pub(super) struct Recoveries {
-    pub(super) running: BTreeMap<NamespaceId, Recovery>,
+pub(crate) struct Recoveries {
+    running: BTreeMap<NamespaceId, Recovery>,
     /// Namespaces that this cluster left before it had recovered them. Their recovery starts again if it rejoins.
-    pub(super) interrupted: BTreeSet<NamespaceId>,
+    interrupted: BTreeSet<NamespaceId>,
 }
 
 impl Recoveries {
     /// Replaces the recoveries with those in the shard record. It may lack the latest intact peers.
-    pub(super) fn restore(&mut self, record: &ShardRecord) {
+    pub(crate) fn restore(&mut self, record: &ShardRecord) {
         let read = |row: &stored::Recovery| {
             let id = NamespaceId::from_bytes(row.namespace.as_ref().try_into().ok()?);
             let stream = |peer: &stored::PeerShard| StreamKey {
@@ -52,7 +59,7 @@ impl Recoveries {
     }
 
     /// Saves the recoveries to the shard record.
-    pub(super) fn save(&self, record: &mut ShardRecord) {
+    pub(crate) fn save(&self, record: &mut ShardRecord) {
         let shard = |peer: &StreamKey| stored::PeerShard { cluster_id: peer.cluster.0, shard_id: peer.shard.0 };
         let vector = |(peer, it): (&StreamKey, &VersionVector)| stored::PeerVector {
             peer: Some(shard(peer)),
@@ -69,38 +76,55 @@ impl Recoveries {
             self.interrupted.iter().map(|id| Bytes::copy_from_slice(id.as_bytes())).collect();
     }
 
-    /// Adds clusters that joined the namespace after the backup was taken. They may have data that no other cluster
-    /// has.
-    pub(super) fn add_sources(&mut self, namespace: NamespaceId, clusters: impl Iterator<Item = ClusterId>) {
+    /// Adds a cluster that joined the namespace after the backup was taken. It may have data that no other cluster has.
+    pub(crate) fn add_source(&mut self, namespace: NamespaceId, cluster: ClusterId) {
         if let Some(recovery) = self.running.get_mut(&namespace) {
-            recovery.unrequested.extend(clusters);
+            recovery.unrequested.insert(cluster);
+            recovery.sweep = None;
         }
     }
 
+    /// The namespaces that are recovering.
+    pub(crate) fn namespaces(&self) -> Vec<NamespaceId> {
+        self.running.keys().copied().collect()
+    }
+
+    /// Whether none is.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.running.is_empty()
+    }
+
+    /// Whether peers may have events of this cluster that a restore has erased here.
+    pub(crate) fn may_lack_own_events(&self, namespace: NamespaceId) -> bool {
+        self.is_recovering(namespace) || self.interrupted.contains(&namespace)
+    }
+
     /// Forgets what a peer has said that it had: it may lack a run now without having removed it.
-    pub(super) fn on_peer_restored(&mut self, peer: ClusterId) {
+    pub(crate) fn on_peer_restored(&mut self, peer: ClusterId) {
         for recovery in self.running.values_mut() {
             recovery.intact_peers.retain(|stream| stream.cluster != peer);
             recovery.peer_vectors.retain(|stream, _| stream.cluster != peer);
+            // The answer to a question in flight may come from the restored store.
+            recovery.sweep = None;
         }
     }
 
     /// Whether the namespace's decisions are suspended.
-    pub(super) fn is_recovering(&self, namespace: NamespaceId) -> bool {
+    pub(crate) fn is_recovering(&self, namespace: NamespaceId) -> bool {
         self.running.contains_key(&namespace)
     }
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Recovery {
+struct Recovery {
     /// Clusters from which no resync has been requested yet, because their shard count is not known.
-    pub(super) unrequested: BTreeSet<ClusterId>,
+    unrequested: BTreeSet<ClusterId>,
     /// Until when the recovery waits for quarantined tasks, here and at peers.
-    pub(super) quarantine_deadline: Option<Timestamp>,
+    quarantine_deadline: Option<Timestamp>,
     /// The peer shards that have completed their resync, and have lost no run since the backup.
-    pub(super) intact_peers: BTreeSet<StreamKey>,
+    intact_peers: BTreeSet<StreamKey>,
     /// The writes that peer shards have had.
-    pub(super) peer_vectors: BTreeMap<StreamKey, VersionVector>,
+    peer_vectors: BTreeMap<StreamKey, VersionVector>,
     /// The search for runs that were removed since the backup, once it has begun.
-    pub(super) sweep: Option<Sweep>,
+    sweep: Option<Sweep>,
 }

@@ -38,8 +38,15 @@ impl Sweep {
 #[derive(Debug, Default)]
 pub(super) struct Check {
     pub(super) read: Read,
-    /// The peer that is being asked, and the run's current branch.
-    pub(super) asked: Option<(StreamKey, VersionHistory)>,
+    pub(super) asked: Option<Question>,
+}
+
+/// Asks a peer whether it still has a run.
+#[derive(Debug)]
+pub(super) struct Question {
+    pub(super) peer: StreamKey,
+    /// The run's current branch.
+    pub(super) versions: VersionHistory,
 }
 
 /// A read that is retried with exponential backoff.

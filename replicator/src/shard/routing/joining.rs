@@ -1,0 +1,180 @@
+//! Routes what makes this shard request a resync, and the steps of a recovery.
+
+use alloc::{boxed::Box, collections::BTreeSet, vec::Vec};
+
+use crate::{
+    ids::{ClusterId, NamespaceId, RunKey, TaskId},
+    io::{LoadId, Loaded, Report, StreamKey},
+    shard::{Shard, sender::MembershipChange, timers::Timer, work::Work},
+    stream::resync::ResyncProgress,
+    time::Timestamp,
+    workflow::transaction::draft::TaskIds,
+};
+
+impl Shard {
+    /// Requests the resyncs that a change of a namespace's members makes necessary.
+    pub(in crate::shard) fn update_memberships(&mut self, now: Timestamp, id: NamespaceId) {
+        for (cluster, change) in self.sender.record_members(now, id, &self.meta, &self.storage, &mut self.timers) {
+            match change {
+                MembershipChange::Joined => self.recoveries.add_source(id, cluster),
+                MembershipChange::Rejoined => {
+                    self.receiver.resync_after_rejoin(now, id, cluster, &self.meta, &mut self.timers);
+                    self.recoveries.add_source(id, cluster);
+                }
+                MembershipChange::Left => self.on_member_left(now, id, cluster),
+            }
+        }
+    }
+
+    pub(in crate::shard) fn on_member_left(&mut self, now: Timestamp, id: NamespaceId, cluster: ClusterId) {
+        if self.meta.namespaces.get(&id).is_some_and(|namespace| !self.has_quiesced(cluster, namespace)) {
+            self.receiver.resync_writes_of_departed(now, id, cluster, &self.meta, &mut self.timers);
+        }
+    }
+
+    /// Requests a resync of each namespace that this shard has never had in full, according to its record.
+    pub(in crate::shard) fn request_resyncs(&mut self, now: Timestamp) {
+        let pending = self.receiver.resyncs().pending().map(|(id, _)| id);
+        let ids: BTreeSet<NamespaceId> = self.meta.namespaces.keys().copied().chain(pending).collect();
+        self.request_resyncs_of(now, &Vec::from_iter(ids));
+    }
+
+    /// The same for some namespaces.
+    pub(in crate::shard) fn request_resyncs_of(&mut self, now: Timestamp, ids: &[NamespaceId]) {
+        if !self.meta.is_record_loaded {
+            return;
+        }
+        ids.iter().for_each(|id| self.receiver.cancel_resyncs_from_departed(now, *id, &self.meta, &mut self.timers));
+        for id in self.recoveries.restart_interrupted(now, &mut self.receiver, &self.meta, &mut self.timers) {
+            self.flush_buffers(now, id);
+        }
+        self.recoveries.request_sources(now, &mut self.receiver, &self.meta, &mut self.timers);
+        self.finish_recoveries(now);
+        self.receiver.start_resyncs(now, ids, &|id| self.recoveries.is_recovering(id), &self.meta, &mut self.timers);
+    }
+
+    /// Handles a peer's announcement that it has deleted tasks below `high` that it had not sent here.
+    pub(super) fn on_gap(&mut self, now: Timestamp, key: StreamKey, high: TaskId) {
+        let was_member = |id| self.sender.known_members(id).any(|member| member == key.cluster);
+        for namespace in
+            self.receiver.record_gap(now, (key, high), was_member, &self.meta, &mut self.storage, &mut self.timers)
+        {
+            // A restored peer announces a gap when it has recovered. More runs may be waiting for it by then.
+            if TaskIds::restore_distance() <= high.0 {
+                self.schedule_recheck(now, namespace);
+            }
+        }
+        self.request_resyncs(now);
+    }
+
+    /// Records that a peer was restored from a backup, and looks for the children and handlers that it may have lost.
+    pub(super) fn on_peer_restored(&mut self, now: Timestamp, peer: ClusterId) {
+        self.receiver.record_restore(now, peer);
+        self.recoveries.on_peer_restored(peer);
+        self.timers.set(Timer::Record, now);
+        let shared = self.meta.namespaces.keys().filter(|namespace| self.meta.is_member(peer, **namespace));
+        for namespace in shared.copied().collect::<Vec<_>>() {
+            self.schedule_recheck(now, namespace);
+        }
+    }
+
+    /// Handles resync pages that are durable here.
+    pub(super) fn on_pages_received(&mut self, now: Timestamp, key: StreamKey, pages: Vec<ResyncProgress>) {
+        for page in pages {
+            let namespace = page.namespace;
+            if self.receiver.on_page(now, key, page.clone(), &self.meta, &mut self.timers) {
+                self.recoveries.on_resynced(key, page, &self.meta);
+                self.on_resync_complete(now, key, namespace);
+                if self.receiver.losses().restored(key.cluster).is_some() {
+                    self.schedule_recheck(now, namespace);
+                }
+            }
+            if !self.receiver.resyncs().is_resyncing(namespace) && self.failover.on_resync_complete(namespace) {
+                self.timers.set(Timer::Reapply, now);
+            }
+        }
+        self.finish_recoveries(now);
+    }
+
+    /// Whether this shard has had a complete copy of the namespace.
+    #[must_use]
+    pub fn is_synced(&self, namespace: NamespaceId) -> bool {
+        self.receiver.resyncs().is_complete(namespace) && !self.recoveries.is_recovering(namespace)
+    }
+
+    /// The resyncs that this shard is waiting for, by namespace and stream.
+    pub fn pending_resyncs(&self) -> impl Iterator<Item = (NamespaceId, StreamKey)> + '_ {
+        self.receiver.resyncs().pending()
+    }
+
+    /// Whether any namespace is still recovering from a restore of the store.
+    #[must_use]
+    pub fn is_recovering(&self) -> bool {
+        !self.recoveries.is_empty()
+    }
+
+    /// Resumes the namespaces that have recovered.
+    pub(in crate::shard) fn finish_recoveries(&mut self, now: Timestamp) {
+        if self.recoveries.is_empty() || !self.is_ready() {
+            return;
+        }
+        let (mut finished, mut next_due) = (Vec::new(), None);
+        for id in self.recoveries.namespaces() {
+            if self.recoveries.awaited_clusters(id, &self.receiver, &self.meta).is_empty() {
+                let (is_finished, due) = self.recoveries.advance_recovery(
+                    now,
+                    id,
+                    self.quarantine.contains_namespace(id),
+                    &self.sender,
+                    &self.meta,
+                    &mut self.storage,
+                );
+                finished.extend(is_finished.then_some(id));
+                next_due = next_due.into_iter().chain(due).min();
+            }
+        }
+        self.timers.replace(Timer::Recovery, next_due);
+        finished.iter().for_each(|id| self.recoveries.end_recovery(*id, &self.meta));
+        // Before any run expires: its removal must know that peers may lack its close.
+        if self.recoveries.is_empty() {
+            self.force_gaps(now);
+        }
+        if !finished.is_empty() {
+            self.advance_resyncs();
+        }
+        for id in finished {
+            self.timers.set(Timer::Record, now);
+            self.storage.report(Report::Recovered { namespace: id });
+            self.reprocess_tasks(now, [id]);
+            self.advance_namespace(now, id);
+        }
+    }
+
+    /// Only this cluster can replicate what it wrote before the restore. Treats all older tasks as deleted, so that
+    /// every peer detects a gap and requests a resync.
+    fn force_gaps(&mut self, now: Timestamp) {
+        let Some(ids) = self.storage.task_ids() else { return };
+        self.sender.abandon_queue(ids.next());
+        self.send_to_all_peers(now);
+    }
+
+    /// Handles the result of a sweep's read: of a run, or else of a page.
+    pub(in crate::shard) fn on_sweep_read(
+        &mut self,
+        now: Timestamp,
+        id: NamespaceId,
+        read: LoadId,
+        run: Option<&RunKey>,
+        loaded: Loaded,
+    ) {
+        match run {
+            None => self.recoveries.on_sweep_page(now, id, read, loaded, &self.meta),
+            Some(run) => {
+                if let Some(removal) = self.recoveries.on_sweep_run(now, run, read, loaded, &self.sender, &self.meta) {
+                    self.park_and_advance(now, run.workflow.clone(), Work::Incoming(Box::new(removal)));
+                }
+            }
+        }
+        self.finish_recoveries(now);
+    }
+}
