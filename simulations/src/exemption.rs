@@ -1,4 +1,4 @@
-//! Exemptions: the cases in which a check is skipped, its failure is excused, or the simulator repairs a world itself.
+//! Exemptions: the cases in which a check is skipped, or its failure is excused.
 //!
 //! A use is counted when the check would otherwise have failed, unless the description says what counts instead. A
 //! check that runs for each cluster or each write can count the same anomaly several times.
@@ -114,7 +114,7 @@ macro_rules! exemptions {
 exemptions! {
     // Acknowledged writes.
     WritesOfDeletedRun = "writes-of-deleted-run",
-        KnownLimit(RemovedRuns),
+        Inherent("a caller has deleted it"),
         "Acknowledged writes may be missing if a caller deleted the run that had them.";
     ConflictWithExpiredRun = "conflict-with-expired-run",
         KnownLimit(RemovedRuns),
@@ -144,13 +144,13 @@ exemptions! {
         "A client's request or a parent's event may start another run after a run of that workflow was removed, or \
          once its deletion is requested.";
     StartRepeatedInConflict = "start-repeated-in-conflict",
-        KnownLimit(RepeatedWork),
+        Inherent("neither side knew of the other's run"),
         "One request may start several runs of a workflow to which both sides of a failover have written.";
     SignalOrderInConflict = "signal-order-in-conflict",
-        KnownLimit(RepeatedWork),
+        Inherent("the later signal was delivered before the earlier one arrived"),
         "The signals of a workflow to which both sides of a failover have written may be out of order.";
     ChildRepeatedInConflict = "child-repeated-in-conflict",
-        KnownLimit(RepeatedWork),
+        Inherent("neither side knew of the other's run"),
         "One event may start several runs of a child to which both sides of a failover have written.";
 
     // Cancellation requests.
@@ -160,10 +160,10 @@ exemptions! {
 
     // Conflicts.
     ConflictAfterForcedFailover = "conflict-after-forced-failover",
-        KnownLimit(RepeatedWork),
+        Inherent("two clusters were active"),
         "Any run may have a conflict in a world whose failovers are forced.";
     ConflictAfterInterruptedFailover = "conflict-after-interrupted-failover",
-        KnownLimit(RepeatedWork),
+        Inherent("two clusters were active"),
         "The runs of a namespace may have conflicts once its handover is taken back, or its new cluster stops waiting \
          for a resync.";
     CloseAfterEndOfWrites = "close-after-end-of-writes",
@@ -177,7 +177,7 @@ exemptions! {
         KnownLimit(OlderPeers),
         "An older change of an option may follow a newer one in an earlier run if a cluster runs an earlier release.";
     BatchProgressOnOtherBranch = "batch-progress-on-other-branch",
-        KnownLimit(RepeatedWork),
+        Inherent("each branch has its own progress"),
         "The progress of a batch job may go back when another branch becomes current.";
     EarlyOperationTimeout = "early-operation-timeout",
         Inherent("a clock may be behind"),

@@ -83,7 +83,8 @@ impl Checker for AcknowledgedExactlyOnce {
 
     fn observe(&mut self, seen: &Observation<'_>, _: &mut Exemptions) -> Result<(), Finding> {
         match seen {
-            Observation::Restoring { lost, others } => self.lost.add(lost, others),
+            Observation::Removing { cluster, state, store } => self.lost.on_erasing(*cluster, state, store),
+            Observation::Restoring { cluster, lost, others } => self.lost.on_restoring(*cluster, lost, others),
             Observation::Acknowledged { fact } => self.facts.push((*fact).clone()),
             _ => {}
         }

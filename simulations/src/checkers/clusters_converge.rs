@@ -118,7 +118,11 @@ impl Checker for ClustersConverge {
                         .all(|side| it.state.histories.containing(side.current_branch().versions.last()).is_some())
                 };
                 let applies = workflow.is_reported_as_expired(run) || run.replicas.iter().any(has_both);
-                exemptions.excuse(Err(Finding::of(run.key(), text)), applies, Exemption::RunExpiredBeforeAgreement)?;
+                let is_close_lost =
+                    |side: &&Replica| workflow.is_lost_with_store(run, side.current_branch().versions.last());
+                let result =
+                    exemptions.excuse(Err(Finding::of(run.key(), text)), applies, Exemption::RunExpiredBeforeAgreement);
+                exemptions.excuse(result, [first, other].iter().any(is_close_lost), Exemption::OnlyCopyLost)?;
             }
         }
         Ok(())

@@ -48,6 +48,8 @@ fn check_cancels(workflow: &Workflow<'_>, exemptions: &mut Exemptions) -> Result
             break;
         }
         let exemption = workflow.is_reported_as_discarded(origin).then_some(Exemption::CancelRecordedAsInapplicable);
+        let exemption =
+            exemption.or(workflow.is_lost_with_store(history.run, origin.item()).then_some(Exemption::OnlyCopyLost));
         let finding = || workflow.finding(format!("no surviving run has the cancellation request of {origin:?}"));
         exemptions.hit(exemption.or_else(|| workflow.excuse_for_loss(&[history])).ok_or_else(finding)?);
     }

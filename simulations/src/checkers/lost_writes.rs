@@ -1,6 +1,6 @@
 //! The writes that a restore has erased from the only store that had them.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use proto::temporal::api::history::v1::HistoryEvent;
 use replicator::{
@@ -14,7 +14,11 @@ use crate::store::Store;
 
 /// Those of all restores so far.
 #[derive(Debug, Default)]
-pub(super) struct LostWrites(BTreeSet<(WorkflowKey, Write)>);
+pub(super) struct LostWrites {
+    lost: BTreeSet<(WorkflowKey, Write)>,
+    /// The writes of the runs that each cluster has erased since its last restore. A restore undoes their effect too.
+    erased: BTreeMap<usize, Vec<(WorkflowKey, Write)>>,
+}
 
 #[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
 enum Write {
@@ -27,9 +31,16 @@ enum Write {
 }
 
 impl LostWrites {
-    pub(super) fn add(&mut self, lost: &Store, others: &[&Store]) {
-        let kept = BTreeSet::from_iter(others.iter().flat_map(|store| writes_in(store)));
-        self.0.extend(writes_in(lost).into_iter().filter(|write| !kept.contains(write)));
+    pub(super) fn on_erasing(&mut self, cluster: usize, state: &MutableState, store: &Store) {
+        self.erased.entry(cluster).or_default().extend(writes_of(state, store));
+    }
+
+    pub(super) fn on_restoring(&mut self, cluster: usize, lost: &Store, others: &[&Store]) {
+        let erased = self.erased.remove(&cluster).unwrap_or_default();
+        let kept = BTreeSet::from_iter(
+            others.iter().flat_map(|store| writes_in(store)).chain(self.erased.values().flatten().cloned()),
+        );
+        self.lost.extend(writes_in(lost).chain(erased).filter(|write| !kept.contains(write)));
     }
 
     pub(super) fn contains(&self, fact: &Fact) -> bool {
@@ -43,23 +54,22 @@ impl LostWrites {
             }
             Fact::Terminated { .. } => Write::Termination,
         };
-        self.0.contains(&(fact.workflow().clone(), write))
+        self.lost.contains(&(fact.workflow().clone(), write))
     }
 }
 
-fn writes_in(store: &Store) -> Vec<(WorkflowKey, Write)> {
-    let mut writes = Vec::new();
-    for state in store.runs().filter_map(|run| MutableState::decode(store.run(run)?).ok()) {
-        let branches = state.histories.all().iter();
-        let batches =
-            branches.flat_map(|it| store.events(&it.branch, EventId::FIRST, it.versions.last().event_id.next()));
-        let events = batches
-            .flat_map(|batch| batch.iter())
-            .chain(state.local.buffered.iter())
-            .chain(state.local.peer_events.iter());
-        writes.extend(events.filter_map(|event| Some((state.run.workflow.clone(), write_of(state.run.run, event)?))));
-    }
-    writes
+fn writes_in(store: &Store) -> impl Iterator<Item = (WorkflowKey, Write)> {
+    store.runs().filter_map(|run| MutableState::decode(store.run(run)?).ok()).flat_map(|state| writes_of(&state, store))
+}
+
+fn writes_of(state: &MutableState, store: &Store) -> Vec<(WorkflowKey, Write)> {
+    let batches = state
+        .histories
+        .all()
+        .iter()
+        .flat_map(|it| store.events(&it.branch, EventId::FIRST, it.versions.last().event_id.next()));
+    let events = batches.flat_map(|batch| batch.iter()).chain(&state.local.buffered).chain(&state.local.peer_events);
+    events.filter_map(|event| Some((state.run.workflow.clone(), write_of(state.run.run, event)?))).collect()
 }
 
 fn write_of(run: RunId, event: &HistoryEvent) -> Option<Write> {

@@ -134,7 +134,9 @@ pub enum Observation<'a> {
     },
     /// A cluster's store is about to be replaced by a backup.
     Restoring {
-        /// That store.
+        /// The cluster.
+        cluster: usize,
+        /// Its store.
         lost: &'a Store,
         /// Those of the other clusters.
         others: &'a [&'a Store],

@@ -1,7 +1,7 @@
 //! An activity is retried as its policy specifies: not sooner, not later and not more often. An attempt times out only
 //! when its timeout has expired, counted from its last heartbeat.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use std::time::Duration;
 
@@ -28,10 +28,18 @@ use crate::exemption::{Exemption, Exemptions};
 /// Compares each activity before and after a decision.
 #[derive(Default)]
 pub(super) struct RetriesFollowPolicy {
-    /// The retries that were checked when a cluster decided them. Another may replicate them again.
-    decided: BTreeSet<(RunId, EventId, i32, Option<Timestamp>)>,
+    /// The transaction that first stored each attempt. Only that one has decided it; others replicate it.
+    first_stored: BTreeMap<Attempt, u64>,
+    transactions: u64,
     /// Whether the namespaces ask a failover to retry the attempts of a lost cluster.
     retries_lost: bool,
+}
+
+/// An attempt, with the end of the one before it.
+type Attempt = (RunId, EventId, i32, Option<Timestamp>);
+
+fn attempt(run: RunId, (scheduled, activity): (&EventId, &Activity)) -> Attempt {
+    (run, *scheduled, activity.attempt, activity.last_attempt_complete_time)
 }
 
 impl RetriesFollowPolicy {
@@ -46,9 +54,15 @@ impl Checker for RetriesFollowPolicy {
     }
 
     fn observe(&mut self, seen: &Observation<'_>, exemptions: &mut Exemptions) -> Result<(), Finding> {
+        if let Observation::Committed { runs, .. } = seen {
+            self.transactions += 1;
+            for stored in runs.iter().flat_map(|run| run.activities.table.iter().map(|it| attempt(run.run.run, it))) {
+                self.first_stored.entry(stored).or_insert(self.transactions);
+            }
+        }
         let Observation::Decided { before: Some(before), after, .. } = seen else { return Ok(()) };
-        let is_new = |(id, new): &(&EventId, &Activity)| {
-            self.decided.insert((after.run.run, **id, new.attempt, new.last_attempt_complete_time))
+        let is_new = |it: &(&EventId, &Activity)| {
+            self.first_stored.get(&attempt(after.run.run, *it)).is_none_or(|first| *first == self.transactions)
         };
         let mut both = after
             .activities

@@ -33,6 +33,8 @@ pub(super) struct RunLog {
     pub(super) deleted: BTreeSet<WorkflowKey>,
     /// The namespaces that an operator has removed.
     pub(super) removed_namespaces: BTreeSet<NamespaceId>,
+    /// The clusters that were restored from a backup.
+    pub(super) restored: BTreeSet<usize>,
     /// Workflows of which a restore erased data that no other cluster had.
     pub(super) lost: BTreeSet<WorkflowKey>,
 }
@@ -104,14 +106,15 @@ impl RunLog {
                 }
             }
             Observation::Restored { cluster, runs, store, lost } => {
+                self.restored.insert(cluster);
                 self.lost.extend(lost.iter().cloned());
                 self.current.values_mut().for_each(|by_cluster| drop(by_cluster.remove(&cluster)));
                 self.note_current(cluster, runs, store);
             }
             Observation::Committed { cluster, runs, store, transaction } => {
-                for task in
-                    transaction.tasks.iter().filter(|task| matches!(task.kind.unwrapped(), TaskKind::ExpiredBranch(_)))
-                {
+                for task in transaction.tasks.iter().filter(
+                    |task| matches!(task.kind.unwrapped(), TaskKind::ExpiredBranch(it) if it.local != it.remote),
+                ) {
                     self.runs.entry(task.run.clone()).and_modify(|entry| entry.has_expired_branch = true);
                 }
                 self.commits += 1;

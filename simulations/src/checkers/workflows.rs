@@ -214,6 +214,12 @@ impl Workflow<'_> {
         self.log.lost.contains(&self.key)
     }
 
+    /// Whether only restored clusters have had an event of a run that was erased.
+    pub(super) fn is_lost_with_store(&self, run: &Run<'_>, event: VersionHistoryItem) -> bool {
+        let mut holders = run.replicas.iter().filter(|it| it.state.histories.containing(event).is_some());
+        self.has_lost_data() && run.entry.removed.is_some() && holders.all(|it| self.log.restored.contains(&it.cluster))
+    }
+
     /// Whether a chain started after some cluster had hidden or removed a run.
     pub(super) fn has_started_after_removal(&self) -> bool {
         let firsts = self.runs.values().filter(|run| run.first_run() == run.id());

@@ -28,6 +28,8 @@ pub(super) struct PendingRequest {
     pub(super) time: Timestamp,
     /// Whether the request started a write immediately. If so, nothing else was decided with it.
     pub(super) has_own_write: bool,
+    /// Whether the workflow had buffered events of a peer. The request's first write then only delivers those.
+    follows_delivery: bool,
     before: Option<Arc<MutableState>>,
     /// The number of the workflow's runs that the cluster had removed when the request arrived.
     removed: Option<u64>,
@@ -57,12 +59,15 @@ impl World {
         let Some(cluster) = self.nodes.get(&node).map(|node| node.cluster) else { return };
         let (here, time) = (&self.clusters[cluster], self.local_time(cluster));
         let before = here.state(&request.workflow, request.run).cloned();
+        let first = RunKey { workflow: request.workflow.clone(), run: RunId::from_bytes([0; 16]) };
+        let mut runs = here.states.range(first..).take_while(|(run, _)| run.workflow == request.workflow);
         let arrived = PendingRequest {
             node,
             id,
             request: request.clone(),
             time,
             has_own_write: false,
+            follows_delivery: runs.any(|(_, state)| !state.local.peer_events.is_empty()),
             before,
             removed: here.removed.get(&request.workflow).copied(),
             created: here.created.get(&request.workflow).copied(),
@@ -87,8 +92,8 @@ impl World {
         let record = |state: Option<&MutableState>| state.map(|state| (state.run.run, state.local.record_version));
         // The request's first write may only have ended another cluster's workflow task. Other requests can share the
         // second.
-        let is_one_write =
-            before.zip(after).is_none_or(|(old, new)| new.local.record_version.0 <= old.local.record_version.0 + 1);
+        let is_one_write = !arrived.follows_delivery
+            && before.zip(after).is_none_or(|(old, new)| new.local.record_version.0 <= old.local.record_version.0 + 1);
         // A run that the request started may have lost to the earlier one since.
         let has_new_run = arrived.created != here.created.get(&request.workflow).copied();
         let is_same_run =

@@ -52,7 +52,7 @@ impl World {
         let lost = self.known_nowhere_else(cluster);
         let mut stores = Vec::from_iter(self.clusters.iter().map(|any| &any.store));
         if let Err((invariant, finding)) =
-            self.checkers.observe(&Observation::Restoring { lost: stores.remove(cluster), others: &stores })
+            self.checkers.observe(&Observation::Restoring { cluster, lost: stores.remove(cluster), others: &stores })
         {
             self.report_violation(invariant, finding);
         }

@@ -117,7 +117,11 @@ fn check_refusal(context: Context<'_>, named: &Reference, completion: &Completio
     let is_recent =
         completion.close_time.is_none_or(|end| context.testbed.now < Timestamp::from(end) + Duration::from_hours(72));
     let may_come = scheduled.version != record.failover_version && !is_here && is_recent;
-    same("whether the handler is told to retry", matches!(exchange.reply, Err(Refusal::WorkflowNotReady(_))), may_come)
+    let is_retried = matches!(exchange.reply, Err(Refusal::WorkflowNotReady(_)));
+    // Once all peers have quiesced, only a quarantine, a resync or a former member can still bring it.
+    let is_quiesced =
+        scheduled.version < record.failover_version && context.here().shard.unquiesced_peers(record.id).is_empty();
+    same("whether the handler is told to retry", is_retried, may_come && (!is_quiesced || is_retried))
 }
 
 /// The requests that a run has to send, each with its attempts so far.

@@ -160,7 +160,11 @@ fn check_retained(context: Context<'_>, run: &MutableState) -> Verdict {
     let is_held = context.here().records.get(&namespace).is_none_or(|it| it.replication_state.pause().is_some());
     require(!run.local.is_deleted || is_held, "a run that was deleted is removed")?;
     let Some(close) = run.execution.close() else {
-        return require(tasks.archive.is_none() && tasks.retention.is_none(), "an open run is not archived or removed");
+        require(
+            tasks.archive.is_none() || 1 < run.histories.all().len(),
+            "an open run only withdraws a close that lost",
+        )?;
+        return require(tasks.retention.is_none(), "an open run is not removed");
     };
     require(run.local.sticky.is_none(), "a closed run has no sticky queue")?;
     let is_busy = run.callbacks.due().next().is_some() || run.pending_externals.needing_call().next().is_some();
@@ -181,8 +185,11 @@ fn check_closed(context: Context<'_>, run: &MutableState) -> Verdict {
     let Some((close, record)) = run.execution.close().zip(here.records.get(&run.run.workflow.namespace)) else {
         return Ok(());
     };
-    if context.past.had(&[Disturbance::ChannelFault]) || run.local.hidden.is_some() {
+    if context.past.had(&[Disturbance::ChannelFault]) {
         return Ok(());
+    }
+    if run.local.hidden.is_some() {
+        return same("when a deleted run is archived", run.local.outstanding.archive, None);
     }
     let since = run.local.conflict_resolved_at.map_or(close.time, |time| time.max(close.time));
     same("when it is removed", close.delete_after, since + record.retention)?;

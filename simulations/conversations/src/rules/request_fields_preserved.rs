@@ -19,7 +19,7 @@ use replicator::{
     divergence::Origin,
     ids::{EventId, NamespaceId, RunId, WorkflowKey},
     io::{Call, Output, Request},
-    workflow::{MutableState, kinds::SchedulerState},
+    workflow::{MutableState, external::signal_ids, kinds::SchedulerState},
 };
 use simulations::{
     checkers::{
@@ -223,7 +223,13 @@ fn check_external_request(context: Context<'_>, run: &MutableState, event: Event
             priority(initiated.priority.as_ref(), run.execution.priority()),
         )?;
     }
-    request.map_or(Ok(()), |request| Fields::of_event(initiating).are_in(&request, "control", Duration::ZERO))
+    // The link of a signal's event is not an input. It names the request.
+    let mut exceptions = "control";
+    if let (Some(What::Signal(signal)), Some(named)) = (&external.what, signal_ids::request_id(initiating)) {
+        same("the request id of a signal", signal.request.as_ref().map(|it| &it.request_id), Some(&named))?;
+        exceptions = "control links";
+    }
+    request.map_or(Ok(()), |request| Fields::of_event(initiating).are_in(&request, exceptions, Duration::ZERO))
 }
 
 /// Compares an event with the earlier events from which it derives.

@@ -29,6 +29,8 @@ pub(super) struct ResyncRequests {
     /// For each cluster, the clusters (itself included) that it has known as members of a namespace, and whether it has
     /// seen each leave.
     members: BTreeMap<(Stream, NamespaceId), bool>,
+    /// Those that it first saw as members after a failover.
+    late_members: BTreeSet<(Stream, NamespaceId)>,
 }
 
 impl Rule for ResyncRequests {
@@ -75,6 +77,9 @@ impl ResyncRequests {
         for (at, record) in all.flat_map(|(at, cluster)| cluster.records.values().map(move |record| (at, record))) {
             for member in 0..context.testbed.clusters.len() {
                 let key = ((at, member), record.id);
+                if !record.failover_history.is_empty() && !self.members.contains_key(&key) {
+                    self.late_members.insert(key);
+                }
                 match record.is_on(&name(member).into()) {
                     true => drop(self.members.entry(key).or_default()),
                     false => drop(self.members.entry(key).and_modify(|has_left| *has_left = true)),
@@ -107,8 +112,8 @@ impl ResyncRequests {
         for id in more.rejoined_namespace_ids.iter().filter_map(|id| NamespaceId::parse(id).ok()) {
             let has_left = [at, to].into_iter().any(|member| self.members.get(&((at, member), id)) == Some(&true));
             let may_err = context.past.had(&[Disturbance::Restore, Disturbance::Forgery, Disturbance::InjectedRecord]);
-            let has_failed_over = context.here().records.get(&id).is_some_and(|it| !it.failover_history.is_empty());
-            require(has_left || has_failed_over || may_err, "a reminder goes only to a cluster that may lack writes")?;
+            let is_late = self.late_members.contains(&((at, to), id));
+            require(has_left || is_late || may_err, "a reminder goes only to a cluster that may lack writes")?;
         }
         let held = context
             .here()

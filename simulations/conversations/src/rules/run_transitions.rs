@@ -9,6 +9,7 @@ use replicator::{
     io::Transaction,
     namespace::NamespaceState,
     task::Category,
+    version::Feature,
     workflow::{
         MutableState,
         conflicts::reapplied::{ABANDONED_REASON, LOST_REASON},
@@ -184,7 +185,9 @@ fn check_retention(
     let may_notify = context.is_active(record.id) || now < close.time + Duration::from_secs(120);
     let has_notifications = old.pending_externals.needing_call().next().is_some() || old.callbacks.blocks_removal();
     let has_lost_elsewhere = close.lost && old.local.suppressed_by.is_none() && !context.is_active(record.id);
-    let is_unsettled = old.local.pending_reapplications.has_pending(&old.histories);
+    let has_no_barriers = context.here().federation.topology.withheld().contains(&Feature::CausalStability);
+    let is_unsettled =
+        has_lost_elsewhere && has_no_barriers || old.local.pending_reapplications.has_pending(&old.histories);
     let waits = may_notify && (has_notifications || is_unsettled) || old.local.outstanding.archive.is_some();
     let retained_until =
         old.local.conflict_resolved_at.map_or(close.time, |time| time.max(close.time)) + record.retention;
