@@ -4,6 +4,7 @@
 use std::{
     fs,
     path::{Path, PathBuf},
+    process::Command,
 };
 
 use serde_json::{Value, json};
@@ -59,6 +60,54 @@ async fn a_cluster_that_was_failed_over_from_stands_by() {
         let report = cli::meridian(&["replication", "report", "default", "--address", server.address(0)]).ok();
         assert!(report.contains("Cluster a returned from a backup at 2"), "{report}");
     }
+}
+
+/// The backup has a run open that both clusters have erased since.
+#[tokio::test(flavor = "multi_thread")]
+async fn an_erased_run_does_not_return_and_its_history_can_be_imported() {
+    let [mut a, mut b] = start("restored-erased");
+    begin(&a).await;
+    verify(&a);
+    let copy = copy(&mut a);
+    let request = json!({"namespace": "default", "workflowExecution": {"workflowId": "w0"}});
+    let client = Client::connect(a.address(0)).await.expect("connect");
+    let _ = client.call_with_retries("TerminateWorkflowExecution", request).await.expect("terminated");
+    verify(&a);
+    a.kill();
+    b.kill();
+    a.restart_after(5);
+    b.restart_after(5);
+    let count =
+        "import sqlite3, sys; print(*sqlite3.connect(sys.argv[1]).execute('SELECT count(*) FROM run').fetchone())";
+    wait::until_eq(&format!("{}\n", WORKFLOWS - 1).into_bytes(), || {
+        Command::new("python3")
+            .args(["-c", count])
+            .arg(b.folder().join("cluster-b.db"))
+            .output()
+            .expect("run python3")
+            .stdout
+    });
+    bring_back(&mut a, &copy);
+    let folder = a.folder().join("salvaged");
+    let save = format!("--save={}", folder.display());
+    let file = wait::until("the report to name the history", || {
+        let report =
+            cli::meridian(&["replication", "report", "default", &save, "-o", "json", "--address", a.address(0)]);
+        let listed: Value = serde_json::from_str(&report.out).unwrap_or_default();
+        listed["expired_branches"][0]["history_file"].as_str().map(|name| folder.join(name)).ok_or(report)
+    });
+    assert!(!cli::temporal(a.address(0), &["workflow", "describe", "--workflow-id=w0"]).success);
+    let _ = cli::temporal(a.address(0), &["operator", "namespace", "create", "--namespace=salvage"]).ok();
+    let _ = cli::meridian(&[
+        "import",
+        &format!("--file={}", file.display()),
+        "--namespace=salvage",
+        "--address",
+        a.address(0),
+    ])
+    .ok();
+    let history = cli::temporal(a.address(0), &["workflow", "show", "--namespace=salvage", "--workflow-id=w0"]).ok();
+    assert!(history.contains("WorkflowExecutionSignaled"), "{history}");
 }
 
 fn start(name: &str) -> [Server; 2] {
