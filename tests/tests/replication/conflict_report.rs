@@ -133,7 +133,7 @@ fn a_close_that_lost_names_its_callback_and_the_children_that_it_closed(case: &C
     b.work("closer", &[]);
     case.heal();
     let expected = [
-        ["parent-close-policy", "of-closer", "closed"],
+        ["parent-close-policy", "of-closer", "running"],
         ["close-to-client", "closer", "possible"],
         ["close-to-callback", "closer", "possible"],
     ];

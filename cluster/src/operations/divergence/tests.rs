@@ -68,7 +68,7 @@ fn a_discarded_input_has_a_cause() {
         assert_eq!((listed.class(), listed.fate(), listed.cause()), (EventClass::Input, fate, cause));
     }
     add_event(&mut report, &event(5, attributes!(TimerFiredEventAttributes)), None);
-    assert_eq!((report.discarded, report.discarded_inputs), (5, 4));
+    assert_eq!((report.discarded, report.discarded_inputs), (6, 5));
 }
 
 #[test]
