@@ -59,7 +59,7 @@ pub(crate) fn namespace(name: &str) -> Namespace {
         resumed_in: None,
         version_floor: Default::default(),
         min_next_version: Default::default(),
-        resumed_as_standby_at: None,
+        resumed_at: None,
         sync_replica: None,
         next_sync_replica: None,
         kept_until: None,

@@ -269,7 +269,7 @@ fn namespace() -> Namespace {
         resumed_in: None,
         version_floor: Default::default(),
         min_next_version: Default::default(),
-        resumed_as_standby_at: None,
+        resumed_at: None,
         sync_replica: None,
         next_sync_replica: None,
         kept_until: None,

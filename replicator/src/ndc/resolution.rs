@@ -43,6 +43,18 @@ pub enum Resolution {
     Switch(TargetBranch),
 }
 
+impl Resolution {
+    /// The stored events that must be read before anything of the run is changed.
+    #[must_use]
+    pub fn required_range(&self, run: &Run) -> Option<EventRange> {
+        match self {
+            Self::Duplicate | Self::Gap { .. } | Self::Extend { .. } => None,
+            Self::Backfill(target) => range_after_fork(run, target),
+            Self::Switch(target) => Some(rebuild_range(run, target)),
+        }
+    }
+}
+
 /// The non-current branch that receives the batches, and which of them it lacks.
 #[derive(Clone, Debug, PartialEq)]
 pub struct TargetBranch {

@@ -117,7 +117,14 @@ impl Shard {
         }
         if is_restored {
             self.sender.assume_sent_below(self.storage.next_task_id());
-            self.recoveries.begin_recovery(now, &mut self.receiver, &self.meta, &mut self.storage, &mut self.timers);
+            self.recoveries.begin_recovery(
+                now,
+                &self.sender,
+                &mut self.receiver,
+                &self.meta,
+                &mut self.storage,
+                &mut self.timers,
+            );
         }
         // If no other owner came between two ranges, the queues are as this one left them.
         if self.exhausted_range.take().is_some_and(|before| before.next(false) == range) && !is_restored {

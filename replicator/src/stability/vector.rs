@@ -41,6 +41,16 @@ impl VersionVector {
         })
     }
 
+    /// Whether this vector comes from a later round than another. Of two vectors, at most one is ahead.
+    #[must_use]
+    pub fn is_ahead_of(&self, other: &Self) -> bool {
+        let common = self.0.iter().filter_map(|(writer, own)| Some(own.below.cmp(&other.0.get(writer)?.below)));
+        match (common.clone().min(), common.max()) {
+            (Some(least), Some(most)) => least.is_ge() && most.is_gt(),
+            _ => other.0.is_empty() && !self.0.is_empty(),
+        }
+    }
+
     /// Records that the shard has had a writer's events up to a version and below a task id.
     pub fn advance(
         &mut self,

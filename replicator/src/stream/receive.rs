@@ -476,6 +476,10 @@ fn receive_history(draft: &mut Draft<'_>, id: RunId, history: &IncomingHistory) 
     if let Some(outcome) = check_predecessor_closed(draft, id, RunClock::after_batch(last)) {
         return Ok(outcome);
     }
+    if let Some(range) = resolution.required_range(&draft.runs[&id]).filter(|it| !draft.loaded_ranges.contains_key(it))
+    {
+        return Ok(ReceiveOutcome::NeedsEvents(range));
+    }
     apply_resolution(draft, id, history, &resolution, last, new_run)
 }
 
@@ -523,7 +527,7 @@ fn receive_new_run(
     Ok(ReceiveOutcome::Applied { digest_differs, conflict: None, lost: LostHistory::default() })
 }
 
-/// Apply events to the branch that the resolution selected.
+/// Apply events to the branch that the resolution selected. Its required range must be loaded.
 fn apply_resolution(
     draft: &mut Draft<'_>,
     id: RunId,
@@ -560,9 +564,6 @@ fn apply_resolution(
             digest_differs = digest_mismatch(draft, id, history.digest);
         }
         Resolution::Backfill(target) => {
-            if let Some(tail) = resolution::range_after_fork(run, target).filter(|tail| !read.contains_key(tail)) {
-                return Ok(ReceiveOutcome::NeedsEvents(tail));
-            }
             // Create the new run first, while the current run is unchanged.
             create_new_run(draft, id, new_run)?;
             if let Some(new) = new_run {
@@ -575,9 +576,7 @@ fn apply_resolution(
         }
         Resolution::Switch(target) => {
             let base = resolution::rebuild_range(run, target);
-            if !read.contains_key(&base) {
-                return Ok(ReceiveOutcome::NeedsEvents(base));
-            }
+
             let old = run.state.histories.current().versions.clone();
             let old_size = run.state.local.history_size;
             let is_followed = placement::is_followed_by_local_run(&run.state, current_start, draft.topology);

@@ -55,6 +55,8 @@ pub struct Source {
     pub is_recorded_as_closed: bool,
     /// Whether the peer is missing deleted tasks and has not been resynced yet.
     pub needs_resync: bool,
+    /// Whether it has missed any since this host acquired the shard.
+    pub has_announced_gap: bool,
     /// The shard's next task id when it last resynced a run to the peer; zero if it has not.
     pub last_resync: TaskId,
     /// The first task that the peer has quarantined; zero if there is none.
@@ -100,6 +102,7 @@ impl Source {
             next_task_at_close: TaskId(0),
             is_recorded_as_closed: false,
             needs_resync: false,
+            has_announced_gap: false,
             last_resync: TaskId(0),
             first_quarantined: TaskId(0),
             quarantined_namespaces: None,
@@ -138,7 +141,7 @@ impl Source {
 
     /// Skip the deleted tasks up to and including `last`, and wait for the peer to acknowledge the gap.
     pub fn skip_gap(&mut self, last: TaskId) {
-        self.needs_resync = true;
+        (self.needs_resync, self.has_announced_gap) = (true, true);
         self.next_task_at_close = self.next_task_at_close.max(self.lanes.scanned());
         self.unacked.insert(last, 0);
         self.sent = last;

@@ -29,11 +29,16 @@ pub(super) struct ClosedStaysClosed {
     removed: BTreeMap<RunKey, BTreeMap<usize, VersionHistoryItem>>,
     /// The runs that a caller has deleted. The deleting cluster may not know that others continue them.
     deleted: BTreeSet<RunId>,
-
+    /// The cluster that stands for Temporal. It does not tell an expiry from a deletion, and waits for nobody.
+    temporal: Option<usize>,
     is_caught_up: bool,
 }
 
 impl ClosedStaysClosed {
+    pub(super) fn new(temporal: Option<usize>) -> Self {
+        Self { temporal, ..Self::default() }
+    }
+
     /// Fails if one of the clusters that `by` selects has closed and removed the run.
     fn check(&self, run: &RunKey, by: impl Fn(usize) -> bool, what: &str) -> Result<(), Finding> {
         match self.removed.get(run).into_iter().flatten().find(|(cluster, _)| by(**cluster)) {
@@ -102,6 +107,7 @@ impl Checker for ClosedStaysClosed {
                     }
                 }
                 for run in transaction.removed() {
+                    self.deleted.extend((self.temporal == Some(*cluster)).then_some(run.run));
                     let key = (*cluster, run.clone());
                     self.open.remove(&key);
                     let Some(end) = self.ended.remove(&key) else { continue };

@@ -25,8 +25,10 @@ enum Write {
     Run(RunId),
     /// A signal, an update or an attached start, by its caller's id.
     Request(String),
-    /// The completion of the task that this event has scheduled.
-    Completion(RunId, EventId),
+    /// The completion of the workflow task that this event has scheduled.
+    WorkflowTask(RunId, EventId),
+    /// The same for an activity.
+    Activity(RunId, EventId),
     Termination,
 }
 
@@ -49,9 +51,8 @@ impl LostWrites {
             Fact::Attached { request_id, .. }
             | Fact::Signaled { request_id, .. }
             | Fact::Updated { request_id, .. } => Write::Request(request_id.clone()),
-            Fact::WorkflowTaskCompleted { run, scheduled } | Fact::ActivityCompleted { run, scheduled } => {
-                Write::Completion(run.run, *scheduled)
-            }
+            Fact::WorkflowTaskCompleted { run, scheduled } => Write::WorkflowTask(run.run, *scheduled),
+            Fact::ActivityCompleted { run, scheduled } => Write::Activity(run.run, *scheduled),
             Fact::Terminated { .. } => Write::Termination,
         };
         self.lost.contains(&(fact.workflow().clone(), write))
@@ -79,11 +80,13 @@ fn write_of(run: RunId, event: &HistoryEvent) -> Option<Write> {
         Attributes::WorkflowExecutionOptionsUpdatedEventAttributes(it) => {
             Write::Request(it.attached_request_id.clone())
         }
-        Attributes::WorkflowTaskCompletedEventAttributes(it) => Write::Completion(run, EventId(it.scheduled_event_id)),
-        Attributes::ActivityTaskCompletedEventAttributes(it) => Write::Completion(run, EventId(it.scheduled_event_id)),
+        Attributes::WorkflowTaskCompletedEventAttributes(it) => {
+            Write::WorkflowTask(run, EventId(it.scheduled_event_id))
+        }
+        Attributes::ActivityTaskCompletedEventAttributes(it) => Write::Activity(run, EventId(it.scheduled_event_id)),
         // A standalone activity is the second event of its run, and ends with it.
         Attributes::WorkflowExecutionCompletedEventAttributes(it) if it.workflow_task_completed_event_id <= 0 => {
-            Write::Completion(run, EventId(2))
+            Write::Activity(run, EventId(2))
         }
         Attributes::WorkflowExecutionTerminatedEventAttributes(_) => Write::Termination,
         other => Write::Request(delivered_update_id(other)?.into()),

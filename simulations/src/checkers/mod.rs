@@ -463,7 +463,7 @@ impl Checkers {
             Box::new(peer_signals_delivered::PeerSignalsDelivered::default()),
             Box::new(signals_stay_ordered::SignalsStayOrdered::default()),
             Box::new(side_effects_match_history::SideEffectsMatchHistory::default()),
-            Box::new(closed_stays_closed::ClosedStaysClosed::default()),
+            Box::new(closed_stays_closed::ClosedStaysClosed::new(plan.temporal.map(|it| it.cluster))),
             Box::new(erased_when_stable::ErasedWhenStable::new(plan)),
             Box::new(cron_repeats::CronRepeats),
             Box::new(schedule_acts_once::ScheduleActsOnce),

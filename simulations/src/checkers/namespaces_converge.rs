@@ -45,7 +45,7 @@ pub(crate) fn replicated_part(namespace: &Namespace) -> Namespace {
         resumed_in: None,
         version_floor: Default::default(),
         min_next_version: Default::default(),
-        resumed_as_standby_at: None,
+        resumed_at: None,
         sync_replica: None,
         kept_until: None,
         ..namespace.clone()

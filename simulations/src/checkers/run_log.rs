@@ -33,8 +33,6 @@ pub(super) struct RunLog {
     pub(super) deleted: BTreeSet<WorkflowKey>,
     /// The namespaces that an operator has removed.
     pub(super) removed_namespaces: BTreeSet<NamespaceId>,
-    /// The clusters that were restored from a backup.
-    pub(super) restored: BTreeSet<usize>,
     /// Workflows of which a restore erased data that no other cluster had.
     pub(super) lost: BTreeSet<WorkflowKey>,
 }
@@ -60,6 +58,8 @@ pub(super) struct RunEntry {
 #[derive(Clone)]
 pub(super) struct Replica {
     pub(super) cluster: usize,
+    /// Whether the cluster was restored after it had erased this copy.
+    pub(super) is_store_lost: bool,
     pub(super) state: Arc<MutableState>,
     /// In the order of the state's histories.
     pub(super) branches: Vec<Branch>,
@@ -81,7 +81,7 @@ impl Replica {
                 .cloned()
                 .collect(),
         });
-        Self { cluster, branches: branches.collect(), state }
+        Self { cluster, is_store_lost: false, branches: branches.collect(), state }
     }
 
     pub(super) fn current_branch(&self) -> &Branch {
@@ -106,7 +106,7 @@ impl RunLog {
                 }
             }
             Observation::Restored { cluster, runs, store, lost } => {
-                self.restored.insert(cluster);
+                self.removed.iter_mut().for_each(|replica| replica.is_store_lost |= replica.cluster == cluster);
                 self.lost.extend(lost.iter().cloned());
                 self.current.values_mut().for_each(|by_cluster| drop(by_cluster.remove(&cluster)));
                 self.note_current(cluster, runs, store);

@@ -72,19 +72,24 @@ pub(super) fn collect<'a>(world: &QuiescentWorld<'_>, log: &'a RunLog) -> Result
             states.max_by_key(|state| RunClock::from_state(state)).map(|state| state.run.run)
         };
         let current = world.stores.iter().find_map(|store| store.current(key)).or_else(latest);
-        workflow.surviving = workflow.trace_back(current);
+        // A store that was lost may have had a branch with a higher version.
+        let copies =
+            log.current.get(key).into_iter().flat_map(BTreeMap::values).filter(|it| Some(it.run.run) == current);
+        let last =
+            copies.max_by_key(|state| RunClock::from_state(state)).map(|it| it.histories.current().versions.last());
+        workflow.surviving = workflow.trace_back(current.map(|run| (run, last)));
     }
     Ok(workflows)
 }
 
 impl Workflow<'_> {
     /// Skips runs that a restore has erased.
-    fn trace_back(&self, current: Option<RunId>) -> Vec<(RunId, usize)> {
+    fn trace_back(&self, current: Option<(RunId, Option<VersionHistoryItem>)>) -> Vec<(RunId, usize)> {
         let before = |(run, _): &(RunId, Option<VersionHistoryItem>)| {
             let (run, last) = self.log.runs.get(&RunKey { workflow: self.key.clone(), run: *run })?.follows?;
             Some((run, Some(last)))
         };
-        let steps = successors(current.map(|run| (run, None)), before).filter_map(|(id, last)| {
+        let steps = successors(current, before).filter_map(|(id, last)| {
             let branches = &self.runs.get(&id)?.branches;
             let index = last.and_then(|last| branches.iter().rposition(|branch| branch.versions.contains(last)));
             Some((id, index.unwrap_or(branches.len() - 1)))
@@ -214,10 +219,10 @@ impl Workflow<'_> {
         self.log.lost.contains(&self.key)
     }
 
-    /// Whether only restored clusters have had an event of a run that was erased.
+    /// Whether only lost stores have had an event of a run that was erased.
     pub(super) fn is_lost_with_store(&self, run: &Run<'_>, event: VersionHistoryItem) -> bool {
         let mut holders = run.replicas.iter().filter(|it| it.state.histories.containing(event).is_some());
-        self.has_lost_data() && run.entry.removed.is_some() && holders.all(|it| self.log.restored.contains(&it.cluster))
+        self.has_lost_data() && run.entry.removed.is_some() && holders.all(|it| it.is_store_lost)
     }
 
     /// Whether a chain started after some cluster had hidden or removed a run.

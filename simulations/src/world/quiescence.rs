@@ -176,11 +176,12 @@ impl World {
         }
         for here in &self.clusters {
             for (run, summary) in &here.runs {
-                // A deleted run that comes back, because a cluster continued it, lacks its losing branches.
+                // A deleted run that comes back, because a cluster continued it, lacks its losing branches. Until
+                // replication has caught up, a resync may still bring them.
                 let was_deleted = || self.clients.iter().any(|client| client.deletes(&run.workflow));
                 let same = |there: &super::RunSummary| {
                     (there.last, there.phase) == (summary.last, summary.phase)
-                        && (there.branches == summary.branches || was_deleted())
+                        && (there.branches == summary.branches || self.is_caught_up && was_deleted())
                 };
                 let there = |other: &super::Cluster| other.runs.get(run).is_some_and(same);
                 if let Some(behind) = self.clusters.iter().position(|other| !there(other)) {

@@ -60,7 +60,8 @@ impl World {
 
         let here = &mut self.clusters[cluster];
         let Some(backup) = &here.backup else { return };
-        let random = Random::of(self.plan.seed, "incarnation", here.incarnation).below(1 << 32);
+        let random =
+            Random::of(self.plan.seed, "incarnation", (cluster as u64) << 32 | here.incarnation).below(1 << 32);
         here.store = backup.store.restored(random as u32);
         (here.records, here.closes) = (backup.records.clone(), backup.closes.clone());
         let others = (0..self.plan.clusters()).filter(|other| *other != cluster);

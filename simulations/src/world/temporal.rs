@@ -15,7 +15,7 @@ use replicator::{
         incoming::{parse_versions, run_key_of},
         temporal::task_for,
     },
-    version::{TemporalServer, Topology},
+    version::{Feature, TemporalServer, Topology},
     workflow::{MutableState, activities::sync_activity},
 };
 
@@ -32,6 +32,9 @@ pub(super) fn declare(plan: &Plan, cluster: usize, topology: &mut Topology) {
         let server =
             TemporalServer { version: "1.32.0".into(), visibility_store: "sqlite".into(), http_address: String::new() };
         topology.set_temporal(cluster_id(1 - cluster), server);
+    }
+    if plan.temporal.is_some_and(|it| it.cluster == cluster) {
+        topology.withhold([Feature::CausalStability].into());
     }
 }
 

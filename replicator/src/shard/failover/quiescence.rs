@@ -1,12 +1,12 @@
 //! Which peers have announced a namespace as quiesced on all their streams to this shard.
 
 use crate::{
-    ids::{ClusterId, ShardId},
+    ids::{ClusterId, ShardId, StoreIncarnation},
     io::{StreamKey, StreamRole},
     namespace::Namespace,
-    shard::{receiver::Receiver, sender::Sender},
+    shard::{metadata::Metadata, receiver::Receiver, sender::Sender},
     version::Topology,
-    workflow::transaction::draft::Quiescence,
+    workflow::{MutableState, transaction::draft::Quiescence},
 };
 
 /// The inbound streams of one shard.
@@ -29,18 +29,13 @@ impl<'a> InboundStreams<'a> {
 pub(crate) struct WorkflowStreams<'a> {
     streams: InboundStreams<'a>,
     sender: &'a Sender,
+    meta: &'a Metadata,
     is_quarantined: bool,
-    is_restored: bool,
 }
 
 impl<'a> WorkflowStreams<'a> {
-    pub(crate) fn new(
-        streams: InboundStreams<'a>,
-        sender: &'a Sender,
-        is_quarantined: bool,
-        is_restored: bool,
-    ) -> Self {
-        Self { streams, sender, is_quarantined, is_restored }
+    pub(crate) fn new(meta: &'a Metadata, receiver: &'a Receiver, sender: &'a Sender, is_quarantined: bool) -> Self {
+        Self { streams: InboundStreams::new(meta.shard, &meta.topology, receiver), sender, meta, is_quarantined }
     }
 }
 
@@ -61,14 +56,25 @@ impl Quiescence for WorkflowStreams<'_> {
     }
 
     fn is_restored(&self) -> bool {
-        self.is_restored
+        self.meta.store_incarnation.is_some_and(|incarnation| incarnation != StoreIncarnation::FIRST)
+    }
+
+    fn has_caught_up_with(&self, peer: ClusterId, state: &MutableState) -> bool {
+        let closed_at = state.execution.close().map(|close| close.time);
+        let mut contacts = self.streams.receiver.targets().filter(|it| it.key.cluster == peer).map(|it| it.contact());
+        !self.is_quarantined
+            && self.is_connected(peer)
+            && contacts.all(|it| closed_at <= Some(it.last_contact) && it.behind_since.is_none())
+            && self.sender.has_received(peer, &state.run.workflow, state.local.close_replication_task_id, self.meta)
     }
 
     fn are_former_members_quiesced(&self, namespace: &Namespace) -> bool {
         let is_member = |cluster: &ClusterId| namespace.peers(self.streams.topology).any(|peer| peer == *cluster);
-        self.sender
-            .known_members(namespace.id)
-            .all(|cluster| is_member(&cluster) || self.is_quiesced(cluster, namespace))
+        // Nobody requests a resync from a former member, so what it has dropped stays missing.
+        let has_sent_all = |cluster| {
+            self.is_quiesced(cluster, namespace) && self.streams.receiver.losses().backlog_dropped(cluster).is_none()
+        };
+        self.sender.known_members(namespace.id).all(|cluster| is_member(&cluster) || has_sent_all(cluster))
     }
 }
 

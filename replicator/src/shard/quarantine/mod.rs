@@ -162,7 +162,14 @@ impl Quarantine {
             .unwrap_or_default()
     }
 
-    /// Whether the run has quarantined tasks, so that its later tasks must wait.
+    /// Whether a cluster's tasks of a run must wait, because an earlier one of that cluster is quarantined. Another
+    /// cluster's tasks may bring what that one lacks.
+    pub(crate) fn blocks(&self, run: &RunKey, from: ClusterId) -> bool {
+        self.runs.get(run).is_some_and(|entry| entry.tasks.values().any(|task| task.cluster == from))
+            || self.unwritten.get(run).is_some_and(|tasks| tasks.iter().any(|task| task.stream.cluster == from))
+    }
+
+    /// Whether the run has quarantined tasks.
     pub(crate) fn contains_run(&self, run: &RunKey) -> bool {
         self.runs.contains_key(run) || self.unwritten.contains_key(run)
     }

@@ -41,7 +41,8 @@ impl Receiver {
                 for stream in self.resync_sources(namespace, meta) {
                     self.resyncs.start(stream, namespace.id);
                 }
-            } else if self.resyncs.forget(namespace.id) {
+            } else if (!is_recovering(namespace.id) || meta.has_left(namespace.id)) && self.resyncs.forget(namespace.id)
+            {
                 timers.set(Timer::Record, now);
             }
         }

@@ -16,9 +16,9 @@
 //!    event's id and version;
 //! 4. then makes every peer request a resync, because some peers may have more of this cluster's writes than others.
 //!
-//! A cluster that is permanently gone sends nothing. The shard does not wait for a cluster that an operator has removed
-//! from the namespace or disconnected. If this cluster itself is removed, or was no member at the time of the backup, it
-//! writes no events until it has rejoined and recovered.
+//! A cluster that is permanently gone sends nothing. The shard waits only briefly for one that an operator has removed from
+//! the namespace, and not at all for a disconnected one. If this cluster itself is removed, or was no member at the time of
+//! the backup, it writes no events until it has rejoined and recovered.
 
 use alloc::{collections::BTreeSet, vec::Vec};
 use core::time::Duration;
@@ -44,13 +44,21 @@ impl Recoveries {
     pub(in crate::shard) fn begin_recovery(
         &mut self,
         now: Timestamp,
+        sender: &Sender,
         receiver: &mut Receiver,
         meta: &Metadata,
         storage: &mut Storage,
         timers: &mut Timers,
     ) {
-        let known: Vec<NamespaceId> = meta.namespaces.keys().copied().collect();
-        known.into_iter().for_each(|id| self.recover_namespace(now, id, receiver, meta, timers));
+        for namespace in meta.namespaces.values() {
+            let id = namespace.id;
+            self.recover_namespace(now, id, receiver, meta, timers);
+            // The members of the backup may have left since, with writes that no other cluster has.
+            for cluster in sender.recorded_members(id).filter(|_| namespace.is_on(meta.topology.current())) {
+                self.running.entry(id).or_default().unrequested.insert(cluster);
+                receiver.reset_resync(id);
+            }
+        }
         storage.report(Report::Restored { namespaces: self.running.len() });
     }
 
@@ -143,7 +151,7 @@ impl Recoveries {
             let Some(namespace) = meta.namespaces.get(id) else { continue };
             recovery.unrequested.retain(|cluster| {
                 let is_member = meta.topology.name_of(*cluster).is_some_and(|name| namespace.is_on(name));
-                if !is_member || meta.topology.is_temporal(*cluster) {
+                if !is_member && former_members_deadline(now, meta).is_none() || meta.topology.is_temporal(*cluster) {
                     return false;
                 }
                 let streams: Vec<StreamKey> = (meta.topology.overlapping_shards(meta.shard, *cluster))
@@ -172,6 +180,22 @@ impl Recoveries {
             name.is_some_and(|name| meta.namespaces.get(&id).is_none_or(|known| known.is_on(name)))
         };
         recovery.unrequested.iter().copied().chain(pending).filter(is_connected_member).collect()
+    }
+
+    /// Until when the recovery of a namespace still waits for a cluster that has left it.
+    pub(in crate::shard) fn awaits_former_members_until(
+        &self,
+        now: Timestamp,
+        id: NamespaceId,
+        receiver: &Receiver,
+        meta: &Metadata,
+    ) -> Option<Timestamp> {
+        let is_awaited = |stream: StreamKey| {
+            !meta.is_member(stream.cluster, id)
+                && meta.topology.name_of(stream.cluster).is_some_and(|name| meta.topology.is_connected(name))
+        };
+        let deadline = former_members_deadline(now, meta).filter(|_| self.is_recovering(id) && !meta.has_left(id))?;
+        receiver.resyncs().pending_streams(id).any(is_awaited).then_some(deadline)
     }
 
     /// The namespaces that are waiting for a resync from the peer.
@@ -226,5 +250,11 @@ impl Recoveries {
     }
 }
 
+fn former_members_deadline(now: Timestamp, meta: &Metadata) -> Option<Timestamp> {
+    Some(meta.restore?.time + FORMER_MEMBER_TIMEOUT).filter(|deadline| now < *deadline)
+}
+
+/// How long after its start a restored shard waits for clusters that have left a namespace. They may be gone permanently.
+const FORMER_MEMBER_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a recovering namespace waits for quarantined tasks.
 const QUARANTINE_TIMEOUT: Duration = Duration::from_secs(10);

@@ -38,12 +38,21 @@ use crate::{
 
 impl Recoveries {
     /// Notes what a peer says of itself in the last page of its resync.
-    pub(in crate::shard) fn on_resynced(&mut self, peer: StreamKey, page: ResyncProgress, meta: &Metadata) {
+    pub(in crate::shard) fn on_resynced(
+        &mut self,
+        peer: StreamKey,
+        page: ResyncProgress,
+        own: Option<&VersionVector>,
+        meta: &Metadata,
+    ) {
         let Some(recovery) = self.running.get_mut(&page.namespace) else { return };
         if page.intact_since.zip(meta.restore).is_some_and(|(since, restore)| since <= restore.backup_time) {
             recovery.intact_peers.insert(peer);
         }
-        if page.vector != VersionVector::default() {
+        // A peer that is recovering too responds only afterwards, so of two such clusters only one may ask the other. That is
+        // the one with the older backup: the other has the close of every run that was erased before it.
+        let empty = VersionVector::default();
+        if page.vector.is_ahead_of(own.filter(|_| page.intact_since.is_none()).unwrap_or(&empty)) {
             recovery.peer_vectors.insert(peer, page.vector);
         }
     }
@@ -62,7 +71,7 @@ impl Recoveries {
         let (Some(recovery), Some(restore)) = (self.running.get(&id), meta.restore) else {
             return (true, None);
         };
-        if meta.namespaces.get(&id).is_some_and(Namespace::is_removed) {
+        if meta.has_left(id) || meta.namespaces.get(&id).is_some_and(Namespace::is_removed) {
             return (true, None);
         }
         if recovery.sweep.is_none() {
@@ -168,26 +177,35 @@ impl Recoveries {
     /// A connected peer shard that has certainly had the run, and has lost nothing.
     fn peer_that_had(&self, state: &MutableState, sender: &Sender, meta: &Metadata) -> Option<StreamKey> {
         let (workflow, starter) = (&state.run.workflow, meta.topology.owner(RunClock::at_start(state).version)?);
-        let is_member = |peer: &StreamKey| {
-            meta.topology.name_of(peer.cluster).is_some_and(|name| meta.topology.is_connected(name))
-                && meta.is_member(peer.cluster, workflow.namespace)
-        };
+        let is_connected =
+            |peer: &StreamKey| meta.topology.name_of(peer.cluster).is_some_and(|name| meta.topology.is_connected(name));
+        let is_member = |peer: &StreamKey| is_connected(peer) && meta.is_member(peer.cluster, workflow.namespace);
         let vectors = self.running.get(&workflow.namespace)?.peer_vectors.iter();
         let covering = vectors.filter(|(_, vector)| vector.covers(&meta.topology, workflow, state.start_clock()));
         let is_owner = |peer: &StreamKey| meta.topology.is_stream_for(workflow, peer.cluster, peer.cluster, peer.shard);
-        if let Some(peer) = covering.map(|(peer, _)| *peer).filter(is_owner).find(is_member) {
+        if let Some(peer) =
+            covering.map(|(peer, _)| *peer).filter(is_owner).filter(is_connected).min_by_key(|peer| !is_member(peer))
+        {
             return Some(peer);
         }
         // A run that this cluster started later came back from one peer, and the others may never have had it.
         let is_in_backup = match state.local.first_write_task_id {
             // A run that has won over another no longer records its first write.
-            TaskId(0) => state.execution.start.time < meta.restore?.backup_time,
+            TaskId(0) => {
+                state.lineage.reset_that_created(state.run.run).map_or(state.execution.start.time, |reset| reset.time)
+                    < meta.restore?.backup_time
+            }
             first_write => first_write < meta.restore?.backup_end,
         };
         let is_own = starter == meta.topology.current_id() && is_in_backup;
         let last_writer = meta.topology.owner(state.last_write_version())?;
         let has_had = |peer: &StreamKey| match last_writer == meta.topology.current_id() {
-            true => peer.cluster == starter || is_own && has_applied_backup(sender, meta, *peer, workflow.namespace),
+            true => {
+                peer.cluster == starter
+                    || is_own
+                        && !sender.has_announced_gap(peer.cluster)
+                        && has_applied_backup(sender, meta, *peer, workflow.namespace)
+            }
             false => peer.cluster == last_writer,
         };
         let intact = self.running.get(&workflow.namespace)?.intact_peers.iter().copied();

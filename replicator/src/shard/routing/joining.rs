@@ -44,7 +44,11 @@ impl Shard {
         if !self.meta.is_record_loaded {
             return;
         }
-        ids.iter().for_each(|id| self.receiver.cancel_resyncs_from_departed(now, *id, &self.meta, &mut self.timers));
+        for &id in ids {
+            if self.recoveries.awaits_former_members_until(now, id, &self.receiver, &self.meta).is_none() {
+                self.receiver.cancel_resyncs_from_departed(now, id, &self.meta, &mut self.timers);
+            }
+        }
         for id in self.recoveries.restart_interrupted(now, &mut self.receiver, &self.meta, &mut self.timers) {
             self.flush_buffers(now, id);
         }
@@ -83,7 +87,7 @@ impl Shard {
         for page in pages {
             let namespace = page.namespace;
             if self.receiver.on_page(now, key, page.clone(), &self.meta, &mut self.timers) {
-                self.recoveries.on_resynced(key, page, &self.meta);
+                self.recoveries.on_resynced(key, page, self.stability.vector(namespace), &self.meta);
                 self.on_resync_complete(now, key, namespace);
                 if self.receiver.losses().restored(key.cluster).is_some() {
                     self.schedule_recheck(now, namespace);
@@ -120,7 +124,9 @@ impl Shard {
         }
         let (mut finished, mut next_due) = (Vec::new(), None);
         for id in self.recoveries.namespaces() {
-            if self.recoveries.awaited_clusters(id, &self.receiver, &self.meta).is_empty() {
+            if let Some(due) = self.recoveries.awaits_former_members_until(now, id, &self.receiver, &self.meta) {
+                next_due = next_due.into_iter().chain([due]).min();
+            } else if self.recoveries.awaited_clusters(id, &self.receiver, &self.meta).is_empty() {
                 let (is_finished, due) = self.recoveries.advance_recovery(
                     now,
                     id,
@@ -143,6 +149,8 @@ impl Shard {
             self.advance_resyncs();
         }
         for id in finished {
+            self.receiver.cancel_resyncs_from_departed(now, id, &self.meta, &mut self.timers);
+            self.receiver.start_resyncs(now, &[id], &|_| false, &self.meta, &mut self.timers);
             self.timers.set(Timer::Record, now);
             self.storage.report(Report::Recovered { namespace: id });
             self.reprocess_tasks(now, [id]);

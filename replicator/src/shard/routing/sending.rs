@@ -76,7 +76,7 @@ impl Shard {
     }
 
     fn send_to_peer(&mut self, now: Timestamp, key: StreamKey) {
-        let is_recovering = |id| self.recoveries.is_recovering(id);
+        let is_recovering = |id| self.recoveries.may_lack_own_events(id);
         let flags = FrameFlags::new(self.failover.is_urgent(), &is_recovering);
         if self.sender.send(now, key, (&flags, &mut self.tombstones), &self.meta, &mut self.storage, &mut self.timers) {
             self.advance_resync(key);
@@ -151,7 +151,7 @@ impl Shard {
             return;
         }
         if let Some((next, is_restored)) =
-            self.sender.next_scan(key, &|id| self.recoveries.is_recovering(id), &self.meta)
+            self.sender.next_scan(key, &|id| self.recoveries.may_lack_own_events(id), &self.meta)
         {
             // A cluster that lost its store also gets its own writes back. So wait until everything that it has sent is
             // durable here.

@@ -105,6 +105,16 @@ impl Sender {
         &self.peer_features
     }
 
+    /// The other clusters that were members of a namespace when this shard last recorded them.
+    pub(crate) fn recorded_members(&self, id: NamespaceId) -> impl Iterator<Item = ClusterId> + '_ {
+        self.known_members(id).filter(move |cluster| !self.memberships.needs_resync(*cluster, id))
+    }
+
+    /// Whether a cluster was told that tasks were dropped which it lacks.
+    pub(crate) fn has_announced_gap(&self, cluster: ClusterId) -> bool {
+        self.sources.values().any(|source| source.key.cluster == cluster && source.has_announced_gap)
+    }
+
     /// The other clusters that are members of a namespace, or have been.
     pub(crate) fn known_members(&self, id: NamespaceId) -> impl Iterator<Item = ClusterId> + '_ {
         self.memberships.of_namespace(id).map(|(cluster, _)| cluster)

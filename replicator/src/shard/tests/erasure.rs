@@ -123,3 +123,21 @@ fn a_vector_proves_an_erasure_although_its_store_was_restored_too() {
     }
     assert!(!world.has(A, run) && !world.has(B, run));
 }
+
+#[test]
+fn two_restored_clusters_do_not_wait_for_each_other_to_ask_about_an_open_run() {
+    let mut world = streaming_world(2);
+    let erased = world.start(A, 0);
+    world.terminate(A);
+    let open = world.start(A, 0);
+    exchange(&mut world);
+    world.delete(A, Some(erased));
+    pass_days(&mut world, 1);
+    let backups = [A, B].map(|cluster| world.back_up(cluster));
+    world.restore(A, &backups[A]);
+    world.restore(B, &backups[B]);
+    reconnect(&mut world, A);
+    resume_namespace(&mut world, A, &backups[A]);
+    world.stabilize();
+    assert!([A, B].iter().all(|it| !world.clusters[*it].shard.is_recovering() && world.has(*it, open)));
+}

@@ -239,6 +239,8 @@ fn a_cluster_whose_only_peer_is_gone_resumes_when_the_peer_is_removed() {
     world.restart_before_load(A);
     assert_eq!(refusal(&mut world), RECOVERING);
     let resumed = resume_namespace(&mut world, A, &(backup.0, alone));
+    assert_eq!(refusal(&mut world), RECOVERING, "the peer may still respond");
+    world.tick(10_000);
     world.signal(A, "two");
     assert!(recovered(&world, A));
     world.restart(A);
@@ -246,9 +248,21 @@ fn a_cluster_whose_only_peer_is_gone_resumes_when_the_peer_is_removed() {
     world.signal(A, "three");
 }
 
+#[test]
+fn a_cluster_that_has_left_since_the_backup_returns_what_only_it_has() {
+    let (mut world, run, (store, namespace)) = with_stale_backup(2, A);
+    let backup = (store, Namespace { clusters: ["a".into()].into(), config_version: 1, ..namespace });
+    world.restore(A, &backup);
+    resume_namespace(&mut world, A, &backup);
+    reconnect(&mut world, A);
+    exchange(&mut world);
+    assert!(recovered(&world, A));
+    assert_eq!(world.signals(A, run), "one");
+}
+
 /// One of two peers is permanently gone. The cluster still waits for the other's resync.
 #[test]
-fn a_cluster_that_left_is_not_waited_for_and_the_others_are() {
+fn a_cluster_that_left_is_waited_for_only_briefly() {
     let (mut world, run, backup) = with_stale_backup(3, A);
     world.restore(A, &backup);
     assert_eq!(awaited(&world, A), ["b", "c"]);
@@ -260,6 +274,7 @@ fn a_cluster_that_left_is_not_waited_for_and_the_others_are() {
     reconnect(&mut world, A);
     cut(&mut world, C);
     exchange(&mut world);
+    world.tick(10_000);
     world.signal(A, "two");
     exchange(&mut world);
     assert_eq!((world.signals(A, run), world.signals(B, run)), ("one two".into(), "one two".into()));

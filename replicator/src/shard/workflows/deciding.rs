@@ -205,6 +205,7 @@ impl Turn {
         {
             return self.finish_incoming(inbound);
         }
+        let from = inbound.stream.cluster;
         let facts = AdmissionFacts {
             was_skipped: context.quarantine.was_removed(&inbound.origin),
             is_redelivered: context.receiver.is_redelivered(&inbound)
@@ -213,10 +214,14 @@ impl Turn {
             own_version: version_of_expired_runs(draft, &inbound.incoming, context.existed_since)
                 .filter(|_| !matches!(inbound.origin, InboundOrigin::Requested(_))),
             tombstones: context.tombstones,
-            is_from_temporal: draft.topology.is_temporal(inbound.stream.cluster),
+            is_from_temporal: draft.topology.is_temporal(from),
             blocker: &|run| match blocking_fetch(fetching, run) {
                 Some(fetched) => Some(Blocker::Fetch(fetched)),
-                None => context.quarantine.contains_run(run).then_some(Blocker::Quarantine),
+                // Any cluster's task may bring a removed run back.
+                None if context.tombstones.removal(run).is_some() => {
+                    context.quarantine.contains_run(run).then_some(Blocker::Quarantine)
+                }
+                None => context.quarantine.blocks(run, from).then_some(Blocker::Quarantine),
             },
         };
         if !facts.is_redelivered {
@@ -293,14 +298,14 @@ impl Turn {
     fn note_expired_branch(&mut self, draft: &Draft<'_>, incoming: &Incoming, tombstones: &Tombstones) {
         let run = &incoming.run;
         let stored = draft.runs.get(&run.run).map(|run| &run.state);
+        let local_version =
+            stored.map(|it| it.last_write_version()).or_else(|| Some(tombstones.removal(run)?.last().version));
         let remote = match &incoming.kind {
             IncomingKind::Deletion { removal: Some(removal), .. } if removal.is_expired => &removal.versions,
             // Temporal does not say why it has removed a run.
             IncomingKind::Deletion { removal: Some(removal), .. }
                 if draft.topology.is_of_temporal(removal.last().version)
-                    && stored.is_some_and(|it| {
-                        draft.topology.owner(it.last_write_version()) == Some(draft.topology.current_id())
-                    }) =>
+                    && local_version.is_some_and(|version| draft.topology.is_mine(version)) =>
             {
                 &removal.versions
             }
@@ -547,7 +552,7 @@ impl Turn {
         match reapplication::reapply(draft, task.run.run, self.may_wait_for_writer) {
             ReapplyOutcome::NothingPending => {
                 let is_active = draft.require_active_for(task.run.run).is_ok();
-                let run = draft.runs.get_mut(&task.run.run).filter(|_| is_active);
+                let run = draft.runs.get_mut(&task.run.run).filter(|run| is_active && !run.state.execution.is_zombie());
                 if let Some(run) = run.filter(|run| run.state.local.outstanding.reapply == Some(task.key)) {
                     run.changes.changed = true;
                 }

@@ -174,7 +174,7 @@ impl Shard {
         let is_retried = is_streamed(first)
             || has_streamed && !self.quarantine.contains_workflow(workflow)
             || self.quarantine.recent_runs(workflow).contains(&run);
-        // A removal is never quarantined. A restored peer responds only after its resync, which is waiting for this task.
+        // A removal does not wait for that. A restored peer responds only after its resync, which is waiting for this task.
         is_retried
             && !first.incoming.is_deletion()
             && !self.sender.is_restored_peer_waiting(first.stream.cluster, workflow.namespace)
@@ -224,16 +224,23 @@ impl Shard {
     }
 
     /// Rejects a task that cannot currently be applied, and quarantines it. An activity's state is dropped instead,
-    /// unless a retry can succeed: events record how the activity ends.
+    /// unless a retry can succeed: events record how the activity ends. So is a removal.
     pub(super) fn reject_inbound(&mut self, now: Timestamp, mut inbound: InboundTask, reason: String) {
         // Temporal takes an acknowledgement for proof that a task is applied, and sends nothing again.
-        let is_retried = self.meta.topology.is_temporal(inbound.stream.cluster) || reason.starts_with(FETCH_FAILED);
+        let is_retried = match inbound.incoming.kind {
+            IncomingKind::Deletion { .. } => reason.starts_with(BRANCH_UNREADABLE),
+            _ => self.meta.topology.is_temporal(inbound.stream.cluster) || reason.starts_with(FETCH_FAILED),
+        };
         match (&inbound.incoming.kind, &inbound.origin) {
             (_, InboundOrigin::Requested(id)) => self.storage.fail_request(*id, Failure::FailedPrecondition(reason)),
-            (IncomingKind::Activity { .. }, InboundOrigin::Streamed(_)) if is_retried => {
+            (IncomingKind::Activity { .. } | IncomingKind::Deletion { .. }, InboundOrigin::Streamed(_))
+                if is_retried =>
+            {
                 self.quarantine_inbound(now, inbound, reason);
             }
-            (IncomingKind::Activity { .. }, InboundOrigin::Quarantined(key)) if is_retried => {
+            (IncomingKind::Activity { .. } | IncomingKind::Deletion { .. }, InboundOrigin::Quarantined(key))
+                if is_retried =>
+            {
                 self.quarantine.set_reason(*key, reason);
             }
             (
@@ -323,6 +330,8 @@ const FETCH_FAILED: &str = "the events before it cannot be fetched";
 /// The same if the peer has the run, but not that branch of it.
 const EVENTS_MISSING_AT_PEER: &str = "the peer does not have the events before it";
 
+/// How the reason begins if a read of this store has failed.
+pub(super) const BRANCH_UNREADABLE: &str = "the branch that it belongs to cannot be read";
 /// Until a task is this old, the removal of its run or a third cluster's events may be in flight.
 const ORPHAN_AGE: Duration = Duration::from_secs(60);
 

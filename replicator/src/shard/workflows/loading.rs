@@ -2,7 +2,10 @@
 
 use alloc::{boxed::Box, collections::BTreeMap, string::String, vec::Vec};
 
-use super::slot::{Phase, Slot};
+use super::{
+    fetching::BRANCH_UNREADABLE,
+    slot::{Phase, Slot},
+};
 use crate::{
     ids::{RunKey, WorkflowKey},
     io::{Failure, Load, LoadId, Loaded, StoredRun},
@@ -95,7 +98,7 @@ impl Shard {
         slot.range_read = None;
         match slot.parked.pop_front() {
             Some(Work::Incoming(inbound)) => {
-                let reason = alloc::format!("the branch that it belongs to cannot be read: {problem}");
+                let reason = alloc::format!("{BRANCH_UNREADABLE}: {problem}");
                 self.reject_inbound(now, *inbound, reason);
             }
             Some(Work::Request(id, _)) => {

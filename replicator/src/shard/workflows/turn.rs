@@ -13,13 +13,13 @@ use super::{
 };
 use crate::{
     defects::{Defect, planted},
-    ids::{RunId, RunKey, StoreIncarnation, TaskId, WorkflowKey},
+    ids::{RunId, RunKey, TaskId, WorkflowKey},
     io::{BacklogTask, Dispatch, Load, Output, Response, Transaction},
     routing::Routing,
     shard::{
         Shard,
         erasure::{RemovalReason, unsettled_loss},
-        failover::{InboundStreams, WorkflowStreams},
+        failover::WorkflowStreams,
         in_flight::InFlightWrite,
         sender::RunFootprint,
         timers::Timer,
@@ -96,8 +96,8 @@ impl Shard {
         let (loaded_ranges, absent) = (core::mem::take(&mut slot.loaded_ranges), core::mem::take(&mut slot.absent));
         slot.needed_run = None;
         let mut turn = Turn::new(self.failover.may_wait_for_writer(now, key), relay);
-        let is_restored = self.meta.store_incarnation.is_some_and(|incarnation| incarnation != StoreIncarnation::FIRST);
-        let streams = InboundStreams::new(self.meta.shard, &self.meta.topology, &self.receiver);
+        let peers =
+            WorkflowStreams::new(&self.meta, &self.receiver, &self.sender, self.quarantine.contains_workflow(key));
         let (deleted_clock, deleted_run) = self.tombstones.deleted_current(key).unzip();
         let mut draft = Draft {
             key,
@@ -105,7 +105,7 @@ impl Shard {
             namespaces: &self.meta.namespaces,
             topology: &self.meta.topology,
             peer_features: self.sender.peer_features(),
-            peers: &WorkflowStreams::new(streams, &self.sender, self.quarantine.contains_workflow(key), is_restored),
+            peers: &peers,
             limits: self.limits.for_namespace(&namespace.name),
             endpoints: &self.endpoints,
             routing: Routing::of(&self.routings, key.namespace),

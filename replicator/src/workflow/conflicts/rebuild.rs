@@ -69,6 +69,7 @@ impl Run {
             newest_loser: old.local.newest_loser,
             branch_checksums: old.local.branch_checksums.clone(),
             reset_run: old.local.reset_run,
+            zombie_check: old.local.zombie_check,
             survived_deletion: old.local.survived_deletion,
             first_write_task_id: old.local.first_write_task_id,
             abandoned_activities: core::mem::take(&mut state.local.abandoned_activities),

@@ -5,9 +5,10 @@ use core::time::Duration;
 
 use crate::{
     defects::{Defect, planted},
-    ids::{RunId, TaskId},
+    ids::{ClusterId, RunId, TaskId},
     stability::Horizon,
     time::Timestamp,
+    version::Feature,
     workflow::{
         MutableState,
         state::{execution::Phase, mutable_state::Hidden},
@@ -30,7 +31,8 @@ pub(super) fn expire(draft: &mut Draft<'_>, id: RunId) -> bool {
     let is_needed = draft.horizon != Horizon::Untracked
         && may_have_to_act(draft, state)
         && !draft.unsettled_runs.is_empty()
-        && !draft.unsettled_runs.contains(&id);
+        && !draft.unsettled_runs.contains(&id)
+        || may_conflict_with_temporal(draft, state);
     let run = draft.runs.get_mut(&id).expect("it was just read");
     if let Some(time) = postponed {
         run.set_retention_timer(time);
@@ -60,6 +62,23 @@ fn has_pending_work(draft: &Draft<'_>, state: &MutableState) -> bool {
     }
     may_have_to_act(draft, state) && (has_pending_calls || is_unsettled)
         || state.local.outstanding.archive.is_some() && !planted(Defect::RetentionOvertakesArchival)
+}
+
+/// Whether this cluster took a run over from Temporal, whose own branch of it may still arrive. Temporal has no barriers, so
+/// only its streams tell.
+fn may_conflict_with_temporal(draft: &Draft<'_>, state: &MutableState) -> bool {
+    let (topology, namespace) = (draft.topology, draft.namespace);
+    let has_written = |peer: &ClusterId| {
+        state.histories.current().versions.items().iter().any(|it| topology.owner(it.version) == Some(*peer))
+    };
+    let mut writers = namespace.peers(topology).filter(|peer| topology.is_temporal(*peer)).filter(has_written);
+    topology.is_mine(state.last_write_version())
+        && !topology.withheld().contains(&Feature::CausalStability)
+        && state
+            .execution
+            .close()
+            .is_some_and(|close| draft.now < close.time + namespace.retention + MAX_WAIT_FOR_TEMPORAL)
+        && writers.any(|peer| !draft.peers.has_caught_up_with(peer, state))
 }
 
 /// Whether what is pending of a closed run may fall to this cluster.
@@ -99,6 +118,7 @@ impl Run {
     /// Sets the timer of a run that has become a zombie, and clears that of any other.
     pub(in crate::workflow) fn schedule_zombie_check(&mut self, now: Timestamp) {
         let check = &mut self.state.local.zombie_check;
+        self.changes.was_zombie |= check.is_some();
         if self.state.execution.is_zombie() != check.is_some() {
             *check = check.is_none().then_some(now + ZOMBIE_CHECK_DELAY);
             self.changes.is_destabilized = true;
@@ -115,3 +135,6 @@ const STANDBY_GRACE_PERIOD: Duration = Duration::from_secs(120);
 
 /// A connected writer terminates its zombie well within this time.
 const ZOMBIE_CHECK_DELAY: Duration = Duration::from_secs(5);
+
+/// How long after its expiry a run is kept for a Temporal cluster that is away.
+const MAX_WAIT_FOR_TEMPORAL: Duration = Duration::from_secs(24 * 3600);

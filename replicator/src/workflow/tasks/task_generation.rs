@@ -67,6 +67,12 @@ impl MutableState {
         generator.diff
     }
 
+    /// Whether the run has losing events that are not settled, or events that a peer has buffered.
+    #[must_use]
+    pub fn has_inputs_to_reapply(&self) -> bool {
+        self.local.pending_reapplications.has_pending(&self.histories) || !self.local.peer_events.is_empty()
+    }
+
     /// Add every task that the run needs but lacks, for whatever reason. The cost depends on how much is pending. A run
     /// with no missing tasks is unchanged.
     pub fn regenerate(&mut self, now: Timestamp, ids: &mut TaskIds) -> TaskDiff {
@@ -281,10 +287,10 @@ impl TaskGenerator<'_> {
     }
 
     /// Inputs of losing branches, including those of a zombie, wait for the active cluster to reapply them. So do the
-    /// signals that a peer has buffered.
+    /// signals that a peer has buffered. A zombie may yet turn out to have lost, so its task keeps the workflow's other
+    /// runs from being erased.
     fn reapplication(&mut self, state: &mut MutableState) {
-        let is_pending =
-            state.local.pending_reapplications.has_pending(&state.histories) || !state.local.peer_events.is_empty();
+        let is_pending = state.has_inputs_to_reapply() || state.execution.is_zombie();
         let slot = &mut state.local.outstanding.reapply;
         let existing = *slot;
         if is_pending && existing.is_none() {

@@ -159,7 +159,7 @@ fn a_zombie_loses_its_tasks_and_a_revived_run_regains_them() {
         });
         task_summary(&cluster)
     };
-    assert_eq!(become_phase(Phase::Zombie), "diverged run@5");
+    assert_eq!(become_phase(Phase::Zombie), "diverged reapply run@5");
     assert_eq!(become_phase(Phase::Running), before);
 }
 

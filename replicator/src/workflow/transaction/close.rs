@@ -247,11 +247,7 @@ impl ClosedDraft {
         if changes.is_winner {
             state.local.first_write_task_id = TaskId(0);
         }
-        let scope = if changes.regenerate_tasks { Scope::All } else { Scope::Changed };
-        let mut diff = match changes.passive && planted(Defect::StandbyKeepsNoTasks) {
-            false => state.generate_tasks(now, scope, ids, backlogs),
-            true => TaskDiff::default(),
-        };
+        let mut diff = reconcile_tasks(state, &changes, now, ids, backlogs);
         if let Some(time) = changes.archive_at {
             diff = state.schedule_archival(time, ids, backlogs, diff);
         }
@@ -432,4 +428,24 @@ fn put_run(state: &mut MutableState, created: bool) -> RunChange {
         upserts,
         deletes: if created { Vec::new() } else { deletes },
     }
+}
+
+/// The tasks that a run gains and loses by its changes.
+fn reconcile_tasks(
+    state: &mut MutableState,
+    changes: &Changes,
+    now: Timestamp,
+    ids: &mut TaskIds,
+    backlogs: &Backlogs,
+) -> TaskDiff {
+    if changes.passive && planted(Defect::StandbyKeepsNoTasks) {
+        return TaskDiff::default();
+    }
+    // A zombie's reapplication task may have run while there was nothing to do. A new one runs at once.
+    let is_due = changes.was_zombie && state.has_inputs_to_reapply();
+    let idle_task = state.local.outstanding.reapply.take_if(|_| is_due);
+    let scope = if changes.regenerate_tasks { Scope::All } else { Scope::Changed };
+    let mut diff = state.generate_tasks(now, scope, ids, backlogs);
+    diff.completed.extend(idle_task.map(|key| (Category::Transfer, key)));
+    diff
 }

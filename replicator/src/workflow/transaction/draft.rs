@@ -118,6 +118,11 @@ pub trait Quiescence: core::fmt::Debug {
         true
     }
 
+    /// Whether the peer has received a run's close, and its own stream has caught up since.
+    fn has_caught_up_with(&self, _peer: ClusterId, _state: &MutableState) -> bool {
+        true
+    }
+
     /// Whether a peer is known to have been restored from a backup. It has quiesced without the writes that it lost.
     fn has_restored_peer(&self) -> bool {
         false
@@ -242,6 +247,8 @@ pub struct Changes {
     pub awaits_stability: bool,
     /// Whether it got a change without events that must become stable.
     pub is_destabilized: bool,
+    /// Whether the run was stored as a zombie.
+    pub was_zombie: bool,
 }
 
 /// The shard's sequence of task ids.

@@ -75,7 +75,7 @@ pub fn merge(
             Ok((new != *old).then_some(new))
         }
         ExistingNamespaces { by_id: Some(old), by_name: Some(same) } if old.id == same.id => {
-            let new = recovery::suspend_if_outdated(merge_parts(old, received, has_stamps), here);
+            let new = recovery::suspend_if_outdated(old, merge_parts(old, received, has_stamps), here);
             Ok((new != *old).then_some(new))
         }
         _ => invalid("namespace replication encountered name / UUID collision"),
@@ -220,7 +220,7 @@ fn parse(task: &NamespaceTaskAttributes) -> Result<Namespace, Refusal> {
         resumed_in: None,
         version_floor: Default::default(),
         min_next_version: FailoverVersion(task.meridian.as_ref().map_or(0, |ours| ours.min_next_version)),
-        resumed_as_standby_at: None,
+        resumed_at: None,
         sync_replica: None,
         next_sync_replica: None,
         kept_until: None,

@@ -57,8 +57,8 @@ pub struct Namespace {
     pub version_floor: FailoverVersion,
     /// A failover takes a version from this one on, because the lost store of a standby may have used lower ones.
     pub min_next_version: FailoverVersion,
-    /// When this cluster resumed as a standby after a restore. Local to this cluster.
-    pub resumed_as_standby_at: Option<Timestamp>,
+    /// When this cluster resumed after a restore, unless a quorum decided that. Local to this cluster.
+    pub resumed_at: Option<Timestamp>,
     /// The synchronous replica: the cluster that must have every write before it is acknowledged to the caller. Local
     /// to the cluster, and only used where the namespace is active.
     pub sync_replica: Option<ClusterName>,
@@ -163,7 +163,7 @@ impl Namespace {
             resumed_in: None,
             version_floor: Default::default(),
             min_next_version: Default::default(),
-            resumed_as_standby_at: None,
+            resumed_at: None,
             sync_replica: None,
             next_sync_replica: None,
             kept_until: None,

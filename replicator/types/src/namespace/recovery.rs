@@ -50,8 +50,9 @@ pub fn resume(
         (change.namespace.failover_version, change.namespace.version_floor) = (version, version);
         change.namespace.record_failover(now);
     } else {
-        (change.namespace.min_next_version, change.namespace.resumed_as_standby_at) = (version, Some(now));
+        change.namespace.min_next_version = version;
     }
+    change.namespace.resumed_at = Some(now);
     Some(change)
 }
 
@@ -61,7 +62,7 @@ pub fn resume_unchanged(old: &Namespace, store_incarnation: StoreIncarnation) ->
     let namespace = Namespace {
         resumed_in: Some(store_incarnation),
         version_floor: old.failover_version,
-        resumed_as_standby_at: None,
+        resumed_at: None,
         ..super::handover::change::release(old).namespace
     };
     // A standby also sends the record: a change that it made after the backup may have reached only some clusters.
@@ -69,17 +70,15 @@ pub fn resume_unchanged(old: &Namespace, store_incarnation: StoreIncarnation) ->
     Change { namespace, publish }
 }
 
-/// Suspends a namespace again if a failover to this cluster arrives that is older than its recovery. The lost store may
-/// have written under that version.
-pub(super) fn suspend_if_outdated(mut namespace: Namespace, here: &ClusterName) -> Namespace {
-    let failed_over_at = namespace.failover_history.last().map(|(time, _)| *time);
-    if namespace.is_active_in(here)
-        && namespace.failover_version < namespace.min_next_version
-        && failed_over_at < namespace.resumed_as_standby_at
-    {
-        namespace.resumed_in = None;
+/// Suspends a namespace again if a failover to this cluster arrives that is older than its recovery. A lost store may
+/// have written under that version. A failover that uses the recovery's minimum is newer, whatever the clocks say.
+pub(super) fn suspend_if_outdated(old: &Namespace, mut new: Namespace, here: &ClusterName) -> Namespace {
+    let failed_over_at = new.failover_history.last().map(|(time, _)| *time);
+    let is_foreign = ![old.failover_version, old.min_next_version].contains(&new.failover_version);
+    if new.is_active_in(here) && is_foreign && failed_over_at < old.resumed_at {
+        new.resumed_in = None;
     }
-    namespace
+    new
 }
 
 /// A restored cluster skips up to this many versions of its own at random.
@@ -121,8 +120,17 @@ mod tests {
         for (seconds, is_suspended) in [(8, true), (10, false)] {
             let mut late = Namespace { active: "a".into(), failover_version: FailoverVersion(21), ..standby.clone() };
             late.record_failover(at(seconds));
-            assert_eq!(suspend_if_outdated(late, &"a".into()).resumed_in.is_none(), is_suspended);
+            assert_eq!(suspend_if_outdated(&standby, late, &"a".into()).resumed_in.is_none(), is_suspended);
         }
+    }
+
+    #[test]
+    fn the_version_of_an_earlier_restore_is_not_used_again() {
+        let active =
+            resume(&global(&["a", "b"], 11), StoreIncarnation::from_number(2), at(9), &abc()).unwrap().namespace;
+        let mut earlier = Namespace { failover_version: FailoverVersion(50_011), ..active.clone() };
+        earlier.record_failover(at(5));
+        assert_eq!(suspend_if_outdated(&active, earlier, &"a".into()).resumed_in, None);
     }
 
     #[track_caller]

@@ -40,7 +40,7 @@ pub fn encode(namespace: &Namespace) -> Vec<u8> {
         failover_history: failover_history(&namespace.failover_history),
         version_floor: namespace.version_floor.0,
         min_next_version: namespace.min_next_version.0,
-        resumed_as_standby_at: namespace.resumed_as_standby_at.map(|time| time.0),
+        resumed_at: namespace.resumed_at.map(|time| time.0),
         resumed_in: namespace
             .resumed_in
             .map(|store_incarnation| store_incarnation.as_bytes().to_vec().into())
@@ -103,7 +103,7 @@ pub fn decode(bytes: &[u8]) -> Result<Namespace, Corrupt> {
         failover_history: parse_failover_history(&row.failover_history),
         version_floor: FailoverVersion(row.version_floor),
         min_next_version: FailoverVersion(row.min_next_version),
-        resumed_as_standby_at: row.resumed_as_standby_at.map(Timestamp),
+        resumed_at: row.resumed_at.map(Timestamp),
         resumed_in: row.resumed_in.as_ref().try_into().ok().map(StoreIncarnation::from_bytes),
         next_sync_replica: (!row.next_sync_replica.is_empty()).then(|| ClusterName::from(row.next_sync_replica)),
         sync_replica: (!row.partner.is_empty()).then(|| ClusterName::from(row.partner)),

@@ -89,7 +89,7 @@ pub(super) fn any_namespace() -> impl Strategy<Value = Namespace> {
             failover_history: failovers.into_iter().map(|(time, v)| (Timestamp(time), FailoverVersion(v))).collect(),
             version_floor: crate::ids::FailoverVersion(i64::from(states.1 == 1)),
             min_next_version: Default::default(),
-            resumed_as_standby_at: None,
+            resumed_at: None,
             resumed_in: (states.1 == 1).then(|| crate::ids::StoreIncarnation::from_number(2)),
             next_sync_replica: (states.1 == 1).then(|| "c".into()),
             sync_replica: (states.1 == 1).then(|| "b".into()),

@@ -121,7 +121,16 @@ fn check_refusal(context: Context<'_>, named: &Reference, completion: &Completio
     // Once all peers have quiesced, only a quarantine, a resync or a former member can still bring it.
     let is_quiesced =
         scheduled.version < record.failover_version && context.here().shard.unquiesced_peers(record.id).is_empty();
-    same("whether the handler is told to retry", is_retried, may_come && (!is_quiesced || is_retried))
+    let shard = &context.here().shard;
+    let has_all_writes = shard.quarantined().next().is_none()
+        && shard.quarantined_in_store() == 0
+        && shard.pending_resyncs().next().is_none()
+        && record.clusters.len() == context.testbed.clusters.len();
+    same(
+        "whether the handler is told to retry",
+        is_retried,
+        may_come && (!is_quiesced || !has_all_writes && is_retried),
+    )
 }
 
 /// The requests that a run has to send, each with its attempts so far.

@@ -4,6 +4,8 @@ use std::time::Duration;
 
 use proto::temporal::api::enums::v1::EventType as Kind;
 use replicator::{
+    history::event::closes_run,
+    ids::EventId,
     task::{HistoryTask, TaskKind, TimerTask, TransferTask},
     workflow::{
         MutableState,
@@ -72,7 +74,9 @@ fn is_overdue(context: Context<'_>, task: &HistoryTask) -> bool {
             // Reapplications wait for quarantined tasks and for the resync from a restored peer, for a limited time.
             TaskKind::Transfer(TransferTask::Reapply) => {
                 let is_resyncing = here.shard.pending_resyncs().any(|(pending, _)| pending == namespace);
+                let is_idle = |run: &MutableState| run.execution.is_zombie() && !run.has_inputs_to_reapply();
                 is_decided()
+                    && !here.states().any(|run| run.run == task.run && is_idle(run))
                     && (!is_resyncing || context.is_free_of(&[Disturbance::Restore], 6_000))
                     && here.shard.quarantined().next().is_none()
                     && context.is_free_of(&[Disturbance::ChannelFault], 6_000)
@@ -160,10 +164,12 @@ fn check_retained(context: Context<'_>, run: &MutableState) -> Verdict {
     let is_held = context.here().records.get(&namespace).is_none_or(|it| it.replication_state.pause().is_some());
     require(!run.local.is_deleted || is_held, "a run that was deleted is removed")?;
     let Some(close) = run.execution.close() else {
-        require(
-            tasks.archive.is_none() || 1 < run.histories.all().len(),
-            "an open run only withdraws a close that lost",
-        )?;
+        let batches =
+            run.histories.all().iter().flat_map(|it| {
+                context.here().store.events(&it.branch, EventId::FIRST, it.versions.last().event_id.next())
+            });
+        let mut ends = batches.filter_map(|batch| batch.last()?.attributes.as_ref());
+        require(tasks.archive.is_none() || ends.any(closes_run), "an open run only withdraws a close that lost")?;
         return require(tasks.retention.is_none(), "an open run is not removed");
     };
     require(run.local.sticky.is_none(), "a closed run has no sticky queue")?;
