@@ -132,7 +132,7 @@ fn check_resync_sources(context: Context<'_>) -> Verdict {
         .pending_resyncs()
         .filter(|(id, from)| here.records.contains_key(id) && !is_removed_but_linked(from.cluster));
     require(
-        resyncs.all(|(id, from)| has(id, topology.name_of(from.cluster))),
-        "it requests resyncs only from clusters that have the namespace",
+        here.shard.is_recovering() || resyncs.all(|(id, from)| has(id, topology.name_of(from.cluster))),
+        "only a recovery requests resyncs from clusters that have left the namespace",
     )
 }

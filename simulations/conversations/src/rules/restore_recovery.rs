@@ -66,7 +66,14 @@ impl Rule for RestoreRecovery {
                         .all(|other| other.records.get(&record.id).is_some_and(|it| it.clusters == record.clusters))
                 };
                 let may_end = has_had_time && here.records.values().all(|record| !waits(record) && is_known(record));
-                require(!may_end || !here.shard.is_recovering(), "it has caught up")
+                // A cluster that has left the namespace gets ten seconds to respond.
+                let has_former_source = here.shard.pending_resyncs().any(|(id, from)| {
+                    let source = here.federation.topology.name_of(from.cluster);
+                    here.records.get(&id).zip(source).is_some_and(|(record, name)| !record.is_on(name))
+                });
+                let may_wait = has_former_source
+                    && !context.is_free_of(&[Disturbance::Restore, Disturbance::ChannelFault], 10_500);
+                require(!may_end || may_wait || !here.shard.is_recovering(), "it has caught up")
             }
             _ => Ok(()),
         }
