@@ -367,7 +367,8 @@ impl QuorumWorld {
     /// A namespace that a cluster accepts may be taken over by force. So the cluster must know after any restart that
     /// it needs a lease.
     fn check_acceptance(&mut self, from: usize, packet: &proto::meridian::quorum::v1::Packet) {
-        let Some(Body::Wish(proposal)) = &packet.body else { return };
+        // A relayed proposal was checked when its author sent it.
+        let Some(Body::Wish(proposal)) = packet.body.as_ref().filter(|_| !packet.is_relayed) else { return };
         if let Some(Ok(Command { action: Action::Accept { namespace, revision, .. }, .. })) =
             proposal.order.as_ref().map(Command::try_from)
             && !self.hosts[from].has_stored_lease_requirement(namespace, revision)
@@ -499,7 +500,10 @@ impl QuorumWorld {
         self.trace.note(self.now, Place::World, "mends", None, format_args!("{fault:?}"));
         match fault {
             Fault::Crash(host, _) | Fault::Restore(host, _) => {
-                if !self.hosts[host].is_up && !self.hosts[host].is_permanently_down {
+                // A planned crash may fall into the healthy period, and is not the final one.
+                let is_final =
+                    self.hosts[host].is_permanently_down && BEGIN + self.plan.duration + HEALTHY_PERIOD <= self.now;
+                if !self.hosts[host].is_up && !is_final {
                     self.start(host);
                 }
             }
@@ -684,13 +688,21 @@ impl QuorumWorld {
             let has_lost_writes = decisions
                 .cluster(&governed.active_cluster)
                 .is_some_and(|it| decisions.has_lost_writes(governed, it.id));
-            let is_lost = has_lost_writes
+            // The same if the final sleep has taken the replica out of the in-sync set before the store died.
+            let death = BEGIN + self.plan.duration + HEALTHY_PERIOD;
+            let died_unprotected = governed.policy.is_lossless()
+                && governed
+                    .unprotected_since
+                    .zip(self.plan.store_dies)
+                    .is_some_and(|(since, later)| since <= death && death.since(since) <= later)
+                && self.hosts.iter().any(|it| it.name == governed.active_cluster && it.has_lost_store);
+            let is_lost = (has_lost_writes || died_unprotected)
                 && !self
                     .hosts
                     .iter()
                     .any(|it| it.can_write() && is_in_sync(it) && governed.policy.order.contains(&it.name));
             let may_wait = governed.policy.durability == Durability::RemoteOrWait
-                || self.needs_evacuated(&decisions, governed)
+                || self.needs_evacuated(&decisions, governed, has_lost_writes)
                 || is_lost;
             if !decisions.is_leased(governed) || governed.ownership == Ownership::Unleased || may_wait {
                 self.coverage.exemptions.hit_if(decisions.is_leased(governed), Exemption::QuorumNamespaceMayWait);

@@ -26,7 +26,7 @@ impl QuorumWorld {
     }
 
     /// Whether the cluster of a namespace is lost, and only the evacuated one could take it over, or what its group needs.
-    pub(super) fn needs_evacuated(&self, decisions: &Decisions, governed: &Governed) -> bool {
+    pub(super) fn needs_evacuated(&self, decisions: &Decisions, governed: &Governed, has_lost_writes: bool) -> bool {
         let Some(evacuated) = self.plan.evacuated.map(|cluster| &self.hosts[cluster].name) else { return false };
         let is_up = |name: &ClusterName| self.hosts.iter().any(|host| host.name == *name && host.can_write());
         let mut targets = governed
@@ -34,7 +34,7 @@ impl QuorumWorld {
             .order
             .iter()
             .filter(|it| *it != evacuated && is_up(it) && decisions.may_promote(governed, it));
-        !is_up(&governed.active_cluster) && targets.next().is_none()
+        (has_lost_writes || !is_up(&governed.active_cluster)) && targets.all(|it| *it == governed.active_cluster)
     }
 
     /// Whether a namespace is in another cluster than its group, although nothing keeps it from there.

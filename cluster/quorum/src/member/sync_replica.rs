@@ -113,6 +113,10 @@ impl Member {
         if governed.ownership != Ownership::Held(self.incarnation) || self.stepped_down.contains_key(&id) {
             return None;
         }
+        // A cluster that cannot write gains nothing by dropping its replica, which could then not take over.
+        if self.own_report.fault.as_ref().is_some_and(|fault| fault.is_down) {
+            return None;
+        }
         let desired = self.desired_sync_replica(id, governed, status);
         let is_complete = status.is_replica_complete || planted(Defect::PartnerIsNamedTooEarly);
         let replicas = Replicas {
