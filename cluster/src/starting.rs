@@ -23,7 +23,7 @@ use replicator::{
     ids::{ClusterId, EventId, RunKey, ShardId, WorkflowKey},
     io::{Dispatch, DispatchQueue, Report, StoredBacklog},
     stream::BacklogLimit,
-    version::ClusterName,
+    version::{ClusterName, FailoverVersion},
 };
 use store::Store;
 use tokio::sync::mpsc;
@@ -329,6 +329,7 @@ impl Engine {
                     })
                 },
                 refresh_namespace: refresher(metadata, ports),
+                reinstate_failover: reinstater(metadata, ports),
                 backlog_limit: backlog_limit(config.persistence.backlog),
                 run_limits: ports.run_limits.clone(),
                 remote_call: Some(call_elsewhere(hosts.clone(), metadata.clone())),
@@ -624,6 +625,22 @@ fn refresher(
                     .get_by_id(namespace)
                     .map_or_else(|| namespace.to_string(), |it| it.name.clone());
                 warn!(namespace, cluster = %from, status = status.message(), "cannot fetch a namespace from a peer");
+            }
+        }));
+    })
+}
+
+/// Returns the callback that records a failover whose record was lost with the store.
+fn reinstater(
+    metadata: &Metadata,
+    ports: &Ports,
+) -> Arc<dyn Fn(replicator::ids::NamespaceId, FailoverVersion) + Send + Sync> {
+    let (metadata, spawn) = (metadata.clone(), ports.spawn.clone());
+    Arc::new(move |id, version| {
+        let metadata = metadata.clone();
+        spawn(Box::pin(async move {
+            if let Err(status) = metadata.namespaces().reinstate_failover(id, version).await {
+                warn!(namespace_id = %id, %version, status = status.message(), "cannot record a lost failover");
             }
         }));
     })

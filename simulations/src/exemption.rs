@@ -125,7 +125,7 @@ exemptions! {
         "A write has no further effect if a restore has erased that very write from the only store that had it.";
     InputRecordedAsLost = "input-recorded-as-lost",
         KnownLimit(EffectsThatStay),
-        "An acknowledged signal or update may be missing if a run records that it could not be reapplied.";
+        "An acknowledged signal or update may be missing if a cluster reports that it could not be reapplied.";
     InputInConcurrentChain = "input-in-concurrent-chain",
         KnownLimit(RepeatedWork),
         "An input counts as applied in a chain that ran to its end on current branches, beside the surviving one.";
@@ -208,9 +208,10 @@ exemptions! {
         KnownLimit(RepeatedWork),
         "A removed run is not checked for staying closed if a cluster continues another branch although it knows of \
          the close; each skip counts.";
-    LosingBranchOfDeletedRun = "losing-branch-of-deleted-run",
-        KnownLimit(RemovedRuns),
-        "A cluster whose deletion of a run has lost a conflict may lack the losing branch that it deleted.";
+    ErasedByTemporal = "erased-by-temporal",
+        KnownLimit(OlderPeers),
+        "If Temporal erases a run while a branch of it is unreplicated, a higher version may reopen the run, the \
+         children of that branch may keep running, and its tasks may be quarantined until they are salvaged.";
     RemovedRunRemains = "removed-run-remains",
         KnownLimit(RemovedRuns),
         "A removed run may still be stored at the end if another cluster has continued it under a higher version.";
@@ -332,7 +333,7 @@ exemptions! {
     QuorumNamespaceMayWait = "quorum-namespace-may-wait",
         Inherent("its policy or ownership forbids a failover"),
         "A namespace is not checked for being served if it waits for its synchronous replica, its owner has no \
-         lease, or only an evacuated cluster could take it; each skip counts.";
+         lease, its only current copy was lost, or only an evacuated cluster could take it; each skip counts.";
 }
 
 /// A count for each exemption.

@@ -12,7 +12,7 @@ use replicator::{
     routing::Routings,
     stream::BacklogLimit,
     time::Timestamp,
-    version::ClusterName,
+    version::{ClusterName, FailoverVersion},
     workflow::transaction::limits::Limits,
 };
 use store::{Spawner, Store};
@@ -98,6 +98,8 @@ pub struct Ports {
     pub handover: Arc<dyn Fn(ShardId, NamespaceId, HandoverProgress) + Send + Sync>,
     /// Fetches a namespace from a peer that has a newer record.
     pub refresh_namespace: Arc<dyn Fn(NamespaceId, ClusterName) + Send + Sync>,
+    /// Records a failover to this cluster whose record was lost with its store.
+    pub reinstate_failover: Arc<dyn Fn(NamespaceId, FailoverVersion) + Send + Sync>,
     /// How much each shard keeps for a disconnected peer.
     pub backlog_limit: BacklogLimit,
     /// The initial run limits; [`crate::History::limit_runs`] changes them.

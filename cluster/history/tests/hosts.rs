@@ -234,6 +234,7 @@ impl World {
             report: Arc::new(|_, _| {}),
             count_sent_bytes: Arc::new(|_| Box::new(|_, _| {})),
             handover: Arc::new(|_, _, _| {}),
+            reinstate_failover: Arc::new(|_, _| {}),
             refresh_namespace: Arc::new(|_, _| {}),
             lists_runs_by_shard: false,
             backlog_limit: BacklogLimit::default(),

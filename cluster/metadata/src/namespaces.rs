@@ -21,7 +21,7 @@ use replicator_types::{
         stored,
     },
     time::Timestamp,
-    version::ClusterName,
+    version::{ClusterName, FailoverVersion},
 };
 use store::{NamespaceTable, NamespaceWrite, NamespacesWritten};
 use tokio::sync::{Mutex, MutexGuard};
@@ -327,6 +327,19 @@ impl Namespaces {
         };
         self.write(resume).await?;
         self.resolve(&name).map(|namespace| namespace.failover_version.0)
+    }
+
+    /// See [`recovery::reinstate_failover`].
+    ///
+    /// # Errors
+    ///
+    /// When the store is unavailable.
+    pub async fn reinstate_failover(&self, id: NamespaceId, version: FailoverVersion) -> Result<(), Status> {
+        let clock = self.shared.ports.clock.clone();
+        let reinstate = move |table: &Table, federation: &Federation| {
+            Ok(table.by_id.get(&id).and_then(|old| recovery::reinstate_failover(old, version, clock(), federation)))
+        };
+        self.write(reinstate).await.map(drop)
     }
 
     /// Adds a namespace. The first argument of `decide` is whether the name is taken.

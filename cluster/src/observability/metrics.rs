@@ -267,6 +267,9 @@ impl Metrics {
                 Report::MemberEvicted { namespace: id, cluster } => {
                     warn!(%shard, namespace = namespace(id), cluster = name(cluster), "a cluster is evicted: hidden runs no longer wait for it");
                 }
+                Report::FormerMemberSilent { namespace: id, cluster } => {
+                    warn!(%shard, namespace = namespace(id), cluster = name(cluster), "recovering without a former member: runs that only it knows as closed may run again");
+                }
                 Report::UnreadableRun { run, to, reason } => {
                     error!(%shard, run = path(&run), cluster = name(to), reason, "cannot read a run; the peer's resync omits it");
                 }

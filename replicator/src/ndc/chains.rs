@@ -37,6 +37,25 @@ pub(super) fn lose_successor(draft: &mut Draft<'_>, source: RunId, successor: Ru
     Ok(())
 }
 
+/// Whether a run is a reset of one that has lost with its chain, made under the version of that run's last event. It then
+/// belongs to the same losing side.
+pub(super) fn is_reset_of_loser(draft: &Draft<'_>, state: &MutableState) -> bool {
+    let Some(reset) = state.lineage.reset_that_created(state.run.run) else { return false };
+    draft.runs.get(&reset.base).is_some_and(|base| {
+        base.state.local.pending_reapplications.lost_with_chain && base.state.last_write_version() == reset.version
+    })
+}
+
+/// Mark the reset of `source`, if it loses with it.
+pub(super) fn lose_reset(draft: &mut Draft<'_>, source: RunId) -> Result<(), Need> {
+    let local = &draft.runs[&source].state.local;
+    let Some(id) = local.reset_run.filter(|_| local.pending_reapplications.lost_with_chain) else { return Ok(()) };
+    if load(draft, id)?.is_some_and(|reset| is_reset_of_loser(draft, reset)) {
+        lose_successor(draft, source, id)?;
+    }
+    Ok(())
+}
+
 /// The conflict that stays unresolved if a losing event of `source` started a run here, which retention has removed since.
 pub(super) fn expired_successor(
     draft: &Draft<'_>,

@@ -8,7 +8,7 @@ use crate::{
     defects::{Defect, planted},
     divergence::{InputOutcome, Origin},
     history::event::{self, Attributes, HistoryEvent, event_type},
-    ids::{RunId, TaskId},
+    ids::{ClusterId, RunId, TaskId},
     schedule,
     version::{FailoverVersion, Feature},
     workflow::{
@@ -52,7 +52,9 @@ impl Loser<'_> {
             return Err(InputOutcome::WorkflowClosed);
         };
         let origin = source.origin(event);
-        if self.consumed.contains(&origin) || has_input(winner, origin, &attributes) {
+        if self.consumed.contains(&origin)
+            || has_input(winner, origin, &attributes, !winner.may_have_inherited(source, event))
+        {
             return Err(InputOutcome::Known);
         }
         check_target(source, state(self.intended_run).unwrap_or(winner), event, &attributes)?;
@@ -130,16 +132,22 @@ impl Loser<'_> {
     }
 }
 
-/// Whether the writer of a termination may have started another run that has not arrived. Reapplying the termination would
+/// The peers that may have been active between an event and the present failover version, and have not quiesced. For example, `c`
+/// with version 3 is among them for an event of version 2 if the namespace has version 11.
+pub(super) fn unquiesced_since<'a>(draft: &'a Draft<'_>, event: &HistoryEvent) -> impl Iterator<Item = ClusterId> + 'a {
+    let (topology, namespace, written) = (draft.topology, draft.namespace, FailoverVersion(event.version));
+    let later = namespace.members().filter_map(move |name| topology.next_version(name, written));
+    let versions = later.filter(|version| *version < namespace.failover_version).chain([written]);
+    versions
+        .filter_map(|version| topology.owner(version))
+        .filter(|peer| *peer != topology.current_id() && !draft.peers.is_quiesced(*peer, namespace))
+}
+
+/// Whether a cluster that knew of a termination may have started another run that has not arrived. Reapplying the termination would
 /// then leave no run open. An older peer may never announce the end of its writes, so its open stream must suffice.
 fn may_have_replacement(draft: &Draft<'_>, termination: &HistoryEvent) -> bool {
-    let writer =
-        draft.topology.owner(FailoverVersion(termination.version)).filter(|it| *it != draft.topology.current_id());
-    writer.is_some_and(|writer| {
-        let is_streaming =
-            draft.peers.is_connected(writer) && !draft.peer_features.supports(writer, Feature::ChainConflicts);
-        !draft.peers.is_quiesced(writer, draft.namespace) && !is_streaming
-    })
+    unquiesced_since(draft, termination)
+        .any(|peer| !draft.peers.is_connected(peer) || draft.peer_features.supports(peer, Feature::ChainConflicts))
 }
 
 /// Check that an input of `source` is meant for `winner`, too.
@@ -172,7 +180,7 @@ fn check_target(
 
 /// Whether the run already has the input: as an event on its own branch, through an earlier reapplication, or because
 /// the caller repeated it.
-fn has_input(state: &MutableState, origin: Origin, attributes: &Attributes) -> bool {
+fn has_input(state: &MutableState, origin: Origin, attributes: &Attributes, is_inherited_enough: bool) -> bool {
     let mut buffered = state.local.buffered.iter();
     let is_repeated = match attributes {
         Attributes::WorkflowExecutionSignaledEventAttributes(signal) => state.has_signal_request(&signal.request_id),
@@ -184,7 +192,8 @@ fn has_input(state: &MutableState, origin: Origin, attributes: &Attributes) -> b
         }
         other => event::delivered_update_id(other).is_some_and(|id| state.has_update(id)),
     };
-    let is_known =
-        is_repeated || state.has_input(origin) || buffered.any(|event| Origin::from_links(event) == Some(origin));
+    let is_known = is_repeated
+        || state.has_input(origin, is_inherited_enough)
+        || buffered.any(|event| Origin::from_links(event) == Some(origin));
     is_known && !planted(Defect::InputIsGivenTwice)
 }

@@ -418,10 +418,13 @@ fn update_lost_flag(draft: &mut Draft<'_>, id: RunId) {
     let (start, winner) = (RunClock::at_start(state), RunClock::at_start(other));
     let pending = &state.local.pending_reapplications;
     let overlaps = start > winner && state.execution.close().is_some_and(|close| !close.lost);
-    let with_chain =
-        (pending.lost_with_chain || overlaps || other.has_missed(state) || is_repeated_start(state, other))
-            && other.descends_from(state) == Some(false)
-            && !planted(Defect::DescendantDoesNotLose);
+    let with_chain = (pending.lost_with_chain
+        || overlaps
+        || other.has_missed(state)
+        || is_repeated_start(state, other)
+        || super::chains::is_reset_of_loser(draft, state))
+        && other.descends_from(state) == Some(false)
+        && !planted(Defect::DescendantDoesNotLose);
     let lost = match &state.execution.phase {
         Phase::Running => false,
         Phase::Closed(close) => close.lost || with_chain,

@@ -2,6 +2,8 @@
 
 use alloc::{collections::BTreeSet, vec::Vec};
 
+use proto::temporal::api::enums::v1::WorkflowExecutionStatus as Status;
+
 use crate::{
     defects::{Defect, planted},
     divergence::Origin,
@@ -58,7 +60,7 @@ pub(super) fn find(draft: &Draft<'_>, source: RunId, current: Option<RunId>) -> 
 }
 
 /// The base runs of a losing reset that another cluster continued under a higher version. That cluster knew their
-/// inputs: it either consumed them or excluded them in a reset of its own.
+/// inputs: it either consumed them or excluded them in a reset of its own. Likewise a base run that had processed them.
 fn continued_base_runs(draft: &Draft<'_>, source: RunId) -> Result<Predecessors, Need> {
     let mut bases = Predecessors::new();
     let Some(run) = draft.runs.get(&source).filter(|_| !planted(Defect::LosingResetOwesItsBase)) else {
@@ -68,11 +70,22 @@ fn continued_base_runs(draft: &Draft<'_>, source: RunId) -> Result<Predecessors,
     let ids = run.state.lineage.resets().iter().rev().take(MAX_PREDECESSORS).map(|reset| reset.base);
     for id in ids.filter(|id| !draft.absent.contains(id)) {
         let base = &draft.runs.get(&id).ok_or(Need::Run(id))?.state;
-        if start_version < base.last_write_version() && !base.local.pending_reapplications.run_lost {
+        if (start_version < base.last_write_version() || has_ended_earlier_chain(draft, base))
+            && !base.local.pending_reapplications.run_lost
+        {
             bases.push((id, ClosingBranch::Current));
         }
     }
     Ok(bases)
+}
+
+/// Whether a worker ended the run's chain, and the current run belongs to another.
+fn has_ended_earlier_chain(draft: &Draft<'_>, state: &MutableState) -> bool {
+    let current = draft.current.and_then(|current| draft.runs.get(&current));
+    current.is_some_and(|current| !current.state.is_same_chain(state))
+        && state.execution.close().is_some_and(|close| {
+            close.next_run.is_none() && !matches!(close.status, Status::Terminated | Status::TimedOut)
+        })
 }
 
 /// The inputs that already took effect in a predecessor of the current run. An input that was itself reapplied is also
@@ -89,7 +102,7 @@ pub(super) fn inputs_that_took_effect(
         [Origin::of(writer, event), Origin::position(writer, event)]
     };
     let had_effect = inputs.iter().filter(|event| {
-        origins(event).iter().any(|at| took_effect(draft, predecessors, *at))
+        origins(event).iter().any(|at| took_effect(draft, predecessors, *at, (state, event)))
             || was_consumed(draft, source, predecessors, event)
             || is_update_of_removed_predecessor(draft, event)
             || is_update_of_ancestor(draft, state, event)
@@ -144,10 +157,15 @@ fn is_update_of_ancestor(draft: &Draft<'_>, source: &MutableState, event: &Histo
 }
 
 /// Whether one of the predecessors has the input, which then took effect there.
-fn took_effect(draft: &Draft<'_>, predecessors: &[(RunId, ClosingBranch)], origin: Origin) -> bool {
+fn took_effect(
+    draft: &Draft<'_>,
+    predecessors: &[(RunId, ClosingBranch)],
+    origin: Origin,
+    (loser, event): (&MutableState, &HistoryEvent),
+) -> bool {
     let mut runs = predecessors.iter().filter_map(|(run, by)| Some((&draft.runs.get(run)?.state, by)));
     let has_input = |(state, by): (&MutableState, &ClosingBranch)| match by {
-        ClosingBranch::Current => state.has_input(origin),
+        ClosingBranch::Current => state.has_input(origin, !state.may_have_inherited(loser, event)),
         ClosingBranch::Other(version) => state.had_input_on_losing_branch(origin, *version),
     };
     runs.any(has_input) && !planted(Defect::InputIsGivenTwice)

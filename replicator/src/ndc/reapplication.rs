@@ -11,7 +11,7 @@ use alloc::vec::Vec;
 use super::{
     chains,
     effects::{self, Effect},
-    inputs::{Loser, is_stop_request},
+    inputs::{Loser, is_stop_request, unquiesced_since},
     predecessors,
 };
 use crate::{
@@ -100,9 +100,12 @@ fn settle(draft: &mut Draft<'_>, source: RunId, may_wait: bool) -> Result<Reappl
     // A schedule's later events show which of its inputs were carried out.
     let is_schedule = draft.runs[&source].state.is_schedule();
     let awaits_writer = |event: &HistoryEvent| {
-        (is_schedule || is_stop_request(event))
-            && !draft.has_all_writes_of(FailoverVersion(event.version))
-            && loser.judge(draft, event).is_ok()
+        let is_member = |peer| draft.namespace.peers(draft.topology).any(|member| member == peer);
+        let lacks_writes = match is_stop_request(event) {
+            true => unquiesced_since(draft, event).any(is_member),
+            false => is_schedule && !draft.has_all_writes_of(FailoverVersion(event.version)),
+        };
+        lacks_writes && loser.judge(draft, event).is_ok()
     };
     if may_wait && inputs.iter().any(awaits_writer) {
         return Ok(ReapplyOutcome::AwaitsWriter);
@@ -194,6 +197,7 @@ fn read_losing_events<'a>(
     source: RunId,
 ) -> Result<(Vec<PendingRange>, Vec<&'a HistoryEvent>), Need> {
     chains::restore_ancestor(draft, source)?;
+    chains::lose_reset(draft, source)?;
     let pending = pending_ranges(draft, source);
     if let Some(missing) = pending.iter().find(|entry| !draft.loaded_ranges.contains_key(&entry.range)) {
         return Err(Need::Events(missing.range.clone()));
@@ -272,7 +276,7 @@ fn clear_pending(draft: &mut Draft<'_>, source: RunId, pending: &[PendingRange])
     let run = draft.runs.get_mut(&source).expect("reapplication removes no run");
     // Operators get a whole retention period to read the report.
     if let Phase::Closed(close) = &mut run.state.execution.phase
-        && run.state.local.hidden != Some(Hidden::Deleted)
+        && run.state.local.hidden.is_none_or(|why| why == Hidden::Expired)
     {
         close.delete_after = close.delete_after.max(draft.now + draft.namespace.retention);
     }

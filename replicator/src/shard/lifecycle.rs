@@ -107,6 +107,7 @@ impl Shard {
             // The in-memory state belongs to the previous store incarnation.
             self.receiver.clear_stored();
             self.sender.clear_queue();
+            self.stability.on_restored();
             self.meta.is_record_loaded = false;
         }
         // After the first load, the in-memory state is newer than the record.
@@ -306,7 +307,7 @@ impl Shard {
             peer_shard_counts: resharding::peer_shard_counts(&self.meta.topology),
             ..ShardRecord::default()
         };
-        self.sender.save(&mut record);
+        self.sender.save(&mut record, !self.recoveries.is_empty());
         self.receiver.save(&mut record);
         self.failover.save(&mut record);
         self.recoveries.save(&mut record);

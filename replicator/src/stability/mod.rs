@@ -18,3 +18,6 @@ pub use barriers::{Barriers, PendingBarrier};
 pub use round::{BarrierId, Participants, Round, ShardAddress, Stable};
 pub use tracker::{Horizon, StabilityTracker, Waiting};
 pub use vector::VersionVector;
+
+#[cfg(test)]
+mod tests;

@@ -256,6 +256,16 @@ impl StabilityTracker {
         self.namespaces.values_mut().for_each(|progress| progress.durable = progress.saved);
     }
 
+    /// Merges a peer's vector. The shard must have all runs of that peer, and none open that it has erased.
+    pub fn adopt(&mut self, id: NamespaceId, vector: &VersionVector) {
+        self.namespaces.entry(id).or_default().vector.merge(vector);
+    }
+
+    /// The store was restored. Its runs need another round: a member may have lost them since, and need them back.
+    pub fn on_restored(&mut self) {
+        self.namespaces.values_mut().for_each(|it| (it.reached, it.saved, it.durable) = (None, None, None));
+    }
+
     /// The state in a shard record.
     #[must_use]
     pub fn from_record(record: &ShardRecord, incarnation: StoreIncarnation) -> Self {

@@ -64,6 +64,16 @@ impl VersionVector {
         self.0.insert(writer, Bound { shard_count, version, below });
     }
 
+    /// Takes the later bound of each writer. A barrier passes when all shards of all members have a writer's tasks, so a bound
+    /// holds for every shard.
+    pub fn merge(&mut self, other: &Self) {
+        for (writer, bound) in &other.0 {
+            if self.0.get(writer).is_none_or(|own| own.below < bound.below) {
+                self.0.insert(*writer, *bound);
+            }
+        }
+    }
+
     /// The form in which it is sent and stored.
     #[must_use]
     pub fn to_wire(&self) -> Vec<VectorEntry> {

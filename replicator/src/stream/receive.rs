@@ -544,7 +544,11 @@ fn apply_resolution(
     // Nor does one that descends from another branch, which this cluster has not received yet.
     let current =
         current.filter(|it| draft.runs.get(&id).is_none_or(|run| !it.state.bypasses_successor_of(&run.state)));
-    let current_start = current.map(|run| RunClock::at_start(&run.state));
+    // Nor does one that a lost store has started: it may never have had another cluster's close.
+    let is_informed = |start: &RunClock| {
+        draft.may_write_under(start.version) || start.version == draft.runs[&id].state.last_write_version()
+    };
+    let current_start = current.map(|run| RunClock::at_start(&run.state)).filter(is_informed);
     let is_buffer_lost =
         failover::buffered_version(&draft.runs[&id].state).is_some_and(|it| !draft.may_write_under(it));
     let run = draft.runs.get_mut(&id).ok_or("the run is gone")?;

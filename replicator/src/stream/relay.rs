@@ -27,8 +27,13 @@ impl Relay {
     /// Whether a task that came from a peer is relayed.
     #[must_use]
     pub fn includes(self, topology: &Topology, incoming: &Incoming, from: ClusterId) -> bool {
-        self == Self::All
-            || self == Self::Indirect && topology.owner(incoming.version()) != Some(from) && !topology.is_temporal(from)
+        let is_foreign = |version| topology.owner(version) != Some(from);
+        // A resync or a fetch puts the events of several writers into one task.
+        let is_indirect = match &incoming.kind {
+            IncomingKind::History(history) => history.batches.iter().map(HistoryBatch::version).any(is_foreign),
+            _ => is_foreign(incoming.version()),
+        };
+        self == Self::All || self == Self::Indirect && is_indirect && !topology.is_temporal(from)
     }
 }
 

@@ -55,7 +55,7 @@ pub struct Source {
     pub is_recorded_as_closed: bool,
     /// Whether the peer is missing deleted tasks and has not been resynced yet.
     pub needs_resync: bool,
-    /// Whether it has missed any since this host acquired the shard.
+    /// Whether it has missed any since this host acquired the shard, or during a recovery that is still running.
     pub has_announced_gap: bool,
     /// The shard's next task id when it last resynced a run to the peer; zero if it has not.
     pub last_resync: TaskId,

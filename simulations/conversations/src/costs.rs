@@ -60,7 +60,11 @@ impl Costs {
             Output::Call(..) | Output::Outbound(..) | Output::Archive(..) | Output::RefreshNamespace { .. } => {
                 self.add(Cost::Calls, 1);
             }
-            Output::Reply(..) | Output::Notify(_) | Output::Report(_) | Output::Handover(..) => {}
+            Output::Reply(..)
+            | Output::Notify(_)
+            | Output::Report(_)
+            | Output::Handover(..)
+            | Output::ReinstateFailover(..) => {}
         }
     }
 

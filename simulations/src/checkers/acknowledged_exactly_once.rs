@@ -13,6 +13,7 @@ use replicator::{
     divergence::Origin,
     history::event::delivered_update_id,
     ids::{RunId, WorkflowKey},
+    io::Report,
 };
 
 use super::{
@@ -31,11 +32,13 @@ pub(super) struct AcknowledgedExactlyOnce {
     has_old_wire: bool,
     facts: Vec<Fact>,
     lost: LostWrites,
+    /// How many inputs of each workflow were reported as discarded for want of a run.
+    discarded: BTreeMap<WorkflowKey, usize>,
 }
 
 impl AcknowledgedExactlyOnce {
     pub(super) fn new(has_old_wire: bool) -> Self {
-        Self { has_old_wire, facts: Vec::new(), lost: LostWrites::default() }
+        Self { has_old_wire, facts: Vec::new(), lost: LostWrites::default(), discarded: BTreeMap::new() }
     }
 
     /// No input of a chain occurs twice. Worlds are too small to exceed the bounds of a chain's record.
@@ -85,6 +88,9 @@ impl Checker for AcknowledgedExactlyOnce {
         match seen {
             Observation::Removing { cluster, state, store } => self.lost.on_erasing(*cluster, state, store),
             Observation::Restoring { cluster, lost, others } => self.lost.on_restoring(*cluster, lost, others),
+            Observation::Reported { report: Report::Reapplied { from, into: None, lost, .. }, .. } => {
+                *self.discarded.entry(from.workflow.clone()).or_default() += lost;
+            }
             Observation::Acknowledged { fact } => self.facts.push((*fact).clone()),
             _ => {}
         }
@@ -92,6 +98,7 @@ impl Checker for AcknowledgedExactlyOnce {
     }
 
     fn check_workflows(&mut self, workflows: &Workflows<'_>, exemptions: &mut Exemptions) -> Result<(), Finding> {
+        let mut unflushed = BTreeMap::<_, BTreeSet<_>>::new();
         for fact in &self.facts {
             let (key, is_lost) = (fact.workflow(), self.lost.contains(fact));
             let missing =
@@ -99,7 +106,15 @@ impl Checker for AcknowledgedExactlyOnce {
             match (workflows.get(key), fact) {
                 (Some(workflow), Fact::Signaled { request_id, .. }) => {
                     let result = check_input(workflow, Input::Signal(request_id), exemptions);
-                    exemptions.excuse(result, is_lost, Exemption::OnlyCopyLost)?;
+                    let result = exemptions.excuse(result, is_lost, Exemption::OnlyCopyLost);
+                    // A signal that only a backup's buffer had has no event, and is reported by count.
+                    let mut inputs = workflow.histories().flat_map(History::events).filter_map(input_of);
+                    let is_reported = result.is_err() && inputs.all(|it| it != Input::Signal(request_id)) && {
+                        let signals = unflushed.entry(key).or_default();
+                        signals.insert(request_id);
+                        Some(&signals.len()) <= self.discarded.get(key)
+                    };
+                    exemptions.excuse(result, is_reported, Exemption::InputRecordedAsLost)?;
                 }
                 (Some(workflow), Fact::Updated { request_id, .. }) => {
                     let result = check_input(workflow, Input::Update(request_id), exemptions);

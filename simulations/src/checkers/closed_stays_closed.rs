@@ -31,6 +31,7 @@ pub(super) struct ClosedStaysClosed {
     deleted: BTreeSet<RunId>,
     /// The cluster that stands for Temporal. It does not tell an expiry from a deletion, and waits for nobody.
     temporal: Option<usize>,
+    erased_by_temporal: BTreeSet<RunId>,
     is_caught_up: bool,
 }
 
@@ -99,6 +100,11 @@ impl Checker for ClosedStaysClosed {
                                     !outranks_deletion(&self.deleted, &state.run, &state.histories, *end)
                                 });
                                 let before = ends.len();
+                                ends.retain(|_, end| {
+                                    !outranks_deletion(&self.erased_by_temporal, &state.run, &state.histories, *end)
+                                });
+                                exemptions.hit_if(ends.len() < before, Exemption::ErasedByTemporal);
+                                let before = ends.len();
                                 ends.retain(|_, end| state.histories.containing(*end).is_none());
                                 exemptions.hit_if(ends.len() < before, Exemption::RemovedCloseOnLosingBranch);
                             }
@@ -107,18 +113,19 @@ impl Checker for ClosedStaysClosed {
                     }
                 }
                 for run in transaction.removed() {
-                    self.deleted.extend((self.temporal == Some(*cluster)).then_some(run.run));
+                    self.erased_by_temporal.extend((self.temporal == Some(*cluster)).then_some(run.run));
                     let key = (*cluster, run.clone());
                     self.open.remove(&key);
                     let Some(end) = self.ended.remove(&key) else { continue };
-                    if self
-                        .open
-                        .iter()
-                        .any(|((_, open), it)| open == run && outranks_deletion(&self.deleted, run, it, end))
-                    {
+                    let is_outranked = |erased| {
+                        self.open.iter().any(|((_, open), it)| open == run && outranks_deletion(erased, run, it, end))
+                    };
+                    if is_outranked(&self.deleted) {
                         continue;
                     }
-                    if self.is_continued_despite(run, end) {
+                    if is_outranked(&self.erased_by_temporal) {
+                        exemptions.hit(Exemption::ErasedByTemporal);
+                    } else if self.is_continued_despite(run, end) {
                         exemptions.hit(Exemption::RemovedCloseOnLosingBranch);
                     } else {
                         self.removed.entry(run.clone()).or_default().insert(*cluster, end);

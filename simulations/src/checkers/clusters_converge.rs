@@ -26,15 +26,16 @@ use crate::{
 pub(super) struct ClustersConverge {
     /// Workflows of which a run is being deleted.
     deleting: BTreeSet<WorkflowKey>,
-    /// The branch that was current when a cluster removed a run that a caller had deleted.
-    deleted_branches: BTreeSet<(RunKey, String)>,
     /// Whether a cluster runs an earlier release, whose deletions do not say that the deleted run was the current one.
     has_old_wire: bool,
+    /// The cluster that stands for Temporal.
+    temporal: Option<usize>,
+    erased_by_temporal: BTreeSet<RunKey>,
 }
 
 impl ClustersConverge {
-    pub(super) fn new(has_old_wire: bool) -> Self {
-        Self { has_old_wire, ..Self::default() }
+    pub(super) fn new(has_old_wire: bool, temporal: Option<usize>) -> Self {
+        Self { has_old_wire, temporal, ..Self::default() }
     }
 }
 
@@ -47,10 +48,10 @@ impl Checker for ClustersConverge {
         if let Observation::Deleting { workflow } = seen {
             self.deleting.insert((*workflow).clone());
         }
-        if let Observation::RunRemoved { state, .. } = seen
-            && state.local.is_deleted
+        if let Observation::Removing { cluster, state, .. } = seen
+            && self.temporal == Some(*cluster)
         {
-            self.deleted_branches.insert((state.run.clone(), state.histories.current().versions.to_string()));
+            self.erased_by_temporal.insert(state.run.clone());
         }
         let Observation::Reported { cluster, report } = seen else { return Ok(()) };
         match report {
@@ -66,6 +67,12 @@ impl Checker for ClustersConverge {
                 if reason == PEER_LACKS_EVENTS && self.deleting.contains(&run.workflow) =>
             {
                 exemptions.hit(Exemption::QuarantineAfterDeletion);
+                Ok(())
+            }
+            Report::Quarantined { run: Some(run), reason, .. }
+                if reason == PEER_LACKS_EVENTS && self.erased_by_temporal.contains(run) =>
+            {
+                exemptions.hit(Exemption::ErasedByTemporal);
                 Ok(())
             }
             Report::Quarantined { run, reason, from, .. } if !is_transient(reason) => {
@@ -90,10 +97,7 @@ impl Checker for ClustersConverge {
                 .collect::<Result<Vec<RunSnapshot>, Finding>>()?;
             let may_miss_deletion = self.has_old_wire && self.deleting.contains(&run.workflow);
             for (cluster, snapshot) in snapshots.iter().enumerate().skip(1) {
-                let is_deleted = |branch: &String| self.deleted_branches.contains(&(run.clone(), branch.clone()));
-                if snapshots[0].differs_only_in(snapshot, is_deleted) {
-                    exemptions.hit(Exemption::LosingBranchOfDeletedRun);
-                } else if let Some(part) = snapshots[0].difference(snapshot, may_miss_deletion) {
+                if let Some(part) = snapshots[0].difference(snapshot, may_miss_deletion) {
                     let text = format!("{part} between {} and {}", name(0), name(cluster));
                     return Err(Finding::of(run, text));
                 }
@@ -142,16 +146,6 @@ struct RunSnapshot {
 }
 
 impl RunSnapshot {
-    /// Whether one of the clusters lacks some of the selected losing branches, and all else is equal.
-    fn differs_only_in(&self, other: &Self, is_selected: impl Fn(&String) -> bool) -> bool {
-        let rest = |snapshot: &Self| {
-            let mut branches = snapshot.branches.clone();
-            branches.retain(|name, _| *name == snapshot.current || !is_selected(name));
-            (branches, snapshot.current.clone(), snapshot.phase, snapshot.digest, snapshot.is_current)
-        };
-        self.branches.len() != other.branches.len() && rest(self) == rest(other)
-    }
-
     /// `may_miss_deletion`: whether one of the clusters may not know that a newer run was deleted.
     fn difference(&self, other: &Self, may_miss_deletion: bool) -> Option<String> {
         if !self.branches.keys().eq(other.branches.keys()) {

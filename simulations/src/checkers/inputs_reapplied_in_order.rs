@@ -23,7 +23,12 @@ impl Checker for InputsReappliedInOrder {
         let Observation::Decided { before: Some(before), after, replay } = seen else { return Ok(()) };
         let new = replay.events.iter().filter(|event| before.next_event_id().0 <= event.event_id);
         let mut last = BTreeMap::new();
-        for origin in new.filter_map(|event| Origin::from_links(event)) {
+        // Each decision is checked when it is made. A run may be found to have lost only after one of its branches has.
+        let earlier = Vec::from_iter(before.local.buffered.iter().filter_map(Origin::from_links));
+        let buffered = after.local.buffered.iter().filter_map(Origin::from_links);
+        for origin in
+            new.filter_map(|event| Origin::from_links(event)).chain(buffered).filter(|it| !earlier.contains(it))
+        {
             if last.insert((origin.run, origin.version), origin.event).is_some_and(|last| origin.event < last) {
                 return Err(Finding::of(&after.run, format!("{origin:?} comes after a later input")));
             }

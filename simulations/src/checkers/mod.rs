@@ -455,7 +455,7 @@ impl Checkers {
             Box::new(only_pending_dispatched::OnlyPendingDispatched),
             Box::new(one_worker_per_attempt::OneWorkerPerAttempt::default()),
             Box::new(no_conflict_when_connected::NoConflictWhenConnected::new(plan)),
-            Box::new(clusters_converge::ClustersConverge::new(has_old_wire)),
+            Box::new(clusters_converge::ClustersConverge::new(has_old_wire, plan.temporal.map(|it| it.cluster))),
             Box::new(namespaces_converge::NamespacesConverge),
             Box::new(latest_setting_wins::LatestSettingWins::default()),
             Box::new(acknowledged_exactly_once::AcknowledgedExactlyOnce::new(has_old_wire)),

@@ -24,11 +24,13 @@ use crate::{
 /// Finds the children that ran on until they ended by themselves.
 pub(super) struct OrphansAreClosed {
     healed: Timestamp,
+    /// The cluster that stands for Temporal.
+    temporal: Option<usize>,
 }
 
 impl OrphansAreClosed {
     pub(super) fn new(plan: &Plan) -> Self {
-        Self { healed: BEGIN + plan.duration }
+        Self { healed: BEGIN + plan.duration, temporal: plan.temporal.map(|it| it.cluster) }
     }
 
     fn check(
@@ -57,16 +59,22 @@ impl OrphansAreClosed {
         let is_reset = |history: &History<'_>| matches!(history.end(), Some(E::WorkflowExecutionTerminatedEventAttributes(it)) if it.identity == RESETTER);
         let due =
             adopters.iter().copied().map(end_time).fold(self.healed.max(first.state().execution.start.time), Ord::max);
-        if adopters.iter().any(is_reset) || end_time(child.last_successor(first)) < due + GRACE {
+        let unopposed = written.iter().filter(|history| parent.has_ended_unopposed(**history));
+        if adopters.iter().chain(unopposed).any(is_reset) || end_time(child.last_successor(first)) < due + GRACE {
             return Ok(());
         }
         let text = format!("it kept running, and {initiated:?} of {} has lost", parent.key.workflow);
+        let is_erased_early = parent.runs.get(&initiated.run).is_some_and(|run| {
+            // Replicas are in the order of their erasure.
+            run.entry.removed.is_some()
+                && Some(run.replicas[0].cluster) == self.temporal
+                && (run.entry.arrived.len() == 1
+                    || run.replicas.iter().any(|it| it.state.histories.containing(initiated.item()).is_none()))
+        });
+        let result =
+            exemptions.excuse(Err(Finding::of(first.key(), text)), is_erased_early, Exemption::ErasedByTemporal);
         // Only the initiated event has the policy.
-        exemptions.excuse(
-            Err(Finding::of(first.key(), text)),
-            written.is_empty() && parent.has_lost_data(),
-            Exemption::OnlyCopyLost,
-        )
+        exemptions.excuse(result, written.is_empty() && parent.has_lost_data(), Exemption::OnlyCopyLost)
     }
 }
 

@@ -137,7 +137,7 @@ impl Workflow<'_> {
 
     /// Whether a history is part of a chain that ran to its end and never lost: all of its branches are current, and it
     /// was not terminated in favour of another run.
-    fn has_ended_unopposed(&self, history: History<'_>) -> bool {
+    pub(super) fn has_ended_unopposed(&self, history: History<'_>) -> bool {
         let is_current = |it: History<'_>| it.index == it.run.current().index;
         let last = self.last_successor(history.run);
         let mut earlier = successors(self.predecessor(history.run), |later| self.predecessor(later.run));

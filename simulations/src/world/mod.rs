@@ -181,6 +181,8 @@ struct RunSummary {
     last: VersionHistoryItem,
     phase: RunPhase,
     branches: usize,
+    /// The sum of the lengths of all branches.
+    events: i64,
     current_branch: BranchId,
     /// The number of inputs that were reapplied to the run.
     reapplied: usize,
@@ -204,6 +206,7 @@ impl RunSummary {
                 Phase::Closed(_) => RunPhase::Closed,
             },
             branches: state.histories.all().len(),
+            events: state.histories.all().iter().map(|it| it.versions.last().event_id.0).sum(),
             current_branch: state.histories.current().branch.id,
             reapplied: state.reapplied.table.len(),
         }
@@ -282,6 +285,8 @@ enum Event {
     Published(usize, usize, Box<NamespaceTaskAttributes>),
     /// A cluster fetches a namespace record from another.
     Refresh(usize, usize, NamespaceId),
+    /// A restored cluster records a failover that only events show.
+    ReinstateFailover(usize, NamespaceId, FailoverVersion),
     /// Operators check whether a cluster is in a namespace.
     Join(usize, usize),
     /// A cluster deletes its runs of a removed namespace.
@@ -454,6 +459,7 @@ impl World {
             Event::Publish(from, to, namespace) => self.on_publish(from, to, namespace),
             Event::Published(from, to, task) => self.on_published(from, to, task),
             Event::Sweep(cluster, namespace) => self.sweep(cluster, namespace),
+            Event::ReinstateFailover(cluster, id, version) => self.reinstate_failover(cluster, id, version),
             Event::Refresh(cluster, from, namespace) => self.on_refresh(cluster, from, namespace),
             Event::Join(cluster, number) => self.join_one(cluster, number),
             Event::Handover(namespace, id, handover_event) => self.on_handover(namespace, id, handover_event),
@@ -496,6 +502,7 @@ impl World {
             | Event::FetchNamespaces(cluster, _)
             | Event::NamespacesFetched(cluster, ..)
             | Event::EndPause(cluster, _)
+            | Event::ReinstateFailover(cluster, ..)
             | Event::Refresh(cluster, ..) => Some(*cluster),
             Event::Dial(line) => Some(line.target),
             Event::Handover(number, id, _) => self.driver_of(*number, *id),

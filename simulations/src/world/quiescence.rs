@@ -181,7 +181,8 @@ impl World {
                 let was_deleted = || self.clients.iter().any(|client| client.deletes(&run.workflow));
                 let same = |there: &super::RunSummary| {
                     (there.last, there.phase) == (summary.last, summary.phase)
-                        && (there.branches == summary.branches || self.is_caught_up && was_deleted())
+                        && ((there.branches, there.events) == (summary.branches, summary.events)
+                            || self.is_caught_up && was_deleted())
                 };
                 let there = |other: &super::Cluster| other.runs.get(run).is_some_and(same);
                 if let Some(behind) = self.clusters.iter().position(|other| !there(other)) {
@@ -225,6 +226,10 @@ impl World {
                     name(node.cluster),
                     node.shard
                 ));
+            }
+            // An older peer never responds.
+            if node.core.pending_resyncs().next().is_some() && !self.plan.old_wire.contains(&true) {
+                return Some(format!("{}/{} waits for a resync", name(node.cluster), node.shard));
             }
             if let Some(QuarantinedTask { run, reason, .. }) = node.core.quarantined().next() {
                 return Some(format!("{} is quarantined in {}: {reason}", run.workflow.workflow, name(node.cluster)));

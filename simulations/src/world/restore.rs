@@ -10,7 +10,7 @@ use proto::temporal::server::api::replication::v1::NamespaceTaskAttributes;
 use replicator::{
     ids::{NamespaceId, RunKey, WorkflowKey},
     namespace::{Federation, Namespace, recovery},
-    version::VersionHistoryItem,
+    version::{FailoverVersion, VersionHistoryItem},
     workflow::MutableState,
 };
 
@@ -137,6 +137,18 @@ impl World {
         records.iter().for_each(|task| self.learn(cluster, task));
         self.clusters[cluster].unfetched_peers.remove(&from);
         self.resume_all(cluster);
+    }
+
+    pub(super) fn reinstate_failover(&mut self, cluster: usize, id: NamespaceId, version: FailoverVersion) {
+        let (now, here) = (self.local_time(cluster), &mut self.clusters[cluster]);
+        let federation = Federation::standalone(here.topology.clone());
+        let record = here.records.get(&id).filter(|_| here.is_up);
+        let Some(change) = record.and_then(|it| recovery::reinstate_failover(it, version, now, &federation)) else {
+            return;
+        };
+        here.records.insert(id, change.namespace);
+        self.announce(cluster, id);
+        self.resume_if_fetched(cluster, id);
     }
 
     fn resume_all(&mut self, cluster: usize) {

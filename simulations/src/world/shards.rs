@@ -211,6 +211,9 @@ impl World {
                     self.on_progress(cluster, shard, namespace, progress);
                 }
                 Output::Report(report) => self.on_report(id, cluster, shard, &report),
+                Output::ReinstateFailover(namespace, version) => {
+                    self.after(Duration::ZERO, Event::ReinstateFailover(cluster, namespace, version))
+                }
                 Output::RefreshNamespace { namespace, from } => {
                     self.coverage.hit("path: namespace fetched from a peer");
                     self.after(Duration::ZERO, Event::Refresh(cluster, number_of(from), namespace));

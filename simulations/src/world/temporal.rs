@@ -12,7 +12,7 @@ use replicator::{
     ids::{RecordVersion, RunId},
     io::{Frame, RequestId},
     stream::{
-        incoming::{parse_versions, run_key_of},
+        incoming::{parse_batches, parse_versions, run_key_of},
         temporal::task_for,
     },
     version::{Feature, TemporalServer, Topology},
@@ -79,7 +79,7 @@ impl World {
     fn replace_by_state(&mut self, cluster: usize, connection: ConnectionId, task: &mut wire::ReplicationTask) {
         let Some(state) = run_key_of(task).and_then(|run| self.clusters[cluster].states.get(&run)) else { return };
         let Some(sent) = self.connections.get_mut(&connection).map(|it| &mut it.sent_states) else { return };
-        let (items, mut event_batches, new_run_info) = match task.attributes.clone() {
+        let (mut items, mut event_batches, new_run_info) = match task.attributes.clone() {
             Some(Attributes::HistoryTaskAttributes(it)) => {
                 let new_run =
                     it.new_run_events.map(|batch| wire::NewRunInfo { run_id: it.new_run_id, event_batch: Some(batch) });
@@ -93,9 +93,16 @@ impl World {
         let (run, record) = (&state.run, state.local.record_version);
         let (namespace_id, workflow_id, run_id) =
             (run.workflow.namespace.to_string(), run.workflow.workflow.to_string(), run.run.to_string());
-        let last = parse_versions(&items).expect("the core wrote them").last();
+        let versions = parse_versions(&items).expect("the core wrote them");
+        let last = versions.last();
         task.attributes = Some(if !state.histories.current().versions.contains(last) {
             self.coverage.hit("path: Temporal backfills a branch");
+            // Temporal names the branch only as far as the task goes.
+            let batches = parse_batches(event_batches.iter(), &versions).unwrap_or_default();
+            if let Some(batch) = batches.last() {
+                items.retain(|item| item.version <= batch.version().0);
+                items.last_mut().expect("the batch is on the branch").event_id = batch.last().0;
+            }
             Attributes::BackfillHistoryTaskAttributes(wire::BackfillHistoryTaskAttributes {
                 namespace_id,
                 workflow_id,

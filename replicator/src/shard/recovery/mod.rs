@@ -99,14 +99,13 @@ impl Recoveries {
         self.is_recovering(namespace) || self.interrupted.contains(&namespace)
     }
 
-    /// Forgets what a peer has said that it had: it may lack a run now without having removed it.
-    pub(crate) fn on_peer_restored(&mut self, peer: ClusterId) {
-        for recovery in self.running.values_mut() {
-            recovery.intact_peers.retain(|stream| stream.cluster != peer);
-            recovery.peer_vectors.retain(|stream, _| stream.cluster != peer);
-            // The answer to a question in flight may come from the restored store.
-            recovery.sweep = None;
-        }
+    /// Forgets what a peer's shard has said that it had: it may lack a run now without having removed it. Returns whether it must
+    /// be asked again. Of two recovering shards at most one holds the other's vector, so their requests do not alternate forever.
+    pub(crate) fn on_peer_restored(&mut self, id: NamespaceId, peer: StreamKey) -> bool {
+        let Some(recovery) = self.running.get_mut(&id) else { return false };
+        // The answer to a question in flight may come from the restored store.
+        recovery.sweep = None;
+        recovery.intact_peers.remove(&peer) | recovery.peer_vectors.remove(&peer).is_some()
     }
 
     /// Whether the namespace's decisions are suspended.

@@ -35,6 +35,7 @@ use crate::{
         storage::Storage,
         timers::{Timer, Timers},
     },
+    stability::VersionVector,
     time::Timestamp,
 };
 
@@ -241,12 +242,15 @@ impl Recoveries {
         (is_swept && meta.namespaces.get(&id).is_some_and(is_resumed), due)
     }
 
-    /// Ends the recovery of a namespace, or interrupts it if this cluster has left.
-    pub(in crate::shard) fn end_recovery(&mut self, id: NamespaceId, meta: &Metadata) {
-        assert!(self.running.remove(&id).is_some(), "the namespace is recovering");
+    /// Ends the recovery of a namespace, or interrupts it if this cluster has left. Returns the vectors of the peers with which
+    /// it has caught up.
+    pub(in crate::shard) fn end_recovery(&mut self, id: NamespaceId, meta: &Metadata) -> Vec<VersionVector> {
+        let recovery = self.running.remove(&id).expect("the namespace is recovering");
         if meta.has_left(id) {
             self.interrupted.insert(id);
+            return Vec::new();
         }
+        recovery.peer_vectors.into_values().collect()
     }
 }
 

@@ -3,8 +3,8 @@
 use alloc::{boxed::Box, collections::BTreeSet, vec::Vec};
 
 use crate::{
-    ids::{ClusterId, NamespaceId, RunKey, TaskId},
-    io::{LoadId, Loaded, Report, StreamKey},
+    ids::{ClusterId, NamespaceId, RunKey, TaskId, WorkflowKey},
+    io::{LoadId, Loaded, Output, Report, StreamKey, StreamRole},
     shard::{Shard, sender::MembershipChange, timers::Timer, work::Work},
     stream::resync::ResyncProgress,
     time::Timestamp,
@@ -46,7 +46,7 @@ impl Shard {
         }
         for &id in ids {
             if self.recoveries.awaits_former_members_until(now, id, &self.receiver, &self.meta).is_none() {
-                self.receiver.cancel_resyncs_from_departed(now, id, &self.meta, &mut self.timers);
+                self.give_up_former_members(now, id);
             }
         }
         for id in self.recoveries.restart_interrupted(now, &mut self.receiver, &self.meta, &mut self.timers) {
@@ -55,6 +55,16 @@ impl Shard {
         self.recoveries.request_sources(now, &mut self.receiver, &self.meta, &mut self.timers);
         self.finish_recoveries(now);
         self.receiver.start_resyncs(now, ids, &|id| self.recoveries.is_recovering(id), &self.meta, &mut self.timers);
+    }
+
+    fn give_up_former_members(&mut self, now: Timestamp, id: NamespaceId) {
+        if self.recoveries.is_recovering(id) && self.meta.is_member(self.meta.topology.current_id(), id) {
+            let pending = BTreeSet::from_iter(self.receiver.resyncs().pending_streams(id).map(|stream| stream.cluster));
+            for cluster in pending.into_iter().filter(|cluster| !self.meta.is_member(*cluster, id)) {
+                self.storage.report(Report::FormerMemberSilent { namespace: id, cluster });
+            }
+        }
+        self.receiver.cancel_resyncs_from_departed(now, id, &self.meta, &mut self.timers);
     }
 
     /// Handles a peer's announcement that it has deleted tasks below `high` that it had not sent here.
@@ -72,9 +82,18 @@ impl Shard {
     }
 
     /// Records that a peer was restored from a backup, and looks for the children and handlers that it may have lost.
-    pub(super) fn on_peer_restored(&mut self, now: Timestamp, peer: ClusterId) {
+    pub(super) fn on_peer_restored(&mut self, now: Timestamp, key: StreamKey, recovering: &[NamespaceId]) {
+        let (peer, stream) = (key.cluster, StreamKey { role: StreamRole::Target, ..key });
         self.receiver.record_restore(now, peer);
-        self.recoveries.on_peer_restored(peer);
+        for &id in recovering {
+            if self.recoveries.on_peer_restored(id, stream) {
+                self.receiver.request_resync(stream, id);
+                self.timers.set_if_unset(Timer::Ack, now);
+            }
+        }
+        if !self.recoveries.is_empty() {
+            self.timers.set_no_later_than(Timer::Recovery, now);
+        }
         self.timers.set(Timer::Record, now);
         let shared = self.meta.namespaces.keys().filter(|namespace| self.meta.is_member(peer, **namespace));
         for namespace in shared.copied().collect::<Vec<_>>() {
@@ -98,6 +117,20 @@ impl Shard {
             }
         }
         self.finish_recoveries(now);
+    }
+
+    /// Looks for events that a lost store of this cluster wrote after a failover which the namespace's record lacks.
+    pub(in crate::shard) fn check_lost_failover(&mut self, key: &WorkflowKey) {
+        let Some(slot) = self.meta.restore.and_then(|_| self.workflows.get(key)) else { return };
+        let Some(known) =
+            self.meta.namespaces.get(&key.namespace).filter(|it| it.is_global).map(|it| it.failover_version)
+        else {
+            return;
+        };
+        let versions = slot.runs().map(|run| run.state.newest_version());
+        if let Some(version) = versions.filter(|it| known < *it && self.meta.topology.is_mine(*it)).max() {
+            self.storage.emit(Output::ReinstateFailover(key.namespace, version));
+        }
     }
 
     /// Whether this shard has had a complete copy of the namespace.
@@ -126,7 +159,10 @@ impl Shard {
         for id in self.recoveries.namespaces() {
             if let Some(due) = self.recoveries.awaits_former_members_until(now, id, &self.receiver, &self.meta) {
                 next_due = next_due.into_iter().chain([due]).min();
-            } else if self.recoveries.awaited_clusters(id, &self.receiver, &self.meta).is_empty() {
+                continue;
+            }
+            self.give_up_former_members(now, id);
+            if self.recoveries.awaited_clusters(id, &self.receiver, &self.meta).is_empty() {
                 let (is_finished, due) = self.recoveries.advance_recovery(
                     now,
                     id,
@@ -140,7 +176,14 @@ impl Shard {
             }
         }
         self.timers.replace(Timer::Recovery, next_due);
-        finished.iter().for_each(|id| self.recoveries.end_recovery(*id, &self.meta));
+        for &id in &finished {
+            // Without them, the stale copy of another restored cluster would look new here.
+            let vectors = self.recoveries.end_recovery(id, &self.meta);
+            vectors
+                .iter()
+                .filter(|_| !self.quarantine.contains_namespace(id))
+                .for_each(|it| self.stability.adopt(id, it));
+        }
         // Before any run expires: its removal must know that peers may lack its close.
         if self.recoveries.is_empty() {
             self.force_gaps(now);
@@ -149,7 +192,6 @@ impl Shard {
             self.advance_resyncs();
         }
         for id in finished {
-            self.receiver.cancel_resyncs_from_departed(now, id, &self.meta, &mut self.timers);
             self.receiver.start_resyncs(now, &[id], &|_| false, &self.meta, &mut self.timers);
             self.timers.set(Timer::Record, now);
             self.storage.report(Report::Recovered { namespace: id });

@@ -52,7 +52,7 @@ impl Shard {
         let high = TaskId(messages.exclusive_high_watermark);
         // The stream of a restored peer may open before its request for a resync arrives.
         if TaskIds::restore_distance() <= high.0 && self.receiver.losses().restored(key.cluster).is_none() {
-            self.on_peer_restored(now, key.cluster);
+            self.on_peer_restored(now, key, &self.recoveries.namespaces());
         }
         if let Some(extension) = &messages.meridian {
             self.on_barrier_messages(now, (key.cluster, key.shard), extension);

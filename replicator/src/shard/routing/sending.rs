@@ -128,11 +128,13 @@ impl Shard {
 
     /// Handles a peer shard's resync requests.
     fn on_resync_requested(&mut self, now: Timestamp, key: StreamKey, requests: Vec<WantedWire>) {
-        if requests.iter().any(|request| request.is_restored) {
-            self.on_peer_restored(now, key.cluster);
+        let recovering = Vec::from_iter(
+            requests.iter().filter(|it| it.is_restored).filter_map(|it| NamespaceId::parse(&it.namespace_id).ok()),
+        );
+        if !recovering.is_empty() {
+            self.on_peer_restored(now, key, &recovering);
         }
-        for id in requests.iter().filter(|it| it.is_restored).filter_map(|it| NamespaceId::parse(&it.namespace_id).ok())
-        {
+        for id in recovering {
             self.quarantine.reset_backoff(now, key.cluster, id);
         }
         self.sender.add_resync_requests(key, requests, &self.meta);
@@ -244,8 +246,9 @@ impl Shard {
 
     fn finish_resync_page(&mut self, key: StreamKey) -> bool {
         let summary = |id| {
-            let has_all =
-                self.receiver.resyncs().is_complete_for(id, key.cluster) && !self.recoveries.is_recovering(id);
+            let has_all = self.receiver.resyncs().is_complete_for(id, key.cluster)
+                && !self.recoveries.is_recovering(id)
+                && !self.quarantine.contains_namespace(id);
             (self.meta.intact_since().filter(|_| has_all), self.stability.vector(id).cloned().unwrap_or_default())
         };
         self.storage.range().is_some() && self.sender.announce_page(key, self.storage.next_task_id(), summary)

@@ -152,6 +152,7 @@ impl Sender {
                 (source.acked, source.quarantined_namespaces) = (acked, None);
             }
             source.needs_resync |= reader.lacks_some;
+            source.has_announced_gap |= reader.lacks_some && !record.recovering.is_empty();
             source.is_recorded_as_closed = reader.left != 0;
             source.first_quarantined = source.first_quarantined.max(TaskId(reader.held_task_id));
             if !reader.never_acknowledged {
@@ -168,9 +169,11 @@ impl Sender {
     }
 
     /// Saves the state to the shard record.
-    pub(crate) fn save(&mut self, record: &mut ShardRecord) {
+    pub(crate) fn save(&mut self, record: &mut ShardRecord, is_recovering: bool) {
         record.readers = self.sources.values().map(shard_record_reader).collect();
-        for (source, reader) in self.sources.values_mut().zip(&record.readers) {
+        for (source, reader) in self.sources.values_mut().zip(&mut record.readers) {
+            // A recovery must not take the peer's lack of a run for its removal, even after a restart.
+            reader.lacks_some |= is_recovering && source.has_announced_gap;
             source.is_recorded_as_closed = reader.left != 0;
         }
         self.queue.store(record);

@@ -35,6 +35,7 @@ mod store;
 mod tables;
 mod tasks;
 mod temporal;
+mod third_writers;
 mod unknown_namespaces;
 mod updates;
 mod windows;

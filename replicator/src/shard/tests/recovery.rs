@@ -275,6 +275,10 @@ fn a_cluster_that_left_is_waited_for_only_briefly() {
     cut(&mut world, C);
     exchange(&mut world);
     world.tick(10_000);
+    assert_eq!(
+        world.clusters[A].reports.iter().filter(|it| matches!(it, Report::FormerMemberSilent { .. })).count(),
+        1
+    );
     world.signal(A, "two");
     exchange(&mut world);
     assert_eq!((world.signals(A, run), world.signals(B, run)), ("one two".into(), "one two".into()));

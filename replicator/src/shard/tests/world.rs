@@ -313,7 +313,10 @@ impl World {
                 Output::Outbound(id, request) => cluster.outbound.push((id, *request)),
                 Output::Archive(key, _) => cluster.archiving.push(key),
                 Output::RefreshNamespace { from, .. } => cluster.refreshed_from.push(from),
-                Output::StoredBacklog(..) | Output::Withdraw(..) | Output::Notify(_) => {}
+                Output::StoredBacklog(..)
+                | Output::ReinstateFailover(..)
+                | Output::Withdraw(..)
+                | Output::Notify(_) => {}
             }
         }
         panic!("the shard never rests");

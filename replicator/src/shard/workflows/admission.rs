@@ -72,7 +72,8 @@ pub(super) fn admit(inbound: &mut InboundTask, facts: &AdmissionFacts<'_>) -> Ad
         && (facts.blocker)(&incoming.run).is_some();
     // Fetched events bypass a tombstone only if a task of the same run has passed it. Such a task fetches the whole run,
     // so a partial fetch began before the removal.
-    let is_needed = inbound.origin == InboundOrigin::Fetched(incoming.run.run) && !is_partial(incoming);
+    let is_needed =
+        inbound.origin == InboundOrigin::Fetched(incoming.run.run) && !is_partial(incoming) && !facts.is_redelivered;
     if !is_needed && incoming.strip_deleted_runs(may_resurrect || facts.is_loaded, is_stale) {
         return Admission::Stale;
     }

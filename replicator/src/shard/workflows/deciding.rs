@@ -514,7 +514,11 @@ impl Turn {
         let erase = |completed_task| Deletion { run, completed_task, removal: None, reason: RemovalReason::Deleted };
         match draft.runs.get(&run).map(|run| run.state.local.is_deleted) {
             None => self.deletions.push(erase(Some((Category::Transfer, task.key)))),
-            Some(true) if draft.horizon == Horizon::Untracked => self.deletions.push(erase(None)),
+            Some(true) if draft.horizon == Horizon::Untracked => {
+                if !retention::defer_deletion(draft, run) {
+                    self.deletions.push(erase(None));
+                }
+            }
             Some(true) => {
                 retention::hide_deleted(draft, run);
                 self.resync_tasks.extend(whole_run::deletion_task(draft, run, None));
@@ -528,9 +532,11 @@ impl Turn {
         let run = task.run.run;
         match due::fire(draft, &task) {
             TimerOutcome::Delete => {
-                let is_deleted = draft.runs[&run].state.local.hidden == Some(Hidden::Deleted);
-                let reason =
-                    if is_deleted { RemovalReason::DeletedEverywhere } else { RemovalReason::Retention(task.key.id) };
+                let reason = match draft.runs[&run].state.local.hidden {
+                    Some(Hidden::Deleted) => RemovalReason::DeletedEverywhere,
+                    Some(Hidden::DeletionDeferred) => RemovalReason::Deleted,
+                    Some(Hidden::Expired) | None => RemovalReason::Retention(task.key.id),
+                };
                 self.deletions.push(Deletion {
                     run,
                     completed_task: Some((Category::Timer, task.key)),

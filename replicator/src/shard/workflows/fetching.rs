@@ -70,7 +70,8 @@ impl Shard {
     fn begin_fetch(&mut self, workflow: &WorkflowKey, inbound: InboundTask, run: RunId, gap: Gap) {
         let from = inbound.stream.cluster;
         let Some(slot) = self.workflows.get_mut(workflow) else { return };
-        slot.fetching.insert(run, Fetch { gap, waiting: [inbound].into(), reapplications: Vec::new() });
+        let earlier = slot.fetching.insert(run, Fetch { gap, waiting: [inbound].into(), reapplications: Vec::new() });
+        assert!(earlier.is_none(), "the tasks of a run wait behind its fetch");
         let purpose = ReadPurpose::PeerHistory(workflow.clone(), run);
         let (run, (after, before)) = (RunKey { workflow: workflow.clone(), run }, gap);
         // For a run that does not exist here, the winning branch must come first. The task may belong to another

@@ -27,9 +27,9 @@ impl Slot {
 
     /// Deletes a run, and discards all other changes that the turn made to it.
     pub(super) fn delete_run(&mut self, key: &WorkflowKey, id: RunId, closed: &mut ClosedDraft) {
-        let Some(run) = self.runs.remove(&id) else { return };
         // Earlier fetches are irrelevant to tasks that arrive for the run later.
         self.fetched.remove(&id);
+        let Some(run) = self.runs.remove(&id) else { return };
         let branches = run.state.histories.all().iter().map(|history| history.branch.clone()).collect();
         let written = closed.runs.iter().position(|write| write.run.run == id);
         let expected = match written {

@@ -173,8 +173,9 @@ impl Shard {
         min_task_id: TaskId,
         closed: Option<(Transaction, Vec<Output>)>,
         turn: Turn,
-        stop: Option<StopReason>,
+        mut stop: Option<StopReason>,
     ) {
+        let is_complete = stop.is_none();
         let has_new_run = closed.as_ref().is_some_and(|(transaction, _)| transaction.current.is_some());
         let outputs = turn.replies.into_iter().map(|(id, reply)| Output::Reply(id, Box::new(reply)));
         let outputs = outputs.chain(turn.dispatches.into_iter().map(Output::Dispatch)).chain(turn.outbound);
@@ -182,6 +183,8 @@ impl Shard {
         match closed {
             None => {
                 outputs.for_each(|output| self.storage.emit(output));
+                // What follows may take another turn of this workflow, which must not overtake the stopped work.
+                self.handle_turn_stop(now, key, stop.take());
                 self.on_applied(now, &turn.applied);
                 self.on_runs_resynced(now, &turn.resynced_runs);
                 self.recheck_buffer_flushed(now, key);
@@ -220,9 +223,8 @@ impl Shard {
                     Phase::Committing(id);
             }
         }
-        if stop.is_none()
-            && let Some(slot) = self.workflows.get_mut(key)
-        {
+        self.check_lost_failover(key);
+        if is_complete && let Some(slot) = self.workflows.get_mut(key) {
             slot.evict_predecessors();
         }
         if let Some(is_waiting) = turn.awaits_writer {

@@ -9,6 +9,7 @@
 //! only at the end of the history behind which it was buffered. The peer's copy has that position as its event id.
 
 use alloc::{string::ToString, vec::Vec};
+use core::time::Duration;
 
 use prost::Message as _;
 use proto::temporal::server::api::replication::v1::SyncActivityTaskAttributes;
@@ -18,6 +19,7 @@ use crate::{
     defects::{Defect, planted},
     history::event::{Attributes, HistoryEvent},
     ids::{ClusterId, EventId, RunId, TaskId},
+    io::Report,
     task::ReplicationTask,
     time::Timestamp,
     version::{FailoverVersion, Feature, VersionHistory},
@@ -137,8 +139,13 @@ impl Draft<'_> {
         let version = FailoverVersion(signal.version);
         let is_awaited = || match version < run.state.last_write_version() {
             false => run.state.is_open(),
-            // The lost store of this cluster had buffered it, and nobody will flush it.
-            true if self.topology.is_mine(version) && !self.may_write_under(version) => run.state.is_open(),
+            // The lost store of this cluster had buffered it, and nobody will flush it. The resync after the recovery must carry it, even if
+            // the run has closed: it may have a successor.
+            true if self.topology.is_mine(version) && !self.may_write_under(version) => {
+                run.state.is_open()
+                    || self.is_recovering
+                    || self.namespace.resumed_at.is_some_and(|at| self.now.since(at) < RESYNC_PERIOD)
+            }
             // Until the writer learns of the failover, it takes an acknowledgement for a confirmation. It then flushes the
             // signal to a losing branch, from which it is reapplied.
             true => {
@@ -162,7 +169,7 @@ pub(crate) fn deliver(draft: &mut Draft<'_>) -> bool {
         return false;
     }
     let mut events = Vec::new();
-    for holder in holders {
+    for &holder in &holders {
         let run = draft.runs.get_mut(&holder).expect("it was just read");
         let end = (Some(holder) == current).then_some(run.state.next_event_id().0);
         events.extend(
@@ -170,7 +177,10 @@ pub(crate) fn deliver(draft: &mut Draft<'_>) -> bool {
         );
         run.changes.changed = true;
     }
-    let Some(current) = current.filter(|run| draft.runs[run].state.execution.is_running()) else { return true };
+    let Some(current) = current.filter(|run| draft.runs[run].state.execution.is_running()) else {
+        report_discarded(draft, holders[0], &events);
+        return true;
+    };
     let mut transition = draft.transition(current).expect("the current run is loaded");
     for event in events.into_iter().filter(|_| !planted(Defect::PeerSignalsAreDropped)) {
         let (is_signal, is_lacking) = (request_id(&event).is_some(), transition.run.state.lacks(&event));
@@ -193,6 +203,16 @@ pub(crate) fn deliver(draft: &mut Draft<'_>) -> bool {
     true
 }
 
+/// Reports the signals that found their workflow closed, if a lost store may have buffered them. Any other store flushes them to a
+/// losing branch, with which they are reported.
+fn report_discarded(draft: &mut Draft<'_>, holder: RunId, events: &[HistoryEvent]) {
+    let state = &draft.runs[&holder].state;
+    let lost = events.iter().filter(|event| state.lacks(event)).count();
+    if 0 < lost && (draft.peers.is_restored() || draft.peers.has_restored_peer()) {
+        draft.reports.push(Report::Reapplied { from: state.run.clone(), into: None, given: 0, known: 0, lost });
+    }
+}
+
 /// The request id of a signal that has one.
 #[must_use]
 pub fn request_id(event: &HistoryEvent) -> Option<&str> {
@@ -204,3 +224,6 @@ pub fn request_id(event: &HistoryEvent) -> Option<&str> {
 fn is_replicated(event: &HistoryEvent) -> bool {
     event.task_id != 0
 }
+
+/// How long after a recovery the peers may still have to resync a run.
+const RESYNC_PERIOD: Duration = Duration::from_secs(600);

@@ -135,6 +135,8 @@ pub enum Hidden {
     Expired = 1,
     /// A caller of any cluster has deleted it.
     Deleted = 2,
+    /// A caller of this cluster has deleted it. Peers learn of that when it is erased.
+    DeletionDeferred = 3,
 }
 
 /// The sticky queue of a worker that has the run cached.
@@ -199,7 +201,7 @@ impl MutableState {
     /// Whether a caller of any cluster has deleted the run.
     #[must_use]
     pub fn is_deleted(&self) -> bool {
-        self.local.is_deleted || self.local.hidden == Some(Hidden::Deleted)
+        self.local.is_deleted || matches!(self.local.hidden, Some(Hidden::Deleted | Hidden::DeletionDeferred))
     }
 
     /// Version and task id of the event that created the run: its first event, or its reset.

@@ -5,7 +5,7 @@ use core::time::Duration;
 
 use crate::{
     defects::{Defect, planted},
-    ids::{ClusterId, RunId, TaskId},
+    ids::{RunId, TaskId},
     stability::Horizon,
     time::Timestamp,
     version::Feature,
@@ -31,14 +31,14 @@ pub(super) fn expire(draft: &mut Draft<'_>, id: RunId) -> bool {
     let is_needed = draft.horizon != Horizon::Untracked
         && may_have_to_act(draft, state)
         && !draft.unsettled_runs.is_empty()
-        && !draft.unsettled_runs.contains(&id)
-        || may_conflict_with_temporal(draft, state);
+        && !draft.unsettled_runs.contains(&id);
+    let needed_for = is_needed.then_some(RETRY_INTERVAL).or_else(|| wait_for_temporal(draft, state));
     let run = draft.runs.get_mut(&id).expect("it was just read");
     if let Some(time) = postponed {
         run.set_retention_timer(time);
         return false;
     }
-    let Some(delay) = unstable_for.or(is_needed.then_some(RETRY_INTERVAL)) else { return true };
+    let Some(delay) = unstable_for.or(needed_for) else { return true };
     run.hide(run.state.local.hidden.unwrap_or(Hidden::Expired));
     run.changes.awaits_stability = unstable_for.is_some();
     run.set_retention_timer(now + delay);
@@ -57,28 +57,48 @@ fn has_pending_work(draft: &Draft<'_>, state: &MutableState) -> bool {
         draft.horizon == Horizon::Untracked && !is_active && close.lost && state.local.suppressed_by.is_none();
     let is_unsettled = (has_lost_elsewhere || state.local.pending_reapplications.has_pending(&state.histories))
         && !planted(Defect::RetentionOvertakesReapplication);
-    if state.local.hidden == Some(Hidden::Deleted) {
+    if state.is_deleted() {
         return is_active && (is_unsettled || state.pending_externals.has_compensations());
     }
     may_have_to_act(draft, state) && (has_pending_calls || is_unsettled)
         || state.local.outstanding.archive.is_some() && !planted(Defect::RetentionOvertakesArchival)
 }
 
-/// Whether this cluster took a run over from Temporal, whose own branch of it may still arrive. Temporal has no barriers, so
-/// only its streams tell.
-fn may_conflict_with_temporal(draft: &Draft<'_>, state: &MutableState) -> bool {
-    let (topology, namespace) = (draft.topology, draft.namespace);
-    let has_written = |peer: &ClusterId| {
-        state.histories.current().versions.items().iter().any(|it| topology.owner(it.version) == Some(*peer))
-    };
-    let mut writers = namespace.peers(topology).filter(|peer| topology.is_temporal(*peer)).filter(has_written);
-    topology.is_mine(state.last_write_version())
-        && !topology.withheld().contains(&Feature::CausalStability)
-        && state
-            .execution
-            .close()
-            .is_some_and(|close| draft.now < close.time + namespace.retention + MAX_WAIT_FOR_TEMPORAL)
-        && writers.any(|peer| !draft.peers.has_caught_up_with(peer, state))
+/// When to check again, if this cluster closed a run after a failover and a rival from Temporal may still arrive.
+/// Temporal has no barriers, so only its streams tell.
+fn wait_for_temporal(draft: &Draft<'_>, state: &MutableState) -> Option<Duration> {
+    let (topology, namespace, last) = (draft.topology, draft.namespace, state.last_write_version());
+    let age = draft.now.since(state.execution.close()?.time);
+    let overdue = if state.is_deleted() { age.min(RETRY_INTERVAL) } else { age.saturating_sub(namespace.retention) };
+    let is_taken_over = topology.is_mine(last) && !namespace.failover_history.is_empty();
+    let is_behind = |peer| topology.is_temporal(peer) && !draft.peers.has_caught_up_with(peer, state);
+    let must_wait = is_taken_over
+        && may_hide(draft)
+        && age < namespace.retention + MAX_WAIT_FOR_TEMPORAL
+        && namespace.peers(topology).any(is_behind);
+    must_wait.then(|| overdue.clamp(MIN_RETRY_DELAY, MAX_WAIT_FOR_TEMPORAL / 24))
+}
+
+/// Whether all hosts of this cluster know hidden runs.
+fn may_hide(draft: &Draft<'_>) -> bool {
+    !draft.topology.withheld().contains(&Feature::CausalStability)
+}
+
+/// Hides a deleted run without replicating the deletion, if a conflict with Temporal may need the run. Temporal would erase its
+/// branch on receipt, and nobody would close the children of that branch. Returns whether the deletion is deferred.
+pub(crate) fn defer_deletion(draft: &mut Draft<'_>, id: RunId) -> bool {
+    let (state, topology) = (&draft.runs[&id].state, draft.topology);
+    let has_temporal = may_hide(draft) && draft.namespace.peers(topology).any(|peer| topology.is_temporal(peer));
+    let is_needed = has_temporal
+        && !state.is_open()
+        && (has_pending_work(draft, state) || wait_for_temporal(draft, state).is_some());
+    if is_needed {
+        let run = draft.runs.get_mut(&id).expect("it was just read");
+        run.hide(Hidden::DeletionDeferred);
+        run.state.local.is_deleted = false;
+        run.set_retention_timer(draft.now + MIN_RETRY_DELAY);
+    }
+    is_needed
 }
 
 /// Whether what is pending of a closed run may fall to this cluster.
@@ -138,3 +158,6 @@ const ZOMBIE_CHECK_DELAY: Duration = Duration::from_secs(5);
 
 /// How long after its expiry a run is kept for a Temporal cluster that is away.
 const MAX_WAIT_FOR_TEMPORAL: Duration = Duration::from_secs(24 * 3600);
+
+/// A connected Temporal cluster usually catches up within this time.
+const MIN_RETRY_DELAY: Duration = Duration::from_secs(1);

@@ -12,6 +12,7 @@ use crate::{
     routing::DispatchDirective,
     task::{DispatchQueue, HistoryTask, Offer, TaskKey},
     time::Timestamp,
+    version::FailoverVersion,
 };
 
 /// An action that a shard asks its driver to perform.
@@ -44,6 +45,9 @@ pub enum Output {
     Report(Box<Report>),
     /// This shard's progress in the handover of a namespace.
     Handover(NamespaceId, HandoverProgress),
+    /// A peer has sent back events that a lost store of this cluster wrote under this version, which is above the namespace's.
+    /// See [`crate::namespace::recovery::reinstate_failover`].
+    ReinstateFailover(NamespaceId, FailoverVersion),
     /// A peer has a newer record of a namespace; fetch it from that peer.
     RefreshNamespace {
         /// The namespace.

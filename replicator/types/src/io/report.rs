@@ -19,6 +19,13 @@ pub enum Report {
         /// The member.
         cluster: ClusterId,
     },
+    /// A recovery goes on without the resync of a cluster that has left the namespace. Runs that only it knows as closed may reopen.
+    FormerMemberSilent {
+        /// The namespace.
+        namespace: NamespaceId,
+        /// The cluster.
+        cluster: ClusterId,
+    },
     /// The shard is ready to process requests.
     Ready {
         /// Its range.

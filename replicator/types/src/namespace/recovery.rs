@@ -70,6 +70,29 @@ pub fn resume_unchanged(old: &Namespace, store_incarnation: StoreIncarnation) ->
     Change { namespace, publish }
 }
 
+/// Records a failover to this cluster that is known only from the events written under it, and suspends the namespace so that it
+/// resumes above that version. No cluster may write to a run whose version is above the namespace's.
+#[must_use]
+pub fn reinstate_failover(
+    old: &Namespace,
+    version: FailoverVersion,
+    now: Timestamp,
+    federation: &Federation,
+) -> Option<Change> {
+    let topology = &federation.topology;
+    if version <= old.failover_version || !topology.is_mine(version) || old.is_removed() {
+        return None;
+    }
+    let mut namespace = Namespace {
+        active: topology.current().clone(),
+        failover_version: version,
+        resumed_in: None,
+        ..super::handover::change::release(old).namespace
+    };
+    namespace.record_failover(now);
+    Some(Change { namespace, publish: None })
+}
+
 /// Suspends a namespace again if a failover to this cluster arrives that is older than its recovery. A lost store may
 /// have written under that version. A failover that uses the recovery's minimum is newer, whatever the clocks say.
 pub(super) fn suspend_if_outdated(old: &Namespace, mut new: Namespace, here: &ClusterName) -> Namespace {
@@ -122,6 +145,16 @@ mod tests {
             late.record_failover(at(seconds));
             assert_eq!(suspend_if_outdated(&standby, late, &"a".into()).resumed_in.is_none(), is_suspended);
         }
+    }
+
+    #[test]
+    fn a_failover_that_only_events_show_is_reinstated_and_resumed() {
+        let incarnation = StoreIncarnation::from_number(2);
+        let standby = resume(&global(&["b", "a"], 12), incarnation, at(9), &abc()).unwrap().namespace;
+        let reinstate = |version| reinstate_failover(&standby, FailoverVersion(version), at(10), &abc());
+        assert!(reinstate(11).is_none() && reinstate(50_012).is_none());
+        let resumed = resume(&reinstate(50_011).unwrap().namespace, incarnation, at(10), &abc()).unwrap().namespace;
+        assert_eq!((resumed.active.as_str(), resumed.failover_version), ("a", FailoverVersion(60_011)));
     }
 
     #[test]

@@ -131,6 +131,7 @@ impl Printer {
 pub(crate) fn report(report: &Report) -> String {
     match report {
         Report::MemberEvicted { cluster, .. } => format!("erases runs without cluster {}", cluster.0),
+        Report::FormerMemberSilent { cluster, .. } => format!("recovers without cluster {}", cluster.0),
         Report::Ready { tasks, .. } => format!("is ready with {tasks} tasks"),
         Report::OwnershipLost { outcome } => format!("takes its shard again after {outcome:?}"),
         Report::ConditionFailed { .. } => "finds other rows than it expected".into(),

@@ -131,8 +131,10 @@ fn check_resync_sources(context: Context<'_>) -> Verdict {
         .shard
         .pending_resyncs()
         .filter(|(id, from)| here.records.contains_key(id) && !is_removed_but_linked(from.cluster));
+    let is_newly_restored =
+        here.shard.is_recovering() && !context.is_free_of(&[Disturbance::Restore, Disturbance::ChannelFault], 10_500);
     require(
-        here.shard.is_recovering() || resyncs.all(|(id, from)| has(id, topology.name_of(from.cluster))),
-        "only a recovery requests resyncs from clusters that have left the namespace",
+        is_newly_restored || resyncs.all(|(id, from)| has(id, topology.name_of(from.cluster))),
+        "only the first seconds of a recovery request resyncs from clusters that have left the namespace",
     )
 }

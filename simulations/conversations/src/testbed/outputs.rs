@@ -120,7 +120,8 @@ impl Testbed {
                 let who = if self.names_clusters { name(at) } else { "the cluster" };
                 self.print(&format!("{who} {}", printer::report(&report)));
             }
-            Output::Report(_) | Output::Notify(_) | Output::RefreshNamespace { .. } => {}
+            Output::Report(_) | Output::Notify(_) | Output::RefreshNamespace { .. } | Output::ReinstateFailover(..) => {
+            }
         }
     }
 

@@ -292,6 +292,7 @@ impl World {
                 | Output::Frame(..)
                 | Output::Notify(_)
                 | Output::Handover(..)
+                | Output::ReinstateFailover(..)
                 | Output::Report(_) => {}
             }
         }
