@@ -74,7 +74,11 @@ impl Work {
             Self::Incoming(inbound) => {
                 let (next, base) = match &inbound.incoming.kind {
                     IncomingKind::History(history) => {
-                        (history.new_run.as_ref().map(|new| new.run), history.base.as_ref().map(|base| base.run))
+                        let base = history.base.as_ref().map(|base| base.run);
+                        (
+                            history.new_run.as_ref().map(|new| new.run),
+                            base.or_else(|| history.reset_base(inbound.incoming.run.run)),
+                        )
                     }
                     IncomingKind::Reference { new_run, state, .. } => {
                         (new_run.as_ref().map(|new| new.run), state.as_ref().and_then(|state| state.successor))

@@ -306,6 +306,19 @@ impl From<IncomingRun> for IncomingHistory {
 }
 
 impl IncomingHistory {
+    /// The base of the reset that created `run`, if that event is among these. A resync or a fetch names it nowhere else.
+    #[must_use]
+    pub fn reset_base(&self, run: RunId) -> Option<RunId> {
+        self.batches.iter().flat_map(HistoryBatch::events).find_map(|event| match &event.attributes {
+            Some(crate::history::event::Attributes::WorkflowTaskFailedEventAttributes(it))
+                if RunId::parse(&it.new_run_id).is_ok_and(|new| new == run) =>
+            {
+                RunId::parse(&it.base_run_id).ok()
+            }
+            _ => None,
+        })
+    }
+
     /// Events of a branch, without anything that may come with them.
     #[must_use]
     pub fn new(versions: VersionHistory, batches: Vec<HistoryBatch>) -> Self {

@@ -101,6 +101,11 @@ pub fn receive(draft: &mut Draft<'_>, incoming: &Incoming) -> ReceiveOutcome {
                     draft.deleted_clock =
                         draft.deleted_clock.max(history.batches.last().map(|end| RunClock::after_batch(end).next()));
                 }
+                let is_unlinked =
+                    |base: &RunId| draft.runs.get(base).is_some_and(|run| run.state.local.reset_run < Some(id));
+                if is_applied && let Some(base) = history.reset_base(id).filter(is_unlinked) {
+                    reset::record_reset_run(draft, base, id, true);
+                }
                 let has_lost = matches!(&received, ReceiveOutcome::Applied { lost, .. } if lost.events > 0);
                 if has_lost || is_applied && draft.require_active().is_ok() {
                     let next = history.new_run.as_ref().map(|new| new.run);
