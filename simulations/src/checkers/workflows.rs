@@ -144,6 +144,13 @@ impl Workflow<'_> {
         is_current(history) && earlier.all(is_current) && last.next_run().is_none() && !last.has_lost()
     }
 
+    /// Whether a current branch was continued by a run of which a restore has erased the only copy.
+    fn leads_to_lost_run(&self, history: History<'_>) -> bool {
+        self.has_lost_data()
+            && history.index == history.run.current().index
+            && self.last_successor(history.run).next_run().is_some()
+    }
+
     /// The outcomes that the conflict reports of the clusters give for an input.
     pub(super) fn outcomes(&self, origin: Origin) -> impl Iterator<Item = InputOutcome> {
         let replicas = self.runs.values().flat_map(|run| &run.replicas);
@@ -160,6 +167,7 @@ impl Workflow<'_> {
     pub(super) fn excuse_for_loss(&self, written: &[History<'_>]) -> Option<Exemption> {
         first_applicable([
             (written.iter().any(|history| self.has_ended_unopposed(*history)), Exemption::InputInConcurrentChain),
+            (written.iter().any(|history| self.leads_to_lost_run(*history)), Exemption::OnlyCopyLost),
             (self.is_deleted_with(written), Exemption::WritesOfDeletedRun),
             (written.iter().any(|it| self.is_reported_as_expired(it.run)), Exemption::ConflictWithExpiredRun),
         ])
