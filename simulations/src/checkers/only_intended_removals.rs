@@ -30,7 +30,8 @@ pub(super) struct OnlyIntendedRemovals {
     /// The version of each run's last event when it was first deleted or removed.
     versions: BTreeMap<RunId, FailoverVersion>,
     /// The clusters that have recorded a run's deletion or removed it, and were not restored to a state before that.
-    removed_by: BTreeMap<RunId, BTreeSet<usize>>,
+    /// Each has the version of the last event that it had then.
+    removed_by: BTreeMap<RunId, BTreeMap<usize, FailoverVersion>>,
 }
 
 impl OnlyIntendedRemovals {
@@ -55,10 +56,12 @@ impl Checker for OnlyIntendedRemovals {
                 let is_kept = |run: &RunId| runs.iter().any(|state| state.run.run == *run && state.is_deleted());
                 self.removed_by.iter_mut().filter(|(run, _)| !is_kept(run)).for_each(|(_, by)| _ = by.remove(cluster));
             }
-            Observation::Committed { cluster, transaction, runs, .. } => {
-                let deleted = runs.iter().filter(|state| state.is_deleted()).map(|state| &state.run);
-                for run in transaction.removed().chain(deleted) {
-                    self.removed_by.entry(run.run).or_default().insert(*cluster);
+            Observation::Removing { cluster, state, .. } => {
+                self.removed_by.entry(state.run.run).or_default().insert(*cluster, state.last_write_version());
+            }
+            Observation::Committed { cluster, runs, .. } => {
+                for state in runs.iter().filter(|state| state.is_deleted()) {
+                    self.removed_by.entry(state.run.run).or_default().insert(*cluster, state.last_write_version());
                 }
                 for state in runs.iter().filter(|state| state.local.is_deleted) {
                     self.runs.insert(state.run.run);
@@ -97,10 +100,12 @@ impl Checker for OnlyIntendedRemovals {
     fn check_quiescent(&mut self, world: &QuiescentWorld<'_>, exemptions: &mut Exemptions) -> Result<(), Finding> {
         for store in &world.stores {
             for run in store.runs().filter(|run| self.runs.contains(&run.run)) {
-                let is_continued = self.versions[&run.run] < state_of(store, run)?.last_write_version();
+                let last = state_of(store, run)?.last_write_version();
+                let is_continued = self.versions[&run.run] < last;
                 let finding = Finding::of(run, "it was deleted, but is still stored".into());
-                let is_erased =
-                    self.deleted.contains(&run.run) && self.removed_by.get(&run.run).is_none_or(BTreeSet::is_empty);
+                // The deletion of the winning branch was lost with a store.
+                let is_erased = self.deleted.contains(&run.run)
+                    && self.removed_by.get(&run.run).is_none_or(|by| by.values().all(|version| *version < last));
                 let exemption = first_applicable([
                     (is_continued, Exemption::RemovedRunRemains),
                     (is_erased, Exemption::OnlyCopyLost),
