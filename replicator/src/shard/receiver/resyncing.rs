@@ -83,8 +83,11 @@ impl Receiver {
         timers: &mut Timers,
     ) {
         let me = meta.topology.current();
-        // This cluster knows that it left, and requests the resync when it learns that it has rejoined.
-        let knows_it_left = meta.namespaces.get(&id).is_some_and(|namespace| !namespace.is_on(me));
+        // This shard has noted that the cluster left, and requests the resync when it learns that it has rejoined. While it
+        // starts, its record may still say otherwise.
+        let knows_it_left = meta.is_record_loaded
+            && !self.resyncs.is_started(id)
+            && meta.namespaces.get(&id).is_some_and(|namespace| !namespace.is_on(me));
         if knows_it_left || self.resyncs.pending_streams(id).any(|stream| stream == key) {
             return;
         }
