@@ -139,6 +139,10 @@ pub enum Hidden {
     DeletionDeferred = 3,
 }
 
+impl Hidden {
+    pub(super) const ALL: [Self; 3] = [Self::Expired, Self::Deleted, Self::DeletionDeferred];
+}
+
 /// The sticky queue of a worker that has the run cached.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Sticky {

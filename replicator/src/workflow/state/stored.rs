@@ -219,9 +219,7 @@ impl MutableState {
                 digest: record.digest,
                 reset_run: run_id(&record.reset_run),
                 is_deleted: record.is_deleted,
-                hidden: [Hidden::Expired, Hidden::Deleted, Hidden::DeletionDeferred]
-                    .into_iter()
-                    .find(|why| *why as i32 == record.hidden),
+                hidden: Hidden::ALL.into_iter().find(|why| *why as i32 == record.hidden),
                 changed_below: TaskId(record.changed_below),
                 zombie_check: (record.zombie_check != 0).then_some(Timestamp(record.zombie_check)),
                 survived_deletion: optional_history_item(record.survived_event, record.survived_version),
