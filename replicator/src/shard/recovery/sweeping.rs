@@ -46,7 +46,6 @@ impl Recoveries {
         meta: &Metadata,
     ) {
         let Some(recovery) = self.running.get_mut(&page.namespace) else { return };
-
         if page.intact_since.zip(meta.restore).is_some_and(|(since, restore)| since <= restore.backup_time) {
             recovery.intact_peers.insert(peer);
         }
