@@ -52,9 +52,7 @@ impl Loser<'_> {
             return Err(InputOutcome::WorkflowClosed);
         };
         let origin = source.origin(event);
-        if self.consumed.contains(&origin)
-            || has_input(winner, origin, &attributes, !winner.may_have_inherited(source, event))
-        {
+        if self.consumed.contains(&origin) || has_input(winner, source, event, &attributes) {
             return Err(InputOutcome::Known);
         }
         check_target(source, state(self.intended_run).unwrap_or(winner), event, &attributes)?;
@@ -180,7 +178,8 @@ fn check_target(
 
 /// Whether the run already has the input: as an event on its own branch, through an earlier reapplication, or because
 /// the caller repeated it.
-fn has_input(state: &MutableState, origin: Origin, attributes: &Attributes, is_inherited_enough: bool) -> bool {
+fn has_input(state: &MutableState, loser: &MutableState, event: &HistoryEvent, attributes: &Attributes) -> bool {
+    let origin = loser.origin(event);
     let mut buffered = state.local.buffered.iter();
     let is_repeated = match attributes {
         Attributes::WorkflowExecutionSignaledEventAttributes(signal) => state.has_signal_request(&signal.request_id),
@@ -193,7 +192,7 @@ fn has_input(state: &MutableState, origin: Origin, attributes: &Attributes, is_i
         other => event::delivered_update_id(other).is_some_and(|id| state.has_update(id)),
     };
     let is_known = is_repeated
-        || state.has_input(origin, is_inherited_enough)
+        || state.has_input(origin, loser, event)
         || buffered.any(|event| Origin::from_links(event) == Some(origin));
     is_known && !planted(Defect::InputIsGivenTwice)
 }

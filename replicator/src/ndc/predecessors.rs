@@ -165,7 +165,7 @@ fn took_effect(
 ) -> bool {
     let mut runs = predecessors.iter().filter_map(|(run, by)| Some((&draft.runs.get(run)?.state, by)));
     let has_input = |(state, by): (&MutableState, &ClosingBranch)| match by {
-        ClosingBranch::Current => state.has_input(origin, !state.may_have_inherited(loser, event)),
+        ClosingBranch::Current => state.has_input(origin, loser, event),
         ClosingBranch::Other(version) => state.had_input_on_losing_branch(origin, *version),
     };
     runs.any(has_input) && !planted(Defect::InputIsGivenTwice)

@@ -28,10 +28,7 @@ use crate::{
     version::{Base, VersionHistoryItem},
     workflow::{
         EventMeta, MutableState,
-        conflicts::{
-            reapplied::{Provenance, reapplied_attributes},
-            rebuild,
-        },
+        conflicts::{reapplied::reapplied_attributes, rebuild},
         external::pending::ExternalKind,
         identity::{RESETTER, SERVER},
         messages::updates_in_memory::UpdatesInMemory,
@@ -220,7 +217,7 @@ pub fn reapply_events(
 fn is_shared(draft: &Draft<'_>, id: RunId, shared: &BTreeSet<EventId>, origin: Origin) -> bool {
     let state = &draft.runs[&id].state;
     shared.contains(&origin.event) && state.is_on_current_branch(origin)
-        || state.reapplied.table.get(&origin) == Some(&Provenance::OnBranch)
+        || state.reapplied.table.get(&origin).is_some_and(|it| it.is_on_branch)
 }
 
 /// Reapply another workflow's response, or the close of a child, to the new run.

@@ -19,20 +19,18 @@ impl MutableState {
         Origin::of(self.lineage.original_run(self.run.run, EventId(event.event_id)), event)
     }
 
-    /// Whether the run has an input, either as an event on its current branch or through reapplication. `is_inherited_enough`: it
-    /// also counts that an earlier current run had it.
+    /// Whether the run has the input of a losing event, either on its current branch or through reapplication.
+    ///
+    /// That event may itself be a reapplied copy. An entry that was carried over then does not count if it may stand for this
+    /// very copy: it names the event, or the run belongs to the loser's chain.
     #[must_use]
-    pub fn has_input(&self, origin: Origin, is_inherited_enough: bool) -> bool {
+    pub fn has_input(&self, origin: Origin, loser: &Self, event: &HistoryEvent) -> bool {
+        let position = Origin::position(loser.run.run, event).item();
+        let is_of_loser = |entry: &Provenance| {
+            Origin::from_links(event).is_some() && (entry.copy == Some(position) || self.is_same_chain(loser))
+        };
         self.is_on_current_branch(origin)
-            || self.reapplied.table.get(&origin).is_some_and(|it| is_inherited_enough || *it == Provenance::OnBranch)
-    }
-
-    /// Whether this run may list an input as carried over only because of this very event: a reapplied copy that has since lost
-    /// too. A chain that started after that loss has not inherited from the loser.
-    #[must_use]
-    pub fn may_have_inherited(&self, loser: &Self, event: &HistoryEvent) -> bool {
-        let lost_at = loser.local.conflict_resolved_at.max(loser.local.suppressed_by.map(|winner| winner.time));
-        Origin::from_links(event).is_some() && (self.is_same_chain(loser) || Some(self.execution.start.time) <= lost_at)
+            || self.reapplied.table.get(&origin).is_some_and(|entry| entry.is_on_branch || !is_of_loser(entry))
     }
 
     /// Whether a signal with this request id was already received, by this run or an earlier one of its chain, even if

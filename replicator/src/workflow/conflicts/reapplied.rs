@@ -23,7 +23,7 @@ use crate::{
     ids::EventId,
     io::ItemKind,
     time::Timestamp,
-    version::{FailoverVersion, VersionHistories, histories::BranchHistory},
+    version::{FailoverVersion, VersionHistories, VersionHistoryItem, histories::BranchHistory},
     workflow::{
         identity::{RESETTER, SERVER},
         state::{
@@ -36,11 +36,12 @@ use crate::{
 
 /// How a run came to have a reapplied input.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Provenance {
-    /// The input was reapplied on the run's current branch. The entry is dropped when another branch becomes current.
-    OnBranch,
-    /// The workflow's previous current run had the input.
-    CarriedOver,
+pub struct Provenance {
+    /// Whether the input was reapplied on the run's current branch. Such an entry is dropped when another branch becomes
+    /// current. Any other was carried over from the workflow's previous current run.
+    pub is_on_branch: bool,
+    /// The event that the input became, unless an earlier release has stored the entry.
+    pub copy: Option<VersionHistoryItem>,
 }
 
 /// The inputs of other branches and runs that a run has. Derived from its events, except for carried-over entries.
@@ -66,7 +67,9 @@ impl ReappliedInputs {
     /// Record the origin that an event on the current branch links to, if any.
     pub(in crate::workflow) fn apply(&mut self, event: &HistoryEvent) {
         if let Some(origin) = Origin::from_links(event) {
-            self.table.insert(origin, Provenance::OnBranch);
+            let copy =
+                VersionHistoryItem { event_id: EventId(event.event_id), version: FailoverVersion(event.version) };
+            self.table.insert(origin, Provenance { is_on_branch: true, copy: Some(copy) });
         }
     }
 
@@ -74,9 +77,9 @@ impl ReappliedInputs {
     /// branch do not count, only those that it had inherited itself.
     pub fn carry_over(&mut self, before: &Self, before_lost: bool) {
         for (origin, provenance) in before.table.iter() {
-            let is_lost = before_lost && *provenance == Provenance::OnBranch;
+            let is_lost = before_lost && provenance.is_on_branch;
             if !is_lost && self.table.get(origin).is_none() {
-                self.table.insert(*origin, Provenance::CarriedOver);
+                self.table.insert(*origin, Provenance { is_on_branch: false, ..*provenance });
             }
         }
     }
@@ -161,13 +164,18 @@ impl ItemCollection for ReappliedInputs {
     }
 
     fn encode(provenance: &Provenance) -> Bytes {
-        wire::Reapplied { on_branch: *provenance == Provenance::OnBranch }.encode_to_vec().into()
+        let (event_id, version) = provenance.copy.map_or((0, 0), |copy| (copy.event_id.0, copy.version.0));
+        wire::Reapplied { on_branch: provenance.is_on_branch, event_id, version }.encode_to_vec().into()
     }
 
     fn decode(key: &[u8], value: Bytes) -> Result<(Origin, Provenance), MalformedRun> {
         let origin = Origin::from_bytes(key).ok_or(MalformedRun("origin"))?;
         let value = wire::Reapplied::decode(value).map_err(|_| MalformedRun("reapplied"))?;
-        Ok((origin, if value.on_branch { Provenance::OnBranch } else { Provenance::CarriedOver }))
+        let copy = VersionHistoryItem { event_id: EventId(value.event_id), version: FailoverVersion(value.version) };
+        Ok((
+            origin,
+            Provenance { is_on_branch: value.on_branch, copy: (copy.event_id != EventId::NONE).then_some(copy) },
+        ))
     }
 }
 

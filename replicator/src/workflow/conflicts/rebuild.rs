@@ -6,7 +6,6 @@ use alloc::{format, string::String};
 
 use proto::temporal::api::enums::v1::WorkflowExecutionStatus;
 
-use super::reapplied::Provenance;
 use crate::{
     history::{Branch, HistoryBatch},
     ids::{EventId, RunKey},
@@ -88,7 +87,7 @@ impl Run {
         let lost = state.local.pending_reapplications.run_lost;
         state.set_lost(lost);
         for (origin, provenance) in old.reapplied.table.iter() {
-            if *provenance == Provenance::CarriedOver && state.reapplied.table.get(origin).is_none() {
+            if !provenance.is_on_branch && state.reapplied.table.get(origin).is_none() {
                 state.reapplied.table.insert(*origin, *provenance);
             }
         }
