@@ -636,12 +636,18 @@ fn reinstater(
     ports: &Ports,
 ) -> Arc<dyn Fn(replicator::ids::NamespaceId, FailoverVersion) + Send + Sync> {
     let (metadata, spawn) = (metadata.clone(), ports.spawn.clone());
+    // Shards repeat the request with every turn until the record has changed.
+    let in_flight = Arc::new(std::sync::Mutex::new(std::collections::BTreeSet::new()));
     Arc::new(move |id, version| {
-        let metadata = metadata.clone();
+        if !in_flight.lock().unwrap_or_else(std::sync::PoisonError::into_inner).insert((id, version)) {
+            return;
+        }
+        let (metadata, in_flight) = (metadata.clone(), in_flight.clone());
         spawn(Box::pin(async move {
             if let Err(status) = metadata.namespaces().reinstate_failover(id, version).await {
                 warn!(namespace_id = %id, %version, status = status.message(), "cannot record a lost failover");
             }
+            in_flight.lock().unwrap_or_else(std::sync::PoisonError::into_inner).remove(&(id, version));
         }));
     })
 }
