@@ -125,7 +125,7 @@ exemptions! {
         "A write has no further effect if a restore has erased that very write from the only store that had it.";
     InputRecordedAsLost = "input-recorded-as-lost",
         KnownLimit(EffectsThatStay),
-        "An acknowledged signal or update may be missing if a cluster reports that it could not be reapplied.";
+        "An acknowledged signal or update may be missing if the conflict report names it as discarded.";
     InputInConcurrentChain = "input-in-concurrent-chain",
         KnownLimit(RepeatedWork),
         "An input counts as applied in a chain that ran to its end on current branches, beside the surviving one.";

@@ -7,6 +7,7 @@ mod effects;
 use std::{
     collections::BTreeMap,
     fmt,
+    hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher},
     path::{Path, PathBuf},
 };
 
@@ -76,10 +77,22 @@ pub struct ExpiredBranch {
     /// The file to which `--save` writes the events that this cluster has dropped.
     #[serde(skip_serializing_if = "Option::is_none")]
     history_file: Option<String>,
+    /// Whether those events are signals that a lost store had buffered, and that found the workflow closed.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    discarded_signals: bool,
+}
+
+fn has_buffered_signals(expired: &wire::ExpiredBranch) -> bool {
+    expired.first_event_id == 0 && !expired.history_json.is_empty()
 }
 
 fn history_file(expired: &wire::ExpiredBranch) -> Option<String> {
     let run = replicator_types::ids::RunId::parse(&expired.run_id).ok().filter(|_| !expired.history_json.is_empty())?;
+    if has_buffered_signals(expired) {
+        // A run may have several such records.
+        let hash = BuildHasherDefault::<DefaultHasher>::new().hash_one(&expired.history_json);
+        return Some(format!("{run}-signals-{hash:016x}.json"));
+    }
     Some(format!("{run}-{}-{}.json", expired.remote.last()?.version, expired.first_event_id))
 }
 
@@ -96,6 +109,7 @@ impl From<wire::ExpiredBranch> for ExpiredBranch {
     fn from(expired: wire::ExpiredBranch) -> Self {
         Self {
             history_file: history_file(&expired),
+            discarded_signals: has_buffered_signals(&expired),
             workflow_id: expired.workflow_id.into(),
             run_id: expired.run_id.into(),
             remote: branch(&expired.remote),
@@ -109,10 +123,13 @@ impl fmt::Display for ExpiredBranch {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { workflow_id, run_id, remote, local, .. } = self;
         if let Some(file) = &self.history_file {
+            let cause = match self.discarded_signals {
+                true => "signals from a backup have found the workflow closed",
+                false => "another cluster had removed the run, so this one has dropped its events",
+            };
             return write!(
                 f,
-                "Workflow {workflow_id}, run {run_id}: another cluster had removed the run, so this one has dropped its events. \
-                 `meridian replication report --save` writes them to {file}."
+                "Workflow {workflow_id}, run {run_id}: {cause}. `meridian replication report --save` writes them to {file}."
             );
         }
         write!(

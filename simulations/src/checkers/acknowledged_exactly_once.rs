@@ -7,13 +7,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use proto::temporal::api::history::v1::{HistoryEvent, history_event::Attributes};
+use prost::Message as _;
+use proto::temporal::api::history::v1::{self as wire, HistoryEvent, history_event::Attributes};
 use replicator::{
     activity,
     divergence::Origin,
     history::event::delivered_update_id,
     ids::{RunId, WorkflowKey},
-    io::Report,
+    task::{HistoryTask, TaskKind},
 };
 
 use super::{
@@ -32,13 +33,21 @@ pub(super) struct AcknowledgedExactlyOnce {
     has_old_wire: bool,
     facts: Vec<Fact>,
     lost: LostWrites,
-    /// How many inputs of each workflow were reported as discarded for want of a run.
-    discarded: BTreeMap<WorkflowKey, usize>,
+    /// The buffered signals that a conflict report has as discarded, by request id.
+    discarded: BTreeSet<(WorkflowKey, String)>,
 }
 
 impl AcknowledgedExactlyOnce {
     pub(super) fn new(has_old_wire: bool) -> Self {
-        Self { has_old_wire, facts: Vec::new(), lost: LostWrites::default(), discarded: BTreeMap::new() }
+        Self { has_old_wire, facts: Vec::new(), lost: LostWrites::default(), discarded: BTreeSet::new() }
+    }
+
+    fn note_discarded(&mut self, task: &HistoryTask) {
+        let TaskKind::ExpiredBranch(record) = task.kind.unwrapped() else { return };
+        let events = wire::History::decode(record.salvaged.clone()).unwrap_or_default().events;
+        let signals = events.iter().filter(|event| event.event_id == 0).filter_map(input_of);
+        self.discarded
+            .extend(signals.map(|(Input::Signal(id) | Input::Update(id))| (task.run.workflow.clone(), id.into())));
     }
 
     /// No input of a chain occurs twice. Worlds are too small to exceed the bounds of a chain's record.
@@ -88,8 +97,8 @@ impl Checker for AcknowledgedExactlyOnce {
         match seen {
             Observation::Removing { cluster, state, store } => self.lost.on_erasing(*cluster, state, store),
             Observation::Restoring { cluster, lost, others } => self.lost.on_restoring(*cluster, lost, others),
-            Observation::Reported { report: Report::Reapplied { from, into: None, lost, .. }, .. } => {
-                *self.discarded.entry(from.workflow.clone()).or_default() += lost;
+            Observation::Committed { transaction, .. } => {
+                transaction.tasks.iter().for_each(|task| self.note_discarded(task))
             }
             Observation::Acknowledged { fact } => self.facts.push((*fact).clone()),
             _ => {}
@@ -98,7 +107,6 @@ impl Checker for AcknowledgedExactlyOnce {
     }
 
     fn check_workflows(&mut self, workflows: &Workflows<'_>, exemptions: &mut Exemptions) -> Result<(), Finding> {
-        let mut unflushed = BTreeMap::<_, BTreeSet<_>>::new();
         for fact in &self.facts {
             let (key, is_lost) = (fact.workflow(), self.lost.contains(fact));
             let missing =
@@ -107,13 +115,7 @@ impl Checker for AcknowledgedExactlyOnce {
                 (Some(workflow), Fact::Signaled { request_id, .. }) => {
                     let result = check_input(workflow, Input::Signal(request_id), exemptions);
                     let result = exemptions.excuse(result, is_lost, Exemption::OnlyCopyLost);
-                    // A signal that only a backup's buffer had has no event, and is reported by count.
-                    let mut inputs = workflow.histories().flat_map(History::events).filter_map(input_of);
-                    let is_reported = result.is_err() && inputs.all(|it| it != Input::Signal(request_id)) && {
-                        let signals = unflushed.entry(key).or_default();
-                        signals.insert(request_id);
-                        Some(&signals.len()) <= self.discarded.get(key)
-                    };
+                    let is_reported = self.discarded.contains(&(key.clone(), request_id.clone()));
                     exemptions.excuse(result, is_reported, Exemption::InputRecordedAsLost)?;
                 }
                 (Some(workflow), Fact::Updated { request_id, .. }) => {

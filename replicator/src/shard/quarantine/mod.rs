@@ -23,6 +23,7 @@ use crate::{
     shard::work::{InboundOrigin, RejectedTask},
     task::{HistoryTask, Quarantined, TaskKey, TaskKind},
     time::Timestamp,
+    workflow::transaction::draft::TaskIds,
 };
 
 /// The quarantined tasks that are in memory, by run.
@@ -162,11 +163,17 @@ impl Quarantine {
             .unwrap_or_default()
     }
 
-    /// Whether a cluster's tasks of a run must wait, because an earlier one of that cluster is quarantined. Another
-    /// cluster's tasks may bring what that one lacks.
-    pub(crate) fn blocks(&self, run: &RunKey, from: ClusterId) -> bool {
-        self.runs.get(run).is_some_and(|entry| entry.tasks.values().any(|task| task.cluster == from))
-            || self.unwritten.get(run).is_some_and(|tasks| tasks.iter().any(|task| task.stream.cluster == from))
+    /// Whether a cluster's task of a run must wait, because an earlier one of the same store is quarantined. The tasks of
+    /// another cluster, or of a store that has replaced that one, may bring what it lacks.
+    pub(crate) fn blocks(&self, run: &RunKey, from: ClusterId, task: TaskId) -> bool {
+        let is_same_store =
+            |cluster, other: TaskId| cluster == from && task.0.saturating_sub(other.0) < TaskIds::restore_distance();
+        self.runs.get(run).is_some_and(|entry| {
+            entry.has_tasks_from(from) && entry.tasks.values().rev().any(|it| is_same_store(it.cluster, it.source))
+        }) || self
+            .unwritten
+            .get(run)
+            .is_some_and(|tasks| tasks.iter().any(|it| is_same_store(it.stream.cluster, it.source_task_id)))
     }
 
     /// Whether the run has quarantined tasks.

@@ -205,7 +205,7 @@ impl Turn {
         {
             return self.finish_incoming(inbound);
         }
-        let from = inbound.stream.cluster;
+        let (from, task) = (inbound.stream.cluster, inbound.incoming.task);
         let facts = AdmissionFacts {
             was_skipped: context.quarantine.was_removed(&inbound.origin),
             is_redelivered: context.receiver.is_redelivered(&inbound)
@@ -221,7 +221,7 @@ impl Turn {
                 None if context.tombstones.removal(run).is_some() => {
                     context.quarantine.contains_run(run).then_some(Blocker::Quarantine)
                 }
-                None => context.quarantine.blocks(run, from).then_some(Blocker::Quarantine),
+                None => context.quarantine.blocks(run, from, task).then_some(Blocker::Quarantine),
             },
         };
         if !facts.is_redelivered {
@@ -354,9 +354,10 @@ impl Turn {
             self.stop = Some(StopReason::NeedsWrite(work));
             return;
         }
-        if mode == Mode::Active && !matches!(work, Work::FlushBuffer(_)) {
+        if mode == Mode::Active && !draft.is_recovering && !matches!(work, Work::FlushBuffer(_)) {
             // Buffered events that the old active cluster has acknowledged precede whatever is decided here.
-            if buffered_events::deliver(draft) {
+            if let Some(delivery) = buffered_events::deliver(draft) {
+                self.expired_branches.extend(delivery.discarded);
                 return self.stop = Some(StopReason::NeedsWrite(work));
             }
             // A schedule that Temporal has run is taken over before anything is decided about it.

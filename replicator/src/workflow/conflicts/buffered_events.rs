@@ -20,7 +20,7 @@ use crate::{
     history::event::{Attributes, HistoryEvent},
     ids::{ClusterId, EventId, RunId, TaskId},
     io::Report,
-    task::ReplicationTask,
+    task::{ExpiredBranch, ReplicationTask},
     time::Timestamp,
     version::{FailoverVersion, Feature, VersionHistory},
     workflow::{
@@ -157,16 +157,22 @@ impl Draft<'_> {
     }
 }
 
-/// In the active cluster, delivers the buffered events of peers to the current run. Returns whether the draft has changed.
-pub(crate) fn deliver(draft: &mut Draft<'_>) -> bool {
+/// The result of [`deliver`].
+pub(crate) struct Delivery {
+    /// For the conflict report: the signals that found their workflow closed, with the run that held them.
+    pub(crate) discarded: Option<(RunId, ExpiredBranch)>,
+}
+
+/// In the active cluster, delivers the buffered events of peers to the current run. `None` if the draft is unchanged.
+pub(crate) fn deliver(draft: &mut Draft<'_>) -> Option<Delivery> {
     if planted(Defect::PeerSignalsAreNotDelivered) {
-        return false;
+        return None;
     }
     let holders = draft.runs.iter().filter(|(_, run)| !run.state.local.peer_events.is_empty());
     let holders: Vec<RunId> = holders.map(|(id, _)| *id).collect();
     let current = *draft.current;
     if holders.is_empty() || draft.require_active_for(current.unwrap_or(holders[0])).is_err() {
-        return false;
+        return None;
     }
     let mut events = Vec::new();
     for &holder in &holders {
@@ -178,8 +184,7 @@ pub(crate) fn deliver(draft: &mut Draft<'_>) -> bool {
         run.changes.changed = true;
     }
     let Some(current) = current.filter(|run| draft.runs[run].state.execution.is_running()) else {
-        report_discarded(draft, holders[0], &events);
-        return true;
+        return Some(Delivery { discarded: salvage(draft, holders[0], events).map(|record| (holders[0], record)) });
     };
     let mut transition = draft.transition(current).expect("the current run is loaded");
     for event in events.into_iter().filter(|_| !planted(Defect::PeerSignalsAreDropped)) {
@@ -200,17 +205,25 @@ pub(crate) fn deliver(draft: &mut Draft<'_>) -> bool {
     }
     request::enforce_limit(draft, current);
     request::release_callers(draft, current);
-    true
+    Some(Delivery { discarded: None })
 }
 
-/// Reports the signals that found their workflow closed, if a lost store may have buffered them. Any other store flushes them to a
+/// Keeps the signals that found their workflow closed, if a lost store may have buffered them. Any other store flushes them to a
 /// losing branch, with which they are reported.
-fn report_discarded(draft: &mut Draft<'_>, holder: RunId, events: &[HistoryEvent]) {
+fn salvage(draft: &mut Draft<'_>, holder: RunId, mut events: Vec<HistoryEvent>) -> Option<ExpiredBranch> {
     let state = &draft.runs[&holder].state;
-    let lost = events.iter().filter(|event| state.lacks(event)).count();
-    if 0 < lost && (draft.peers.is_restored() || draft.peers.has_restored_peer()) {
-        draft.reports.push(Report::Reapplied { from: state.run.clone(), into: None, given: 0, known: 0, lost });
+    events.retain(|event| state.lacks(event));
+    if events.is_empty() || !draft.peers.is_restored() && !draft.peers.has_restored_peer() {
+        return None;
     }
+    draft.reports.push(Report::Reapplied {
+        from: state.run.clone(),
+        into: None,
+        given: 0,
+        known: 0,
+        lost: events.len(),
+    });
+    Some(ExpiredBranch::of_buffered(&state.histories.current().versions, events))
 }
 
 /// The request id of a signal that has one.

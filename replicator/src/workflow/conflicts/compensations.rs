@@ -17,19 +17,20 @@ use crate::{
     divergence::Origin,
     history::event::HistoryEvent,
     ids::{EventId, RunId},
-    version::FailoverVersion,
+    version::{FailoverVersion, Feature},
     workflow::{
         MutableState,
         api_values::execution,
-        external::external_request::{MAX_WAIT_FOR_TARGET, sender},
+        external::{external_request::sender, pending::MAX_WAIT_FOR_TARGET},
         kinds::schedules,
         transaction::draft::Draft,
     },
 };
 
 impl Draft<'_> {
-    /// Apply the parent close policy to the child that an event of a losing branch of `source` initiated, unless the
-    /// winner waits for a child of that id.
+    /// Apply the parent close policy to the child that an event of a losing branch of `source` initiated.
+    /// If the winner waits for a child of that id, the orphan may become that child. The winner then keeps the request,
+    /// suspended until it has recorded the close of its child.
     pub fn close_orphan(
         &mut self,
         source: RunId,
@@ -38,22 +39,29 @@ impl Draft<'_> {
     ) {
         let state = &self.runs[&source].state;
         let at = Origin::position(state.lineage.original_run(source, EventId(event.event_id)), event);
-        let keeps_child = |winner: &MutableState| {
-            winner.is_on_current_branch(at)
-                || winner.pending_externals.children_with_id(&child.namespace_id, &child.workflow_id).next().is_some()
-        };
-        let current = self.current.and_then(|current| self.runs.get(&current));
+        let survivor = Some(source).filter(|_| !state.local.pending_reapplications.run_lost);
+        let mut winners = survivor.into_iter().chain(*self.current).filter_map(|run| Some(&self.runs.get(&run)?.state));
         let policy = child.parent_close_policy();
         if policy == ParentClosePolicy::Abandon
             || schedules::is_initiated_by_schedule(child.workflow_task_completed_event_id)
-            || keeps_child(state) && !state.local.pending_reapplications.run_lost
-            || current.is_some_and(|run| keeps_child(&run.state))
+            || winners.clone().any(|winner| winner.is_on_current_branch(at))
             || planted(Defect::OrphanIsLeftRunning)
         {
             return;
         }
         let request = What::CloseOrphan(CloseOrphan { asks: policy == ParentClosePolicy::RequestCancel });
-        self.compensate(source, event, (&child.namespace_id, execution(&child.workflow_id, "")), request);
+        let has_twin = |winner: &&MutableState| {
+            winner.pending_externals.children_with_id(&child.namespace_id, &child.workflow_id).next().is_some()
+        };
+        let holder = winners.find(has_twin).map_or(source, |winner| winner.run.run);
+        self.compensate(holder, (source, event), (&child.namespace_id, execution(&child.workflow_id, "")), request);
+    }
+
+    /// A host of an earlier release would send a suspended request.
+    pub(in crate::workflow) fn drop_unsupported_compensations(&mut self, id: RunId) {
+        if self.topology.withheld().contains(&Feature::CausalStability) {
+            self.runs.get_mut(&id).expect("the run is loaded").state.pending_externals.drop_suspended();
+        }
     }
 
     /// Tell the parent of `source` that this close has lost.
@@ -65,17 +73,26 @@ impl Draft<'_> {
             initiated_event_id: start.parent_initiated_event_id,
             initiated_event_version: start.parent_initiated_event_version,
         });
-        self.compensate(source, close, (&start.parent_workflow_namespace_id, parent), request);
+        self.compensate(source, (source, close), (&start.parent_workflow_namespace_id, parent), request);
     }
 
-    fn compensate(&mut self, source: RunId, cause: &HistoryEvent, to: (&str, WorkflowExecution), request: What) {
-        let run = self.runs.get_mut(&source).expect("the run whose branch lost is loaded");
+    fn compensate(
+        &mut self,
+        holder: RunId,
+        (source, cause): (RunId, &HistoryEvent),
+        to: (&str, WorkflowExecution),
+        request: What,
+    ) {
         let version = FailoverVersion(cause.version);
-        let from = sender(&run.state, self.namespace, EventId(cause.event_id), version);
+        let from = sender(&self.runs[&source].state, self.namespace, EventId(cause.event_id), version);
         let request =
             Errand { from: Some(from), what: Some(request), wait_until: Some((self.now + MAX_WAIT_FOR_TARGET).into()) };
         let compensation = Compensation { namespace_id: to.0.into(), target: Some(to.1), request: Some(request) };
+        let run = self.runs.get_mut(&holder).expect("the run is loaded");
         run.state.pending_externals.add_compensation(self.task_ids.next(), version, compensation);
+        if holder != source {
+            run.note_bookkeeping();
+        }
     }
 }
 

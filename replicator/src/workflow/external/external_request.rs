@@ -10,33 +10,35 @@ use alloc::{
     string::{String, ToString},
     vec::Vec,
 };
-use core::time::Duration;
 
 use proto::{
     meridian::errand::v1::{AskChild, Cancel, ChildClosed, CloseChild, Errand, Sender, Signal, StartChild, errand},
-    temporal::api::{
-        common::v1::WorkflowExecution,
-        enums::v1::{
-            CancelExternalWorkflowExecutionFailedCause, ParentClosePolicy, SignalExternalWorkflowExecutionFailedCause,
-            StartChildWorkflowExecutionFailedCause,
+    temporal::{
+        api::{
+            common::v1::WorkflowExecution,
+            enums::v1::{
+                CancelExternalWorkflowExecutionFailedCause, ParentClosePolicy,
+                SignalExternalWorkflowExecutionFailedCause, StartChildWorkflowExecutionFailedCause,
+            },
+            history::v1::{
+                ChildWorkflowExecutionStartedEventAttributes, ChildWorkflowExecutionTerminatedEventAttributes,
+                ExternalWorkflowExecutionCancelRequestedEventAttributes,
+                ExternalWorkflowExecutionSignaledEventAttributes,
+                RequestCancelExternalWorkflowExecutionFailedEventAttributes,
+                SignalExternalWorkflowExecutionFailedEventAttributes, StartChildWorkflowExecutionFailedEventAttributes,
+                StartChildWorkflowExecutionInitiatedEventAttributes,
+            },
+            workflowservice::v1::{
+                RequestCancelWorkflowExecutionRequest, SignalWorkflowExecutionRequest, StartWorkflowExecutionRequest,
+            },
         },
-        history::v1::{
-            ChildWorkflowExecutionStartedEventAttributes, ChildWorkflowExecutionTerminatedEventAttributes,
-            ExternalWorkflowExecutionCancelRequestedEventAttributes, ExternalWorkflowExecutionSignaledEventAttributes,
-            RequestCancelExternalWorkflowExecutionFailedEventAttributes,
-            SignalExternalWorkflowExecutionFailedEventAttributes, StartChildWorkflowExecutionFailedEventAttributes,
-            StartChildWorkflowExecutionInitiatedEventAttributes,
-        },
-        workflowservice::v1::{
-            RequestCancelWorkflowExecutionRequest, SignalWorkflowExecutionRequest, StartWorkflowExecutionRequest,
-        },
+        server::api::history::v1 as history,
     },
-    temporal::server::api::history::v1 as history,
 };
 
 use super::{
     lost_children::{self, Postponed},
-    pending::{Child, ExternalKind, PendingExternal},
+    pending::{Child, ExternalKind, MAX_WAIT_FOR_TARGET, PendingExternal},
     revocation,
 };
 use crate::{
@@ -520,8 +522,3 @@ pub(in crate::workflow) fn child_start_event(
         ),
     })
 }
-
-/// How long a request that closes a child, or undoes an effect, waits for its target's events. They come from the cluster
-/// that has just sent the sender's, on another stream. A peer without Meridian's protocol extension never says that it has
-/// sent everything.
-pub(in crate::workflow) const MAX_WAIT_FOR_TARGET: Duration = Duration::from_secs(120);

@@ -4,11 +4,12 @@
 //! All of this is derived from events, so every cluster has it. The active cluster makes the calls (`external_request.rs`).
 
 use alloc::{collections::BTreeMap, string::String, sync::Arc, vec::Vec};
+use core::time::Duration;
 
 use bytes::Bytes;
 use prost::Message;
 use proto::{
-    meridian::persistence::v1 as wire,
+    meridian::{errand::v1::errand::What, persistence::v1 as wire},
     temporal::api::{
         common::v1::Payloads,
         enums::v1::ParentClosePolicy,
@@ -56,6 +57,7 @@ pub struct PendingExternal {
     /// The kind of interaction, with its attributes.
     pub kind: ExternalKind,
     /// Whether the run has closed, or a branch has lost, and this work remains. Each cluster completes it independently.
+    /// A compensation without this flag is suspended.
     pub is_after_close: bool,
     /// Whether the other workflow's response is buffered. Cluster-local.
     pub is_response_buffered: bool,
@@ -112,7 +114,12 @@ impl PendingExternal {
     pub fn needs_call(&self) -> bool {
         let is_running_child =
             matches!(&self.kind, ExternalKind::Child(child) if child.started.is_some() && !child.needs_recheck);
-        !self.is_response_buffered && (self.is_after_close || !is_running_child)
+        !self.is_response_buffered && !self.is_suspended() && (self.is_after_close || !is_running_child)
+    }
+
+    /// Whether it closes an orphan, which may yet become a child that the run waits for.
+    fn is_suspended(&self) -> bool {
+        matches!(self.kind, ExternalKind::Compensation(_)) && !self.is_after_close
     }
 }
 
@@ -142,21 +149,26 @@ impl PendingExternals {
     }
 
     pub(in crate::workflow) fn add(&mut self, at: EventContext, kind: ExternalKind) {
-        // This start adopts the child that a losing branch left under the same id.
-        if let ExternalKind::Child(child) = &kind {
-            let is_adopted = |orphan: &wire::Compensation| {
-                let target = orphan.target.as_ref().map(|target| &target.workflow_id);
-                (&orphan.namespace_id, target) == (&child.attributes.namespace_id, Some(&child.attributes.workflow_id))
-            };
-            let adopted = self.compensations().filter(|(_, _, orphan)| is_adopted(orphan)).map(|(key, ..)| key);
-            for key in adopted.collect::<Vec<_>>() {
-                self.table.remove(&key);
-            }
-        }
+        let child = if let ExternalKind::Child(child) = &kind { Some(child.attributes.clone()) } else { None };
         self.table.insert(
             at.event,
             PendingExternal { version: at.version, kind, is_after_close: false, is_response_buffered: false },
         );
+        if let Some(child) = child {
+            self.update_orphans(&child, at.time);
+        }
+    }
+
+    /// Suspends or resumes the requests that close orphans, after a child with their id was initiated or has ended.
+    fn update_orphans(&mut self, child: &StartChildWorkflowExecutionInitiatedEventAttributes, time: Timestamp) {
+        let twins =
+            self.compensations().filter(|(.., it)| orphan_of(it) == Some((&child.namespace_id, &child.workflow_id)));
+        for (key, version, mut request) in
+            Vec::from_iter(twins.map(|(key, it, request)| (key, it.version, request.clone())))
+        {
+            request.request.iter_mut().for_each(|it| it.wait_until = Some((time + MAX_WAIT_FOR_TARGET).into()));
+            self.put_compensation(key, version, request);
+        }
     }
 
     /// Attach the user metadata of a child's initiated event, which is not part of its attributes.
@@ -216,7 +228,9 @@ impl PendingExternals {
             }
             (ExternalEvent::ChildStarted, ..) => return Err("the child cannot start here"),
             (ExternalEvent::ChildClosed, ExternalKind::Child(_), _) | (ExternalEvent::Resolved, ..) => {
-                drop(self.table.remove(&initiated))
+                if let Some(PendingExternal { kind: ExternalKind::Child(child), .. }) = self.table.remove(&initiated) {
+                    self.update_orphans(&child.attributes, at.time);
+                }
             }
             (ExternalEvent::ChildClosed, ..) => return Err("no child was begun there"),
         }
@@ -246,21 +260,38 @@ impl PendingExternals {
         version: FailoverVersion,
         request: wire::Compensation,
     ) {
+        self.put_compensation(EventId(-unique.0), version, request);
+    }
+
+    fn put_compensation(&mut self, key: EventId, version: FailoverVersion, request: wire::Compensation) {
+        let has_twin =
+            orphan_of(&request).is_some_and(|(namespace, id)| self.children_with_id(namespace, id).next().is_some());
         let kind = ExternalKind::Compensation(Arc::new(request));
-        let external = PendingExternal { version, kind, is_after_close: true, is_response_buffered: false };
-        self.table.insert(EventId(-unique.0), external);
+        self.table
+            .insert(key, PendingExternal { version, kind, is_after_close: !has_twin, is_response_buffered: false });
+    }
+
+    pub(in crate::workflow) fn drop_suspended(&mut self) {
+        for key in Vec::from_iter(self.compensations().filter(|(_, it, _)| it.is_suspended()).map(|(key, ..)| key)) {
+            self.table.remove(&key);
+        }
     }
 
     /// Keep the compensations of the state that this one was rebuilt from.
     pub(in crate::workflow) fn carry_over_compensations(&mut self, old: &Self) {
-        for (key, external, _) in old.compensations() {
-            self.table.insert(key, external.clone());
+        for (key, external, request) in old.compensations() {
+            self.put_compensation(key, external.version, request.clone());
         }
     }
 
     /// Whether an effect of a losing branch has yet to be undone.
     pub(in crate::workflow) fn has_compensations(&self) -> bool {
-        self.compensations().next().is_some()
+        self.compensations().any(|(_, external, _)| !external.is_suspended())
+    }
+
+    /// Whether any event of the run is unresolved.
+    pub(in crate::workflow) fn has_initiated(&self) -> bool {
+        self.table.keys().any(|key| *key > EventId::NONE)
     }
 
     fn compensations(&self) -> impl Iterator<Item = (EventId, &PendingExternal, &wire::Compensation)> {
@@ -276,6 +307,12 @@ impl PendingExternals {
             self.table.remove(&key);
         }
     }
+}
+
+/// The namespace id and workflow id of the child that a compensation closes.
+fn orphan_of(compensation: &wire::Compensation) -> Option<(&str, &str)> {
+    let is_close = matches!(compensation.request.as_ref()?.what, Some(What::CloseOrphan(_)));
+    is_close.then_some((&compensation.namespace_id, &compensation.target.as_ref()?.workflow_id))
 }
 
 impl ItemCollection for PendingExternals {
@@ -368,7 +405,8 @@ impl ItemCollection for PendingExternals {
             _ => None,
         });
         let taken: BTreeMap<_, _> = started.collect();
-        for key in self.table.keys().copied().collect::<Vec<_>>() {
+        // A suspended compensation stays so: the policy of its twin applies.
+        for key in self.table.keys().copied().filter(|key| *key > EventId::NONE).collect::<Vec<_>>() {
             let is_done = self.table.get(&key).is_some_and(|external| match &external.kind {
                 ExternalKind::Child(child) => {
                     child.attributes.parent_close_policy() == ParentClosePolicy::Abandon
@@ -388,7 +426,7 @@ impl ItemCollection for PendingExternals {
 
 impl Item<EventId> for PendingExternal {
     fn digest(&self, key: &EventId) -> u64 {
-        if self.is_after_close {
+        if self.is_after_close || self.is_suspended() {
             return 0;
         }
         let started = match &self.kind {
@@ -416,3 +454,8 @@ impl Item<EventId> for PendingExternal {
         }
     }
 }
+
+/// How long a request that closes a child, or undoes an effect, waits for its target's events. They come from the cluster
+/// that has just sent the sender's, on another stream. A peer without Meridian's protocol extension never says that it has
+/// sent everything.
+pub(in crate::workflow) const MAX_WAIT_FOR_TARGET: Duration = Duration::from_secs(120);

@@ -27,7 +27,7 @@ use crate::{
         EventMeta, MutableState,
         chains::reset,
         conflicts::{compensations::ORPHAN_REASON, rebuild},
-        external::revocation,
+        external::{pending::MAX_WAIT_FOR_TARGET, revocation},
         identity::SERVER,
         transaction::draft::{Draft, Need},
     },
@@ -42,7 +42,10 @@ pub(super) fn close_orphan(
 ) -> Result<Response, Failure> {
     let is_orphan = |run: &RunId| is_initiated_by(&draft.runs[run].state, from);
     let Some(run) = draft.resolve(None).filter(is_orphan) else { return wait_for_writer(draft, errand, from) };
-    if !draft.runs[&run].state.execution.is_running() {
+    // A standby sends its request only when it is promoted. The orphan may have been closed and reset by then.
+    let (state, due) =
+        (&draft.runs[&run].state, errand.wait_until.map(|until| Timestamp::from(until) - MAX_WAIT_FOR_TARGET));
+    if !state.execution.is_running() || due.is_some() && due <= state.chain.reopen_time() {
         return Ok(Response::Done);
     }
     if body.asks {

@@ -112,10 +112,13 @@ impl Draft<'_> {
         self.current.take_if(|current| self.runs.get(current).is_some_and(|run| precedes_deleted(run)));
     }
 
-    /// Asserts that at most one run of the workflow is running, and that it is the current run.
+    /// Asserts that at most one run of the workflow is running, that it is the current run, and that a recovery adds no events.
     fn check_phases(&self) {
         for (id, run) in self.runs.iter() {
             let is_current = *self.current == Some(*id);
+            let has_own_events =
+                !run.changes.passive && (!run.changes.batches.is_empty() || !run.changes.events.is_empty());
+            debug_assert!(!self.is_recovering || !has_own_events, "run {id} is written during a recovery");
             match run.state.execution.phase {
                 Phase::Running => assert!(is_current, "run {id} is running but not current"),
                 Phase::Zombie => assert!(!is_current, "run {id} is current and a zombie"),
@@ -134,6 +137,7 @@ impl Draft<'_> {
             (is_imported && !self.namespace.is_importing() && !self.namespace.is_replicated()).then_some(self.now);
         let archive_at = archival::due(self.namespace, self.topology.current(), &self.key.workflow, self.now);
         self.drop_obsolete_peer_events(id);
+        self.drop_unsupported_compensations(id);
         let mut transition = self.transition(id).expect("a key of the map");
         if !transition.run.changes.passive {
             transition.flush_buffered();

@@ -54,7 +54,7 @@ impl MutableState {
         if self.execution.builds.iter().any(matches_build) || self.earlier_points().iter().any(matches_point) {
             return;
         }
-        let is_resettable = self.pending_externals.table.is_empty();
+        let is_resettable = !self.pending_externals.has_initiated();
         let builds = &mut self.execution.builds;
         builds.push(Build {
             event: at.event,

@@ -3,7 +3,14 @@
 use alloc::{string::ToString, vec::Vec};
 
 use bytes::Bytes;
-use proto::{meridian::replication::v1 as ours, temporal::server::api::history::v1 as wire};
+use prost::Message as _;
+use proto::{
+    meridian::replication::v1 as ours,
+    temporal::{
+        api::history::v1::{History, HistoryEvent},
+        server::api::history::v1 as wire,
+    },
+};
 
 use crate::{
     history::HistoryBatch,
@@ -124,6 +131,15 @@ impl ExpiredBranch {
         // Concatenated messages are one message with the events of all.
         let bytes = batches.iter().filter(|_| fits).flat_map(|batch| batch.bytes().iter().copied());
         Self { salvaged: bytes.collect(), ..self }
+    }
+
+    /// The record of signals that were buffered behind a branch, and that no history has. They have no event ids.
+    #[must_use]
+    pub fn of_buffered(branch: &VersionHistory, mut events: Vec<HistoryEvent>) -> Self {
+        events.iter_mut().for_each(|event| event.event_id = EventId::NONE.0);
+        let bytes = History { events }.encode_to_vec();
+        let fits = i64::try_from(bytes.len()).is_ok_and(|size| size <= Self::MAX_SALVAGED_BYTES);
+        Self { remote: branch.clone(), local: branch.clone(), salvaged: if fits { bytes.into() } else { Bytes::new() } }
     }
 
     /// The last event that both branches have.
