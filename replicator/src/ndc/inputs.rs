@@ -130,15 +130,14 @@ impl Loser<'_> {
     }
 }
 
-/// The peers that may have been active between an event and the present failover version, and have not quiesced. For example, `c`
-/// with version 3 is among them for an event of version 2 if the namespace has version 11.
-pub(super) fn unquiesced_since<'a>(draft: &'a Draft<'_>, event: &HistoryEvent) -> impl Iterator<Item = ClusterId> + 'a {
-    let (topology, namespace, written) = (draft.topology, draft.namespace, FailoverVersion(event.version));
-    let later = namespace.members().filter_map(move |name| topology.next_version(name, written));
-    let versions = later.filter(|version| *version < namespace.failover_version).chain([written]);
-    versions
-        .filter_map(|version| topology.owner(version))
-        .filter(|peer| *peer != topology.current_id() && !draft.peers.is_quiesced(*peer, namespace))
+/// The peers that wrote an event or may have been active since, and have not quiesced.
+pub(super) fn unquiesced_since(draft: &Draft<'_>, event: &HistoryEvent) -> impl Iterator<Item = ClusterId> {
+    let written = FailoverVersion(event.version);
+    let writer = draft
+        .topology
+        .owner(written)
+        .filter(|peer| *peer != draft.topology.current_id() && !draft.peers.is_quiesced(*peer, draft.namespace));
+    draft.unquiesced_after(written).chain(writer)
 }
 
 /// Whether a cluster that knew of a termination may have started another run that has not arrived. Reapplying the termination would

@@ -41,11 +41,16 @@ pub(super) fn close_orphan(
     body: CloseOrphan,
 ) -> Result<Response, Failure> {
     let is_orphan = |run: &RunId| is_initiated_by(&draft.runs[run].state, from);
-    let Some(run) = draft.resolve(None).filter(is_orphan) else { return wait_for_writer(draft, errand, from) };
+    let Some(run) = draft.resolve(None).filter(is_orphan) else {
+        return wait_for_writer(draft, errand, from).and_then(|_| wait_for_rival(draft, errand, from));
+    };
     // A standby sends its request only when it is promoted. The orphan may have been closed and reset by then.
     let (state, due) =
         (&draft.runs[&run].state, errand.wait_until.map(|until| Timestamp::from(until) - MAX_WAIT_FOR_TARGET));
-    if !state.execution.is_running() || due.is_some() && due <= state.chain.reopen_time() {
+    if !state.execution.is_running() {
+        return wait_for_rival(draft, errand, from);
+    }
+    if due.is_some() && due <= state.chain.reopen_time() {
         return Ok(Response::Done);
     }
     if body.asks {
@@ -206,8 +211,18 @@ fn batches_before_close<'a>(
 
 /// There is nothing to undo here, unless events of the sender's version are still to arrive.
 pub(super) fn wait_for_writer(draft: &Draft<'_>, errand: &Errand, from: &Sender) -> Result<Response, Failure> {
-    let may_wait = errand.wait_until.is_some_and(|until| draft.now < Timestamp::from(until));
-    if may_wait && !draft.has_all_writes_of(FailoverVersion(from.version)) {
+    retry_if(!draft.has_all_writes_of(FailoverVersion(from.version)), draft, errand)
+}
+
+/// No child is running, unless a cluster that was active after the current run's last event has continued or started one.
+pub(super) fn wait_for_rival(draft: &Draft<'_>, errand: &Errand, from: &Sender) -> Result<Response, Failure> {
+    let current = draft.current.and_then(|current| draft.runs.get(&current));
+    let last = current.map_or(FailoverVersion(from.version), |run| run.state.last_write_version());
+    retry_if(draft.unquiesced_after(last).next().is_some(), draft, errand)
+}
+
+fn retry_if(may_arrive: bool, draft: &Draft<'_>, errand: &Errand) -> Result<Response, Failure> {
+    if may_arrive && errand.wait_until.is_some_and(|until| draft.now < Timestamp::from(until)) {
         return Err(Failure::Unavailable("events of the losing cluster may still arrive".into()));
     }
     Ok(Response::Done)

@@ -199,9 +199,11 @@ fn close_child(draft: &mut Draft<'_>, errand: &Errand, from: &Sender, body: Clos
         state.execution.is_running() && is_parent(state, from) && (is_same || is_twin || is_schedule(from))
     };
     if current_child(draft, from).is_none() && !draft.resolve(None).is_some_and(|run| is_child(&run)) {
-        return compensation::wait_for_writer(draft, errand, from);
+        compensation::wait_for_writer(draft, errand, from)?;
     }
-    let Some(run) = draft.resolve(None).filter(is_child) else { return Ok(Response::Done) };
+    let Some(run) = draft.resolve(None).filter(is_child) else {
+        return compensation::wait_for_rival(draft, errand, from);
+    };
     // The child has been closed since its parent's close, so the policy is fulfilled.
     if body.parent_close_time.is_some_and(|closed| Some(closed.into()) <= draft.runs[&run].state.chain.reopen_time()) {
         return Ok(Response::Done);

@@ -456,6 +456,17 @@ impl Draft<'_> {
         writers.all(|peer| self.peers.is_quiesced(peer, self.namespace))
     }
 
+    /// The members that may have been active after a failover version and before the present one, and have not quiesced. For
+    /// example, `c` with version 3 is among them for version 2 if the namespace has version 11.
+    pub fn unquiesced_after(&self, version: FailoverVersion) -> impl Iterator<Item = ClusterId> {
+        let (topology, namespace) = (self.topology, self.namespace);
+        let later = namespace
+            .members()
+            .filter_map(move |name| topology.next_version(name, FailoverVersion(version.0.saturating_add(1))));
+        let owners = later.filter(|it| *it < namespace.failover_version).filter_map(|it| topology.owner(it));
+        owners.filter(|peer| *peer != topology.current_id() && !self.peers.is_quiesced(*peer, namespace))
+    }
+
     /// Whether events may have been written under an earlier version that this shard does not have.
     #[must_use]
     pub fn may_lack_writes(&self) -> bool {
