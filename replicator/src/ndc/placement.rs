@@ -63,6 +63,7 @@ pub fn update(draft: &mut Draft<'_>, id: RunId, rebuilt: bool) {
     let run = draft.runs.get_mut(&id).expect("the run was just updated");
     // Another branch may not lead to the run with which this one lost.
     run.state.local.pending_reapplications.lost_with_chain &= !rebuilt;
+    run.state.local.has_late_branch |= rebuilt && *draft.current != Some(id);
     let clock = RunClock::from_state(&run.state);
     let survives_deletion = match run.state.execution.close() {
         None => draft.tombstoned_version.is_some_and(|buried| buried <= clock.version),
@@ -138,7 +139,7 @@ fn become_current(draft: &mut Draft<'_>, id: RunId, suppresses: bool) {
     }
 }
 
-/// Whether this cluster had the closed run when it started the current run, whose start clock is `current`. A current run
+/// Whether this cluster had the run's close when it started the current run, whose start clock is `current`. A current run
 /// that a peer started does not count: it may follow a different close of this run.
 #[must_use]
 pub fn is_followed_by_local_run(state: &MutableState, current: Option<RunClock>, topology: &Topology) -> bool {
@@ -147,7 +148,7 @@ pub fn is_followed_by_local_run(state: &MutableState, current: Option<RunClock>,
             && RunClock::from_state(state) < current
             && state.local.first_write_task_id <= current.task
     };
-    current.is_some_and(started_later_here) && !state.is_open()
+    current.is_some_and(started_later_here) && !state.is_open() && !state.local.has_late_branch
 }
 
 /// Keep the run as a non-current run. If it is open, it becomes a zombie.
@@ -383,6 +384,7 @@ fn revive(run: &mut Run) {
         run.changes.regenerate_tasks = true;
     }
     run.changes.changed |= run.state.local.suppressed_by.take().is_some();
+    run.changes.changed |= core::mem::take(&mut run.state.local.has_late_branch);
     if run.state.local.pending_reapplications.run_lost {
         run.state.set_lost(false);
         run.changes.changed = true;

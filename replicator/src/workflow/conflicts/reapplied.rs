@@ -111,6 +111,18 @@ impl PendingReapplications {
         self.set_reapplied_through(branch, last.next());
     }
 
+    /// The last event that the current branch shares with another one that took effect in the run that followed it.
+    #[must_use]
+    pub fn continued_prefix(&self, histories: &VersionHistories) -> EventId {
+        let branches = histories.all().iter().zip(&self.reapplied_through);
+        let continued = branches.filter(|(branch, through)| {
+            **through == branch.versions.last().event_id.next() && branch.branch != histories.current().branch
+        });
+        let shared =
+            continued.filter_map(|(branch, _)| branch.versions.lowest_common_ancestor(&histories.current().versions));
+        shared.map(|item| item.event_id).max().unwrap_or(EventId::NONE)
+    }
+
     /// A run that followed this one under `version` has lost. If a non-current branch took effect in it, that branch
     /// becomes pending. Returns whether there is one.
     pub fn lose_continued(&mut self, histories: &VersionHistories, version: FailoverVersion) -> bool {

@@ -82,7 +82,10 @@ impl Run {
         let (pending, before) = (&mut state.local.pending_reapplications, old.histories.current_index());
         match had_effect {
             true => pending.set_continued(before, old.histories.current().versions.last().event_id),
-            false => pending.set_reapplied_through(before, shared.map_or(EventId::NONE, |item| item.event_id)),
+            false => {
+                let fork = shared.map_or(EventId::NONE, |item| item.event_id);
+                pending.set_reapplied_through(before, fork.max(pending.continued_prefix(&old.histories)));
+            }
         }
         let lost = state.local.pending_reapplications.run_lost;
         state.set_lost(lost);

@@ -115,6 +115,8 @@ pub struct Local {
     pub changed_below: TaskId,
     /// For a zombie: when to check next whether its writer can still terminate it.
     pub zombie_check: Option<Timestamp>,
+    /// Whether the current branch won after another run had become current. No run that was started here follows such a branch.
+    pub has_late_branch: bool,
     /// The last event that a peer had when it deleted the run, if the run had progressed further here.
     pub survived_deletion: Option<VersionHistoryItem>,
     /// The shard's next task id when this cluster first wrote the run. Zero if unknown, or if the run won over an older
