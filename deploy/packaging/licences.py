@@ -38,7 +38,7 @@ def text(repository, target):
         for file in sorted(Path(package["manifest_path"]).parent.iterdir()):
             if file.is_file() and file.name.upper().startswith(NAMES):
                 texts[file.read_text(errors="replace").strip()].append(name)
-    for folder in sorted(Path(repository, "cluster/console/vendor").iterdir()):
+    for folder in sorted(Path(repository, "cluster/tools/console/vendor").iterdir()):
         lines.append(f"{folder.name}: see below")
         texts[(folder / "LICENSE").read_text().strip()].append(folder.name)
     for licence, names in texts.items():

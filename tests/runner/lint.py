@@ -71,7 +71,7 @@ def is_product(file: Path) -> bool:
 
 def is_vendored(file: Path) -> bool:
     """Whether a file is an unchanged copy from a library's release."""
-    return file.is_relative_to("cluster/console/vendor")
+    return file.is_relative_to("cluster/tools/console/vendor")
 
 
 def needs_types(file: Path) -> bool:

@@ -10,7 +10,7 @@ use super::{
     text,
 };
 
-const PACKAGES: [&str; 2] = ["cluster/frontend/src", "cluster/history/src"];
+const PACKAGES: [&str; 2] = ["cluster/services/frontend/src", "cluster/services/history/src"];
 
 /// For each module, the others that it imports.
 type Graph = BTreeMap<String, BTreeSet<String>>;

@@ -12,7 +12,7 @@ const ENDS: &[&str] = &["/", ".rs", ".proto", ".sh", ".toml", ".txt", ".md", ".y
 
 /// The binaries whose commands are checked, and where those commands are declared.
 const BINARIES: &[(&str, &[&str])] =
-    &[("meridian", &["cluster/src/commands", "cluster/cli/src"]), ("simulate", &["simulations/cli/src/args.rs"])];
+    &[("meridian", &["cluster/src/commands", "cluster/tools/cli/src"]), ("simulate", &["simulations/cli/src/args.rs"])];
 
 #[test]
 fn documents_name_files_that_exist() {

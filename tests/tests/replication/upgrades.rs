@@ -1,4 +1,4 @@
-//! An upgrade without a stop, to a release that the test build can pretend to be (`cluster/store/src/release/`).
+//! An upgrade without a stop, to a release that the test build can pretend to be (`cluster/storage/store/src/release/`).
 
 use serde_json::{Value, json};
 use tests::{
