@@ -88,7 +88,8 @@ pub enum FailoverKind {
     /// faults occur.
     HandedOver,
     /// By force, in a world where replication is much faster than the time that a promoted cluster waits.
-    Heard,
+    #[serde(rename = "Heard")]
+    ForcedConnected,
     /// By force, whatever other faults occur: both sides may write to one run, and their writes must converge.
     Forced,
 }
@@ -240,7 +241,8 @@ pub enum StepKind {
     /// A cluster's matching loses all tasks, and asks the shards to offer them again.
     ForgetOffers(usize),
     /// The host of a cluster's shards learns that other hosts declared it dead.
-    Doubt(usize),
+    #[serde(rename = "Doubt")]
+    DeclareDead(usize),
     /// A store is slow to sync.
     Stall(usize, #[serde(with = "written::time")] Duration),
     /// A store rejects all writes.
@@ -288,11 +290,14 @@ pub enum ClientCall {
     /// Unpause the workflow's activities.
     Unpause,
     /// Reset the workflow's activities.
-    Anew,
+    #[serde(rename = "Anew")]
+    ResetActivities,
     /// Pause the workflow.
-    Rest,
+    #[serde(rename = "Rest")]
+    PauseWorkflow,
     /// Unpause the workflow.
-    GoOn,
+    #[serde(rename = "GoOn")]
+    UnpauseWorkflow,
     /// Create a schedule with this name and a few actions.
     Schedule,
     /// End the schedule.
@@ -350,7 +355,7 @@ impl Plan {
             StepKind::Client(_) | StepKind::Edit { .. } | StepKind::HandOver { .. } | StepKind::AbortHandover(_) => {
                 true
             }
-            StepKind::FailOver { .. } => self.kind == FailoverKind::Heard,
+            StepKind::FailOver { .. } => self.kind == FailoverKind::ForcedConnected,
             _ => false,
         };
         (self.network.loss, self.store.unknown, self.store.failed, self.backlog) == (0, 0, 0, None)
@@ -389,7 +394,7 @@ impl StepKind {
             Self::Drift(..) => "fault: clock drifts",
             Self::Disconnect(..) => "fault: clusters disconnected",
             Self::ForgetOffers(_) => "fault: matching forgets",
-            Self::Doubt(_) => "fault: host taken for dead",
+            Self::DeclareDead(_) => "fault: host taken for dead",
             Self::Stall(..) => "fault: store stalls",
             Self::Full(..) => "fault: store full",
             // Counted when the fault takes effect.
@@ -450,7 +455,7 @@ impl fmt::Display for StepKind {
                 write!(f, "the clock of {} drifts by {ppm} ppm for {time:?}", name(*cluster))
             }
             Self::ForgetOffers(cluster) => write!(f, "matching of {} forgets its tasks", name(*cluster)),
-            Self::Doubt(cluster) => write!(f, "the host of {} was declared dead", name(*cluster)),
+            Self::DeclareDead(cluster) => write!(f, "the host of {} was declared dead", name(*cluster)),
             Self::Stall(cluster, time) => write!(f, "the store of {} stalls for {time:?}", name(*cluster)),
             Self::Full(cluster, time) => write!(f, "the store of {} is full for {time:?}", name(*cluster)),
         }
@@ -472,10 +477,10 @@ impl fmt::Display for ClientRequest {
                 write!(f, "client of {from} attaches to or starts {workflow} in {namespace}: {program}")
             }
             ClientCall::Pause => write!(f, "client of {from} pauses activities of {workflow} in {namespace}"),
-            ClientCall::Rest => write!(f, "client of {from} pauses {workflow} in {namespace}"),
-            ClientCall::GoOn => write!(f, "client of {from} unpauses {workflow} in {namespace}"),
+            ClientCall::PauseWorkflow => write!(f, "client of {from} pauses {workflow} in {namespace}"),
+            ClientCall::UnpauseWorkflow => write!(f, "client of {from} unpauses {workflow} in {namespace}"),
             ClientCall::Unpause => write!(f, "client of {from} unpauses activities of {workflow} in {namespace}"),
-            ClientCall::Anew => write!(f, "client of {from} resets activities of {workflow} in {namespace}"),
+            ClientCall::ResetActivities => write!(f, "client of {from} resets activities of {workflow} in {namespace}"),
             ClientCall::Update => write!(f, "client of {from} updates {workflow} in {namespace}"),
             ClientCall::Cancel => write!(f, "client of {from} cancels {workflow} in {namespace}"),
             ClientCall::Terminate => write!(f, "client of {from} terminates {workflow} in {namespace}"),

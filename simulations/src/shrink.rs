@@ -222,7 +222,7 @@ fn drop_cluster(plan: &mut Plan, gone: usize) {
             | StepKind::Drift(cluster, ..)
             | StepKind::Stall(cluster, _)
             | StepKind::ForgetOffers(cluster)
-            | StepKind::Doubt(cluster)
+            | StepKind::DeclareDead(cluster)
             | StepKind::Full(cluster, _) => renumbered(cluster),
             StepKind::Cut(from, to, _)
             | StepKind::Clog(from, to, _)
@@ -295,7 +295,7 @@ fn fault_duration(what: &mut StepKind) -> Option<&mut Duration> {
         | StepKind::Remove(_)
         | StepKind::BackUp(_)
         | StepKind::ForgetOffers(_)
-        | StepKind::Doubt(_)
+        | StepKind::DeclareDead(_)
         | StepKind::Break(..)
         | StepKind::Skew(..) => None,
     }

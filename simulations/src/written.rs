@@ -98,7 +98,7 @@ pub(crate) fn references(what: &StepKind) -> (Vec<usize>, Option<usize>) {
         | StepKind::Drift(cluster, ..)
         | StepKind::Stall(cluster, _)
         | StepKind::ForgetOffers(cluster)
-        | StepKind::Doubt(cluster)
+        | StepKind::DeclareDead(cluster)
         | StepKind::Full(cluster, _) => (vec![*cluster], None),
         StepKind::Cut(from, to, _)
         | StepKind::Clog(from, to, _)

@@ -43,7 +43,7 @@ pub(super) const ALL: &[Scenario] = &[
 ];
 
 fn buffered_events() -> Script {
-    let mut t = Script::of(2, FailoverKind::Heard);
+    let mut t = Script::of(2, FailoverKind::ForcedConnected);
     t.workers_think(1.0);
     t.at(1.0).starts(A, 1, "signals:2 end");
     t.at(1.5).signals(A, 1);
@@ -68,7 +68,7 @@ fn ping_pong() -> Script {
 }
 
 fn stale_backlog() -> Script {
-    let mut t = Script::of(2, FailoverKind::Heard);
+    let mut t = Script::of(2, FailoverKind::ForcedConnected);
     for workflow in 0..40 {
         t.at(1.0 + f64::from(workflow) * 0.1).starts(A, workflow, "act:3 act:3 end");
     }
@@ -80,7 +80,7 @@ fn stale_backlog() -> Script {
 }
 
 fn clocks_apart() -> Script {
-    let mut t = Script::of(2, FailoverKind::Heard);
+    let mut t = Script::of(2, FailoverKind::ForcedConnected);
     t.at(0.5).clock_jumps(B, -3.0);
     t.at(1.0).starts(A, 1, "timer:4000 act end");
     t.at(3.0).fails_over(B);
@@ -89,7 +89,7 @@ fn clocks_apart() -> Script {
 }
 
 fn clocks_apart_ahead() -> Script {
-    let mut t = Script::of(2, FailoverKind::Heard);
+    let mut t = Script::of(2, FailoverKind::ForcedConnected);
     t.at(0.5).clock_jumps(B, 3.0);
     t.at(1.0).starts(A, 1, "timer:4000 act end");
     t.at(3.0).fails_over(B);
@@ -99,7 +99,7 @@ fn clocks_apart_ahead() -> Script {
 }
 
 fn offline_peer() -> Script {
-    let mut t = Script::of(3, FailoverKind::Heard);
+    let mut t = Script::of(3, FailoverKind::ForcedConnected);
     t.at(1.0).starts(A, 1, "signals:1 act end");
     t.at(2.0).crashes(C, 40.0);
     for workflow in 10..30 {

@@ -56,9 +56,10 @@ pub(super) fn add_contested_workflow(plan: &mut Plan, random: &mut Random) {
 
 /// A program, and the calls that clients make to it.
 fn generate_workload(random: &mut Random) -> (Program, &'static [ClientCall]) {
-    use ClientCall::{Cancel, GoOn, Prioritize, Rest, Signal, SignalAs, Terminate, Update};
+    use ClientCall::{Cancel, PauseWorkflow, Prioritize, Signal, SignalAs, Terminate, UnpauseWorkflow, Update};
     const INPUTS: &[ClientCall] = &[Signal, Signal, SignalAs(0), SignalAs(0), SignalAs(1), Update];
-    const OPTIONS: &[ClientCall] = &[Signal, Signal, Prioritize, Prioritize, Prioritize, Rest, GoOn];
+    const OPTIONS: &[ClientCall] =
+        &[Signal, Signal, Prioritize, Prioritize, Prioritize, PauseWorkflow, UnpauseWorkflow];
     const ENDS: &[ClientCall] = &[Signal, Signal, Signal, Signal, Terminate, Terminate, Cancel];
     let (text, calls) = pick(
         random,

@@ -15,7 +15,7 @@ use crate::{
 pub(super) fn plan(seed: u64) -> Plan {
     let mut random = Random::of(seed, "swarm", 0);
     let mut plan = empty(seed, &[2, 2, 2, 3, 3, 4, 5], &mut random);
-    let (kind, clusters, is_calm) = (plan.kind, plan.clusters(), plan.kind == FailoverKind::Heard);
+    let (kind, clusters, is_calm) = (plan.kind, plan.clusters(), plan.kind == FailoverKind::ForcedConnected);
     for namespace in 0..plan.namespaces.len() {
         let late = if random.chance(200_000) { random.duration(Range::millis(0, 5_000)) } else { Duration::ZERO };
         plan.steps.push(Step { at: late, what: StepKind::Register(namespace) });

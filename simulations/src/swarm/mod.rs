@@ -49,11 +49,11 @@ pub fn quorum(seed: u64) -> Option<u64> {
 /// A plan without steps. Its cluster count is picked from `clusters`.
 fn empty(seed: u64, clusters: &[usize], random: &mut Random) -> Plan {
     let kind = match random.below(10) {
-        0..2 => FailoverKind::Heard,
+        0..2 => FailoverKind::ForcedConnected,
         2..5 => FailoverKind::HandedOver,
         _ => FailoverKind::Forced,
     };
-    let is_calm = kind == FailoverKind::Heard;
+    let is_calm = kind == FailoverKind::ForcedConnected;
     let clusters = *random.pick(clusters);
     let shards = shapes::generate_shards(random, clusters);
     let namespaces = (0..1 + random.index(2)).map(|_| random.index(clusters)).collect();

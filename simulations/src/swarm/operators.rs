@@ -37,7 +37,7 @@ pub(super) fn add_failovers(plan: &mut Plan, random: &mut Random) {
         }
         // A failback within seconds. If the plan requires replication to catch up first, it gets the time for that.
         if random.chance(400_000) {
-            let soonest = if plan.kind == FailoverKind::Heard { 1_500 } else { 10 };
+            let soonest = if plan.kind == FailoverKind::ForcedConnected { 1_500 } else { 10 };
             let at = at + random.duration(Range::millis(soonest, 4_000));
             plan.steps.push(Step { at, what: fail_over(random) });
         }

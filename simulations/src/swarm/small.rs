@@ -16,7 +16,8 @@ pub(super) fn plan(seed: u64) -> Plan {
     plan.memory = random.chance(200_000).then(|| pick(random, [0, 4_000]));
     plan.archives = random.chance(100_000);
     plan.backlog = plan.backlog.map(|rows| rows / 2);
-    let is_calm = plan.kind == FailoverKind::Heard || plan.kind == FailoverKind::HandedOver && random.chance(400_000);
+    let is_calm =
+        plan.kind == FailoverKind::ForcedConnected || plan.kind == FailoverKind::HandedOver && random.chance(400_000);
     if is_calm {
         plan.network = super::shapes::generate_network(random, true);
         plan.store = super::shapes::generate_store(random, true);
@@ -73,7 +74,7 @@ fn add_disruptions(plan: &mut Plan, random: &mut Random) {
                 others.flat_map(|other| [StepKind::Cut(one, other, time), StepKind::Cut(other, one, time)]).collect()
             }
             4 => vec![StepKind::ForgetOffers(one)],
-            5 => vec![StepKind::Doubt(one)],
+            5 => vec![StepKind::DeclareDead(one)],
             _ => Vec::new(),
         };
         plan.steps.extend(disruptions.into_iter().map(|what| Step { at, what }));
@@ -108,7 +109,7 @@ fn add_theme(plan: &mut Plan, random: &mut Random) {
         12..15 if is_forced && is_new => staged::add_returning_cluster,
         15..19 => |plan, random| add_workflow(plan, 1, random),
         19..25 if is_forced => conflicts::add_contested_workflow,
-        25.. if is_new && 2 < plan.clusters() && plan.kind != FailoverKind::Heard => {
+        25.. if is_new && 2 < plan.clusters() && plan.kind != FailoverKind::ForcedConnected => {
             staged::add_third_cluster_without_close
         }
         _ => return,
@@ -182,9 +183,9 @@ const CALL_GROUPS: [&[ClientCall]; 12] = [
     &[ClientCall::Query, ClientCall::Unstick],
     &[ClientCall::Update, ClientCall::Update],
     &[ClientCall::AwaitUpdate, ClientCall::BadUpdate],
-    &[ClientCall::Pause, ClientCall::Unpause, ClientCall::Anew],
+    &[ClientCall::Pause, ClientCall::Unpause, ClientCall::ResetActivities],
     &[ClientCall::Retune, ClientCall::Prioritize],
-    &[ClientCall::Rest, ClientCall::GoOn],
+    &[ClientCall::PauseWorkflow, ClientCall::UnpauseWorkflow],
     &[ClientCall::Reset, ClientCall::ResetFirst],
     &[ClientCall::Cancel],
     &[ClientCall::Terminate],

@@ -127,8 +127,9 @@ pub(super) fn add_activity_pauses(plan: &mut Plan, random: &mut Random) {
         let mut at = start;
         for _ in 0..1 + random.below(4) {
             at += random.duration(Range::millis(0, 3_000));
-            let call =
-                random.pick(&[ClientCall::Pause, ClientCall::Pause, ClientCall::Unpause, ClientCall::Anew]).clone();
+            let call = random
+                .pick(&[ClientCall::Pause, ClientCall::Pause, ClientCall::Unpause, ClientCall::ResetActivities])
+                .clone();
             let request = ClientRequest { from: random.index(plan.clusters()), namespace, workflow, call };
             plan.steps.push(Step { at, what: StepKind::Client(request) });
         }
@@ -163,7 +164,10 @@ pub(super) fn add_workflow_pauses(plan: &mut Plan, random: &mut Random) {
     for (start, namespace, workflow) in starts(plan).into_iter().filter(|_| random.chance(400_000)).collect::<Vec<_>>()
     {
         let mut at = start;
-        for call in [ClientCall::Rest, ClientCall::GoOn, ClientCall::Rest].into_iter().take(1 + random.index(3)) {
+        for call in [ClientCall::PauseWorkflow, ClientCall::UnpauseWorkflow, ClientCall::PauseWorkflow]
+            .into_iter()
+            .take(1 + random.index(3))
+        {
             at += random.duration(Range::millis(0, 4_000));
             let request = ClientRequest { from: random.index(plan.clusters()), namespace, workflow, call };
             plan.steps.push(Step { at, what: StepKind::Client(request) });

@@ -164,9 +164,9 @@ impl World {
                     }
                     (ClientCall::Pin(Some(_)), _) => self.coverage.hit("path: run pinned by an operator"),
                     (ClientCall::Pause, _) => self.coverage.hit("path: activities paused"),
-                    (ClientCall::Rest, _) => self.coverage.hit("path: run paused"),
-                    (ClientCall::GoOn, _) => self.coverage.hit("path: run unpaused"),
-                    (ClientCall::Anew, _) => self.coverage.hit("path: activities begun anew"),
+                    (ClientCall::PauseWorkflow, _) => self.coverage.hit("path: run paused"),
+                    (ClientCall::UnpauseWorkflow, _) => self.coverage.hit("path: run unpaused"),
+                    (ClientCall::ResetActivities, _) => self.coverage.hit("path: activities begun anew"),
                     (ClientCall::Reset | ClientCall::ResetFirst, _) => self.coverage.hit("path: run reset"),
                     (ClientCall::Activity, _) => self.coverage.hit("path: activity started without a workflow"),
                     (ClientCall::Operation(_), _) => {

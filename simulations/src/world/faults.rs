@@ -69,7 +69,7 @@ impl World {
                 self.clusters[cluster].matching.forget();
                 self.drive_all(cluster, Shard::redispatch_tasks);
             }
-            StepKind::Doubt(cluster) => self.drive_all(cluster, Shard::reacquire),
+            StepKind::DeclareDead(cluster) => self.drive_all(cluster, Shard::reacquire),
             StepKind::Stall(cluster, time) => {
                 let here = &mut self.clusters[cluster];
                 here.stalled_until = here.stalled_until.max(now + time);

@@ -275,12 +275,12 @@ impl World {
             return;
         }
         // If the plan requires replication to catch up first, it gets the time for that.
-        if kind == FailoverKind::Heard && self.now.since(tracked.failed_over_at) < PROPAGATION_TIME {
+        if kind == FailoverKind::ForcedConnected && self.now.since(tracked.failed_over_at) < PROPAGATION_TIME {
             return;
         }
         let is_member = |record: &Namespace| record.clusters.contains(&name(to).into());
         let decides = match kind {
-            FailoverKind::Heard => to,
+            FailoverKind::ForcedConnected => to,
             FailoverKind::Forced | FailoverKind::HandedOver => by,
         };
         let id = tracked.id;
@@ -307,7 +307,7 @@ impl World {
         );
         self.announce(decides, id);
         self.coverage.hit(match kind {
-            FailoverKind::Heard => "path: failover, heard",
+            FailoverKind::ForcedConnected => "path: failover, heard",
             FailoverKind::Forced | FailoverKind::HandedOver => "path: failover, forced",
         });
         let tracked = &mut self.namespaces[number];

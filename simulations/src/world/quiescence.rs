@@ -69,7 +69,7 @@ impl World {
                         ClientCall::Unpause,
                         state.activities.table.iter().any(|(_, activity)| activity.control.pause.is_some()),
                     ),
-                    (ClientCall::GoOn, state.execution.options.pause.is_some()),
+                    (ClientCall::UnpauseWorkflow, state.execution.options.pause.is_some()),
                     (ClientCall::Signal, waits_for_signal(state)),
                 ];
                 let needed =

@@ -118,13 +118,13 @@ pub(super) fn request(
             reset_attempts: number.is_multiple_of(2),
             ..Default::default()
         })),
-        ClientCall::Rest => {
+        ClientCall::PauseWorkflow => {
             Call::Pause(Box::new(api::PauseWorkflowExecutionRequest { identity, request_id, ..Default::default() }))
         }
-        ClientCall::GoOn => {
+        ClientCall::UnpauseWorkflow => {
             Call::Unpause(Box::new(api::UnpauseWorkflowExecutionRequest { identity, request_id, ..Default::default() }))
         }
-        ClientCall::Anew => Call::ResetActivity(Box::new(api::ResetActivityRequest {
+        ClientCall::ResetActivities => Call::ResetActivity(Box::new(api::ResetActivityRequest {
             activity: Some(reset_activity_request::Activity::MatchAll(true)),
             keep_paused: true,
             reset_heartbeat: number.is_multiple_of(2),
