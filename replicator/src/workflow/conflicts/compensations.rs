@@ -3,7 +3,7 @@
 
 use proto::{
     meridian::{
-        errand::v1::{CloseOrphan, Errand, RetractClose, errand::What},
+        errand::v1::{CloseOrphan, Errand as ExternalRequest, RetractClose, errand::What},
         persistence::v1::Compensation,
     },
     temporal::api::{
@@ -85,8 +85,11 @@ impl Draft<'_> {
     ) {
         let version = FailoverVersion(cause.version);
         let from = sender(&self.runs[&source].state, self.namespace, EventId(cause.event_id), version);
-        let request =
-            Errand { from: Some(from), what: Some(request), wait_until: Some((self.now + MAX_WAIT_FOR_TARGET).into()) };
+        let request = ExternalRequest {
+            from: Some(from),
+            what: Some(request),
+            wait_until: Some((self.now + MAX_WAIT_FOR_TARGET).into()),
+        };
         let compensation = Compensation { namespace_id: to.0.into(), target: Some(to.1), request: Some(request) };
         let run = self.runs.get_mut(&holder).expect("the run is loaded");
         run.state.pending_externals.add_compensation(self.task_ids.next(), version, compensation);

@@ -12,7 +12,9 @@ use alloc::{
 };
 
 use proto::{
-    meridian::errand::v1::{AskChild, Cancel, ChildClosed, CloseChild, Errand, Sender, Signal, StartChild, errand},
+    meridian::errand::v1::{
+        AskChild, Cancel, ChildClosed, CloseChild, Errand as ExternalRequest, Sender, Signal, StartChild, errand,
+    },
     temporal::{
         api::{
             common::v1::WorkflowExecution,
@@ -78,8 +80,8 @@ pub fn build_request(
     let (namespace_id, name) = target_namespace(state, namespace, &external.kind);
     let (to, body) = match &external.kind {
         ExternalKind::Compensation(compensation) => {
-            let (to, errand) = (compensation.target.clone(), compensation.request.clone());
-            return request_to(namespace_id, &to.unwrap_or_default(), errand.unwrap_or_default());
+            let (to, message) = (compensation.target.clone(), compensation.request.clone());
+            return request_to(namespace_id, &to.unwrap_or_default(), message.unwrap_or_default());
         }
         ExternalKind::Child(child) if external.is_after_close => {
             let asks = child.attributes.parent_close_policy() == ParentClosePolicy::RequestCancel;
@@ -140,7 +142,11 @@ pub fn build_request(
         ExternalKind::NotifyParent(closed) => notify_parent(state, current, namespace, closed),
     };
     let wait_until = wait_until(state, namespace, &body);
-    request_to(namespace_id, &to, Errand { from: Some(from), what: Some(body), wait_until: wait_until.map(Into::into) })
+    request_to(
+        namespace_id,
+        &to,
+        ExternalRequest { from: Some(from), what: Some(body), wait_until: wait_until.map(Into::into) },
+    )
 }
 
 /// Until when the target asks for a retry if what another cluster wrote may still change its answer.
@@ -172,11 +178,11 @@ pub(in crate::workflow) fn sender(
     }
 }
 
-fn request_to(namespace: NamespaceId, to: &WorkflowExecution, errand: Errand) -> Request {
+fn request_to(namespace: NamespaceId, to: &WorkflowExecution, message: ExternalRequest) -> Request {
     Request {
         workflow: WorkflowKey { namespace, workflow: to.workflow_id.as_str().into() },
         run: RunId::parse(&to.run_id).ok(),
-        call: Call::ExternalRequest(Box::new(errand)),
+        call: Call::ExternalRequest(Box::new(message)),
     }
 }
 

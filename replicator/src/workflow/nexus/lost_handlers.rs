@@ -8,7 +8,7 @@ use alloc::{string::ToString, sync::Arc, vec::Vec};
 
 use proto::{
     meridian::{
-        errand::v1::{AskHandler, Errand, errand::What},
+        errand::v1::{AskHandler, Errand as ExternalRequest, errand::What},
         nexus::v1::Outcome,
         persistence::v1::Compensation,
     },
@@ -74,7 +74,7 @@ pub fn recheck(draft: &mut Draft<'_>, id: RunId) {
         let request = Compensation {
             namespace_id: target.id.to_string(),
             target: Some(execution(&handler.workflow_id, &handler.run_id)),
-            request: Some(Errand { from, what: Some(what), wait_until: None }),
+            request: Some(ExternalRequest { from, what: Some(what), wait_until: None }),
         };
         Some((scheduled, operation.version, request))
     };

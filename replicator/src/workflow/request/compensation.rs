@@ -7,7 +7,7 @@ use alloc::{
 };
 
 use proto::{
-    meridian::errand::v1::{CloseOrphan, Errand, RetractClose, Sender, StartChild},
+    meridian::errand::v1::{CloseOrphan, Errand as ExternalRequest, RetractClose, Sender, StartChild},
     temporal::{
         api::history::v1::WorkflowExecutionCancelRequestedEventAttributes, server::api::history::v1 as history,
     },
@@ -36,19 +36,19 @@ use crate::{
 /// Close the child that the sender's event initiated. It may have continued as new, or have lost to another run.
 pub(super) fn close_orphan(
     draft: &mut Draft<'_>,
-    errand: &Errand,
+    message: &ExternalRequest,
     from: &Sender,
     body: CloseOrphan,
 ) -> Result<Response, Failure> {
     let is_orphan = |run: &RunId| is_initiated_by(&draft.runs[run].state, from);
     let Some(run) = draft.resolve(None).filter(is_orphan) else {
-        return wait_for_writer(draft, errand, from).and_then(|_| wait_for_rival(draft, errand, from));
+        return wait_for_writer(draft, message, from).and_then(|_| wait_for_rival(draft, message, from));
     };
     // A standby sends its request only when it is promoted. The orphan may have been closed and reset by then.
     let (state, due) =
-        (&draft.runs[&run].state, errand.wait_until.map(|until| Timestamp::from(until) - MAX_WAIT_FOR_TARGET));
+        (&draft.runs[&run].state, message.wait_until.map(|until| Timestamp::from(until) - MAX_WAIT_FOR_TARGET));
     if !state.execution.is_running() {
-        return wait_for_rival(draft, errand, from);
+        return wait_for_rival(draft, message, from);
     }
     if due.is_some() && due <= state.chain.reopen_time() {
         return Ok(Response::Done);
@@ -84,7 +84,7 @@ pub(super) fn find_orphan(draft: &Draft<'_>, from: &Sender, branch: &[history::V
 
 /// Whether the workflow id is held by an open child whose parent may be a losing run of the sender's workflow. A losing
 /// run applies its parent close policy, which races with the winner's start of a child with that id.
-pub(super) fn may_be_vacated(draft: &Draft<'_>, errand: &Errand, from: &Sender, body: &StartChild) -> bool {
+pub(super) fn may_be_vacated(draft: &Draft<'_>, message: &ExternalRequest, from: &Sender, body: &StartChild) -> bool {
     let Some((run, sender)) = draft.resolve(None).zip(from.execution.as_ref()) else { return false };
     let execution = &draft.runs[&run].state.execution;
     let start = &execution.start.attributes;
@@ -96,7 +96,7 @@ pub(super) fn may_be_vacated(draft: &Draft<'_>, errand: &Errand, from: &Sender, 
     is_rival
         && execution.is_running()
         && (1..from.version).contains(&start.parent_initiated_event_version)
-        && errand.wait_until.is_some_and(|until| draft.now < Timestamp::from(until))
+        && message.wait_until.is_some_and(|until| draft.now < Timestamp::from(until))
 }
 
 /// Terminate a running orphan.
@@ -122,7 +122,7 @@ pub(super) fn is_orphan_termination(event: &HistoryEvent) -> bool {
 pub(super) fn retract_close(
     draft: &mut Draft<'_>,
     request: &Request,
-    errand: &Errand,
+    message: &ExternalRequest,
     from: &Sender,
     body: RetractClose,
 ) -> Result<Handled, Failure> {
@@ -139,7 +139,7 @@ pub(super) fn retract_close(
     if NamespaceId::parse(&from.namespace_id).ok() != Some(draft.key.namespace) {
         return done;
     }
-    let Some(id) = parent else { return wait_for_writer(draft, errand, from).map(Handled::Replied) };
+    let Some(id) = parent else { return wait_for_writer(draft, message, from).map(Handled::Replied) };
     let run = &draft.runs[&id];
     let state = &run.state;
     let is_unwritten = state.newest_version() < draft.namespace.failover_version && state.local.buffered.is_empty();
@@ -149,7 +149,7 @@ pub(super) fn retract_close(
     if !state.histories.current().versions.contains(initiated)
         || state.pending_externals.child(initiated.event_id).is_some()
     {
-        return wait_for_writer(draft, errand, from).map(Handled::Replied);
+        return wait_for_writer(draft, message, from).map(Handled::Replied);
     }
     if run.changes.changed || run.changes.has_speculative_task {
         return Ok(Handled::AfterWrite);
@@ -210,19 +210,23 @@ fn batches_before_close<'a>(
 }
 
 /// There is nothing to undo here, unless events of the sender's version are still to arrive.
-pub(super) fn wait_for_writer(draft: &Draft<'_>, errand: &Errand, from: &Sender) -> Result<Response, Failure> {
-    retry_if(!draft.has_all_writes_of(FailoverVersion(from.version)), draft, errand)
+pub(super) fn wait_for_writer(
+    draft: &Draft<'_>,
+    message: &ExternalRequest,
+    from: &Sender,
+) -> Result<Response, Failure> {
+    retry_if(!draft.has_all_writes_of(FailoverVersion(from.version)), draft, message)
 }
 
 /// No child is running, unless a cluster that was active after the current run's last event has continued or started one.
-pub(super) fn wait_for_rival(draft: &Draft<'_>, errand: &Errand, from: &Sender) -> Result<Response, Failure> {
+pub(super) fn wait_for_rival(draft: &Draft<'_>, message: &ExternalRequest, from: &Sender) -> Result<Response, Failure> {
     let current = draft.current.and_then(|current| draft.runs.get(&current));
     let last = current.map_or(FailoverVersion(from.version), |run| run.state.last_write_version());
-    retry_if(draft.unquiesced_after(last).next().is_some(), draft, errand)
+    retry_if(draft.unquiesced_after(last).next().is_some(), draft, message)
 }
 
-fn retry_if(may_arrive: bool, draft: &Draft<'_>, errand: &Errand) -> Result<Response, Failure> {
-    if may_arrive && errand.wait_until.is_some_and(|until| draft.now < Timestamp::from(until)) {
+fn retry_if(may_arrive: bool, draft: &Draft<'_>, message: &ExternalRequest) -> Result<Response, Failure> {
+    if may_arrive && message.wait_until.is_some_and(|until| draft.now < Timestamp::from(until)) {
         return Err(Failure::Unavailable("events of the losing cluster may still arrive".into()));
     }
     Ok(Response::Done)

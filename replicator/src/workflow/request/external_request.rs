@@ -3,7 +3,9 @@
 use alloc::{collections::BTreeSet, format};
 
 use proto::{
-    meridian::errand::v1::{AskChild, Cancel, ChildClosed, CloseChild, Errand, Sender, Signal, StartChild, errand},
+    meridian::errand::v1::{
+        AskChild, Cancel, ChildClosed, CloseChild, Errand as ExternalRequest, Sender, Signal, StartChild, errand,
+    },
     temporal::api::{
         enums::v1::{RetryState, WorkflowIdReusePolicy},
         history::v1::{
@@ -39,25 +41,25 @@ use crate::{
     },
 };
 
-pub(super) fn handle(draft: &mut Draft<'_>, request: &Request, errand: &Errand) -> Result<Handled, Failure> {
-    let from = errand.from.as_ref().ok_or_else(|| missing("errand.from"))?;
-    let response = match &errand.what {
-        Some(errand::What::StartChild(body)) => start_child(draft, errand, from, body),
+pub(super) fn handle(draft: &mut Draft<'_>, request: &Request, message: &ExternalRequest) -> Result<Handled, Failure> {
+    let from = message.from.as_ref().ok_or_else(|| missing("errand.from"))?;
+    let response = match &message.what {
+        Some(errand::What::StartChild(body)) => start_child(draft, message, from, body),
         Some(errand::What::Signal(body)) => receive_signal(draft, request, from, body),
         Some(errand::What::Cancel(body)) => receive_cancel(draft, request, from, body),
-        Some(errand::What::CloseChild(body)) => close_child(draft, errand, from, *body),
+        Some(errand::What::CloseChild(body)) => close_child(draft, message, from, *body),
         Some(errand::What::ChildClosed(closed)) => child_closed(draft, request, from, closed),
         Some(errand::What::AskChild(body)) => {
             let handled = handle_recheck(draft, request, from, body);
-            return unless_in_flight(draft, errand, handled);
+            return unless_in_flight(draft, message, handled);
         }
         Some(errand::What::AskHandler(body)) => {
             let handled = ask_handler::handle(draft, request, body);
-            return unless_in_flight(draft, errand, handled);
+            return unless_in_flight(draft, message, handled);
         }
-        Some(errand::What::CloseOrphan(body)) => compensation::close_orphan(draft, errand, from, *body),
+        Some(errand::What::CloseOrphan(body)) => compensation::close_orphan(draft, message, from, *body),
         Some(errand::What::RetractClose(body)) => {
-            return compensation::retract_close(draft, request, errand, from, *body);
+            return compensation::retract_close(draft, request, message, from, *body);
         }
         None => Err(missing("errand.what")),
     };
@@ -65,8 +67,12 @@ pub(super) fn handle(draft: &mut Draft<'_>, request: &Request, errand: &Errand) 
 }
 
 /// Asks for a retry if a workflow that was not found may still arrive.
-fn unless_in_flight(draft: &Draft<'_>, errand: &Errand, handled: Result<Handled, Failure>) -> Result<Handled, Failure> {
-    let until = errand.wait_until.map(Timestamp::from).max(lost_children::wait_until(draft.namespace));
+fn unless_in_flight(
+    draft: &Draft<'_>,
+    message: &ExternalRequest,
+    handled: Result<Handled, Failure>,
+) -> Result<Handled, Failure> {
+    let until = message.wait_until.map(Timestamp::from).max(lost_children::wait_until(draft.namespace));
     match handled {
         Err(Failure::NotFound(_)) if until.is_some_and(|until| draft.now < until) && draft.may_lack_writes() => {
             Err(Failure::Unavailable("the workflow may still arrive from the old active cluster".into()))
@@ -75,7 +81,12 @@ fn unless_in_flight(draft: &Draft<'_>, errand: &Errand, handled: Result<Handled,
     }
 }
 
-fn start_child(draft: &mut Draft<'_>, errand: &Errand, from: &Sender, body: &StartChild) -> Result<Response, Failure> {
+fn start_child(
+    draft: &mut Draft<'_>,
+    message: &ExternalRequest,
+    from: &Sender,
+    body: &StartChild,
+) -> Result<Response, Failure> {
     let request = body.request.as_ref().ok_or_else(|| missing("start_child.request"))?;
     if body.is_restart && !may_restart(draft, from) {
         return Err(Failure::NotFound("the child was removed, or another run has its workflow id".into()));
@@ -90,7 +101,7 @@ fn start_child(draft: &mut Draft<'_>, errand: &Errand, from: &Sender, body: &Sta
     let parent = (!is_schedule(from)).then_some(start::Parent { run: from, child: body });
     let Some(orphan) = compensation::find_orphan(draft, from, &body.parent_history) else {
         return match start::start(draft, request, parent) {
-            Err(Failure::AlreadyStarted { .. }) if compensation::may_be_vacated(draft, errand, from, body) => {
+            Err(Failure::AlreadyStarted { .. }) if compensation::may_be_vacated(draft, message, from, body) => {
                 Err(Failure::Unavailable("the workflow id is held by a child of a run that may have lost".into()))
             }
             response => response,
@@ -188,7 +199,12 @@ fn is_schedule(from: &Sender) -> bool {
 
 /// Apply the parent close policy. In the meantime the child may have continued as new, or been replaced by an unrelated
 /// run.
-fn close_child(draft: &mut Draft<'_>, errand: &Errand, from: &Sender, body: CloseChild) -> Result<Response, Failure> {
+fn close_child(
+    draft: &mut Draft<'_>,
+    message: &ExternalRequest,
+    from: &Sender,
+    body: CloseChild,
+) -> Result<Response, Failure> {
     let is_child = |run: &RunId| {
         let state = &draft.runs[run].state;
         let start = &state.execution.start.attributes;
@@ -199,10 +215,10 @@ fn close_child(draft: &mut Draft<'_>, errand: &Errand, from: &Sender, body: Clos
         state.execution.is_running() && is_parent(state, from) && (is_same || is_twin || is_schedule(from))
     };
     if current_child(draft, from).is_none() && !draft.resolve(None).is_some_and(|run| is_child(&run)) {
-        compensation::wait_for_writer(draft, errand, from)?;
+        compensation::wait_for_writer(draft, message, from)?;
     }
     let Some(run) = draft.resolve(None).filter(is_child) else {
-        return compensation::wait_for_rival(draft, errand, from);
+        return compensation::wait_for_rival(draft, message, from);
     };
     // The child has been closed since its parent's close, so the policy is fulfilled.
     if body.parent_close_time.is_some_and(|closed| Some(closed.into()) <= draft.runs[&run].state.chain.reopen_time()) {

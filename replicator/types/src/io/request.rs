@@ -6,7 +6,7 @@ use proto::{
     meridian::{
         activity::v1::Order,
         batch::v1::Progress,
-        errand::v1::Errand,
+        errand::v1::Errand as ExternalRequest,
         nexus::v1::{Completion, Reference},
     },
     temporal::api::{
@@ -113,7 +113,7 @@ pub enum Call {
     Unpause(Box<api::UnpauseWorkflowExecutionRequest>),
 
     /// A request from another workflow.
-    ExternalRequest(Box<Errand>),
+    ExternalRequest(Box<ExternalRequest>),
 
     /// Delete a run and all its data.
     Delete,

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use proto::{
-    meridian::errand::v1::{Errand, errand::What},
+    meridian::errand::v1::{Errand as ExternalRequest, errand::What},
     temporal::api::{
         enums::v1::EventType as Kind,
         history::v1::{HistoryEvent, history_event::Attributes as E},
@@ -205,7 +205,12 @@ fn check_commands(completion: &Completion, new_events: &[&HistoryEvent], limit: 
 }
 
 /// Checks that an external request matches the event that initiated it.
-fn check_external_request(context: Context<'_>, run: &MutableState, event: EventId, external: &Errand) -> Verdict {
+fn check_external_request(
+    context: Context<'_>,
+    run: &MutableState,
+    event: EventId,
+    external: &ExternalRequest,
+) -> Verdict {
     let Some(initiating) = context.event(run, event.0) else { return Ok(()) };
     let request = match &external.what {
         Some(What::StartChild(it)) => it.request.as_ref().map(Fields::of),

@@ -1,7 +1,7 @@
 //! Checks the calls that clients, operators and other workflows make on a run.
 
 use proto::{
-    meridian::errand::v1::{Cancel, Errand, Signal, errand::What},
+    meridian::errand::v1::{Cancel, Errand as ExternalRequest, Signal, errand::What},
     temporal::api::{
         enums::v1::{
             QueryRejectCondition, UpdateWorkflowExecutionLifecycleStage as Stage, WorkflowExecutionStatus as Status,
@@ -235,7 +235,7 @@ fn is_of_chain(exchange: &Exchange<'_>, first_run: &str) -> Verdict {
 }
 
 /// Whether a signal or cancellation request targets this run; `None` if that cannot be determined.
-fn is_target(external: &Errand, run: &MutableState) -> Option<bool> {
+fn is_target(external: &ExternalRequest, run: &MutableState) -> Option<bool> {
     let (Some(What::Signal(Signal { child_only, .. }) | What::Cancel(Cancel { child_only, .. })), Some(from)) =
         (&external.what, &external.from)
     else {
@@ -245,7 +245,7 @@ fn is_target(external: &Errand, run: &MutableState) -> Option<bool> {
     (!child_only || run.scheduled_by().is_none()).then(|| !child_only || parent.is_some() && *parent == from.execution)
 }
 
-fn check_external_request<'a>(exchange: &Exchange<'a>, external: &Errand, after: &'a MutableState) -> Verdict {
+fn check_external_request<'a>(exchange: &Exchange<'a>, external: &ExternalRequest, after: &'a MutableState) -> Verdict {
     let (start, from) =
         (&after.execution.start.attributes, external.from.as_ref().ok_or("the external request has no sender")?);
     let is_parent =
