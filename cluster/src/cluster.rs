@@ -9,15 +9,25 @@ use std::{
     time::Duration,
 };
 
+use doctor::Doctor;
+use failover::timeline::Timeline;
 use frontend::Frontend;
 use history::History;
 use matching::Matching;
 use membership::{Membership, Presence};
 use metadata::{Join, Metadata, service::NamespaceCalls};
+use observability::{metrics::Metrics, telemetry};
+use operations::{
+    Operations,
+    members::SHARD_RELEASE_TIMEOUT,
+    status::{Lags, count},
+};
+use persistence::{upgrades::Upgrades, visibility_stores::VisibilityStores};
 use proto::temporal::api::{
     replication::v1::ClusterReplicationConfig,
     workflowservice::v1::{RegisterNamespaceRequest, UpdateNamespaceRequest},
 };
+use quorum_driver::Quorum;
 use replicator::{ids::ShardId, io::Limit, version::ClusterName};
 use store::Store;
 use tokio::time::timeout;
@@ -26,18 +36,7 @@ use tonic::{Status, service::Routes};
 use tonic_health::ServingStatus;
 use tracing::warn;
 
-use crate::{
-    failover::quorum_member::Quorum,
-    observability::{metrics::Metrics, telemetry, timeline::Timeline},
-    operations::{
-        Operations,
-        doctor::Doctor,
-        status::{Lags, count},
-    },
-    services::Health,
-    storage::{archiving::Archiving, visibility_stores::VisibilityStores},
-    upgrades::Upgrades,
-};
+use crate::{archiving::Archiving, health_checks::Health};
 
 /// One running cluster. It runs until it is stopped, or until the tasks that it spawned are dropped.
 pub struct Cluster {
@@ -313,9 +312,6 @@ fn gauge(count: usize) -> i64 {
 
 /// Users name task queues, so the number of their series needs a bound.
 const MAX_QUEUES_IN_METRICS: usize = 200;
-
-/// How long shards may take to stop, or to move to other hosts. They only complete their in-flight writes.
-pub(crate) const SHARD_RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The retention of a namespace that `ensure_namespace` creates.
 const RETENTION: Duration = Duration::from_secs(3 * 24 * 3600);

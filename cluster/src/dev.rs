@@ -10,9 +10,8 @@ use std::{
 use config::{
     Cluster, Config, Dynamic, Format, Frontend, Level, Location, Log, Persistence, Redirection, ReplicationBacklog,
 };
+use ports::Connector;
 use proto::temporal::api::enums::v1::IndexedValueType;
-
-use crate::ports::Connector;
 
 /// What development clusters have from the start, besides [`NAMESPACE`].
 #[derive(Clone, Debug, Default)]

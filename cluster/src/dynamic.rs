@@ -11,12 +11,15 @@ use config::{Change, Config, Dynamic, DynamicFile, Notice, Problem, RetryTarget,
 use frontend::{AllowedDestinations, Limits};
 use history::History;
 use matching::Matching;
-use replicator::workflow::transaction::limits::{self, HistoryLimit, RetryDefaults, RunLimits};
+use observability::metrics::Metrics;
+use ports::Spawner;
+use replicator::workflow::transaction::{
+    limits,
+    limits::{HistoryLimit, RetryDefaults, RunLimits},
+};
 use system::Failed;
 use tokio::time::sleep;
 use tracing::{error, info, warn};
-
-use crate::{observability::metrics::Metrics, ports::Spawner};
 
 /// The latest valid contents of the file.
 #[derive(Clone, Default)]

@@ -4,27 +4,25 @@
 //! A [`Cluster`] has no sockets, so that a simulator can run it; [`process`] adds sockets, signal handling and
 //! shutdown.
 
-pub mod ports;
-
-pub mod failover;
-pub mod network;
-pub mod observability;
-
-mod multi_host;
-mod operations;
-mod outbound;
-mod storage;
-mod upgrades;
-
+mod archiving;
+mod base;
 mod cluster;
 mod dynamic;
+mod engine;
+mod health_checks;
+mod http_server;
 mod pages;
 mod services;
+mod setup;
 mod starting;
 
 pub mod commands;
 pub mod dev;
 pub mod entry_point;
 pub mod process;
+pub mod witness;
 
-pub use crate::{cluster::Cluster, ports::Ports, storage::copying::copy_store};
+pub use persistence::copying::copy_store;
+pub use ports::{self, Ports};
+
+pub use crate::cluster::Cluster;

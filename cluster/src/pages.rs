@@ -10,7 +10,7 @@ use replicator::version::ClusterName;
 
 use crate::{
     cluster::Cluster,
-    network::http::{Page, Pages, TEXT},
+    http_server::{Page, Pages, TEXT},
 };
 
 /// `is_guarded`: callers need tokens, so these pages do not reveal which namespaces exist.

@@ -10,17 +10,25 @@ use std::{
     time::Duration,
 };
 
-use cli::Transport;
+use channel::Transport;
 use config::{Config, Setting};
 use console::Console;
 use frontend::{Limits, SERVER_VERSION};
 use futures_util::{
     FutureExt, Stream, StreamExt as _, TryStreamExt as _,
     future::{join, join_all},
-    stream::{self, FuturesUnordered},
+    stream,
+    stream::FuturesUnordered,
 };
 use http_api::{HttpApi, Policy};
 use metadata::service::Operator;
+use network::{
+    access_control, coalescing::Coalescing, deadlines, deadlines::TimedPreface, listen::Listeners, security,
+    security::Security,
+};
+use nexus_calls::NexusService;
+use persistence::promotion;
+use ports::{CONNECTION_WINDOW_BYTES, MAX_HEADER_BYTES, Ports, STREAM_WINDOW_BYTES};
 use proto::temporal::api::operatorservice::v1::{
     AddSearchAttributesRequest, operator_service_server::OperatorService as _,
 };
@@ -42,20 +50,11 @@ use tracing::{Instrument, Span, info, info_span, warn};
 
 use crate::{
     cluster::Cluster,
-    dev::{self, Contents, Overrides},
+    dev,
+    dev::{Contents, Overrides},
     dynamic::DynamicConfig,
-    network::{
-        access_control,
-        coalescing::Coalescing,
-        deadlines::{self, TimedPreface},
-        http::{self as pages, Api, Site},
-        listen::Listeners,
-        security::{self, Security},
-    },
-    outbound::nexus_calls::NexusService,
+    http_server::{Api, Site},
     pages::{health_pages, metrics_pages},
-    ports::{CONNECTION_WINDOW_BYTES, MAX_HEADER_BYTES, Ports, STREAM_WINDOW_BYTES},
-    storage::promotion,
 };
 
 /// Run one cluster until the system asks the process to stop.
@@ -79,7 +78,7 @@ pub async fn run(config: Config, listeners: Listeners, overrides: &Overrides) ->
         refusal = member.cluster.superseded() => Err(Failed(refusal.0)),
     };
     stop(vec![member]).await;
-    crate::observability::telemetry::shutdown().await;
+    observability::telemetry::shutdown().await;
     ended
 }
 
@@ -106,7 +105,7 @@ pub async fn run_connected(
         signals.stop_requested().await;
     }
     stop(running).await;
-    crate::observability::telemetry::shutdown().await;
+    observability::telemetry::shutdown().await;
     reported
 }
 
@@ -246,7 +245,7 @@ impl Member {
         for (listener, site) in sites {
             if let Some(listener) = listener {
                 let stop = closed.clone().cancelled_owned();
-                (ports.spawn)(Box::pin(pages::serve(listener, site, ports.spawn.clone(), stop)));
+                (ports.spawn)(Box::pin(crate::http_server::serve(listener, site, ports.spawn.clone(), stop)));
             }
         }
         (ports.spawn)(Box::pin(cluster.timeline.clone().sample()));

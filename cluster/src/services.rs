@@ -3,11 +3,23 @@
 use std::sync::Arc;
 
 use config::{Config, Service};
+use doctor::{Doctor, Monitor, SlowFindings};
+use documents::document::Documents;
+use drill_service::{Drills, schedules::Scheduler};
+use failover::{Failovers, evacuations::Evacuator, handovers::Driver, timeline::Timeline};
 use frontend::{AuthLayer, AuthMiddleware, Frontend, InternalWorkflowService, WorkflowService};
 use metadata::{
     ReplicationEndpoint,
     service::{Admin, NamespaceCalls, Operator},
 };
+use multi_host::{
+    AllShards, HostHandler, LocalShards, RoutingEndpoint, StreamProxy, external_requests::ExternalRequests,
+};
+use network::{draining::Draining, reflection, security::PeerCredentials};
+use nexus_calls::NexusService;
+use notifications::Notifications;
+use operations::{Operations, anti_entropy::AntiEntropy, status::Lags};
+use ports::Ports;
 use proto::{
     meridian::{
         divergence::v1::divergence_service_server::DivergenceServiceServer,
@@ -38,38 +50,16 @@ use proto::{
         server::api::adminservice::v1::admin_service_server::AdminServiceServer,
     },
 };
+use quorum_driver::MemberHost;
 use tokio_util::sync::CancellationToken;
 use tonic::{
     codec::CompressionEncoding::Gzip,
     server::NamedService,
     service::{Routes, interceptor::InterceptedService},
 };
-use tonic_health::{ServingStatus, server::HealthReporter};
+use tonic_health::ServingStatus;
 
-use crate::{
-    failover::{
-        Failovers,
-        evacuations::Evacuator,
-        handovers::Driver,
-        quorum_member::{self, MemberHost},
-    },
-    multi_host::{AllShards, HostHandler, LocalShards, RoutingEndpoint, StreamProxy},
-    network::{draining::Draining, reflection, security::PeerCredentials},
-    observability::timeline::Timeline,
-    operations::{
-        Operations,
-        anti_entropy::AntiEntropy,
-        doctor::{self, Doctor, Monitor, SlowFindings},
-        drill_schedules::Scheduler,
-        drills::Drills,
-        setup::Setup,
-        status::Lags,
-    },
-    outbound::{external_requests::ExternalRequests, nexus_calls::NexusService, notifications::Notifications},
-    ports::Ports,
-    starting::{Base, Engine},
-    storage::{self, documents::Documents},
-};
+use crate::{base::Base, engine::Engine, health_checks::Health, setup::Setup};
 
 /// The routes, and the handles that the cluster keeps to their services.
 pub(crate) struct Services {
@@ -151,7 +141,7 @@ impl Services {
         let members = MembershipServiceServer::new(operations.clone());
         let lifecycle = LifecycleServiceServer::new(base.upgrades.clone());
 
-        let quorum = quorum_member::Service {
+        let quorum = quorum_driver::Service {
             quorum: engine.quorum.clone(),
             transport: base.transport.clone(),
             metadata: Some(metadata.clone()),
@@ -251,7 +241,7 @@ impl Services {
 }
 
 /// Starts observing the cluster's health, and setting up the deployment that its configuration declares.
-fn start_monitor(parts: &Parts<'_>, quorum: &quorum_member::Service) -> Monitor {
+fn start_monitor(parts: &Parts<'_>, quorum: &quorum_driver::Service) -> Monitor {
     let Parts { base, frontend, namespaces, config, ports, .. } = *parts;
     let monitor = Monitor {
         metadata: base.metadata.clone(),
@@ -347,8 +337,8 @@ fn migration(operations: Operations) -> MigrationServiceServer<Operations> {
 }
 
 /// Adds the services through which the other hosts reach the quorum member, while this host runs it.
-fn with_member_services(internal: Routes, public: &quorum_member::Service, base: &Base, engine: &Engine) -> Routes {
-    let service = quorum_member::Service { is_internal: true, ..public.clone() };
+fn with_member_services(internal: Routes, public: &quorum_driver::Service, base: &Base, engine: &Engine) -> Routes {
+    let service = quorum_driver::Service { is_internal: true, ..public.clone() };
     let host = MemberHost { quorum: engine.quorum.clone(), history: engine.history.clone(), store: base.store.clone() };
     internal
         .add_service(MemberServiceServer::new(service.clone()).max_decoding_message_size(MAX_MESSAGE_BYTES))
@@ -356,27 +346,11 @@ fn with_member_services(internal: Routes, public: &quorum_member::Service, base:
         .add_service(MemberHostServiceServer::new(host))
 }
 
-/// The status that health checks return.
-pub(crate) struct Health {
-    reporter: HealthReporter,
-    /// The service names that health checks accept.
-    services: Vec<&'static str>,
-}
-
-impl Health {
-    /// Sets the status of every service name.
-    pub(crate) async fn set(&self, status: ServingStatus) {
-        for service in &self.services {
-            self.reporter.set_service_status(*service, status).await;
-        }
-    }
-}
-
 fn about(config: &Config) -> metadata::service::ServerInfo {
     metadata::service::ServerInfo {
         server_version: SERVER_VERSION.to_owned(),
-        persistence_store: storage::name(&config.persistence.location).to_owned(),
-        visibility_store: storage::visibility_name(&config.persistence),
+        persistence_store: persistence::name(&config.persistence.location).to_owned(),
+        visibility_store: persistence::visibility_name(&config.persistence),
         host: config.frontend.grpc.to_string(),
         ..Default::default()
     }
@@ -397,7 +371,9 @@ const FRONTEND_SERVICES: [&str; 3] = [
     "temporal.api.operatorservice.v1.OperatorService",
     "temporal.server.api.adminservice.v1.AdminService",
 ];
+
 const HISTORY_SERVICE: &str = "temporal.server.api.historyservice.v1.HistoryService";
+
 const MATCHING_SERVICE: &str = "temporal.server.api.matchingservice.v1.MatchingService";
 
 /// The Temporal server version whose protocol is implemented.

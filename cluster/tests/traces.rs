@@ -51,7 +51,7 @@ const CALLER: &str = "b7ad6b7169203331";
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_call_over_two_hosts_is_one_trace() {
     let collector = Collector::start().await;
-    let layer = cluster::observability::telemetry::layer(&collector.endpoint).expect("an endpoint");
+    let layer = observability::telemetry::layer(&collector.endpoint).expect("an endpoint");
     tracing_subscriber::registry().with(layer).try_init().expect("nobody follows calls yet");
     let world = World::new().await;
     let (front, back) = (world.start(&[Frontend]).await, world.start(&[History, Matching, Worker]).await);
@@ -60,7 +60,7 @@ async fn a_call_over_two_hosts_is_one_trace() {
     front.client().register().await;
 
     signal_when_started(front.channel(), NAMESPACE).await;
-    cluster::observability::telemetry::shutdown().await;
+    observability::telemetry::shutdown().await;
     let expected = "
 call SignalWorkflowExecution [server] orders w
   hop SignalWorkflowExecution [client]

@@ -2,15 +2,18 @@
 
 use std::{
     collections::BTreeMap,
-    fmt,
-    fs::{self, OpenOptions},
+    fmt, fs,
+    fs::OpenOptions,
     net::{IpAddr, Ipv4Addr, SocketAddr},
     path::{Path, PathBuf},
 };
 
-use cli::{CommandResult, Output, Table, Text, write_note};
+use cli::{CommandResult, Output, write_note};
 use config::{Config, Dynamic, Format, Level, Location};
+use network::listen::Listeners;
+use observability::logs;
 use proto::temporal::api::enums::v1::IndexedValueType;
+use reports::{table::Table, text::Text};
 use serde::Serialize;
 use serde_json::{Value, json};
 use system::Failed;
@@ -18,8 +21,6 @@ use tokio::net::TcpListener;
 
 use crate::{
     dev::{Contents, NAMESPACE, Overrides, PORT_STEP, Plan},
-    network::listen::Listeners,
-    observability::logs,
     process,
 };
 

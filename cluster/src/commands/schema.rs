@@ -3,11 +3,12 @@
 
 use std::fmt;
 
-use cli::{CommandResult, Output, Text};
+use cli::{CommandResult, Output};
+use reports::text::Text;
 use serde::Serialize;
 use store::{cassandra, mysql, postgres, postgres::schema::SchemaState, sqlite};
 use system::Failed;
-use visibility::search::{self, SearchIndex};
+use visibility::{search, search::SearchIndex};
 
 use super::{
     store_url::{StoreTarget, StoreUrl},

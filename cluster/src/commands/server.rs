@@ -4,11 +4,13 @@ use std::path::{Path, PathBuf};
 
 use cli::{Output, write_note};
 use config::{Service, Services};
+use network::listen::Listeners;
+use observability::logs;
 use system::Failed;
 use tracing::warn;
 
 use super::dev;
-use crate::{dev::Overrides, network::listen::Listeners, observability::logs, process};
+use crate::{dev::Overrides, process};
 
 /// Run a cluster, or some of its services, from a configuration file.
 #[derive(Debug, clap::Args)]

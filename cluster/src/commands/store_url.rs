@@ -6,8 +6,6 @@ use config::{Keyspace, Login, Pem, PemSource, SearchIndex, TlsClient, TlsIdentit
 use percent_encoding::percent_decode_str;
 use store::{Failed, cassandra, mysql, postgres};
 
-use crate::storage;
-
 /// The unparsed argument.
 #[derive(Clone)]
 pub(super) struct StoreUrl(String);
@@ -108,7 +106,7 @@ fn read(scheme: &str, rest: &str) -> Result<StoreTarget, Failed> {
             let nodes = Keyspace::nodes(hosts, None).ok_or_else(|| invalid_url("a host is not HOST or HOST:PORT"))?;
             let keyspace =
                 Keyspace { nodes, name, datacenter, login, tls: is_secured.then_some(tls), ..Keyspace::default() };
-            storage::keyspace(&keyspace).map(StoreTarget::Cassandra)
+            persistence::keyspace(&keyspace).map(StoreTarget::Cassandra)
         }
         "http" if is_secured => Err(invalid_url("TLS needs https://")),
         _ if !SearchIndex::is_valid_name(&name) => {

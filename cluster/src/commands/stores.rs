@@ -1,21 +1,23 @@
 //! `meridian store`: copies a cluster's database to another one, and backs it up.
 
 use std::{
-    fmt, fs,
-    io::{self, Write as _},
+    fmt, fs, io,
+    io::Write as _,
     path::{Path, PathBuf},
     sync::Arc,
     time::Duration,
 };
 
-use cli::{CommandResult, Output, Text};
+use cli::{CommandResult, Output};
+use persistence::copying::copy_store;
+use ports::Ports;
+use reports::text::Text;
 use serde::Serialize;
 use store::{Failed, cassandra, copy::CopyableStore, mysql, postgres, sqlite};
 use tokio::time::Instant;
 use tracing::Span;
 
 use super::store_url::{StoreTarget, StoreUrl};
-use crate::{Ports, copy_store};
 
 /// Commands that operate on a whole database.
 #[derive(Debug, clap::Subcommand)]

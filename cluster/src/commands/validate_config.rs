@@ -6,16 +6,15 @@ use std::{
 };
 
 use authorization::{ApiKeys, ClusterTokens};
-use cli::{CommandResult, Output, Text};
+use cli::{CommandResult, Output};
 use config::{LoadError, Notice, Problem};
+use network::{access_control, security::Security};
+use reports::text::Text;
 use serde::Serialize;
 use system::Failed;
 
 use super::server::ServiceSelection;
-use crate::{
-    dynamic::DynamicConfig,
-    network::{access_control, security::Security},
-};
+use crate::dynamic::DynamicConfig;
 
 /// Validate a configuration file without starting a server.
 #[derive(Debug, clap::Args)]

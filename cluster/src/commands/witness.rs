@@ -5,10 +5,11 @@
 use std::path::PathBuf;
 
 use cli::write_note;
+use observability::logs;
 use system::Failed;
 use tokio::net::TcpListener;
 
-use crate::{dev::Overrides, observability::logs};
+use crate::dev::Overrides;
 
 /// Run a witness: a quorum member without a cluster. Two clusters and a witness at a third site make three members.
 #[derive(Debug, clap::Args)]
@@ -33,6 +34,6 @@ impl Witness {
         let listener =
             listener.map_err(|error| Failed(format!("cannot listen on {} for the witness: {error}", witness.grpc)))?;
         logs::init(&witness.log);
-        crate::failover::witness::run(witness, listener, &Overrides::default()).await
+        crate::witness::run(witness, listener, &Overrides::default()).await
     }
 }

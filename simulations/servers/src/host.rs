@@ -16,8 +16,8 @@ use std::{
 
 use cluster::{
     Cluster, Ports,
-    failover::witness,
     ports::{CONNECTION_WINDOW_BYTES, Connector, MAX_HEADER_BYTES, Restart, STREAM_WINDOW_BYTES},
+    witness,
 };
 use config::Config;
 use futures_util::FutureExt;

@@ -9,7 +9,7 @@ use std::{
 use bytes::Bytes;
 use quorum::{
     Action, Decisions, Identity, LeaseState, Malformed, Member, MemberId, MonotonicTime, NamespaceStatus, Output, Peer,
-    decisions::Versions,
+    peer::Versions,
 };
 use replicator::{
     ids::{ClusterId, NamespaceId},

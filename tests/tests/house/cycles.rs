@@ -1,4 +1,4 @@
-//! The files of the frontend and of history have no import cycles, so each can be read after those that it uses.
+//! No files of the server import each other in a circle, so each can be read after those that it uses.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -6,28 +6,28 @@ use super::{
     none,
     order::is_test,
     root, rust,
-    structure::{imports, module},
+    structure::{imports, module, reexports},
     text,
 };
-
-const PACKAGES: [&str; 2] = ["cluster/services/frontend/src", "cluster/services/history/src"];
 
 /// For each module, the others that it imports.
 type Graph = BTreeMap<String, BTreeSet<String>>;
 
 #[test]
-fn frontend_and_history_have_no_import_cycles() {
+fn the_server_has_no_import_cycles() {
     let mut findings = Vec::new();
-    for package in PACKAGES {
-        let files = rust().into_iter().filter(|file| !is_test(file));
-        let files =
-            files.filter_map(|file| Some((module(file.strip_prefix(package).ok()?), text(&root().join(&file)))));
+    let (all, mut edges) = (rust(), 0);
+    let libraries = all.iter().filter(|file| file.starts_with("cluster") && file.ends_with("src/lib.rs"));
+    for package in libraries.filter_map(|lib| lib.parent()?.to_str()) {
+        let files = all.iter().filter(|file| !is_test(file));
+        let files = files.filter_map(|file| Some((module(file.strip_prefix(package).ok()?), text(&root().join(file)))));
         let graph = graph(&files.collect());
-        assert!(graph.values().any(|imported| !imported.is_empty()), "no imports were found in {package}");
+        edges += graph.values().map(BTreeSet::len).sum::<usize>();
         for cycle in graph.keys().filter_map(|start| shortest_cycle(&graph, start)) {
             findings.push(format!("{package}: {cycle}; move what they share into a module of its own"));
         }
     }
+    assert!(0 < edges, "no imports were found");
     none(&findings);
 }
 
@@ -42,7 +42,11 @@ fn a_cycle_of_three_files_is_found() {
 
 /// The imports between these files. Only those at the top level of a file count, so those of its tests do not.
 fn graph(files: &BTreeMap<Vec<String>, String>) -> Graph {
+    let exported: BTreeMap<_, _> = files.iter().flat_map(|(module, code)| reexports(module, code)).collect();
     let file_of = |mut path: Vec<String>| {
+        while let Some(origin) = exported.get(&path).filter(|origin| **origin != path && !files.contains_key(&path)) {
+            path.clone_from(origin);
+        }
         while !path.is_empty() && !files.contains_key(&path) {
             path.pop();
         }

@@ -82,9 +82,198 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
     ("http_api", &["proto"]),
     ("nexus", &["proto", "replicator-types"]),
     ("system", &["replicator-types", "tls"]),
-    ("cli", &["channel", "config", "proto", "replicator-types", "system", "temporal-client", "tls"]),
-    ("health", &["cli", "proto", "replicator-types"]),
-    ("console", &["cli", "proto", "replicator-types"]),
+    ("reports", &["channel", "proto", "replicator", "replicator-types"]),
+    ("policies", &["config", "proto", "replicator-types"]),
+    ("health", &["proto", "replicator-types", "reports"]),
+    ("drills", &["channel", "proto", "replicator-types", "reports"]),
+    ("migration", &["channel", "proto", "replicator-types", "reports", "system", "temporal-client"]),
+    ("ports", &["authorization", "config", "frontend", "membership", "replicator", "store", "system", "tls"]),
+    ("observability", &["config", "frontend", "history", "hosts", "metadata", "ports", "proto", "replicator", "tls"]),
+    (
+        "network",
+        &[
+            "authorization",
+            "config",
+            "frontend",
+            "health",
+            "membership",
+            "metadata",
+            "observability",
+            "ports",
+            "proto",
+            "replicator",
+            "system",
+            "tls",
+        ],
+    ),
+    (
+        "persistence",
+        &[
+            "config",
+            "frontend",
+            "history",
+            "hosts",
+            "membership",
+            "metadata",
+            "observability",
+            "ports",
+            "proto",
+            "replicator",
+            "store",
+            "tls",
+            "visibility",
+        ],
+    ),
+    (
+        "multi-host",
+        &[
+            "config",
+            "frontend",
+            "history",
+            "hosts",
+            "matching",
+            "membership",
+            "metadata",
+            "persistence",
+            "ports",
+            "proto",
+            "replicator",
+            "store",
+        ],
+    ),
+    (
+        "nexus-calls",
+        &["config", "frontend", "history", "metadata", "nexus", "observability", "ports", "proto", "replicator"],
+    ),
+    ("documents", &["health", "hosts", "metadata", "ports", "proto", "replicator", "store"]),
+    ("readiness", &["metadata", "multi-host", "proto", "replicator", "reports", "temporal-client"]),
+    (
+        "quorum-driver",
+        &[
+            "channel",
+            "documents",
+            "frontend",
+            "history",
+            "hosts",
+            "membership",
+            "metadata",
+            "multi-host",
+            "ports",
+            "proto",
+            "quorum",
+            "readiness",
+            "replicator",
+            "store",
+        ],
+    ),
+    (
+        "notifications",
+        &["config", "hosts", "metadata", "ports", "proto", "quorum", "quorum-driver", "replicator", "store"],
+    ),
+    (
+        "operations",
+        &[
+            "archive",
+            "config",
+            "documents",
+            "health",
+            "history",
+            "hosts",
+            "http_api",
+            "membership",
+            "metadata",
+            "multi-host",
+            "network",
+            "persistence",
+            "ports",
+            "proto",
+            "readiness",
+            "replicator",
+            "store",
+            "temporal-client",
+        ],
+    ),
+    (
+        "drill-service",
+        &[
+            "channel",
+            "documents",
+            "drills",
+            "frontend",
+            "metadata",
+            "multi-host",
+            "notifications",
+            "ports",
+            "proto",
+            "quorum-driver",
+            "replicator",
+            "store",
+        ],
+    ),
+    (
+        "doctor",
+        &[
+            "config",
+            "documents",
+            "drill-service",
+            "frontend",
+            "health",
+            "hosts",
+            "metadata",
+            "multi-host",
+            "network",
+            "observability",
+            "operations",
+            "persistence",
+            "ports",
+            "proto",
+            "quorum-driver",
+            "readiness",
+            "replicator",
+        ],
+    ),
+    (
+        "failover",
+        &[
+            "config",
+            "doctor",
+            "documents",
+            "health",
+            "hosts",
+            "matching",
+            "metadata",
+            "multi-host",
+            "network",
+            "observability",
+            "operations",
+            "ports",
+            "proto",
+            "quorum",
+            "quorum-driver",
+            "readiness",
+            "replicator",
+            "reports",
+            "store",
+            "temporal-client",
+        ],
+    ),
+    (
+        "cli",
+        &[
+            "channel",
+            "config",
+            "drills",
+            "migration",
+            "policies",
+            "proto",
+            "replicator-types",
+            "reports",
+            "system",
+            "temporal-client",
+            "tls",
+        ],
+    ),
+    ("console", &["channel", "drills", "policies", "proto", "replicator-types", "reports"]),
     (
         "cluster",
         &[
@@ -94,6 +283,10 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
             "cli",
             "config",
             "console",
+            "doctor",
+            "documents",
+            "drill-service",
+            "failover",
             "frontend",
             "health",
             "history",
@@ -102,14 +295,24 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
             "matching",
             "membership",
             "metadata",
+            "multi-host",
+            "network",
             "nexus",
+            "nexus-calls",
+            "notifications",
+            "observability",
+            "operations",
+            "persistence",
+            "policies",
+            "ports",
             "proto",
             "quorum",
+            "quorum-driver",
             "replicator",
+            "reports",
             "scratch-ports",
             "store",
             "system",
-            "temporal-client",
             "tls",
             "visibility",
         ],
@@ -147,6 +350,9 @@ const MESSAGES_LINK: &[&str] = &["bytes", "prost", "prost-types"];
 /// The maximum number of lines in a Rust file. A longer file does several things and should be split.
 const MAX_FILE_LINES: usize = 900;
 
+/// The maximum number of lines in `cluster/src`, without tests.
+const MAX_PROGRAM_LINES: usize = 6_000;
+
 #[test]
 fn packages_depend_only_on_those_below_them() {
     let packages = packages();
@@ -169,6 +375,21 @@ fn packages_depend_only_on_those_below_them() {
         findings.push(format!("package {gone} is in MAY_DEPEND_ON and does not exist"));
     }
     none(&findings);
+}
+
+/// The package `cluster` only wires a process together, and only its entry point and its commands use the command line.
+#[test]
+fn the_program_only_wires_packages_together() {
+    let (mut lines, mut findings) = (0, Vec::new());
+    for file in rust().into_iter().filter(|file| file.starts_with("cluster/src") && !order::is_test(file)) {
+        let text = text(&root().join(&file));
+        lines += text.split("#[cfg(test)]\nmod ").next().unwrap_or_default().lines().count();
+        if text.contains("cli::") && !file.starts_with("cluster/src/commands") && !file.ends_with("entry_point.rs") {
+            findings.push(format!("{} uses `cli`: move what it needs to a package below both", file.display()));
+        }
+    }
+    none(&findings);
+    assert!(lines <= MAX_PROGRAM_LINES, "cluster/src has {lines} lines: move what is not wiring to a package");
 }
 
 #[test]

@@ -162,7 +162,7 @@ pub(super) fn imports(module: &[String], code: &str) -> Vec<Vec<String>> {
 }
 
 /// What a module re-exports: the path under which others import it, and the path that it has.
-fn reexports(module: &[String], code: &str) -> Vec<(Vec<String>, Vec<String>)> {
+pub(super) fn reexports(module: &[String], code: &str) -> Vec<(Vec<String>, Vec<String>)> {
     let code = ["pub use ", "pub(crate) use ", "pub(super) use "]
         .iter()
         .fold(code.replace("\nuse ", "\n"), |code, public| code.replace(&format!("\n{public}"), "\nuse "));

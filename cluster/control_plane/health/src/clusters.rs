@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use cli::{plural, shell_word};
 use proto::meridian::doctor::v1::{ClusterState, Finding, Remedy};
 use replicator_types::namespace::Namespace;
+use reports::text::{plural, shell_word};
 
 use crate::{
     Contact, Observations, departed,

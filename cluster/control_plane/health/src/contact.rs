@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use cli::time::format_duration;
 use proto::meridian::doctor::v1::{ClusterState, Heartbeat};
+use reports::time::format_duration;
 
 /// The evidence about one peer.
 #[derive(Clone, Debug, Default)]

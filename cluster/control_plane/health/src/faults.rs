@@ -5,11 +5,6 @@ use std::{
     time::Duration,
 };
 
-use cli::{
-    evacuation::{Progress, is_running},
-    plural, shell_word,
-    time::format_duration,
-};
 use proto::meridian::{
     doctor::v1::{ClusterState, Finding, Remedy, Severity},
     evacuation::v1::MoveState,
@@ -19,6 +14,11 @@ use proto::meridian::{
 use replicator_types::{
     namespace::{GroupMembership, Namespace},
     time::duration,
+};
+use reports::{
+    evacuation::{Progress, is_running},
+    text::{plural, shell_word},
+    time::format_duration,
 };
 
 use crate::observations::{Observations, critical, warning};

@@ -2,11 +2,11 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use cli::{plural, time::format_duration};
 use proto::meridian::{
     doctor::v1::{Availability, ClusterState, Finding, NamespaceHealth},
     timeline::v1::FailoverEntry,
 };
+use reports::{text::plural, time::format_duration};
 
 use crate::{
     Observations,

@@ -5,12 +5,12 @@ use std::{
     time::Duration,
 };
 
-use cli::{
-    plural, shell_word,
-    time::{format_duration, format_timestamp},
-};
 use proto::meridian::doctor::v1::Finding;
 use replicator_types::time::Timestamp;
+use reports::{
+    text::{plural, shell_word},
+    time::{format_duration, format_timestamp},
+};
 
 use crate::observations::{FORWARDING_KEY, Observations, critical, warning};
 

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use cli::evacuation::is_running;
 use proto::meridian::{
     doctor::v1::{Availability, ClusterHealth, ClusterState, Heartbeat, NamespaceHealth},
     quorum::v1::{Governed, Mode},
@@ -11,6 +10,7 @@ use replicator_types::{
     namespace::Namespace,
     time::{duration, proto_duration},
 };
+use reports::evacuation::is_running;
 
 use crate::{Contact, Observations, departed};
 

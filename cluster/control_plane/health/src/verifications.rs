@@ -2,9 +2,9 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use cli::{plural, shell_word};
 use proto::meridian::{doctor::v1::Finding, verification::v1::Verification};
 use replicator_types::time::Timestamp;
+use reports::text::{plural, shell_word};
 
 use crate::observations::{Observations, warning};
 

@@ -7,7 +7,7 @@ use replicator_types::{
 };
 
 use crate::{
-    decisions::{MemberId, Peer, Rules},
+    peer::{MemberId, Peer, Rules},
     policy::Policy,
 };
 

@@ -1,9 +1,10 @@
 use std::time::Duration;
 
 use proto::meridian::quorum::v1 as wire;
+use replicator_types::ids::ClusterId;
 
 use super::*;
-use crate::pending_failover::Cause;
+use crate::{peer::Versions, pending_failover::Cause};
 
 fn id() -> NamespaceId {
     NamespaceId::from_bytes([1; 16])

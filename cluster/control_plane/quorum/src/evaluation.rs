@@ -309,7 +309,7 @@ mod tests {
     use replicator_types::ids::ClusterId;
 
     use super::*;
-    use crate::decisions::{MemberId, Peer, Versions};
+    use crate::peer::{MemberId, Peer, Versions};
 
     #[test]
     fn a_new_member_is_silent_only_since_it_joined() {

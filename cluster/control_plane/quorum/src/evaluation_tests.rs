@@ -11,10 +11,7 @@ use replicator_types::{
 
 use crate::{
     Action, ClusterFault, Command, Decisions, MemberId, Mode, MonotonicTime, NamespaceStatus, Peer, Policy, Report,
-    decisions::{Ownership, Versions},
-    evaluation::Evaluator,
-    observed::Observed,
-    reports::Reports,
+    decisions::Ownership, evaluation::Evaluator, observed::Observed, peer::Versions, reports::Reports,
 };
 
 /// When the reports arrive: an hour after the namespaces became active.

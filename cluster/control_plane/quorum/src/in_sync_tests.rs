@@ -18,8 +18,8 @@ use stateright::{Checker as _, Model, Property};
 use crate::{
     Action, Command, Decisions, Durability, Enforced, Governed, MemberId, Mode, Ownership, Peer, Policy, Rules,
     command::Failover,
-    decisions::Versions,
     in_sync::{Replicas, Step},
+    peer::Versions,
 };
 
 const NO_LOSS: &str = "the cluster that serves has every acknowledged write";

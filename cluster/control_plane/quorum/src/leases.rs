@@ -9,7 +9,7 @@ use replicator_types::{
 };
 
 use crate::{
-    decisions::MemberId,
+    peer::MemberId,
     timing::{DRIFT, LEASE, MonotonicTime},
 };
 

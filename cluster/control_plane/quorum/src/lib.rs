@@ -23,6 +23,8 @@
 //!
 //! The modules are in reading order.
 
+pub mod peer;
+
 pub mod timing;
 
 pub mod policy;
@@ -59,16 +61,19 @@ mod delegation;
 
 pub mod member;
 
-pub use command::{Action, Command};
-pub use decisions::{Decisions, Governed, MemberId, Ownership, Peer, Rules};
-pub use evaluation::Finding;
-pub use in_sync::Enforced;
-pub use journal::{JournalEntry, Kind};
-pub use lease_state::{Denied, LeaseState};
-pub use member::{Confirmation, Identity, Member, Output};
-pub use policy::{Durability, Mode, Policy};
-pub use protection::Unprotected;
-pub use reports::{ClusterFault, NamespaceStatus, Report};
-pub use stored::belonged_to_group;
-pub use timing::MonotonicTime;
-pub use wire::Malformed;
+pub use crate::{
+    command::{Action, Command},
+    decisions::{Decisions, Governed, Ownership},
+    evaluation::Finding,
+    in_sync::Enforced,
+    journal::{JournalEntry, Kind},
+    lease_state::{Denied, LeaseState},
+    member::{Confirmation, Identity, Member, outbox::Output},
+    peer::{MemberId, Peer, Rules},
+    policy::{Durability, Mode, Policy},
+    protection::Unprotected,
+    reports::{ClusterFault, NamespaceStatus, Report},
+    stored::belonged_to_group,
+    timing::MonotonicTime,
+    wire::Malformed,
+};

@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::{
-    decisions::MemberId,
+    peer::MemberId,
     reports::Reports,
     timing::{LINK_TIMEOUT, MonotonicTime},
 };

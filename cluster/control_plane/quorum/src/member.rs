@@ -7,7 +7,7 @@
 mod delegating;
 mod leading;
 mod leasing;
-mod outbox;
+pub(crate) mod outbox;
 mod sending;
 mod suggestions;
 mod sync_replica;
@@ -18,9 +18,8 @@ use std::{
     time::Duration,
 };
 
-use bytes::Bytes;
 use prost::Message as _;
-use proto::meridian::quorum::v1::{self as wire, packet::Body};
+use proto::meridian::quorum::{v1 as wire, v1::packet::Body};
 use raft::{Config, RawNode, StateRole, eraftpb::Entry};
 use replicator_types::{
     entropy::Entropy,
@@ -30,10 +29,10 @@ use replicator_types::{
 };
 
 pub use self::delegating::Confirmation;
-use self::{outbox::Outbox, sync_replica::SyncReplicaState};
+use self::outbox::Outbox;
 use crate::{
     command::{Action, Command, Failover},
-    decisions::{Decisions, MemberId, Ownership, Peer, Rules},
+    decisions::{Decisions, Ownership},
     delegation::Delegations,
     entry,
     evaluation::Finding,
@@ -42,11 +41,14 @@ use crate::{
     leases::{Lease, LeaseGrants},
     links::Links,
     log::Log,
+    member::outbox::Output,
     observed::Observed,
+    peer::{MemberId, Peer, Rules},
     pending_failover::PendingFailover,
     protection::Unprotected,
     reports::{ClusterFault, NamespaceStatus, Report, Reports},
-    stored::{self, Stored},
+    stored,
+    stored::Stored,
     timing::{CLAIM, DRIFT, ELECTION_TICKS, HEARTBEAT_TICKS, LEASE, MonotonicTime, RENEWAL_INTERVAL, TICK},
     wire::{Malformed, namespace_of},
 };
@@ -65,31 +67,6 @@ pub struct Identity {
     /// The cluster has several hosts, which take turns to run the member. The driver must complete the first
     /// [`Output::Write`] before anything else, because it fences the previous host.
     pub is_multi_host: bool,
-}
-
-/// An action for the driver to perform.
-#[derive(Clone, Debug, PartialEq)]
-pub enum Output {
-    /// Replace the stored state with this, then call [`Member::handle_written`].
-    Write(Bytes),
-    /// Send this packet to a member. It may be lost.
-    Send(Peer, Box<wire::Packet>),
-    /// These decisions are committed and durable.
-    Decided(Arc<Decisions>),
-    /// The result of the proposal with this ticket.
-    ProposalResult(u64, Result<(), String>),
-    /// Make the shards wait until these clusters have a write of the namespace before it is acknowledged, then call
-    /// [`Member::handle_sync_replica_set`].
-    SetSyncReplica(NamespaceId, Enforced),
-    /// The quorum asks this cluster for a graceful handover of a namespace.
-    HandOver {
-        /// The namespace.
-        namespace: NamespaceId,
-        /// The target cluster.
-        to: ClusterName,
-        /// The reason.
-        reason: String,
-    },
 }
 
 /// An undecided proposal of this cluster.
@@ -739,3 +716,15 @@ const MAX_CATCH_UP_TICKS: usize = 3;
 const MAX_MESSAGE_BYTES: u64 = 1 << 20;
 
 const PRIME: u64 = 0x9e37_79b9_7f4a_7c15;
+
+/// What is known about this cluster's shards, for one namespace.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct SyncReplicaState {
+    /// The shards are being switched to other replicas.
+    is_changing: bool,
+    /// How often this cluster has checked the shards since then.
+    checks: u8,
+    /// An entry of this process has taken effect since it last proposed a replica. At the start, a proposal of the
+    /// previous process may be in flight.
+    is_fenced: bool,
+}

@@ -15,8 +15,8 @@ use replicator_types::{
 };
 
 use crate::{
-    decisions::{MemberId, Peer, Rules},
     in_sync::Enforced,
+    peer::{MemberId, Peer, Rules},
     timing::{MAX_REPORT_AGE, MonotonicTime},
     wire::{Malformed, names, namespace_bytes, namespace_of},
 };

@@ -11,9 +11,9 @@ use replicator_types::{
 };
 
 use crate::{
-    decisions::MemberId,
     entry::{decisions, entries_out, entry_in, members, snapshot, snapshot_in, snapshot_out},
     log::Log,
+    peer::MemberId,
     wire::{Malformed, namespace_bytes, namespace_of},
 };
 

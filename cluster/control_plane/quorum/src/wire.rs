@@ -11,8 +11,9 @@ use replicator_types::{
 
 use crate::{
     command::{Action, Command, Failover},
-    decisions::{Decisions, Governed, MemberId, Ownership, Peer, Rules, Versions},
+    decisions::{Decisions, Governed, Ownership},
     journal::{JournalEntry, Kind},
+    peer::{MemberId, Peer, Rules, Versions},
     policy::{Durability, Mode, Policy},
 };
 

@@ -3,53 +3,14 @@
 use std::{
     fmt,
     fs::File,
-    io::{self, Read},
+    io,
+    io::Read,
     path::{Path, PathBuf},
 };
 
-use crate::{
-    Config, Notice, Policy, Problem, Services, Witness, encoding::decode_text, parse, parse_policies, parse_witness,
-    report::Report, section::Section, yaml,
-};
+use crate::{Notice, Problem, encoding::decode_text};
 
-/// Reads and validates the configuration file at `path`. `services` are the services of this process in a multi-process
-/// cluster; `None` means that it is the whole cluster.
-///
-/// # Errors
-///
-/// See [`LoadError`]. Nothing but this file was opened, and nothing was changed.
-pub fn load(path: &Path, services: Option<Services>) -> Result<(Config, Vec<Notice>), LoadError> {
-    load_as(path, |text| parse(text, services))
-}
-
-/// Reads and validates the configuration file of a witness.
-///
-/// # Errors
-///
-/// See [`LoadError`].
-pub fn load_witness(path: &Path) -> Result<(Witness, Vec<Notice>), LoadError> {
-    load_as(path, parse_witness)
-}
-
-/// Reads and validates a file of failover policies.
-///
-/// # Errors
-///
-/// See [`LoadError`].
-pub fn load_policies(path: &Path) -> Result<(Vec<Policy>, Vec<Notice>), LoadError> {
-    load_as(path, parse_policies)
-}
-
-/// Whether the file at `path` is a witness's configuration, valid or not.
-#[must_use]
-pub fn is_witness_file(path: &Path) -> bool {
-    let mut report = Report::default();
-    let root = read(path).ok().and_then(|bytes| yaml::parse(&decode_text(bytes).ok()?, &mut report));
-    let root = root.as_ref().and_then(|root| Section::root(root, &mut report));
-    root.is_some_and(|mut root| root.has("witness") && !root.has("clusterMetadata"))
-}
-
-fn load_as<T>(
+pub(crate) fn load_as<T>(
     path: &Path,
     parse: impl FnOnce(&str) -> Result<(T, Vec<Notice>), Vec<Problem>>,
 ) -> Result<(T, Vec<Notice>), LoadError> {
@@ -113,6 +74,7 @@ pub const MAX_FILE_BYTES: usize = 1 << 20;
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::loading::load;
 
     #[test]
     fn no_file() {

@@ -4,7 +4,6 @@
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
 use crate::{
-    host::Ports,
     report::Report,
     section::Section,
     service::{Service, Services},
@@ -274,5 +273,58 @@ mod tests {
     fn check_frontend(rpc: &str, expected: &str) {
         let (_, lines) = read("services", &format!("frontend: {{rpc: {{{rpc}}}}}"), read_single_process);
         assert_eq!(lines.join("\n"), expected);
+    }
+}
+/// Where a process listens for its peers.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) struct Ports {
+    /// The service that the ports belong to.
+    pub(crate) service: &'static str,
+    pub(crate) internal: SocketAddr,
+    pub(crate) gossip: SocketAddr,
+    pub(crate) http: Option<SocketAddr>,
+}
+
+impl Ports {
+    /// The service on whose ports a process with `services` listens for its peers.
+    pub(crate) fn service_of(services: Services) -> &'static str {
+        let own = [Service::History, Service::Matching, Service::Worker];
+        own.into_iter().find(|service| services.contains(*service)).map_or(INTERNAL_FRONTEND, Service::as_str)
+    }
+
+    /// Reads the `rpc` section of that service. `frontend_gossip` is the frontend's gossip port, which a frontend-only
+    /// process uses.
+    pub(crate) fn read(
+        mut rpc: Section<'_>,
+        services: Services,
+        frontend_gossip: Option<u16>,
+        report: &mut Report,
+    ) -> Option<Self> {
+        let service = Self::service_of(services);
+        let ip = read_ip(&mut rpc, report);
+        let grpc = rpc.required_port("grpcPort", report);
+        let http = rpc.port("httpPort", report);
+        let gossip = if service == INTERNAL_FRONTEND {
+            rpc.port("membershipPort", report);
+            rpc.inert("membershipPort", "gossip uses services.frontend.rpc.membershipPort", report);
+            frontend_gossip
+        } else {
+            rpc.required_port("membershipPort", report)
+        };
+        if services.contains(Service::Frontend) {
+            rpc.inert("httpPort", "HTTP is at services.frontend.rpc.httpPort", report);
+        }
+        for key in TUNING {
+            rpc.inert(key, "connections are not tuned from the file", report);
+        }
+        rpc.inert(HEADERS, "only a frontend serves the HTTP API", report);
+        rpc.finish(report);
+        let (ip, grpc, http, gossip) = (ip?, grpc?, http?, gossip?);
+        Some(Self {
+            service,
+            internal: SocketAddr::new(ip, grpc),
+            gossip: SocketAddr::new(ip, gossip),
+            http: http.filter(|_| !services.contains(Service::Frontend)).map(|port| SocketAddr::new(ip, port)),
+        })
     }
 }

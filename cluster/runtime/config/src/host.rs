@@ -9,12 +9,7 @@ use std::{
     time::Duration,
 };
 
-use crate::{
-    frontend::{HEADERS, INTERNAL_FRONTEND, TUNING, read_ip},
-    report::Report,
-    section::Section,
-    service::{Service, Services},
-};
+use crate::{frontend::Ports, report::Report, section::Section, service::Services};
 
 /// A process of a multi-process cluster.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -88,60 +83,6 @@ impl Membership {
     }
 }
 
-/// Where a process listens for its peers.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(crate) struct Ports {
-    /// The service that the ports belong to.
-    pub(crate) service: &'static str,
-    pub(crate) internal: SocketAddr,
-    pub(crate) gossip: SocketAddr,
-    pub(crate) http: Option<SocketAddr>,
-}
-
-impl Ports {
-    /// The service on whose ports a process with `services` listens for its peers.
-    pub(crate) fn service_of(services: Services) -> &'static str {
-        let own = [Service::History, Service::Matching, Service::Worker];
-        own.into_iter().find(|service| services.contains(*service)).map_or(INTERNAL_FRONTEND, Service::as_str)
-    }
-
-    /// Reads the `rpc` section of that service. `frontend_gossip` is the frontend's gossip port, which a frontend-only
-    /// process uses.
-    pub(crate) fn read(
-        mut rpc: Section<'_>,
-        services: Services,
-        frontend_gossip: Option<u16>,
-        report: &mut Report,
-    ) -> Option<Self> {
-        let service = Self::service_of(services);
-        let ip = read_ip(&mut rpc, report);
-        let grpc = rpc.required_port("grpcPort", report);
-        let http = rpc.port("httpPort", report);
-        let gossip = if service == INTERNAL_FRONTEND {
-            rpc.port("membershipPort", report);
-            rpc.inert("membershipPort", "gossip uses services.frontend.rpc.membershipPort", report);
-            frontend_gossip
-        } else {
-            rpc.required_port("membershipPort", report)
-        };
-        if services.contains(Service::Frontend) {
-            rpc.inert("httpPort", "HTTP is at services.frontend.rpc.httpPort", report);
-        }
-        for key in TUNING {
-            rpc.inert(key, "connections are not tuned from the file", report);
-        }
-        rpc.inert(HEADERS, "only a frontend serves the HTTP API", report);
-        rpc.finish(report);
-        let (ip, grpc, http, gossip) = (ip?, grpc?, http?, gossip?);
-        Some(Self {
-            service,
-            internal: SocketAddr::new(ip, grpc),
-            gossip: SocketAddr::new(ip, gossip),
-            http: http.filter(|_| !services.contains(Service::Frontend)).map(|port| SocketAddr::new(ip, port)),
-        })
-    }
-}
-
 impl Host {
     /// Combines a process's listen addresses and its membership settings.
     pub(crate) fn new(services: Services, ports: Ports, membership: Membership, report: &mut Report) -> Option<Self> {
@@ -178,8 +119,7 @@ const FAILURE_DETECTION_RANGE: std::ops::RangeInclusive<Duration> =
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::parse;
-    use crate::report::without_lines;
+    use crate::{parse, report::without_lines, service::Service};
 
     /// A file for a multi-process cluster, without the sections that follow `services`.
     const FILE: &str = "

@@ -15,6 +15,7 @@
 mod address;
 mod duration;
 mod encoding;
+mod loading;
 mod report;
 mod section;
 mod spelling;
@@ -66,9 +67,10 @@ pub use crate::{
     destinations::Destinations,
     dynamic::{Change, Dynamic, DynamicFile, Setting},
     encoding::{decode_text, strip_bom},
-    file::{LoadError, MAX_FILE_BYTES, is_witness_file, load, load_policies, load_witness},
+    file::{LoadError, MAX_FILE_BYTES},
     frontend::Frontend,
     host::Host,
+    loading::{is_witness_file, load, load_policies, load_witness},
     log::{Format, Level, Log},
     notifications::NotificationTarget,
     persistence::{Location, MAX_HISTORY_SHARDS, Persistence, VisibilityLocation, VisibilityStoreConfig},

@@ -10,6 +10,7 @@ mod codec;
 mod error;
 mod host;
 mod keys;
+mod partition_counts;
 mod partitions;
 mod rings;
 pub mod wire;
@@ -20,6 +21,6 @@ pub use crate::{
     codec::BytesCodec,
     error::{HostCallError, MOVED, POLL_REDIRECT, is_moved, poll_redirect_target},
     host::{Dial, Host, WORKFLOW_SERVICE},
-    partitions::{PartitionCounts, Partitions, ROOT},
+    partition_counts::{PartitionCounts, Partitions, ROOT},
     rings::{Hosts, Owner},
 };

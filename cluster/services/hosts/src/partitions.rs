@@ -5,9 +5,8 @@
 //! No host has two partitions while another has none. All partitions of a queue on one host are served as a single
 //! local queue.
 
-use std::sync::Arc;
-
-use membership::{Member, Presence, Service, View, mix64};
+use membership::Service;
+use membership::{Member, Presence, View, mix64};
 use replicator_types::ids::{EventId, NamespaceId, RunKey};
 use uuid::Uuid;
 
@@ -16,28 +15,6 @@ use crate::{
     keys,
     rings::{Hosts, Owner},
 };
-
-/// Returns the current partition counts of the task queues with a given name in a namespace.
-pub type Partitions = Arc<dyn Fn(NamespaceId, &str) -> PartitionCounts + Send + Sync>;
-
-/// The number of partitions of a task queue; at least one. Hosts may disagree temporarily, which is harmless: a
-/// partition that only some of them know works like any other.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub struct PartitionCounts {
-    /// Partitions that pollers poll.
-    pub read: u32,
-    /// Partitions to which tasks are offered.
-    pub write: u32,
-}
-
-impl Default for PartitionCounts {
-    fn default() -> Self {
-        Self { read: DEFAULT_PARTITIONS, write: DEFAULT_PARTITIONS }
-    }
-}
-
-/// The root partition of every task queue. A sticky queue has no other partition.
-pub const ROOT: u32 = 0;
 
 impl Hosts {
     /// The partition for a task. Every offer of the task gets the same one.
@@ -151,9 +128,6 @@ fn pick(number: u64, count: u32) -> u32 {
     let z = mix64(number.wrapping_add(0x9e37_79b9_7f4a_7c15));
     u32::try_from(z % u64::from(count.max(1))).expect("less than the count")
 }
-
-/// Default number of partitions.
-const DEFAULT_PARTITIONS: u32 = 4;
 
 #[cfg(test)]
 mod tests {

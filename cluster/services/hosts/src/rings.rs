@@ -5,7 +5,8 @@ use std::{
     sync::{Arc, Mutex, PoisonError},
 };
 
-use membership::{Member, Membership, Service, View};
+use membership::Service;
+use membership::{Member, Membership, View};
 use replicator_types::ids::{NamespaceId, ShardId, WorkflowKey, shard_of};
 use tonic::transport::Channel;
 use uuid::Uuid;
@@ -13,7 +14,7 @@ use uuid::Uuid;
 use crate::{
     host::{Dial, Host},
     keys,
-    partitions::{PartitionCounts, Partitions, ROOT},
+    partition_counts::{PartitionCounts, Partitions, ROOT},
 };
 
 /// The hosts of a cluster, with channels to them. Clones share all state.

@@ -16,8 +16,8 @@ use replicator_types::{
 };
 
 use crate::{
+    ids::{Serial, TaskName},
     limiter::Permit,
-    task_queues::{Serial, TaskName},
 };
 
 /// A task's effective priority, fairness key and weight in its queue.

@@ -13,6 +13,7 @@
 
 mod backlog;
 mod demand;
+mod ids;
 mod key;
 mod limiter;
 mod matching;
@@ -27,11 +28,10 @@ pub use replicator_types::routing::DEFAULT_PRIORITY;
 
 pub use crate::{
     demand::HostId,
+    ids::{PollerId, QueryId, Serial, TaskName},
     key::{MAX_NAME_BYTES, QueueKey, QueueKind},
     matching::{Clock, Match, MatchedTask, Matching, QueryError, QueryTask, QueryTaskResponse, WorkerQuery},
     pollers::{Poller, SeenPoller},
     queue::{Description, Load},
-    task_queues::{
-        DispatchedTask, MAX_POLLS, Matched, Output, PollRefused, PollerId, QueryId, Serial, TaskName, TaskQueues,
-    },
+    task_queues::{DispatchedTask, MAX_POLLS, Matched, Output, PollRefused, TaskQueues},
 };

@@ -29,11 +29,12 @@ use tokio::{
 
 use crate::{
     demand::HostId,
+    ids::{PollerId, QueryId, TaskName},
     key::{QueueKey, QueueKind},
     pollers::Poller,
     queue::Description,
     stripe::Stripe,
-    task_queues::{DispatchedTask, Matched, Output, PollRefused, PollerId, QueryId, TaskName, TaskQueues},
+    task_queues::{DispatchedTask, Matched, Output, PollRefused, TaskQueues},
 };
 
 /// Returns the current time.

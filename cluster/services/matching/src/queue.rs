@@ -9,11 +9,11 @@ use replicator_types::time::Timestamp;
 
 use crate::{
     backlog::{Age, Backlog, Rank},
+    ids::{PollerId, QueryId, Serial, TaskName},
     key::QueueKind,
     limiter::{Limiter, Permit},
     pollers::{Poller, Pollers, SeenPoller},
     rate::Rate,
-    task_queues::{PollerId, QueryId, Serial, TaskName},
     throttle::Throttle,
 };
 

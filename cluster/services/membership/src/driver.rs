@@ -15,7 +15,6 @@ use tracing::{debug, info};
 use crate::{
     gossip::{DatagramOutcome, Gossip},
     member::{Member, Presence},
-    membership::Traffic,
     ports::Socket,
     view::View,
     wire::MAX_DATAGRAM,
@@ -140,3 +139,17 @@ fn log_changes(before: &View, after: &View) {
 
 /// Backoff after a socket receive error.
 const RECEIVE_BACKOFF: Duration = Duration::from_millis(10);
+/// Gossip counters.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub struct Traffic {
+    /// Datagrams that were sent.
+    pub sent: u64,
+    /// Datagrams that were accepted.
+    pub received: u64,
+    /// Datagrams of another cluster, or of another version.
+    pub foreign: u64,
+    /// Unreadable datagrams.
+    pub malformed: u64,
+    /// How often other members declared this host dead.
+    pub deaths: u64,
+}

@@ -30,9 +30,10 @@ pub use config::{Service, Services};
 pub use crate::{
     authenticated_socket::AuthenticatedSocket,
     authentication::{GossipAuthenticator, GossipKeys, KeyError},
+    driver::Traffic,
     gossip::{DatagramOutcome, Gossip, Moment},
     member::{Member, MemberRelease, Presence},
-    membership::{JoinError, Membership, Options, Traffic},
+    membership::{JoinError, Membership, Options},
     ports::{Clock, MemberRows, Ports, Received, Socket},
     view::{View, mix64},
     wire::pack,

@@ -15,13 +15,14 @@ use tracing::warn;
 use uuid::Uuid;
 
 use crate::{
-    driver::{Command, Driver},
+    driver::{Command, Driver, Traffic},
     gossip::Gossip,
     member::{Member, Presence},
     ports::Ports,
     registry::Registry,
     view::View,
-    wire::{self, MAX_NAME_BYTES},
+    wire,
+    wire::MAX_NAME_BYTES,
 };
 
 /// The membership handle for the other components of a host. Clones share all state.
@@ -59,21 +60,6 @@ impl Options {
     pub fn for_cluster(cluster: Uuid) -> Self {
         Self { cluster, detection: DETECTION, heartbeat: HEARTBEAT, max_join: MAX_JOIN }
     }
-}
-
-/// Gossip counters.
-#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
-pub struct Traffic {
-    /// Datagrams that were sent.
-    pub sent: u64,
-    /// Datagrams that were accepted.
-    pub received: u64,
-    /// Datagrams of another cluster, or of another version.
-    pub foreign: u64,
-    /// Unreadable datagrams.
-    pub malformed: u64,
-    /// How often other members declared this host dead.
-    pub deaths: u64,
 }
 
 /// Why a host could not join. The other members have not learned of it.

@@ -15,11 +15,6 @@ use tonic::{
     service::Interceptor,
 };
 
-use crate::{
-    certificate::Certificate,
-    clusters::{Clusters, View},
-};
-
 /// The identity of a caller, and the cluster that it intends to call.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Introduction {
@@ -101,59 +96,9 @@ impl Introduction {
         }))
     }
 
-    /// Checks the introduction against the known clusters.
-    ///
-    /// # Errors
-    ///
-    /// `FailedPrecondition`, naming the mismatch.
-    pub fn check(&self, view: &View) -> Result<(), Status> {
-        let topology = &view.federation.topology;
-        let refuse = |text: String| Err(Status::failed_precondition(text));
-        let name = &self.name;
-        if self.to != topology.current_id() {
-            return refuse(format!(
-                "this is cluster {} with id {}, not {}",
-                view.current(),
-                topology.current_id(),
-                self.to
-            ));
-        }
-        let Some(known) = view.records.get(name).filter(|_| name != view.current()) else {
-            return refuse(format!("cluster {name} is not known here"));
-        };
-        if !view.peers.contains_key(name) {
-            return refuse(format!("cluster {name} is not connected here"));
-        }
-        match self.difference(known) {
-            None => Ok(()),
-            Some((field, here, claimed)) => {
-                refuse(format!("cluster {name} is known here with the {field} {here}, and says that it has {claimed}"))
-            }
-        }
-    }
-
-    /// Checks that both clusters pair their shards alike. Otherwise a stream would skip workflows.
-    ///
-    /// # Errors
-    ///
-    /// `Unavailable`: one of the two has yet to learn the other's new count.
-    pub fn check_shard_counts(&self, view: &View) -> Result<(), Status> {
-        let (topology, Some(claimed)) = (&view.federation.topology, self.shard_counts) else { return Ok(()) };
-        for (name, id, claimed) in [(&self.name, self.id, claimed.caller), (view.current(), self.to, claimed.receiver)]
-        {
-            if let Some(known) = topology.shards_of(id).filter(|known| *known != claimed) {
-                let text = format!(
-                    "cluster {name} has {known} shards according to the receiver, and {claimed} according to the caller"
-                );
-                return Err(Status::unavailable(text));
-            }
-        }
-        Ok(())
-    }
-
     /// The first difference from the record: the name of the field, its known value, and the value that the caller
     /// sent.
-    fn difference(&self, known: &ClusterMetadata) -> Option<(&'static str, String, String)> {
+    pub(crate) fn difference(&self, known: &ClusterMetadata) -> Option<(&'static str, String, String)> {
         let parts = [
             ("initial failover version", known.initial_failover_version.to_string(), self.id.0.to_string()),
             ("failover version increment", known.failover_version_increment.to_string(), self.increment.to_string()),
@@ -163,57 +108,20 @@ impl Introduction {
     }
 }
 
-/// Rejects calls of clusters that are not who they claim to be, for all methods.
-#[derive(Clone)]
-pub struct Guard(Clusters);
-
-impl Guard {
-    /// Checks each call against the clusters that are known at that time.
-    #[must_use]
-    pub fn new(clusters: Clusters) -> Self {
-        Self(clusters)
-    }
-}
-
-impl Interceptor for Guard {
-    fn call(&mut self, request: Request<()>) -> Result<Request<()>, Status> {
-        if let Some(caller) = Introduction::from_metadata(request.metadata())? {
-            Certificate::check(request.extensions(), caller.name.as_str())?;
-            let view = self.0.view();
-            caller.check(&view).inspect_err(|refusal| {
-                let (cluster, reason) = (&caller.name, refusal.message());
-                if view.peers.contains_key(cluster) {
-                    tracing::warn!(%cluster, reason, "rejected a call from a peer");
-                } else {
-                    // Two clusters are connected one after the other, so this is normal for a moment. If it lasts, the
-                    // caller reports it.
-                    tracing::info!(%cluster, reason, "rejected a call from a cluster that is not connected");
-                }
-            })?;
-            // Only streams are rejected for wrong shard counts, where they are served. Namespace replication must go on.
-            if caller.check_shard_counts(&view).is_err() {
-                self.0.refresh_peer(&caller.name);
-            }
-        }
-        // Streams name their reader by cluster id. Streams of Temporal clusters carry no other identity.
-        let reader = request.metadata().get(READER).and_then(|id| id.to_str().ok()?.parse().ok());
-        if let Some(peer) = reader.and_then(|id| self.0.view().peer(ClusterId(id)).cloned()) {
-            Certificate::check(request.extensions(), peer.name.as_str())?;
-        }
-        Ok(request)
-    }
-}
-
-/// The header of a stream that names its reader.
-const READER: &str = "temporal-client-cluster-id";
-
 const NAME: &str = "meridian-cluster";
+
 const ID: &str = "meridian-cluster-initial-version";
+
 const CLUSTER_ID: &str = "meridian-cluster-id";
+
 const INCREMENT: &str = "meridian-cluster-version-increment";
+
 const TO: &str = "meridian-to-cluster-initial-version";
+
 const SHARDS: &str = "meridian-cluster-shards";
+
 const TO_SHARDS: &str = "meridian-to-cluster-shards";
+
 const HEADERS: [&str; 5] = [NAME, ID, CLUSTER_ID, INCREMENT, TO];
 
 #[cfg(test)]

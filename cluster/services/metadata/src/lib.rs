@@ -8,6 +8,8 @@
 //!
 //! [`status::status`] encodes error details for RPC handlers.
 
+mod collisions;
+mod guard;
 pub mod ports;
 pub mod status;
 
@@ -35,23 +37,9 @@ pub mod routings;
 pub mod endpoint;
 pub mod service;
 
-pub use certificate::Certificate;
-pub use clusters::{Clusters, Join, LocalCluster, OpenError, Parting, View};
-pub use endpoint::{MessageStream, ReplicationEndpoint};
-pub use introduction::{Guard, Introduction};
-pub use named_peers::name_peers;
-pub use namespaces::Namespaces;
-pub use nexus_endpoints::NexusEndpoints;
-pub use peer::{Peer, PeerChannel, Signature, TemporalPeer, is_address};
-pub use ports::{Ports, Sign};
-pub use pull::SkippedMessage;
-pub use restore::{Arbiter, Ruling};
-pub use routings::Routings;
-
-use std::sync::Arc;
-
 use std::{
     collections::{BTreeMap, BTreeSet},
+    sync::Arc,
     time::Duration,
 };
 
@@ -65,6 +53,21 @@ use replicator_types::{
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
+pub use crate::{
+    certificate::Certificate,
+    clusters::{Clusters, Join, LocalCluster, OpenError, Parting, View},
+    endpoint::{MessageStream, ReplicationEndpoint},
+    guard::Guard,
+    introduction::Introduction,
+    named_peers::name_peers,
+    namespaces::{Namespaces, Ruling},
+    nexus_endpoints::NexusEndpoints,
+    peer::{Peer, PeerChannel, Sign, Signature, TemporalPeer, is_address},
+    ports::Ports,
+    pull::SkippedMessage,
+    restore::Arbiter,
+    routings::Routings,
+};
 use crate::{feed::Feed, named_peers::NamedPeers, pull::Pullers, refresh::Refresher, restore::RestoreRecovery};
 
 /// Namespaces and clusters. Clones share them.

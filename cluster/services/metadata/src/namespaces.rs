@@ -8,14 +8,15 @@ use std::{
 };
 
 use bytes::Bytes;
+use futures_util::StreamExt as _;
 use prost::Message;
 use proto::temporal::server::api::replication::v1::NamespaceTaskAttributes;
 use replicator_types::{
     entropy::Entropy,
     ids::{NamespaceId, StoreIncarnation},
     namespace::{
-        Change, Federation, Namespace, Refusal,
-        merge::{self, ExistingNamespaces},
+        Change, Federation, Namespace, Refusal, merge,
+        merge::ExistingNamespaces,
         recovery, removal, replication,
         settings::{Cause, Overridden},
         stored,
@@ -32,7 +33,6 @@ use crate::{
     detached::detached,
     names::Names,
     ports::Ports,
-    restore::Ruling,
     status::{namespace_not_found, refused, unavailable},
 };
 
@@ -575,3 +575,11 @@ const MAX_ATTEMPTS: usize = 30;
 /// Backoff between attempts to reload.
 const INITIAL_RELOAD_BACKOFF: Duration = Duration::from_millis(50);
 const MAX_RELOAD_BACKOFF: Duration = Duration::from_secs(1);
+/// How a namespace resumes after a restore.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Ruling {
+    /// No quorum governs it. If it is active here, this cluster takes a new failover version by itself.
+    Ungoverned,
+    /// Its record reflects what the quorum has decided since the restore.
+    Decided,
+}

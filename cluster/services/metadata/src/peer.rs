@@ -1,6 +1,6 @@
 //! A peer, and how to reach it.
 
-use std::fmt;
+use std::{fmt, sync::Arc};
 
 use channel::Pool;
 use proto::temporal::server::api::adminservice::v1::admin_service_client::AdminServiceClient;
@@ -10,10 +10,11 @@ use replicator_types::{
 };
 use tonic::{
     Request, Status,
+    metadata::MetadataMap,
     service::{Interceptor, interceptor::InterceptedService},
 };
 
-use crate::{introduction::Introduction, ports::Sign};
+use crate::introduction::Introduction;
 
 /// A channel to another cluster. Each call on it is signed.
 pub type PeerChannel = InterceptedService<Pool, Signature>;
@@ -116,6 +117,9 @@ pub fn is_address(text: &str) -> bool {
     let parts = text.parse::<tonic::codegen::http::uri::Authority>();
     parts.is_ok_and(|parts| !parts.host().is_empty() && parts.port_u16().is_some() && !text.contains('@'))
 }
+
+/// Adds this cluster's credentials to a call to another cluster.
+pub type Sign = Arc<dyn Fn(&ClusterName, &mut MetadataMap) + Send + Sync>;
 
 /// The largest response that Temporal lets a peer receive.
 const MAX_RESPONSE_SIZE: usize = 128 << 20;

@@ -10,16 +10,13 @@ use tonic::{
     transport::Channel,
 };
 
-use crate::peer::Signature;
+use crate::peer::{Sign, Signature};
 
 /// Returns the current time.
 pub type Clock = Arc<dyn Fn() -> Timestamp + Send + Sync>;
 
 /// Returns a channel to exactly this address, which an operator gave. The channel connects when it is first used.
 pub type Dial = Arc<dyn Fn(&str) -> Channel + Send + Sync>;
-
-/// Adds this cluster's credentials to a call to another cluster.
-pub type Sign = Arc<dyn Fn(&ClusterName, &mut MetadataMap) + Send + Sync>;
 
 /// Returns the `authorization` header for this cluster's own calls to an address, if it has an API key for it.
 pub type ApiKey = Arc<dyn Fn(&str) -> Option<String> + Send + Sync>;

@@ -24,19 +24,15 @@ use replicator_types::{
 };
 use tokio_util::sync::CancellationToken;
 
-use crate::{clusters::Clusters, named_peers::NamedPeers, namespaces::Namespaces, peer::Peer};
+use crate::{
+    clusters::Clusters,
+    named_peers::NamedPeers,
+    namespaces::{Namespaces, Ruling},
+    peer::Peer,
+};
 
 /// Decides how a namespace resumes once all its peers have responded, or returns why it cannot yet.
 pub type Arbiter = Arc<dyn Fn(Arc<Namespace>, Vec<Peer>) -> BoxFuture<'static, Result<Ruling, String>> + Send + Sync>;
-
-/// How a namespace resumes after a restore.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub enum Ruling {
-    /// No quorum governs it. If it is active here, this cluster takes a new failover version by itself.
-    Ungoverned,
-    /// Its record reflects what the quorum has decided since the restore.
-    Decided,
-}
 
 /// Tracks which peers have responded since this process started, and resumes namespaces.
 #[derive(Clone)]

@@ -9,6 +9,8 @@ use std::{
 };
 
 use config::{Level, Witness};
+use network::listen::Listeners;
+use observability::logs;
 use system::Failed;
 use tokio::{
     net::TcpListener,
@@ -18,10 +20,7 @@ use tokio::{
 use super::links::Link;
 use crate::{
     dev::{Overrides, PORT_STEP, Plan},
-    failover::witness,
-    network::listen::Listeners,
-    observability::logs,
-    process,
+    process, witness,
 };
 
 /// The options with which the demo starts one of its processes.
@@ -31,7 +30,7 @@ pub(super) struct Member {
     member: Option<String>,
     #[arg(long, hide = true)]
     member_dir: Option<PathBuf>,
-    #[arg(long, hide = true, value_parser = cli::evacuation::label)]
+    #[arg(long, hide = true, value_parser = reports::evacuation::label)]
     member_proxy: Vec<(String, String)>,
 }
 

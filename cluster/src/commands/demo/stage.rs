@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use cli::Transport;
+use channel::Transport;
 use console::{
     Console,
     demo::{Button, Controls, Panel},
@@ -41,7 +41,8 @@ use tower::ServiceExt;
 
 use super::{
     links::Link,
-    members::{self, NAMES, address},
+    members,
+    members::{NAMES, address},
     workload::{NAMESPACE, Workload},
 };
 

@@ -1,6 +1,6 @@
 //! The contract of a store.
 
-use std::{collections::BTreeMap, fmt, future::Future, pin::Pin, sync::Arc};
+use std::{collections::BTreeMap, future::Future, pin::Pin, sync::Arc};
 
 use bytes::Bytes;
 use replicator_types::{
@@ -11,7 +11,10 @@ use replicator_types::{
 };
 use uuid::Uuid;
 
-use crate::visibility::{Count, Page, VisibilityError, filter::Query};
+use crate::{
+    errors::Unavailable,
+    visibility::{Count, Page, VisibilityError, filter::Query},
+};
 
 /// The future returned by a store method.
 pub type StoreFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
@@ -213,36 +216,6 @@ pub trait Store: Send + Sync + 'static {
 
     /// Flush queued writes and close. Later calls return [`Unavailable`].
     fn close(&self) -> StoreFuture<'_, ()>;
-}
-
-/// Nothing was written, and the call may be retried. The text gives the cause.
-#[derive(Clone, Debug, Eq, PartialEq)]
-pub struct Unavailable(pub String);
-
-impl fmt::Display for Unavailable {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
-    }
-}
-
-impl std::error::Error for Unavailable {}
-
-/// Why a store could not be opened. Nothing was changed; an operator has to act.
-#[derive(Clone, Debug, Eq, PartialEq)]
-pub struct Failed(pub String);
-
-impl fmt::Display for Failed {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.0)
-    }
-}
-
-impl std::error::Error for Failed {}
-
-impl From<Unavailable> for Failed {
-    fn from(cause: Unavailable) -> Self {
-        Self(cause.0)
-    }
 }
 
 /// Why history could not be read.

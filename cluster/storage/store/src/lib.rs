@@ -11,6 +11,7 @@
 //! suite.
 
 pub mod contract;
+mod errors;
 
 pub mod visibility;
 
@@ -42,9 +43,12 @@ pub mod conformance;
 // For `forward!`, whose callers need not depend on it.
 #[doc(hidden)]
 pub use replicator_types as types;
-pub use server::{Address, Fence, PasswordSource, ServerStore, Tls, schema::check_server};
 
-pub use contract::{
-    ClusterRecord, Failed, HistoryError, HistoryPage, Identity, MemberRecord, NamespaceRecord, NamespaceTable,
-    NamespaceWrite, NamespacesWritten, Node, ScannedRun, Spawner, Store, StoreFuture, StoredBatch, Unavailable,
+pub use crate::{
+    contract::{
+        ClusterRecord, HistoryError, HistoryPage, Identity, MemberRecord, NamespaceRecord, NamespaceTable,
+        NamespaceWrite, NamespacesWritten, Node, ScannedRun, Spawner, Store, StoreFuture, StoredBatch,
+    },
+    errors::{Failed, Unavailable},
+    server::{Address, Fence, PasswordSource, ServerStore, Tls, schema::check_server},
 };

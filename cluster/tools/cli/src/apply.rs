@@ -2,14 +2,13 @@
 
 use std::{fmt, fs, path::PathBuf};
 
-use config::{Durability, Mode};
-use proto::meridian::quorum::v1::{
-    self as wire, GetQuorumRequest, SetPolicyRequest, quorum_service_client::QuorumServiceClient,
-};
-use replicator_types::time::proto_duration;
+use policies::{is_applied, name, request, to_proto};
+use proto::meridian::quorum::v1::{GetQuorumRequest, SetPolicyRequest, quorum_service_client::QuorumServiceClient};
+use reports::text::Text;
 use serde::Serialize;
+use system::Failed;
 
-use super::{CommandResult, Failed, Output, connection::Address, output::write_note, policy::name, text::Text};
+use super::{CommandResult, Output, connection::Address, output::write_note};
 
 /// Apply failover policies from a file. Namespaces that the file does not name keep their policies.
 #[derive(Debug, clap::Args)]
@@ -87,52 +86,6 @@ impl Apply {
             });
         }
         applied.write(output)
-    }
-}
-
-/// Whether the quorum's policy of a namespace is the declared one.
-pub fn is_applied(declared: &config::Policy, current: Option<&wire::Policy>) -> bool {
-    let Some(current) = current else { return declared.mode == Mode::Manual };
-    let desired = to_proto(declared);
-    let order = if desired.order.is_empty() { current.order.clone() } else { desired.order.clone() };
-    let [replica_timeout, max_lag] =
-        [desired.replica_timeout, desired.max_lag].map(|time| time.filter(|it| *it != Default::default()));
-    *current == wire::Policy { order, replica_timeout, max_lag, ..desired }
-}
-
-/// The request that sets a declared policy. An omitted order keeps its current value.
-pub fn request(declared: &config::Policy) -> SetPolicyRequest {
-    let keep = Vec::from_iter(declared.order.is_empty().then(|| "order".to_owned()));
-    SetPolicyRequest {
-        namespace: declared.namespace.clone(),
-        policy: Some(to_proto(declared)),
-        reason: String::new(),
-        keep,
-    }
-}
-
-/// The part of a declared policy that the quorum keeps.
-pub fn to_proto(policy: &config::Policy) -> wire::Policy {
-    wire::Policy {
-        mode: match policy.mode {
-            Mode::Manual => wire::Mode::Unspecified,
-            Mode::Recommend => wire::Mode::Recommend,
-            Mode::Automatic => wire::Mode::Automatic,
-        }
-        .into(),
-        order: policy.order.clone(),
-        is_fast: policy.is_fast,
-        minimum_stay: Some(proto_duration(policy.minimum_stay)),
-        returns: policy.returns,
-        allows_data_loss: policy.allows_data_loss,
-        replica_timeout: Some(proto_duration(policy.replica_timeout)),
-        max_lag: Some(proto_duration(policy.max_lag)),
-        durability: match policy.durability {
-            Durability::Local => wire::Durability::Unspecified,
-            Durability::Remote => wire::Durability::Remote,
-            Durability::RemoteOrWait => wire::Durability::RemoteOrWait,
-        }
-        .into(),
     }
 }
 

@@ -8,7 +8,7 @@ use std::{
 
 use channel::Pool;
 use proto::meridian::doctor::v1::{ClusterState, DiagnoseRequest, doctor_service_client::DoctorServiceClient};
-use system::dial;
+use system::{Failed, dial};
 use tonic::{
     Code, Request, Status, TimeoutExpired,
     metadata::{Ascii, MetadataValue},
@@ -16,7 +16,7 @@ use tonic::{
     transport::Endpoint,
 };
 
-use super::{Failed, encryption::Encryption, output::write_note, profile::ProfileOptions, tls_probe::diagnose};
+use super::{encryption::Encryption, output::write_note, profile::ProfileOptions, tls_probe::diagnose};
 
 /// Options for connecting to a server.
 #[derive(Clone, Debug, Default, clap::Args)]

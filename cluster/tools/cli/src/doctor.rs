@@ -2,13 +2,19 @@
 
 use std::{fmt, process::ExitCode, time::Duration};
 
-use proto::meridian::doctor::v1::{
-    self as wire, DiagnoseRequest, Severity, doctor_service_client::DoctorServiceClient,
+use proto::meridian::doctor::{
+    v1 as wire,
+    v1::{DiagnoseRequest, Severity, doctor_service_client::DoctorServiceClient},
 };
 use replicator_types::time::proto_duration;
+use reports::{
+    text::{Text, plural, some_names},
+    time,
+};
 use serde::Serialize;
+use system::Failed;
 
-use crate::{CommandResult, Failed, Output, connection::Address, plural, some_names, text::Text, time};
+use crate::{CommandResult, Output, connection::Address};
 
 /// Check whether a failover would work, for every namespace: peers, lag, quarantine, standbys, backlogs, workers,
 /// forwarding, quorum, clocks, certificates, settings and drills. Changes nothing.

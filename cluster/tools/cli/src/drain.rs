@@ -5,9 +5,11 @@ use std::fmt;
 use proto::meridian::membership::v1::{
     SetDrainingRequest, SetDrainingResponse, membership_service_client::MembershipServiceClient,
 };
+use reports::text::Text;
 use serde::Serialize;
+use system::Failed;
 
-use super::{CommandResult, Failed, Output, connection::Address, shards::ranges, text::Text};
+use super::{CommandResult, Output, connection::Address, shards::ranges};
 
 /// Drain or resume a process, and print its resulting state.
 pub(super) async fn set(address: &Address, process: &str, is_draining: bool, output: Output) -> Result<(), Failed> {

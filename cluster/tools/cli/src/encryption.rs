@@ -4,9 +4,8 @@ use std::path::PathBuf;
 
 use clap::builder::FalseyValueParser;
 use config::{Pem, PemSource, TlsClient, TlsIdentity};
+use system::Failed;
 use tls::{Client, Reason};
-
-use super::{Failed, tls_probe::TlsProblem};
 
 /// TLS options for connecting to a server.
 #[derive(Clone, Debug, Default, clap::Args)]
@@ -165,4 +164,14 @@ mod tests {
         let failed = lost.client().map(drop).unwrap_err().to_string();
         assert_eq!(failed, "--tls-ca-path: no/such.pem does not exist");
     }
+}
+/// A TLS problem that prevents a command from connecting.
+#[derive(Debug)]
+pub(super) enum TlsProblem {
+    /// The server accepts only TLS.
+    RequiresTls,
+    /// The server accepts only plaintext.
+    RequiresPlaintext,
+    /// One side rejects the other's certificate.
+    Refused(Reason),
 }

@@ -2,22 +2,19 @@
 
 use std::{collections::BTreeMap, fmt};
 
-use proto::temporal::api::{
-    namespace::v1::UpdateNamespaceInfo,
-    workflowservice::v1::{
-        DescribeNamespaceResponse, ListNamespacesRequest, UpdateNamespaceRequest,
-        workflow_service_client::WorkflowServiceClient,
-    },
+use policies::data_update;
+use proto::temporal::api::workflowservice::v1::{
+    DescribeNamespaceResponse, ListNamespacesRequest, workflow_service_client::WorkflowServiceClient,
 };
 use replicator_types::namespace::GroupMembership;
+use reports::{table::Table, text::Text};
 use serde::Serialize;
+use system::Failed;
 use tonic::Status;
 
 use crate::{
-    CommandResult, Failed, Output,
+    CommandResult, Output,
     connection::{Address, Connection},
-    table::Table,
-    text::Text,
 };
 
 /// Commands for groups of namespaces.
@@ -90,12 +87,6 @@ impl Group {
         }
         groups.write(output)
     }
-}
-
-/// The update that sets one entry of a namespace's data.
-pub(crate) fn data_update(namespace: &str, key: &str, value: String) -> UpdateNamespaceRequest {
-    let update_info = Some(UpdateNamespaceInfo { data: [(key.into(), value)].into(), ..Default::default() });
-    UpdateNamespaceRequest { namespace: namespace.into(), update_info, ..Default::default() }
 }
 
 /// All namespaces of a cluster.

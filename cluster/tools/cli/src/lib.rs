@@ -36,24 +36,13 @@ mod quarantine_output;
 mod run_options;
 mod shards;
 mod stall;
-mod table;
-mod text;
-pub mod time;
 mod tls_probe;
-mod transport;
-pub mod tree;
-
 use std::process::ExitCode;
 
 use futures_util::future::LocalBoxFuture;
 use system::Failed;
 
-pub use self::{
-    output::{CommandResult, Output, write_all, write_failure, write_help, write_note, write_usage},
-    table::Table,
-    text::{Text, plural, shell_word, some_names},
-    transport::Transport,
-};
+pub use self::output::{CommandResult, Output, write_all, write_failure, write_help, write_note, write_usage};
 
 /// Commands that call a running server.
 #[derive(Debug, clap::Subcommand)]

@@ -6,10 +6,11 @@ use proto::meridian::membership::v1::{
     ListMembersRequest, MemberInfo, membership_service_client::MembershipServiceClient,
 };
 use replicator_types::time::Timestamp;
+use reports::{table::Table, text::Text};
 use serde::Serialize;
-use system::wall_clock;
+use system::{Failed, wall_clock};
 
-use super::{CommandResult, Failed, Output, connection::Address, replacement::Replacement, table::Table, text::Text};
+use super::{CommandResult, Output, connection::Address, replacement::Replacement};
 
 /// Commands for the processes of one cluster.
 #[derive(Debug, clap::Subcommand)]

@@ -1,14 +1,13 @@
 //! How a command prints its result or its failure.
 
 use std::{
-    fmt,
-    io::{self, BufRead, Write},
+    fmt, io,
+    io::{BufRead, Write},
 };
 
+use reports::text;
 use serde::Serialize;
 use system::Failed;
-
-use super::text;
 
 /// Format of standard output.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, clap::ValueEnum)]
@@ -104,4 +103,55 @@ pub fn write_failure(failed: &Failed) {
 /// Print a line to standard error, separately from the result.
 pub fn write_note(line: &str) {
     let _ignored = writeln!(io::stderr().lock(), "{}", text::line(line));
+}
+#[cfg(test)]
+pub(crate) mod tests {
+    use reports::text::{Text, json, line, lines, needs_escaping, shell_word};
+
+    use super::*;
+
+    #[test]
+    fn a_name_is_one_word_for_the_shell() {
+        assert_eq!(["eu-1", "a b", "it's; rm"].map(shell_word), ["eu-1", "'a b'", r"'it'\''s; rm'"]);
+    }
+    use crate::{CommandResult, Output};
+
+    /// Clears the screen, starts a new line and reverses the remaining text.
+    pub(crate) const HOSTILE: &str = "or\u{1b}[2Jder\r\n\u{9b}31m\u{202e}7";
+    pub(crate) const SHOWN: &str = r"or\u{1b}[2Jder\r\n\u{9b}31m\u{202e}7";
+
+    #[test]
+    fn control_characters_are_escaped() {
+        assert_eq!(Text::from(HOSTILE).to_string(), SHOWN);
+        assert_eq!(lines(&format!("größer {HOSTILE}\n")), format!("größer {}\n", SHOWN.replace(r"\n", "\n")));
+        assert_eq!(line(SHOWN), SHOWN, "once is enough");
+    }
+
+    #[test]
+    fn json_preserves_the_original_text() {
+        let document = vec![Text::from(HOSTILE); 2];
+        let text = json(&serde_json::to_string_pretty(&document).unwrap());
+        assert_eq!(text.lines().count(), 4, "{text}");
+        assert!(!text.replace('\n', "").contains(needs_escaping), "{text}");
+        assert_eq!(serde_json::from_str::<Vec<String>>(&text).unwrap(), [HOSTILE, HOSTILE]);
+    }
+
+    #[test]
+    fn a_long_name_does_not_widen_every_row() {
+        let name = |length| Text::from("x".repeat(length) + "-7");
+        assert_eq!(name(46).cell(), name(46).to_string());
+        let cell = name(1000).cell();
+        assert_eq!(cell.chars().count(), 48);
+        assert!(cell.starts_with("xxx") && cell.contains('…') && cell.ends_with("x-7"), "{cell}");
+    }
+
+    /// Check that a result shows hostile names escaped, without extra lines.
+    #[track_caller]
+    pub(crate) fn check(result: &impl CommandResult, lines: usize) {
+        let text = result.render(Output::Text);
+        assert!(text.contains(SHOWN) && !text.replace('\n', "").contains(needs_escaping), "{text}");
+        assert_eq!(text.lines().count(), lines, "{text}");
+        let as_json = result.render(Output::Json);
+        assert!(as_json.contains(r"or\u001b[2Jder\r\n\u009b31m\u202e7"), "{as_json}");
+    }
 }

@@ -2,22 +2,22 @@
 
 use std::{collections::BTreeMap, fmt, time::Duration};
 
-use proto::meridian::quorum::v1::{
-    Durability as Kept, Governed, Mode, Policy, SetPolicyRequest, quorum_service_client::QuorumServiceClient,
-};
-use proto::temporal::api::workflowservice::v1::{
-    DescribeNamespaceRequest, UpdateNamespaceRequest, workflow_service_client::WorkflowServiceClient,
+use policies::{name, retry_activities};
+use proto::{
+    meridian::quorum::v1::{
+        Durability as Kept, Governed, Mode, Policy, SetPolicyRequest, quorum_service_client::QuorumServiceClient,
+    },
+    temporal::api::workflowservice::v1::{DescribeNamespaceRequest, workflow_service_client::WorkflowServiceClient},
 };
 use replicator_types::{
     namespace::Namespace,
     time::{duration, proto_duration},
 };
+use reports::{table::Table, text::Text, time};
 use serde::Serialize;
+use system::Failed;
 
-use super::{
-    CommandResult, Failed, Output, connection::Address, group, output::write_note, quorum, table::Table, text::Text,
-    time,
-};
+use super::{CommandResult, Output, connection::Address, group, output::write_note, quorum};
 
 /// Show failover policies, or set the policy of one namespace. Omitted options keep their current values.
 #[derive(Debug, clap::Args)]
@@ -240,11 +240,6 @@ impl SetPolicy {
     }
 }
 
-/// The update that sets whether a failover retries the activity attempts of a lost cluster.
-pub fn retry_activities(namespace: &str, retries: bool) -> UpdateNamespaceRequest {
-    group::data_update(namespace, Namespace::RETRY_ACTIVITIES_KEY, retries.to_string())
-}
-
 pub(crate) async fn set_retries(address: &Address, namespace: &str, retries: bool) -> Result<(), Failed> {
     let updated = WorkflowServiceClient::new(address.connect().await?)
         .update_namespace(retry_activities(namespace, retries))
@@ -280,15 +275,6 @@ pub(crate) fn check_supported(sent: &Policy, set: Option<&Policy>) -> Result<(),
     match has_new_option(sent) && !set.is_some_and(has_new_option) {
         true => Err(Failed("the policy is set, but without the options of release 0.4: upgrade the server".into())),
         false => Ok(()),
-    }
-}
-
-/// The name of a mode, as accepted by `--mode`.
-pub fn name(mode: Mode) -> &'static str {
-    match mode {
-        Mode::Unspecified => "manual",
-        Mode::Recommend => "recommend",
-        Mode::Automatic => "automatic",
     }
 }
 

@@ -1,43 +1,28 @@
 //! How a long command shows its progress, on standard error.
 
 use std::{
-    io::{self, IsTerminal, Write},
+    io,
+    io::{IsTerminal, Write},
     time::Duration,
 };
 
-use tokio::time::{Instant, sleep};
+use reports::{progress::REPORT_INTERVAL, text};
+use system::Failed;
+use tokio::time::Instant;
 
-use crate::{Failed, output::write_note, text, time::format_duration};
+use crate::output::write_note;
 
 /// Reports progress.
 pub(crate) fn note(text: &str) {
     write_note(&format!("meridian: {text}"));
 }
 
-/// Waits until `pending` returns nothing, and reports what it returns meanwhile. Fails if that stays the same for
-/// `patience`.
+/// [`reports::progress::wait_for`], on standard error.
 pub(crate) async fn wait_for(
     patience: Duration,
-    mut pending: impl AsyncFnMut() -> Result<Option<String>, Failed>,
+    pending: impl AsyncFnMut() -> Result<Option<String>, Failed>,
 ) -> Result<(), Failed> {
-    let (mut last, mut changed, mut reported) = (String::new(), Instant::now(), Instant::now());
-    // An error is retried: a process may be restarting.
-    while let Some(state) = pending().await.unwrap_or_else(|failed| Some(failed.0)) {
-        if state != last {
-            (last, changed) = (state, Instant::now());
-        } else if patience < changed.elapsed() {
-            return Err(Failed(format!(
-                "no progress for {}: {last}; run the command again to go on",
-                format_duration(patience)
-            )));
-        }
-        if REPORT_INTERVAL <= reported.elapsed() {
-            note(&format!("waiting: {last}"));
-            reported = Instant::now();
-        }
-        sleep(POLL_INTERVAL).await;
-    }
-    Ok(())
+    reports::progress::wait_for(patience, note, pending).await.map_err(Failed)
 }
 
 /// A progress bar. If standard error is no terminal, a line is printed every few seconds instead.
@@ -77,5 +62,3 @@ impl Drop for Bar {
 }
 
 const BAR_WIDTH: usize = 30;
-const POLL_INTERVAL: Duration = Duration::from_millis(500);
-const REPORT_INTERVAL: Duration = Duration::from_secs(3);

@@ -2,17 +2,22 @@
 
 use std::{fmt, fs, io::Read as _, path::PathBuf};
 
-use proto::meridian::quarantine::v1::{
-    self as wire, Action, ListQuarantinedRequest, RetryQuarantinedRequest, SkipQuarantinedRequest, TaskName,
-    quarantine_service_client::QuarantineServiceClient,
+use proto::meridian::quarantine::{
+    v1 as wire,
+    v1::{
+        Action, ListQuarantinedRequest, RetryQuarantinedRequest, SkipQuarantinedRequest, TaskName,
+        quarantine_service_client::QuarantineServiceClient,
+    },
 };
 use serde::Deserialize;
+use system::Failed;
 
 use super::{
-    CommandResult, Failed, Output,
+    CommandResult, Output,
     connection::{Address, Connection},
     quarantine_output::{ActionResult, Listing, Outcome, Task},
 };
+use crate::quarantine_output::show;
 
 /// Replication tasks that could not be applied are quarantined. Later tasks for the same run wait behind them.
 #[derive(Debug, clap::Subcommand)]
@@ -198,11 +203,6 @@ impl<'a> Client<'a> {
         };
         Ok(outcomes.into_iter().map(Outcome::from).collect())
     }
-}
-
-/// Format a task name as the command line accepts it.
-pub(super) fn show(name: &TaskName) -> String {
-    format!("{}-{}", name.shard_id, name.task_id)
 }
 
 fn parse(text: &str) -> Result<TaskName, String> {

@@ -1,11 +1,15 @@
 //! The output of `meridian replication quarantine`.
 
-use std::fmt;
+use std::{fmt, io::Read as _};
 
-use proto::meridian::quarantine::v1 as wire;
+use proto::meridian::quarantine::{v1 as wire, v1::TaskName};
+use reports::{table::Table, text::Text};
 use serde::Serialize;
 
-use super::{quarantine::show, table::Table, text::Text};
+/// Format a task name as the command line accepts it.
+pub(super) fn show(name: &TaskName) -> String {
+    format!("{}-{}", name.shard_id, name.task_id)
+}
 
 /// Quarantined tasks.
 #[derive(Debug, Serialize)]
@@ -156,11 +160,9 @@ impl fmt::Display for ActionResult {
 
 #[cfg(test)]
 mod tests {
+
     use super::*;
-    use crate::{
-        CommandResult, Output,
-        text::{self, tests::HOSTILE},
-    };
+    use crate::{CommandResult, Output, output::tests::HOSTILE};
 
     fn listing(details: bool) -> Listing {
         let first = wire::QuarantinedTask {
@@ -217,7 +219,7 @@ Task 1-70, HISTORY_TASK of 120 bytes
         for (details, lines) in [(false, 3), (true, 12)] {
             let mut listing = listing(details);
             listing.tasks[0].workflow_id = HOSTILE.into();
-            text::tests::check(&listing, lines);
+            crate::output::tests::check(&listing, lines);
         }
     }
 

@@ -3,19 +3,18 @@
 use std::{fmt, time::Duration};
 
 use proto::meridian::quorum::v1::{
-    AddMemberRequest, Deed, GetQuorumRequest, GetQuorumResponse, Kind, RemoveMemberRequest, SetPausedRequest,
+    AddMemberRequest, GetQuorumRequest, GetQuorumResponse, RemoveMemberRequest, SetPausedRequest,
     quorum_service_client::QuorumServiceClient,
 };
-use replicator_types::time::{Timestamp, duration};
+use replicator_types::time::duration;
+use reports::{journal::Journal, table::Table, text::Text, time::format_duration};
 use serde::Serialize;
+use system::Failed;
 
 use super::{
-    CommandResult, Failed, Output,
+    CommandResult, Output,
     connection::{Address, Connection},
     output::write_note,
-    table::Table,
-    text::Text,
-    time::format_duration,
 };
 
 /// Commands for managing the quorum.
@@ -232,100 +231,6 @@ impl fmt::Display for QuorumStatus {
         self.findings.iter().try_for_each(|finding| writeln!(f, "Finding: {finding}"))
     }
 }
-
-/// The quorum's decisions, oldest first.
-#[derive(Debug, Serialize)]
-pub struct Journal {
-    /// The entries.
-    pub deeds: Vec<Entry>,
-}
-
-/// One decision of the quorum.
-#[derive(Debug, Serialize)]
-pub struct Entry {
-    index: u64,
-    /// Seconds since the epoch.
-    at: i64,
-    /// The time, formatted for display.
-    pub time: String,
-    deed: &'static str,
-    /// The namespace or member; empty means all.
-    what: Text,
-    from: Option<Text>,
-    to: Option<Text>,
-    failover_version: Option<i64>,
-    /// Who requested the decision.
-    pub who: Text,
-    /// The reason that was given.
-    pub why: Text,
-}
-
-impl Entry {
-    /// The namespace or member that the entry is about.
-    pub fn subject(&self) -> String {
-        if self.what.as_str().is_empty() { "all".to_owned() } else { self.what.cell() }
-    }
-
-    /// What happened to the subject.
-    pub fn sentence(&self) -> String {
-        let clusters = match (&self.from, &self.to) {
-            (Some(from), Some(to)) => format!(" from {} to {}", from.cell(), to.cell()),
-            (None, Some(by)) if self.deed == CONFIRMED => format!(" by {}", by.cell()),
-            (None, Some(to)) => format!(" to {}", to.cell()),
-            _ => String::new(),
-        };
-        format!("{}{clusters}", self.deed)
-    }
-}
-
-impl Journal {
-    /// Extract the journal from the quorum's state.
-    pub fn of(response: GetQuorumResponse) -> Self {
-        let entry = |deed: Deed| {
-            let given = |text: &String| (!text.is_empty()).then(|| Text::from(text.as_str()));
-            let name = match deed.kind() {
-                Kind::Moved => "moved",
-                Kind::Policy => "got a policy",
-                Kind::Paused => "paused",
-                Kind::Resumed => "resumed",
-                Kind::Joined => "joined",
-                Kind::Left => "left",
-                Kind::Advised => "should move",
-                Kind::Confirmed => CONFIRMED,
-                Kind::Blocked => "waits for its only current copy, or for a forced failover",
-                Kind::Alone => "is confirmed by no other cluster",
-                Kind::Unspecified => "unknown",
-            };
-            let at = deed.at.map(|at| Timestamp::from(&at)).unwrap_or_default();
-            Entry {
-                index: deed.index,
-                at: at.seconds(),
-                time: super::time::format_timestamp(at),
-                deed: name,
-                from: given(&deed.from),
-                to: given(&deed.to),
-                failover_version: (deed.failover_version != 0).then_some(deed.failover_version),
-                what: deed.what.into(),
-                who: deed.who.into(),
-                why: deed.why.into(),
-            }
-        };
-        Self { deeds: response.decisions.unwrap_or_default().journal.into_iter().map(entry).collect() }
-    }
-}
-
-impl fmt::Display for Journal {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let mut table = Table::new(&["TIME", "SUBJECT", "ACTION", "BY", "REASON"]);
-        for deed in &self.deeds {
-            table.row([deed.time.clone(), deed.subject(), deed.sentence(), deed.who.cell(), deed.why.to_string()]);
-        }
-        table.fmt(f)
-    }
-}
-
-/// The journal text for a namespace that has a synchronous replica.
-const CONFIRMED: &str = "is confirmed";
 
 /// A member counts as available if its last contact was within this many seconds.
 const MAX_CONTACT_AGE_SECONDS: f64 = 2.0;

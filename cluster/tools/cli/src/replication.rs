@@ -1,6 +1,8 @@
 //! `meridian replication`: commands for inspecting and repairing replication.
 
-use super::{Failed, Output, divergence::Report, quarantine::Quarantine, returned::Returned, verify::Verify};
+use system::Failed;
+
+use super::{Output, divergence::Report, quarantine::Quarantine, returned::Returned, verify::Verify};
 
 /// Commands for inspecting and repairing replication.
 #[derive(Debug, clap::Subcommand)]

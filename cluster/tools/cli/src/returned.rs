@@ -15,18 +15,16 @@ use replicator_types::{
     io::active_cluster_in,
     time::{Timestamp, duration},
 };
+use reports::{table::Table, text::Text, time};
 use serde::Serialize;
-use system::wall_clock;
+use system::{Failed, wall_clock};
 use tonic::{Code, Response, Status};
 
 use super::{
-    CommandResult, Failed, Output,
+    CommandResult, Output,
     connection::{Address, Connection},
     output::{confirm, write_all},
     stall::{Stall, StallDetector},
-    table::Table,
-    text::Text,
-    time,
 };
 
 /// Find open runs that may be stale copies of closed runs, and optionally terminate them.
@@ -334,7 +332,7 @@ mod tests {
     use proto::{google::rpc, temporal::api::errordetails::v1::NamespaceNotActiveFailure};
 
     use super::*;
-    use crate::text::{self, tests::HOSTILE};
+    use crate::output::tests::HOSTILE;
 
     const DAY: i64 = 24 * 3_600_000;
 
@@ -396,7 +394,7 @@ A healthy run looks the same after a long outage without a failover, after a lon
     fn names_stay_in_their_lines() {
         let mut found = found();
         found.runs[0].workflow_id = HOSTILE.into();
-        text::tests::check(&found, 6);
+        crate::output::tests::check(&found, 6);
     }
 
     #[test]

@@ -5,9 +5,11 @@ use std::{collections::BTreeMap, fmt};
 use proto::meridian::membership::v1::{
     ListShardsRequest, ShardInfo, membership_service_client::MembershipServiceClient,
 };
+use reports::{table::Table, text::Text};
 use serde::Serialize;
+use system::Failed;
 
-use super::{CommandResult, Failed, Output, connection::Address, table::Table, text::Text};
+use super::{CommandResult, Output, connection::Address};
 
 /// Fetch and print the shard owners.
 pub(super) async fn show(address: &Address, output: Output) -> Result<(), Failed> {

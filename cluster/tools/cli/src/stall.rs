@@ -7,8 +7,7 @@ use proto::temporal::api::{
     history::v1::{HistoryEvent, history_event::Attributes},
 };
 use replicator_types::time::{Timestamp, duration};
-
-use super::text::Text;
+use reports::text::Text;
 
 /// A period without events, with work due from its start.
 #[derive(Debug, Eq, PartialEq)]

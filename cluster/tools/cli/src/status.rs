@@ -2,8 +2,8 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    fmt,
-    io::{self, IsTerminal},
+    fmt, io,
+    io::IsTerminal,
     process::ExitCode,
     time::Duration,
 };
@@ -15,9 +15,9 @@ use proto::{
         },
         lifecycle::v1::{GetUpgradeRequest, lifecycle_service_client::LifecycleServiceClient},
         quorum::v1::{GetQuorumRequest, GetQuorumResponse, Mode, Policy, quorum_service_client::QuorumServiceClient},
-        status::v1::{
-            self as wire, GetReplicationStatusRequest, NameCollision, PeerStatus,
-            status_service_client::StatusServiceClient,
+        status::{
+            v1 as wire,
+            v1::{GetReplicationStatusRequest, NameCollision, PeerStatus, status_service_client::StatusServiceClient},
         },
     },
     temporal::api::{
@@ -29,15 +29,19 @@ use proto::{
         },
     },
 };
+use reports::{
+    table::Table,
+    text::Text,
+    time::{format_duration, format_timestamp},
+};
 use serde::Serialize;
-use system::Signals;
+use system::{Failed, Signals};
 use tonic::{Code, Response};
 
 use super::{
-    CommandResult, Failed, Output, connection::Address, doctor::Findings, quorum::QuorumStatus, table::Table,
-    text::Text, time::format_duration, upgrade::UpgradeStatus, write_all, write_failure,
+    CommandResult, Output, connection::Address, doctor::Findings, quorum::QuorumStatus, upgrade::UpgradeStatus,
+    write_all, write_failure,
 };
-use crate::time::format_timestamp;
 
 /// Show what is wrong, and the clusters, namespaces and replication lag, as seen by the queried cluster.
 #[derive(Debug, clap::Args)]
@@ -406,7 +410,7 @@ impl ClusterStatus {
         for governed in response.decisions.iter().flat_map(|decisions| &decisions.namespaces) {
             let policy = governed.policy.as_ref().map_or(Mode::Unspecified, Policy::mode);
             for namespace in self.namespaces.iter_mut().filter(|known| known.name.as_str() == governed.name) {
-                namespace.policy = super::policy::name(policy);
+                namespace.policy = policies::name(policy);
             }
         }
         self.quorum = QuorumStatus::of(response);
@@ -601,7 +605,7 @@ mod tests {
     };
 
     use super::*;
-    use crate::text::{self, tests::HOSTILE};
+    use crate::output::tests::HOSTILE;
 
     fn cluster(name: &str, version: i64, enabled: bool) -> ClusterMetadata {
         ClusterMetadata {
@@ -687,7 +691,7 @@ orders     b       b a       12       registered  no
     fn names_stay_in_their_lines() {
         let mut known = known(None);
         known.add_namespaces(vec![namespace(HOSTILE, &["a", "b"], 1), namespace(&"long".repeat(99), &["a", "b"], 1)]);
-        text::tests::check(&known, 13);
+        crate::output::tests::check(&known, 13);
         assert!(known.render(Output::Text).lines().all(|line| line.chars().count() < 100));
     }
 

@@ -16,17 +16,7 @@ use tokio::{
 use tonic::transport::Uri;
 
 use super::encryption::Encryption;
-
-/// A TLS problem that prevents a command from connecting.
-#[derive(Debug)]
-pub(super) enum TlsProblem {
-    /// The server accepts only TLS.
-    RequiresTls,
-    /// The server accepts only plaintext.
-    RequiresPlaintext,
-    /// One side rejects the other's certificate.
-    Refused(Reason),
-}
+use crate::encryption::TlsProblem;
 
 /// The TLS problem, if any, that prevents `client` (a plaintext client if `None`) from connecting to `uri`.
 pub(super) async fn diagnose(uri: &Uri, client: Option<&Client>) -> Option<TlsProblem> {

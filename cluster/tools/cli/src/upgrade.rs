@@ -2,12 +2,15 @@
 
 use std::{collections::BTreeMap, fmt};
 
-use proto::meridian::lifecycle::v1::{
-    self as wire, FinalizeUpgradeRequest, GetUpgradeRequest, lifecycle_service_client::LifecycleServiceClient,
+use proto::meridian::lifecycle::{
+    v1 as wire,
+    v1::{FinalizeUpgradeRequest, GetUpgradeRequest, lifecycle_service_client::LifecycleServiceClient},
 };
+use reports::{table::Table, text::Text};
 use serde::Serialize;
+use system::Failed;
 
-use super::{CommandResult, Failed, Output, connection::Address, table::Table, text::Text};
+use super::{CommandResult, Output, connection::Address};
 
 /// Commands for an upgrade without a stop.
 #[derive(Debug, clap::Subcommand)]

@@ -2,21 +2,24 @@
 
 use std::{fmt, time::Duration};
 
-use proto::meridian::verification::v1::{
-    self as wire, Kind, VerifyNamespaceRequest, verification_service_client::VerificationServiceClient,
-    verify_namespace_response::Found,
+use proto::meridian::verification::{
+    v1 as wire,
+    v1::{
+        Kind, VerifyNamespaceRequest, verification_service_client::VerificationServiceClient,
+        verify_namespace_response::Found,
+    },
 };
 use replicator_types::time::{duration, proto_duration};
+use reports::{text::Text, time};
 use serde::Serialize;
+use system::Failed;
 use tonic::Status;
 
 use super::{
-    CommandResult, Failed, Output,
+    CommandResult, Output,
     connection::{Address, Connection},
     failover::Missing,
     output::write_note,
-    text::Text,
-    time,
 };
 
 /// Compare a namespace in two clusters, checking the content of every run as well as its presence.

@@ -1,17 +1,16 @@
 //! `meridian visibility`: manages visibility stores that are separate from the main database.
 
-use std::{
-    fmt,
-    io::{self, Write as _},
-    time::Duration,
-};
+use std::{fmt, io, io::Write as _, time::Duration};
 
-use proto::meridian::visibility::v1::{
-    self as wire, DescribeRebuildRequest, RebuildVisibilityRequest, visibility_service_client::VisibilityServiceClient,
+use proto::meridian::visibility::{
+    v1 as wire,
+    v1::{DescribeRebuildRequest, RebuildVisibilityRequest, visibility_service_client::VisibilityServiceClient},
 };
+use reports::text::Text;
 use serde::Serialize;
+use system::Failed;
 
-use super::{CommandResult, Failed, Output, connection::Address, text::Text};
+use super::{CommandResult, Output, connection::Address};
 
 /// Commands for managing visibility stores.
 #[derive(Debug, clap::Subcommand)]

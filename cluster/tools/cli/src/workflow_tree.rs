@@ -17,16 +17,19 @@ use proto::{
         },
     },
 };
-use serde::Serialize;
-
-use super::{
-    CommandResult, Failed, Output,
-    connection::{Address, Connection},
-    divergence,
-    run_options::RunOptions,
+use reports::{
     table::Table,
     text::Text,
     tree::{Item, Tree, VersionHistory},
+};
+use serde::Serialize;
+use system::Failed;
+
+use super::{
+    CommandResult, Output,
+    connection::{Address, Connection},
+    divergence,
+    run_options::RunOptions,
 };
 
 /// Show the history branches of a run and which cluster wrote each, as seen by the queried cluster.
@@ -142,11 +145,9 @@ impl fmt::Display for Run {
 
 #[cfg(test)]
 mod tests {
+
     use super::*;
-    use crate::{
-        text::{self, tests::HOSTILE},
-        tree::tests::history,
-    };
+    use crate::output::tests::HOSTILE;
 
     fn run() -> Run {
         let branch = |text, current| Branch { current, version_history: history(text) };
@@ -185,7 +186,7 @@ BRANCH  VERSION HISTORY
 
     #[test]
     fn names_stay_in_their_lines() {
-        text::tests::check(&Run { workflow_id: HOSTILE.into(), ..run() }, 8);
+        crate::output::tests::check(&Run { workflow_id: HOSTILE.into(), ..run() }, 8);
     }
 
     #[test]
@@ -209,5 +210,13 @@ BRANCH  VERSION HISTORY
             };
             assert!(command.read(&WorkflowExecution::default(), &histories).is_none());
         }
+    }
+
+    fn history(text: &str) -> VersionHistory {
+        let items = text.trim_matches(['[', ']']).split(' ').map(|item| {
+            let (event_id, version) = item.split_once('@').unwrap();
+            Item { event_id: event_id.parse().unwrap(), version: version.parse().unwrap() }
+        });
+        VersionHistory(items.collect())
     }
 }

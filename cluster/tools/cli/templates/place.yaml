@@ -30,7 +30,7 @@ deployment:
 {% for place in init.regions %}    - {name: "{{ place.name }}", address: "{{ place.address() }}"}
 {% endfor %}  witnesses:
 {% for place in init.witnesses %}    - {name: "{{ place.name }}", address: "{{ place.address() }}"}
-{% endfor %}  retention: {{ crate::time::format_option(*init.retention) }}
+{% endfor %}  retention: {{ reports::time::format_option(*init.retention) }}
   policies:
 {% for namespace in init.namespaces %}    {{ self::quoted(namespace) }}: {{ init.policy() }}
 {% endfor %}{% else %}witness:

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use askama::Template;
-use cli::tree::VersionHistory;
+use reports::tree::VersionHistory;
 
 #[derive(Template)]
 #[template(path = "branches.html")]
@@ -77,7 +77,7 @@ const ROW: usize = 60;
 
 #[cfg(test)]
 mod tests {
-    use cli::tree::Item;
+    use reports::tree::Item;
 
     use super::*;
 

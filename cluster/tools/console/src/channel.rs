@@ -1,7 +1,7 @@
 //! The channel through which pages call the regular gRPC services, as the signed-in user. Permissions, rate limits and
 //! the audit log are therefore the same as for the CLI.
 
-use cli::Transport;
+use channel::Transport;
 use http::Extensions;
 use tonic::{
     Request, Status,

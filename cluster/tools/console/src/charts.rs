@@ -6,10 +6,6 @@ use std::{
 };
 
 use askama::Template;
-use cli::{
-    plural,
-    time::{format_duration, format_timestamp},
-};
 use proto::meridian::{
     drill::v1::{ListDrillsRequest, drill_service_client::DrillServiceClient},
     timeline::v1::{
@@ -17,6 +13,10 @@ use proto::meridian::{
     },
 };
 use replicator_types::time::{Timestamp, duration};
+use reports::{
+    text::plural,
+    time::{format_duration, format_timestamp},
+};
 use serde_json::{Value, json};
 use tonic::Status;
 
@@ -132,7 +132,7 @@ impl Failovers {
     }
 
     fn names(&self) -> String {
-        cli::some_names(&Vec::from_iter(self.entries.iter().map(|it| it.namespace.clone())))
+        reports::text::some_names(&Vec::from_iter(self.entries.iter().map(|it| it.namespace.clone())))
     }
 
     fn rto(&self) -> String {

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use cli::time::format_duration;
 use proto::{
     meridian::{
         doctor::v1::{
@@ -22,6 +21,7 @@ use proto::{
     },
 };
 use replicator_types::time::duration;
+use reports::time::format_duration;
 use tonic::{Response, Status};
 
 use super::{channel::UserChannel, view::Level};

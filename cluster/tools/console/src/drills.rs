@@ -1,11 +1,7 @@
 //! Drills in the console: past ones and their evidence, schedules, and the start of a new one.
 
 use askama::Template;
-use cli::{
-    drill::{evidence_page, schedules::Row},
-    evacuation,
-    time::{format_duration, format_timestamp},
-};
+use drills::evidence::evidence_page;
 use proto::meridian::{
     drill::v1::{
         AbortDrillRequest, DeleteDrillScheduleRequest, Drill, DrillPlan, DrillSchedule, GetDrillRequest,
@@ -14,15 +10,21 @@ use proto::meridian::{
     evacuation::v1::Evacuation,
 };
 use replicator_types::time::{duration, proto_duration};
+use reports::{
+    drill_schedules::Row,
+    evacuation,
+    time::{format_duration, format_timestamp},
+};
 use tonic::Status;
 
 use super::{
-    PageRequest,
     channel::UserChannel,
     deployment::Deployment,
-    evacuations::{self, Moves},
+    evacuations,
+    evacuations::Moves,
     view::{Level, View, render},
 };
+use crate::request::PageRequest;
 
 #[derive(Template)]
 #[template(path = "drills.html")]

@@ -1,18 +1,18 @@
 //! Evacuations and failbacks from the console: the plan, the start, and the progress.
 
 use askama::Template;
-use cli::evacuation::{self, Progress};
 use proto::meridian::evacuation::v1::{
     AbortEvacuationRequest, Evacuation, EvacuationRequest, ListEvacuationsRequest, Move, MoveState, Selector,
     evacuation_service_client::EvacuationServiceClient,
 };
+use reports::{evacuation, evacuation::Progress};
 use tonic::{Code, Status};
 
 use super::{
-    PageRequest,
     channel::UserChannel,
     view::{View, render},
 };
+use crate::request::PageRequest;
 
 #[derive(Template)]
 #[template(path = "evacuation-plan.html")]
@@ -66,7 +66,7 @@ struct Record<'a> {
 
 /// The request that the fields of a form describe.
 pub(super) fn request(cluster: &str, form: &PageRequest) -> Result<EvacuationRequest, Status> {
-    let labels = form.words("labels").iter().map(|it| evacuation::label(it)).collect::<Result<_, _>>();
+    let labels = form.words("labels").iter().map(|it| reports::evacuation::label(it)).collect::<Result<_, _>>();
     let labels = labels.map_err(|why| Status::invalid_argument(format!("labels: {why}")))?;
     let selector = Some(Selector { patterns: form.words("patterns"), labels });
     Ok(EvacuationRequest {

@@ -7,7 +7,6 @@ use std::{
 };
 
 use askama::Template;
-use cli::{failover::progress, time::format_duration};
 use proto::{
     meridian::failover::v1::{
         AbortHandoverRequest, HandOverRequest, HandoverProgress, HandoverResult, PlanFailoverRequest,
@@ -19,9 +18,11 @@ use proto::{
     },
 };
 use replicator_types::time::duration;
+use reports::{handover::progress, time::format_duration};
 use tonic::{Status, Streaming};
 
-use super::{PageRequest, Spawner, channel::UserChannel, namespaces, view::View};
+use super::{channel::UserChannel, namespaces, view::View};
+use crate::request::{PageRequest, Spawner};
 
 /// The progress of failovers started from this console, by namespace. Clones share all state.
 #[derive(Clone, Default)]
@@ -54,7 +55,7 @@ pub(super) async fn plan(channel: UserChannel, name: &str, to: &str) -> Result<V
     let loss = match &plan.outage {
         Some(_) => format!("{} does not respond, so the data loss (RPO) in {to} is unknown", plan.from_cluster),
         None if unreplicated.is_unconfirmed => {
-            format!("the data loss (RPO) is {}", cli::evacuation::unconfirmed(to, unreplicated))
+            format!("the data loss (RPO) is {}", reports::evacuation::unconfirmed(to, unreplicated))
         }
         None if unreplicated.events == 0 && plan.missing.iter().any(|it| it.blocks_handover) => {
             format!("the data loss (RPO) is unknown, because {to} is not ready")

@@ -5,6 +5,7 @@
 //! form submission, accepted only from the console's own pages.
 
 pub mod demo;
+mod request;
 
 mod branches;
 mod channel;
@@ -23,11 +24,11 @@ mod runs;
 mod usage;
 mod view;
 
-use std::{borrow::Cow, convert::Infallible, sync::Arc, time::Duration};
+use std::{convert::Infallible, sync::Arc, time::Duration};
 
+use ::channel::Transport;
 use askama::Template;
 use bytes::Bytes;
-use cli::Transport;
 use futures_util::{future::BoxFuture, stream};
 use http::{
     HeaderMap, Method, Request, Response, StatusCode,
@@ -46,12 +47,10 @@ use self::{
     failovers::Failovers,
     view::View,
 };
+use crate::request::{BASE_PATH, PageRequest, Spawner, encoded};
 
 /// An HTTP response of the console.
 pub type HttpResponse = Response<UnsyncBoxBody<Bytes, Infallible>>;
-
-/// Spawns a background task.
-pub type Spawner = Arc<dyn Fn(BoxFuture<'static, ()>) + Send + Sync>;
 
 /// Serves the console's pages. Clones share all state.
 #[derive(Clone)]
@@ -66,49 +65,6 @@ pub struct Console {
     /// The URL of Temporal's Web UI.
     web_ui: Option<String>,
     demo: Option<Arc<dyn demo::Controls>>,
-}
-
-/// A parsed page request or form submission.
-#[derive(Clone, Debug, Default)]
-struct PageRequest {
-    /// The path segments after `/console`.
-    path: Vec<String>,
-    /// Query parameters or form fields.
-    fields: Vec<(String, String)>,
-}
-
-impl PageRequest {
-    fn new(path: &str, fields: &[u8]) -> Self {
-        let decoded = |text: &str| percent_decode_str(text).decode_utf8_lossy().into_owned();
-        let path = path.trim_start_matches(BASE_PATH).split('/').filter(|part| !part.is_empty()).map(decoded);
-        let text = String::from_utf8_lossy(fields).replace('+', " ");
-        let pairs = text.split('&').filter_map(|pair| pair.split_once('='));
-        Self { path: path.collect(), fields: pairs.map(|(name, value)| (decoded(name), decoded(value))).collect() }
-    }
-
-    /// The value of a field; empty if it is missing.
-    fn field(&self, name: &str) -> &str {
-        self.fields.iter().find(|(known, _)| known == name).map_or("", |(_, value)| value)
-    }
-
-    /// The words of a field.
-    fn words(&self, name: &str) -> Vec<String> {
-        self.field(name).split([' ', ',']).filter(|word| !word.is_empty()).map(Into::into).collect()
-    }
-
-    /// The value of a field that is a duration.
-    fn duration(&self, name: &str) -> Result<Duration, Status> {
-        cli::time::parse(self.field(name).trim()).map_err(|why| Status::invalid_argument(format!("{name}: {why}")))
-    }
-
-    /// Fails unless the box was ticked that names what may be lost.
-    fn require_confirmation(&self, what: &str) -> Result<(), Status> {
-        if self.field("sure") == "yes" {
-            Ok(())
-        } else {
-            Err(Status::failed_precondition(format!("{what} must be confirmed")))
-        }
-    }
 }
 
 impl Console {
@@ -321,13 +277,8 @@ fn token(headers: &HeaderMap) -> Option<tonic::metadata::MetadataValue<tonic::me
     format!("Bearer {}", percent_decode_str(token).decode_utf8().ok()?).parse().ok()
 }
 
-fn text(headers: &HeaderMap, name: &str) -> Option<String> {
+pub(crate) fn text(headers: &HeaderMap, name: &str) -> Option<String> {
     headers.get(name).and_then(|value| value.to_str().ok()).map(str::to_owned)
-}
-
-/// Percent-encode a name for use as a path segment.
-pub(crate) fn encoded(name: &str) -> Cow<'_, str> {
-    utf8_percent_encode(name, NON_ALPHANUMERIC).into()
 }
 
 #[derive(Template)]
@@ -384,11 +335,10 @@ const ASSETS: [(&str, &str, &str); 5] = [
     ("uplot.css", CSS, include_str!("../vendor/uplot/uPlot.min.css")),
     ("uplot.js", SCRIPT, include_str!("../vendor/uplot/uPlot.iife.min.js")),
 ];
-const CSS: &str = "text/css; charset=utf-8";
-const SCRIPT: &str = "text/javascript; charset=utf-8";
 
-/// The path under which the console is served.
-const BASE_PATH: &str = "/console";
+const CSS: &str = "text/css; charset=utf-8";
+
+const SCRIPT: &str = "text/javascript; charset=utf-8";
 
 /// The name of the cookie that holds the user's token.
 const TOKEN_COOKIE: &str = "meridian-token";

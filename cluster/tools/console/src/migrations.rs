@@ -1,12 +1,12 @@
 //! The page that follows migrations from Temporal.
 
 use askama::Template;
-use cli::time::{format_duration, format_timestamp};
 use proto::meridian::{
     migration::v1::{GetMigrationRequest, Migration, Step, migration_service_client::MigrationServiceClient},
     status::v1::TemporalPeer,
 };
 use replicator_types::time::duration;
+use reports::time::{format_duration, format_timestamp};
 use tonic::Status;
 
 use super::{

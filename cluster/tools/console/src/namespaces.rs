@@ -1,8 +1,8 @@
 //! The page of one namespace.
 
 use askama::Template;
-use cli::time::format_timestamp;
 use replicator_types::{namespace::GroupMembership, time::Timestamp};
+use reports::time::format_timestamp;
 use tonic::Status;
 
 use super::{

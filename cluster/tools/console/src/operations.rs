@@ -1,7 +1,6 @@
 //! Operations pages: quarantined tasks, the quorum's journal, and hosts.
 
 use askama::Template;
-use cli::quorum::{Entry, Journal};
 use proto::meridian::{
     membership::v1::{
         ListMembersRequest, ListShardsRequest, MemberInfo, membership_service_client::MembershipServiceClient,
@@ -12,6 +11,7 @@ use proto::meridian::{
     },
     quorum::v1::{GetQuorumRequest, quorum_service_client::QuorumServiceClient},
 };
+use reports::journal::{Entry, Journal};
 use tonic::Status;
 
 use super::{channel::UserChannel, view::View};

@@ -1,7 +1,6 @@
 //! The first page: whether anything is down, what is at risk, and what to press. Also the page of the full diagnosis.
 
 use askama::Template;
-use cli::{plural, time::format_duration};
 use proto::meridian::{
     doctor::v1::{
         ClusterHealth, ClusterState, DiagnoseRequest, Finding, Remedy, Severity,
@@ -11,17 +10,17 @@ use proto::meridian::{
     quorum::v1::{GetQuorumResponse, Mode, Policy},
 };
 use replicator_types::time::duration;
+use reports::{text::plural, time::format_duration};
 use tonic::Status;
 
 use super::{
-    PageRequest,
     channel::UserChannel,
     demo::Panel,
     deployment::{Deployment, Placement, governed},
-    encoded,
     map::{Map, Site},
     view::{Level, View, render},
 };
+use crate::request::{PageRequest, encoded};
 
 #[derive(Template)]
 #[template(path = "overview.html")]

@@ -1,22 +1,20 @@
 //! Editing a namespace's failover policy: the form, what the change would mean, and the change.
 
 use askama::Template;
-use cli::{
-    policy,
-    time::{format_duration, format_option},
-};
 use proto::meridian::quorum::v1::{
     Durability, Mode, Policy, SetPolicyRequest, quorum_service_client::QuorumServiceClient,
 };
 use replicator_types::time::{duration, proto_duration};
+use reports::time::{format_duration, format_option};
 use tonic::Status;
 
 use super::{
-    PageRequest,
     channel::UserChannel,
-    deployment::{self, Placement, describe, governed},
+    deployment,
+    deployment::{Placement, describe, governed},
     view::View,
 };
+use crate::request::PageRequest;
 
 #[derive(Template)]
 #[template(path = "policy.html")]
@@ -67,7 +65,7 @@ fn read(form: &PageRequest) -> Result<Policy, Status> {
     let unknown =
         |field: &str| Status::invalid_argument(format!("{field}: {:?} is not one of the choices", form.field(field)));
     let mode =
-        MODES.into_iter().find(|mode| policy::name(*mode) == form.field("mode")).ok_or_else(|| unknown("mode"))?;
+        MODES.into_iter().find(|mode| policies::name(*mode) == form.field("mode")).ok_or_else(|| unknown("mode"))?;
     let durability = DURABILITIES
         .into_iter()
         .find(|(_, name)| *name == form.field("durability"))

@@ -2,12 +2,6 @@
 
 use askama::Template;
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine as _};
-use cli::{
-    divergence::{Caveat, Conflict, ExpiredBranch, MAX_REPORT_BYTES, Run, Totals},
-    time::format_timestamp,
-    tree::{Item, Tree, VersionHistory},
-    workflow_pending::Pending,
-};
 use proto::{
     meridian::divergence::v1::{
         DescribeDivergenceRequest, ListDivergencesRequest, RunDivergence, VersionItem,
@@ -23,15 +17,20 @@ use proto::{
     },
 };
 use replicator_types::time::Timestamp;
+use reports::{
+    divergence::{Conflict, ExpiredBranch, MAX_REPORT_BYTES, Run, Totals, caveats::Caveat},
+    pending::Pending,
+    time::format_timestamp,
+    tree::{Item, Tree, VersionHistory},
+};
 use tonic::{Code, Request, Status, metadata::MetadataValue};
 
 use super::{
-    PageRequest,
     branches::Branches,
     channel::UserChannel,
-    encoded,
     view::{View, render},
 };
+use crate::request::{PageRequest, encoded};
 
 #[derive(Template)]
 #[template(path = "diverged.html")]
@@ -190,7 +189,7 @@ async fn run(
     let request = DescribeWorkflowExecutionRequest { namespace: namespace.to_owned(), execution };
     let described =
         WorkflowServiceClient::new(channel.clone()).describe_workflow_execution(local(request)).await?.into_inner();
-    let pending = Pending::of(cli::Transport::new(channel.clone()), namespace, &described).await;
+    let pending = Pending::of(channel::Transport::new(channel.clone()), namespace, &described).await;
     let info = described.workflow_execution_info.unwrap_or_default();
     let (status, began) = (status(&info), began(&info));
     let request = DescribeDivergenceRequest {

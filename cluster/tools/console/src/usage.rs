@@ -1,8 +1,8 @@
 //! The page of the busiest and the largest workflows.
 
 use askama::Template;
-use cli::workflow_top::Usage;
 use proto::meridian::timeline::v1::{GetUsageRequest, timeline_service_client::TimelineServiceClient};
+use reports::usage::Usage;
 use tonic::Status;
 
 use super::{channel::UserChannel, view::View};

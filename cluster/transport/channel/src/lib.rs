@@ -10,7 +10,10 @@ mod connection;
 
 mod pool;
 
+mod transport;
+
 pub use self::{
     pool::Pool,
     retry::{is_transient, with_retries, with_retries_for},
+    transport::Transport,
 };

@@ -18,8 +18,8 @@ use tokio_rustls::TlsConnector;
 pub use tokio_rustls::client::TlsStream;
 
 use crate::{
-    material::{PemTexts, provider},
-    reload::{Expiry, RefreshOutcome, Reloadable, Reloading, Source},
+    material::{Expiry, PemTexts, provider},
+    reload::{RefreshOutcome, Reloadable, Reloading, Source},
 };
 
 /// A TLS client. Clones share state.

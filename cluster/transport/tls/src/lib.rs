@@ -21,7 +21,8 @@ pub use crate::{
     client::{Client, Clients, TlsStream},
     handshakes::{Caller, Handshakes, OnRefused, Spawner, Task, TlsConnection},
     log_limiter::LogLimiter,
+    material::Expiry,
     refusal::{Reason, reason},
-    reload::{Expiry, RefreshOutcome, Reloadable},
+    reload::{RefreshOutcome, Reloadable},
     server::Server,
 };

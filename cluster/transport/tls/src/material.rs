@@ -1,11 +1,6 @@
 //! Loads PEM text for rustls. Every problem is reported with its configuration key.
 
-use std::{
-    collections::BTreeMap,
-    fs::File,
-    io::{self, Read},
-    sync::Arc,
-};
+use std::{collections::BTreeMap, fs::File, io, io::Read, sync::Arc};
 
 use config::{Pem, PemSource, Problem, TlsIdentity};
 use rustls::{
@@ -15,7 +10,7 @@ use rustls::{
     sign::CertifiedKey,
 };
 
-use crate::{certificate::not_after, reload::Expiry};
+use crate::certificate::not_after;
 
 /// The PEM texts that were read, by configuration key.
 #[derive(Debug, Default, Eq, PartialEq)]
@@ -112,3 +107,11 @@ fn read(source: &PemSource) -> Result<Vec<u8>, String> {
 
 /// Maximum size of a PEM file, in bytes.
 const MAX_FILE_BYTES: u64 = 1 << 20;
+/// When a certificate expires.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct Expiry {
+    /// The certificate's configuration key.
+    pub path: String,
+    /// In seconds since the Unix epoch.
+    pub not_after: i64,
+}

@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use config::{Pem, Problem};
 
-use crate::material::PemTexts;
+use crate::material::{Expiry, PemTexts};
 
 /// Settings from which a value is built, using PEM texts.
 pub(crate) trait Source {
@@ -31,15 +31,6 @@ struct Snapshot<M> {
     texts: PemTexts,
     value: Arc<M>,
     expiries: Vec<Expiry>,
-}
-
-/// When a certificate expires.
-#[derive(Clone, Debug, Eq, PartialEq)]
-pub struct Expiry {
-    /// The certificate's configuration key.
-    pub path: String,
-    /// In seconds since the Unix epoch.
-    pub not_after: i64,
 }
 
 /// The result of checking the files.

@@ -6,8 +6,8 @@ use config::{Pem, Problem, TlsServer};
 use rustls::{ServerConfig, server::WebPkiClientVerifier, sign::SingleCertAndKey};
 
 use crate::{
-    material::{PemTexts, provider},
-    reload::{Expiry, RefreshOutcome, Reloadable, Reloading, Source},
+    material::{Expiry, PemTexts, provider},
+    reload::{RefreshOutcome, Reloadable, Reloading, Source},
 };
 
 /// A TLS server. Clones share state.

@@ -2,17 +2,19 @@
 
 use std::time::Duration;
 
-use proto::meridian::quorum::v1::{self as wire, packet::Body};
+use proto::meridian::quorum::{v1 as wire, v1::packet::Body};
 use protobuf::Message as _;
 use replicator_types::ids::NamespaceId;
 
-use super::{Member, Output, PRIME, PROPOSAL_TIMEOUT};
+use super::{Member, PRIME, PROPOSAL_TIMEOUT};
 use crate::{
     Kind,
     command::{Action, Command, Failover},
-    decisions::{MemberId, Rules, not_sync_replica},
+    decisions::not_sync_replica,
     entry,
     evaluation::{Evaluator, Finding},
+    member::outbox::Output,
+    peer::{MemberId, Rules},
     pending_failover::{Cause, Next, PendingFailover},
     policy::Mode,
     protection::Unprotected,
@@ -372,8 +374,8 @@ mod tests {
 
     use super::*;
     use crate::{
-        decisions::{Peer, Versions},
         member::Identity,
+        peer::{Peer, Versions},
         policy::Policy,
         reports::{ClusterFault, NamespaceStatus, Report},
         timing::MonotonicTime,

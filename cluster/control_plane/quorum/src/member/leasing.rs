@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use proto::meridian::quorum::v1::{self as wire, packet::Body};
+use proto::meridian::quorum::{v1 as wire, v1::packet::Body};
 use replicator_types::{
     defects::{Defect, planted},
     ids::NamespaceId,
@@ -12,7 +12,8 @@ use replicator_types::{
 use super::{Member, Proposal};
 use crate::{
     command::{Action, Command, Failover},
-    decisions::{MemberId, Ownership},
+    decisions::Ownership,
+    peer::MemberId,
     timing::{LEASE, RECLAIM_TIMEOUT, RETRY_INTERVAL},
 };
 
@@ -229,8 +230,9 @@ mod tests {
 
     use super::*;
     use crate::{
-        decisions::{Governed, Peer, Versions},
+        decisions::Governed,
         member::Identity,
+        peer::{Peer, Versions},
         policy::{Mode, Policy},
         timing::MonotonicTime,
     };

@@ -2,8 +2,36 @@
 
 use std::{collections::VecDeque, sync::Arc};
 
-use super::Output;
-use crate::decisions::Decisions;
+use bytes::Bytes;
+use proto::meridian::quorum::v1 as wire;
+use replicator_types::{ids::NamespaceId, version::ClusterName};
+
+use crate::{decisions::Decisions, in_sync::Enforced, peer::Peer};
+
+/// An action for the driver to perform.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Output {
+    /// Replace the stored state with this, then call [`Member::handle_written`].
+    Write(Bytes),
+    /// Send this packet to a member. It may be lost.
+    Send(Peer, Box<wire::Packet>),
+    /// These decisions are committed and durable.
+    Decided(Arc<Decisions>),
+    /// The result of the proposal with this ticket.
+    ProposalResult(u64, Result<(), String>),
+    /// Make the shards wait until these clusters have a write of the namespace before it is acknowledged, then call
+    /// [`Member::handle_sync_replica_set`].
+    SetSyncReplica(NamespaceId, Enforced),
+    /// The quorum asks this cluster for a graceful handover of a namespace.
+    HandOver {
+        /// The namespace.
+        namespace: NamespaceId,
+        /// The target cluster.
+        to: ClusterName,
+        /// The reason.
+        reason: String,
+    },
+}
 
 /// Outputs. Those that depend on the state wait until it is durable.
 #[derive(Debug, Default)]

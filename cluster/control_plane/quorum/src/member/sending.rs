@@ -1,10 +1,10 @@
 //! Sends packets to other members, around a broken link if necessary ([`crate::links`]).
 
-use proto::meridian::quorum::v1::{self as wire, packet::Body};
+use proto::meridian::quorum::{v1 as wire, v1::packet::Body};
 use replicator_types::defects::{Defect, planted};
 
-use super::{Member, Output};
-use crate::decisions::MemberId;
+use super::Member;
+use crate::{member::outbox::Output, peer::MemberId};
 
 impl Member {
     /// Sends a message that depends on the state, once that state is durable.

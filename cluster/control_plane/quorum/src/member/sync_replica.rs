@@ -8,26 +8,15 @@ use replicator_types::{
     version::ClusterName,
 };
 
-use super::{Member, Output};
+use super::Member;
 use crate::{
     command::{Action, Command},
     decisions::{Governed, Ownership},
     in_sync::{Enforced, Replicas, Step},
+    member::outbox::Output,
     policy::Durability,
     reports::NamespaceStatus,
 };
-
-/// What is known about this cluster's shards, for one namespace.
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) struct SyncReplicaState {
-    /// The shards are being switched to other replicas.
-    is_changing: bool,
-    /// How often this cluster has checked the shards since then.
-    checks: u8,
-    /// An entry of this process has taken effect since it last proposed a replica. At the start, a proposal of the
-    /// previous process may be in flight.
-    is_fenced: bool,
-}
 
 impl Member {
     /// Reports that this cluster's shards wait for the replicas that [`Output::SetSyncReplica`] named.

@@ -3,6 +3,8 @@
 mod rerouting;
 mod stored;
 
+#[cfg(test)]
+mod tests;
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
     sync::Arc,
@@ -10,7 +12,7 @@ use std::{
 };
 
 use replicator_types::{
-    ids::{EventId, NamespaceId, RunKey},
+    ids::NamespaceId,
     io::Dispatch,
     routing::{DispatchDirective, Routing, Routings},
     time::Timestamp,
@@ -19,6 +21,7 @@ use replicator_types::{
 use crate::{
     backlog::Rank,
     demand::{HostId, RemoteDemand},
+    ids::{PollerId, QueryId, Serial, TaskName},
     key::{MAX_NAME_BYTES, QueueKey, QueueKind},
     pollers::Poller,
     queue::{Description, Queue, Step},
@@ -72,27 +75,6 @@ pub struct TaskQueues {
     sequence: u64,
     /// The gap between two ids. The ids in it belong to the other stripes.
     skipped: u64,
-}
-
-/// Identifies a waiting poll.
-#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
-pub struct PollerId(u64);
-
-/// Identifies one offer of a task, uniquely within its host. Results for an older offer of the same task are ignored.
-#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
-pub struct Serial(pub u64);
-
-/// Identifies a query while it is pending.
-#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
-pub struct QueryId(pub u64);
-
-/// Names a task.
-#[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
-pub struct TaskName {
-    /// The run that the task belongs to.
-    pub run: RunKey,
-    /// The event that scheduled the task.
-    pub scheduled: EventId,
 }
 
 /// An action for the caller to perform.
@@ -742,6 +724,3 @@ pub const MAX_POLLS: usize = 1200;
 
 /// How long an idle queue stays loaded.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(300);
-
-#[cfg(test)]
-mod tests;

@@ -8,8 +8,8 @@ use replicator_types::{
     time::Timestamp,
 };
 
-use super::{Place, TaskName, TaskQueues};
-use crate::{backlog::Rank, key::QueueKey};
+use super::{Place, TaskQueues};
+use crate::{backlog::Rank, ids::TaskName, key::QueueKey};
 
 /// The worker version that gets a task of a normal queue, and the task's rank there.
 pub(super) fn version_and_rank(

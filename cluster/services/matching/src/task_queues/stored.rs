@@ -9,8 +9,8 @@ use replicator_types::{
     time::Timestamp,
 };
 
-use super::{Place, Task, TaskName, TaskQueues};
-use crate::{key::QueueKey, queue::Description};
+use super::{Place, Task, TaskQueues};
+use crate::{ids::TaskName, key::QueueKey, queue::Description};
 
 impl TaskQueues {
     /// Records how many tasks wait in the store behind a task that was offered.

@@ -1,6 +1,9 @@
 //! The guarantees of task queues.
 
-use replicator_types::{ids::RunId, io::DispatchQueue};
+use replicator_types::{
+    ids::{EventId, RunId, RunKey},
+    io::DispatchQueue,
+};
 use uuid::Uuid;
 
 use super::*;

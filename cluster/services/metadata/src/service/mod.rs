@@ -6,7 +6,9 @@ mod endpoints;
 mod namespaces;
 mod operator;
 
-pub use admin::{Admin, ServerInfo};
-pub use attributes::all_search_attributes;
-pub use namespaces::{ConfirmSettings, FailoverHandler, NamespaceCalls, NamespaceFeatures};
-pub use operator::{IsGoverned, Operator, listed_cluster};
+pub use crate::service::{
+    admin::{Admin, ServerInfo},
+    attributes::all_search_attributes,
+    namespaces::{ConfirmSettings, FailoverHandler, NamespaceCalls, NamespaceFeatures},
+    operator::{IsGoverned, Operator, listed_cluster},
+};

@@ -4,6 +4,23 @@
 //! before the batch that commits it. This store does not support visibility queries: those need a separate visibility
 //! store.
 
+mod options;
+mod session;
+mod tables;
+
+mod keys;
+mod nodes;
+mod records;
+pub mod schema;
+
+mod gaps;
+mod plan;
+mod read;
+mod shared;
+mod staging;
+mod sweep;
+mod writer;
+
 use std::{
     collections::BTreeMap,
     future::ready,
@@ -20,38 +37,24 @@ use replicator_types::{
 use tokio::sync::{mpsc, oneshot};
 use uuid::Uuid;
 
-mod options;
-mod session;
-
-mod keys;
-mod nodes;
-mod records;
-pub mod schema;
-
-mod gaps;
-mod plan;
-mod read;
-mod shared;
-mod staging;
-mod sweep;
-mod writer;
-
 pub use self::options::{Consistency, Options, SerialConsistency};
 use self::{
     keys::{SINGLETON, STATE},
-    nodes::Nodes,
-    records::{Changes, Records},
+    records::Changes,
     shared::{ACKS, CLUSTER, CLUSTERS, DOCUMENT, ENTRY, MEMBERS, MESSAGE, RecordMap},
     writer::Writer,
 };
 use crate::{
     ClusterRecord, Failed, HistoryError, HistoryPage, Identity, MemberRecord, NamespaceRecord, NamespaceTable,
     NamespaceWrite, NamespacesWritten, ScannedRun, Spawner, Store, StoreFuture, Unavailable,
+    cassandra::tables::Tables,
     copy::{CopyableStore, Counters, Inventory},
-    group::{self, Job, Queue},
-    page::{self, MAX_HISTORY_PAGE_BYTES, PageRequest},
+    group,
+    group::{Job, Queue},
+    page,
+    page::{MAX_HISTORY_PAGE_BYTES, PageRequest},
     reads,
-    server::{self, writer::Never},
+    server::writer::Never,
     table::counter::Counter,
     visibility::{Count, Page, VisibilityError, filter::Query},
 };
@@ -73,42 +76,6 @@ pub async fn open(options: &Options, spawner: &Spawner) -> Result<CassandraStore
         spawner: spawner.clone(),
         writers: Mutex::new(Some(BTreeMap::new())),
     })
-}
-
-/// The tables of a keyspace.
-struct Tables {
-    records: Records,
-    nodes: Nodes,
-    /// A fingerprint that differs in a copy of the keyspace.
-    fingerprint: i64,
-    /// One lock per shared partition, which serializes this process's writes to it.
-    partition_locks: Mutex<BTreeMap<String, Arc<tokio::sync::Mutex<()>>>>,
-}
-
-impl Tables {
-    async fn open(options: &Options) -> Result<Self, Failed> {
-        let failed = |cause: Unavailable| Failed(format!("{options} cannot be opened: {cause}"));
-        let session = Arc::new(session::connect_to_one_datacenter(options).await?);
-        let (found, fingerprint) = schema::read_state(&session, options).await?;
-        server::schema::check_version(options, found, schema::latest())?;
-        session.use_keyspace(&options.keyspace, true).await.map_err(session::unavailable).map_err(failed)?;
-        let records = Records::prepare(session.clone(), options.serial_consistency).await.map_err(failed)?;
-        Ok(Self {
-            records,
-            nodes: Nodes::prepare(session).await.map_err(failed)?,
-            fingerprint,
-            partition_locks: Mutex::default(),
-        })
-    }
-
-    fn partition_lock(&self, partition: &str) -> Arc<tokio::sync::Mutex<()>> {
-        self.partition_locks
-            .lock()
-            .unwrap_or_else(PoisonError::into_inner)
-            .entry(partition.to_owned())
-            .or_default()
-            .clone()
-    }
 }
 
 type Jobs = mpsc::Sender<Job<Never>>;

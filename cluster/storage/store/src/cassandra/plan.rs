@@ -12,13 +12,15 @@ use replicator_types::{
 };
 
 use super::{
-    Tables,
-    keys::{self, BRANCH, ITEM, Key, Kind, RUN, SINGLETON, STAGED, STATE},
+    keys,
+    keys::{BRANCH, ITEM, Key, Kind, RUN, SINGLETON, STAGED, STATE},
     records::{Changes, Record},
     session::run_concurrently,
 };
 use crate::{
-    Unavailable, plan,
+    Unavailable,
+    cassandra::tables::Tables,
+    plan,
     tree::{BranchNodes, Tree},
 };
 

@@ -10,14 +10,16 @@ use replicator_types::{
 };
 
 use super::{
-    Tables,
-    keys::{self, ITEM, Key, RUN, STAGED},
+    keys,
+    keys::{ITEM, Key, RUN, STAGED},
     session::run_concurrently,
     staging,
 };
 use crate::{
     ScannedRun, Unavailable,
-    page::{self, MAX_HISTORY_PAGE_BYTES, PageRequest},
+    cassandra::tables::Tables,
+    page,
+    page::{MAX_HISTORY_PAGE_BYTES, PageRequest},
     stored_task,
 };
 

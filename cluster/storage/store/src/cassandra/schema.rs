@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use scylla::client::session::Session;
 use uuid::Uuid;
 
-use super::{Options, Tables, session};
+use super::{Options, session};
 pub use crate::server::schema::SchemaState;
-use crate::{Failed, Unavailable, release::Release, server};
+use crate::{Failed, Unavailable, cassandra::tables::Tables, release::Release, server};
 
 /// The schema version of the tables below. Later versions are [steps](crate::release::Step). Version 1 has the same
 /// tables; version 2 keeps release 0.2 from opening a keyspace with tasks that it cannot read.

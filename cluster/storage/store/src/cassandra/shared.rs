@@ -8,12 +8,13 @@ use replicator_types::ids::NamespaceId;
 use uuid::Uuid;
 
 use super::{
-    Tables,
-    keys::{self, Key, Kind, SINGLETON},
+    keys,
+    keys::{Key, Kind, SINGLETON},
     records::{Changes, Head, Record},
 };
 use crate::{
     Identity, NamespaceRecord, NamespaceTable, NamespaceWrite, NamespacesWritten, Unavailable,
+    cassandra::tables::Tables,
     group::{WriteError, WriteErrorKind},
     table::counter::Counter,
 };

@@ -10,11 +10,8 @@ use std::{
 use scylla::response::PagingState;
 use tokio::time::sleep;
 
-use super::{
-    Tables,
-    keys::{self, BRANCH},
-};
-use crate::Unavailable;
+use super::{keys, keys::BRANCH};
+use crate::{Unavailable, cassandra::tables::Tables};
 
 impl Tables {
     /// Check every tree, one at a time. Returns the number of orphaned trees removed.

@@ -12,16 +12,19 @@ use replicator_types::{
 };
 
 use super::{
-    Tables,
-    gaps::{self, FirstKeys},
-    keys::{self, Kind, RUN, SINGLETON, STATE},
-    plan::{self, Cache, Cut, Plan},
+    gaps,
+    gaps::FirstKeys,
+    keys,
+    keys::{Kind, RUN, SINGLETON, STATE},
+    plan,
+    plan::{Cache, Cut, Plan},
     records::{Changes, Head},
     session::run_concurrently,
     staging,
 };
 use crate::{
     Unavailable,
+    cassandra::tables::Tables,
     group::{AcquiredShard, Member, Outcome, Queue, Turn, WriteError, WriteErrorKind},
     server::writer::Never,
 };

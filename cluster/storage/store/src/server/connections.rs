@@ -2,14 +2,10 @@
 
 use std::{fmt, sync::Arc};
 
-use futures_util::future::BoxFuture;
 use sqlx::{Connection as _, Database, Transaction, pool::PoolConnection};
 use tokio::sync::Mutex;
 
 use super::Options;
-
-/// Returns the current password, or why there is none.
-pub type PasswordSource = Arc<dyn Fn() -> BoxFuture<'static, Result<String, String>> + Send + Sync>;
 
 /// The connection options of a driver.
 pub trait Login: Clone {

@@ -5,16 +5,6 @@
 //! by all shards (`shared`). Their statements are the same for every database, except for what [`Database`] translates:
 //! `$1` placeholders, the types `BIGINT` and `BYTEA`, and row-value comparisons.
 
-use std::{collections::BTreeMap, fmt, future::Future};
-
-use bytes::Bytes;
-use replicator_types::{
-    history::Branch,
-    ids::{EventId, NamespaceId, RunId, ShardId, StoreIncarnation, WorkflowId, WorkflowKey},
-    io::{CommitOutcome, Load, Loaded, Transaction},
-};
-use uuid::Uuid;
-
 mod address;
 pub(crate) mod authorities;
 pub(crate) mod connections;
@@ -26,13 +16,23 @@ pub(crate) mod shared;
 pub(crate) mod snapshot;
 pub(crate) mod writer;
 
+use std::{collections::BTreeMap, fmt, future::Future};
+
+use bytes::Bytes;
+use replicator_types::{
+    history::Branch,
+    ids::{EventId, NamespaceId, RunId, ShardId, StoreIncarnation, WorkflowId, WorkflowKey},
+    io::{CommitOutcome, Load, Loaded, Transaction},
+};
+use uuid::Uuid;
+
 use self::writer::Writers;
 pub(crate) use self::{address::CONNECT_TIMEOUT, options::Options};
 pub use self::{
     address::{Address, Tls},
-    connections::PasswordSource,
     primary::Fence,
 };
+pub use crate::server::options::PasswordSource;
 use crate::{
     ClusterRecord, HistoryError, HistoryPage, Identity, MemberRecord, NamespaceRecord, NamespaceTable, NamespaceWrite,
     NamespacesWritten, ScannedRun, Store, StoreFuture, Unavailable,

@@ -1,8 +1,14 @@
 //! Options for using a database, for every kind of server.
 
-use std::{fmt, thread::available_parallelism, time::Duration};
+use std::{fmt, sync::Arc, thread::available_parallelism, time::Duration};
 
-use super::{Fence, PasswordSource};
+use futures_util::future::BoxFuture;
+use sqlx::Connection as _;
+
+use super::Fence;
+
+/// Returns the current password, or why there is none.
+pub type PasswordSource = Arc<dyn Fn() -> BoxFuture<'static, Result<String, String>> + Send + Sync>;
 
 /// Options for a database on a server. `C` is the driver's connection options.
 #[derive(Clone)]

@@ -5,10 +5,11 @@ use std::path::Path;
 use sqlx::{ConnectOptions as _, Connection as _, sqlite::SqliteConnectOptions};
 use uuid::Uuid;
 
-use super::{BUSY_TIMEOUT, SqliteStore, put_counter, read, schema, statement::Script};
+use super::{SqliteStore, read, schema, statement::Script};
 use crate::{
-    Failed, Identity, StoreFuture, Unavailable,
-    copy::{self, CopyableStore, Counters, Inventory},
+    Failed, Identity, StoreFuture, Unavailable, copy,
+    copy::{CopyableStore, Counters, Inventory},
+    sqlite::{counters::put_counter, tuning::BUSY_TIMEOUT},
     table::{Values, column, id_bytes},
 };
 

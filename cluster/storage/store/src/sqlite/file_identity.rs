@@ -9,8 +9,13 @@ use std::{os::unix::fs::MetadataExt as _, path::Path};
 use replicator_types::ids::StoreIncarnation;
 use sqlx::SqliteConnection;
 
-use super::{counter, put_counter, runner::Runner, statement::Script};
-use crate::{Failed, group::WriteError, table::counter::Counter};
+use super::{runner::Runner, statement::Script};
+use crate::{
+    Failed,
+    group::WriteError,
+    sqlite::counters::{counter, put_counter},
+    table::counter::Counter,
+};
 
 /// What identifies a file in its file system.
 pub(crate) struct FileIdentity {

@@ -3,6 +3,23 @@
 //! One connection writes, and all queued jobs share its next write and fsync (`writer`, `script`, `statement`,
 //! `runner`). Reads use separate connections (`read`). The tables are laid out so that a write touches few pages.
 
+mod backlog;
+mod compression;
+mod counters;
+mod file_identity;
+mod loads;
+mod read;
+mod runner;
+mod scan;
+pub(crate) mod schema;
+mod script;
+mod statement;
+mod tuning;
+pub(crate) mod value;
+
+mod backup;
+mod writer;
+
 use std::{
     collections::BTreeMap,
     fmt,
@@ -14,7 +31,6 @@ use std::{
         Arc,
         atomic::{AtomicU64, Ordering},
     },
-    time::Duration,
 };
 
 use bytes::Bytes;
@@ -30,21 +46,8 @@ use sqlx::{
 use tokio::sync::{Mutex, Semaphore, mpsc, oneshot};
 use uuid::Uuid;
 
-mod backlog;
-mod compression;
-mod file_identity;
-mod read;
-mod runner;
-mod scan;
-pub(crate) mod schema;
-mod script;
-mod statement;
-pub(crate) mod value;
-
-mod backup;
-mod writer;
-
 pub use self::backup::back_up;
+pub use self::tuning::Tuning;
 use self::{
     file_identity::FileIdentity,
     read::{READERS, Readers},
@@ -54,13 +57,19 @@ use self::{
 };
 use crate::{
     ClusterRecord, Failed, HistoryError, HistoryPage, Identity, MemberRecord, NamespaceRecord, NamespaceTable,
-    NamespaceWrite, NamespacesWritten, ScannedRun, Spawner, Store, StoreFuture, Unavailable,
-    group::{self, Job, Queue, WriteError, WriteErrorKind},
+    NamespaceWrite, NamespacesWritten, ScannedRun, Spawner, Store, StoreFuture, Unavailable, group,
+    group::{Job, Queue, WriteError, WriteErrorKind},
     page::{MAX_HISTORY_PAGE_BYTES, PageRequest},
     plan::{Numbers, View},
-    reads::{self, closed},
+    reads,
+    reads::closed,
     select::{Dialect, Indexes},
-    table::{self, Values, column, counter::Counter, document::Document, message},
+    sqlite::{
+        counters::{counter, put_counter},
+        tuning::BUSY_TIMEOUT,
+    },
+    table,
+    table::{Values, column, counter::Counter, document::Document, message},
     visibility::{Count, Page, VisibilityError, filter::Query},
 };
 
@@ -71,25 +80,6 @@ pub enum Location {
     File(PathBuf),
     /// In memory, until the store is dropped.
     Memory,
-}
-
-/// Tuning parameters of a database. The defaults performed best in `examples/commits.rs`.
-#[derive(Clone, Debug, Eq, PartialEq)]
-pub struct Tuning {
-    /// Page size in bytes; applies only when the file is created. A commit writes whole pages, so small pages make
-    /// small writes, while large pages hold more rows that are written together.
-    pub page_bytes: u32,
-    /// WAL size, in pages, that triggers a checkpoint. A page that many transactions write is written to the database
-    /// file once per checkpoint, so a long WAL saves most of those writes, but has to be reread after a crash.
-    pub checkpoint_pages: u32,
-    /// Maximum number of pages in the database. A write that would need more fails as unavailable.
-    pub max_pages: Option<u32>,
-}
-
-impl Default for Tuning {
-    fn default() -> Self {
-        Self { page_bytes: PAGE_BYTES, checkpoint_pages: CHECKPOINT_PAGES, max_pages: None }
-    }
 }
 
 /// Open a database, set up or upgrade its schema, and start its writer on `spawner`.
@@ -174,21 +164,8 @@ pub(crate) const DIALECT: Dialect = Dialect {
              || '-' || substr(hex(v.run), 17, 4) || '-' || substr(hex(v.run), 21))",
 };
 
-/// How long to wait for another application's lock. The waiting calls then fail as unavailable, and the next write
-/// tries again.
-const BUSY_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// See [`Tuning::checkpoint_pages`]: 16 MiB, which take a tenth of a second to reread after a crash. Measured: 4 MiB
-/// writes a tenth more, and 64 MiB no less.
-const CHECKPOINT_PAGES: u32 = 8192;
-
 /// The number of in-memory databases that were opened, which gives each its name.
 static IN_MEMORY: AtomicU64 = AtomicU64::new(0);
-
-/// See [`Tuning::page_bytes`]. Measured KB written per workflow of seven transactions, at 1, 10 and 50 concurrent
-/// workflows: 89, 38, 24 with pages of 1024 bytes; 121, 50, 27 with 2048; 195, 73, 34 with 4096; 345, 119, 48 with
-/// 8192. The work is about the same from 2048 up; below that, ordinary rows do not fit into a page.
-const PAGE_BYTES: u32 = 2048;
 
 /// More symbolic links in a row than the system follows.
 const MAX_LINKS: usize = 256;
@@ -652,16 +629,6 @@ impl Store for SqliteStore {
             }
         })
     }
-}
-
-async fn counter(connection: &mut SqliteConnection, counter: Counter, fresh: i64) -> Result<i64, WriteError> {
-    let read = sqlx::query("SELECT value FROM counter WHERE counter = ?").bind(counter.number());
-    let row = read.fetch_optional(connection).await.map_err(|error| unwritten(&error))?;
-    row.map_or(Ok(fresh), |row| column(&row, 0).map_err(|error| unwritten(&error)))
-}
-
-fn put_counter(script: &mut Script, counter: Counter, value: i64) {
-    script.put([table::counter::Row { counter: counter.number(), value }].into_iter());
 }
 
 /// Append messages after `last`. Returns the new last id.

@@ -7,7 +7,7 @@ use futures_util::TryStreamExt as _;
 use replicator_types::{
     history::Branch,
     ids::{BranchId, NamespaceId, RecordVersion, RunId, RunKey, ShardId, TaskId, WorkflowId, WorkflowKey},
-    io::{BacklogTask, ItemKey, ItemKind, Loaded, StoredRun},
+    io::{ItemKey, ItemKind, Loaded, StoredRun},
     task::{Category, HistoryTask, TaskKey},
     time::Timestamp,
 };
@@ -20,14 +20,13 @@ use tokio::{
     time::timeout,
 };
 
-use super::{backlog::backlog, compression::unpack, value::arguments};
+use super::{compression::unpack, value::arguments};
 use crate::{
-    HistoryError, HistoryPage, Unavailable,
-    page::{self, PageRequest},
-    reads::Reads,
-    select::{Dialect, Statement},
-    stored_task,
-    table::{self, Malformed, Values, bytes, column, item, node::StoredNode},
+    HistoryError, HistoryPage, Unavailable, page,
+    page::PageRequest,
+    select::Statement,
+    stored_task, table,
+    table::{Malformed, Values, bytes, column, item, node::StoredNode},
 };
 
 /// Connections for reads. A connection that is dropped in the middle of a read is closed, so that it does not keep an
@@ -155,68 +154,12 @@ macro_rules! any {
 /// The statements must see one snapshot. For a file, a transaction ensures that. An in-memory database has one reader
 /// at a time, and an interrupted transaction would stay open for all later ones.
 const RUN_IN_FILE: &str = concat!("BEGIN;", run!(), ";COMMIT");
+
 const RUN_IN_MEMORY: &str = run!();
+
 const CURRENT_IN_FILE: &str = concat!("BEGIN;", run!(), any!(), ";COMMIT");
+
 const CURRENT_IN_MEMORY: &str = concat!(run!(), any!());
-
-impl Reads for Readers {
-    type Row = SqliteRow;
-
-    const DIALECT: &'static Dialect = &super::DIALECT;
-
-    fn current(&self, workflow: &WorkflowKey) -> impl Future<Output = Result<Loaded, Unavailable>> + Send {
-        current(self, workflow)
-    }
-
-    fn run(&self, key: &RunKey) -> impl Future<Output = Result<Option<StoredRun>, Unavailable>> + Send {
-        run(self, key)
-    }
-
-    fn runs(
-        &self,
-        namespace: NamespaceId,
-        after: Option<(WorkflowId, RunId)>,
-        limit: usize,
-    ) -> impl Future<Output = Result<Vec<RunKey>, Unavailable>> + Send {
-        runs(self, namespace, after, limit)
-    }
-
-    fn tasks(
-        &self,
-        shard: ShardId,
-        category: Category,
-        after: Option<TaskKey>,
-        limit: usize,
-    ) -> impl Future<Output = Result<Vec<HistoryTask>, Unavailable>> + Send {
-        tasks(self, shard, category, after, limit)
-    }
-
-    fn backlog(
-        &self,
-        shard: ShardId,
-        after: TaskId,
-        limit: usize,
-    ) -> impl Future<Output = Result<Vec<BacklogTask>, Unavailable>> + Send {
-        backlog(self, shard, after, limit)
-    }
-
-    fn history(
-        &self,
-        workflow: &WorkflowKey,
-        branch: &Branch,
-        request: PageRequest,
-    ) -> impl Future<Output = Result<HistoryPage, HistoryError>> + Send {
-        history(self, workflow, branch, request)
-    }
-
-    fn filtered<T: Send>(
-        &self,
-        statement: Statement,
-        read: impl Fn(&SqliteRow) -> Result<T, Malformed> + Send,
-    ) -> impl Future<Output = Result<Vec<T>, Unavailable>> + Send {
-        filtered(self, statement, read)
-    }
-}
 
 /// Read the current run of a workflow, or report that it has no runs at all.
 pub(crate) async fn current(readers: &Readers, workflow: &WorkflowKey) -> Result<Loaded, Unavailable> {

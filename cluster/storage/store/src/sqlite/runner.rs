@@ -10,12 +10,10 @@ use rusqlite::{
     types::{ToSqlOutput, ValueRef},
 };
 
-use super::{
-    BUSY_TIMEOUT, Tuning,
-    statement::{Script, Text},
-};
+use super::statement::{Script, Text};
 use crate::{
     group::{WriteError, WriteErrorKind},
+    sqlite::tuning::{BUSY_TIMEOUT, Tuning},
     table::Value,
 };
 

@@ -4,22 +4,25 @@
 //! one index, and values of a name that was previously registered with another type do not match. A `Text` has one key
 //! per word, plus a key without a word that shows that the attribute is set.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, sync::Arc};
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 use prost::Message as _;
 use proto::temporal::api::common::v1::SearchAttributes;
 use replicator_types::{
     io::VisibilityRecord,
-    search::{
-        Names, Type,
-        check::MAX_VALUE_SIZE,
-        value::{self, Value},
-    },
+    search::{Names, Type, check::MAX_VALUE_SIZE, value, value::Value},
 };
 use unicode_normalization::{UnicodeNormalization as _, char::is_combining_mark};
 
-use super::filter::attribute::Field;
+/// A search attribute that is set on some runs.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct Field {
+    /// Its name.
+    pub name: Arc<str>,
+    /// Its type.
+    pub kind: Type,
+}
 
 /// Names and keys of the search attributes of a record.
 pub(crate) fn entries(search_attributes: &Bytes) -> Vec<(String, Bytes)> {

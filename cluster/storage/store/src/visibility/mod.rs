@@ -1,19 +1,18 @@
 //! Lists and counts of runs.
 
-use std::fmt;
-
-use bytes::Bytes;
-use replicator_types::io::VisibilityRecord;
-
-use crate::contract::Unavailable;
-
 pub mod filter;
 pub(crate) mod index;
 pub(crate) mod listing;
 mod public;
 pub mod token;
 
+use std::fmt;
+
+use bytes::Bytes;
+use replicator_types::io::VisibilityRecord;
+
 pub use self::{index::fields, public::info};
+use crate::errors::Unavailable;
 
 /// The maximum and default page size.
 pub const MAX_PAGE_SIZE: usize = 1000;

@@ -1,37 +1,23 @@
-//! `meridian drill`: disaster recovery drills and the evidence that they record.
-//!
-//! The command (`run`) or a server (`schedules`) runs a drill (`execution`), and any cluster stores the evidence that it
-//! reports (`progress`). A drill fails namespaces over and back (`trial`, `failovers`, `evacuations`). Meanwhile it signals a
-//! probe workflow in each namespace, and counts the signals afterwards (`probe`).
+//! `meridian drill`: runs and schedules disaster recovery drills, and shows their evidence. The steps are in [`drills`].
 
-pub mod execution;
+mod connecting;
 pub mod schedules;
 
-mod evacuations;
-mod evidence;
-mod failovers;
-mod probe;
-mod progress;
 mod run;
-mod sites;
-mod trial;
-mod window;
-
 use std::{fmt, fs, path::PathBuf, time::Duration};
 
+use drills::evidence::{Evidence, State};
 use proto::meridian::drill::v1::{
     AbortDrillRequest, Drill as Kept, GetDrillRequest, ListDrillsRequest, State as KeptState,
     drill_service_client::DrillServiceClient,
 };
 use replicator_types::time::Timestamp;
+use reports::{table::Table, text::Text, time};
 use serde::Serialize;
+use system::Failed;
 
-use self::{
-    evidence::{Evidence, State},
-    run::Run,
-};
-pub use self::{sites::Sites, window::Window};
-use super::{CommandResult, Failed, Output, connection::Address, output::write_note, table::Table, text::Text, time};
+use self::run::Run;
+use super::{CommandResult, Output, connection::Address, output::write_note};
 
 /// Commands for disaster recovery drills.
 #[derive(Debug, clap::Subcommand)]
@@ -120,10 +106,15 @@ impl DrillSelector {
                 return Ok(());
             }
             let last_report = kept.told.as_ref().map(Timestamp::from).unwrap_or_default();
-            if system::wall_clock().since(last_report) > progress::LIVENESS_TIMEOUT {
+            if system::wall_clock().since(last_report) > drills::progress::LIVENESS_TIMEOUT {
                 write_note("meridian: the process that ran the drill is gone; this command cleans up instead");
                 let why = "whoever carried it out was gone, and an operator aborted it";
-                let ended = execution::clean_up(&Sites::connect(&self.address).await?, evidence, why).await;
+                let ended = drills::execution::clean_up(
+                    &crate::drill::connecting::connect(&self.address).await?,
+                    evidence,
+                    why,
+                )
+                .await;
                 return match ended.state {
                     State::Aborted => Ok(()),
                     _ => Err(Failed(ended.finding.unwrap_or_default().to_string())),
@@ -169,11 +160,6 @@ impl Show {
             }
         }
     }
-}
-
-/// Render a drill's evidence as a self-contained HTML page.
-pub fn evidence_page(evidence: &[u8]) -> Result<String, serde_json::Error> {
-    serde_json::from_slice::<Evidence>(evidence).map(|evidence| evidence.page())
 }
 
 #[derive(Debug, Serialize)]

@@ -2,25 +2,19 @@
 
 use std::{env, time::Duration};
 
-use proto::meridian::drill::v1::DrillPlan;
-use replicator_types::time::proto_duration;
-use system::{Signals, wall_clock};
-use tokio::time::{Instant, sleep};
-
-use super::{
+use drills::{
     evidence::{Evidence, State},
     execution::{INTERRUPTED, new_id},
     progress::ActiveDrill,
-    sites::Sites,
     window::Window,
 };
-use crate::{
-    CommandResult, Failed, Output,
-    connection::Address,
-    evacuation::Selection,
-    output::write_note,
-    time::{self, format_duration},
-};
+use proto::meridian::drill::v1::DrillPlan;
+use replicator_types::time::proto_duration;
+use reports::{time, time::format_duration};
+use system::{Failed, Signals, wall_clock};
+use tokio::time::{Instant, sleep};
+
+use crate::{CommandResult, Output, connection::Address, evacuation::Selection, output::write_note};
 
 /// Scope and schedule of a drill.
 #[derive(Debug, clap::Args)]
@@ -144,9 +138,10 @@ impl Run {
     }
 
     async fn once(&self, signals: &mut Signals) -> Result<Evidence, Failed> {
-        let (mut sites, plan) = (Sites::connect(&self.address).await?, self.plan());
+        let (mut sites, plan) = (crate::drill::connecting::connect(&self.address).await?, self.plan());
         if let Some(via) = &self.via {
-            sites = sites.via(&Address { address: via.clone(), ..self.address.clone() }).await?;
+            let connection = Address { address: via.clone(), ..self.address.clone() }.connect().await?;
+            sites = sites.via(via.clone(), channel::Transport::new(connection));
         }
         let by = env::var("USER").or_else(|_| env::var("LOGNAME")).unwrap_or_else(|_| "an operator".to_owned());
         let drill = ActiveDrill::start(&sites, &plan, new_id(wall_clock()), by).await;

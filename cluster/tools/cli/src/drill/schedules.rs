@@ -1,28 +1,20 @@
 //! `meridian drill schedule`, `schedules` and `unschedule`: drills that the servers run by themselves.
 
-use std::{
-    fmt,
-    io::{self, IsTerminal},
-    time::Duration,
-};
+use std::{fmt, io, io::IsTerminal, time::Duration};
 
 use proto::meridian::drill::v1::{
-    DeleteDrillScheduleRequest, DrillPlan, DrillSchedule, ListDrillSchedulesRequest,
-    drill_service_client::DrillServiceClient,
+    DeleteDrillScheduleRequest, DrillSchedule, ListDrillSchedulesRequest, drill_service_client::DrillServiceClient,
 };
-use proto::meridian::evacuation::v1::Selector;
-use replicator_types::time::{duration, proto_duration};
+use replicator_types::time::proto_duration;
+use reports::{drill_schedules::Row, table::Table, text::Text, time};
 use serde::Serialize;
+use system::Failed;
 
 use super::run::Run;
 use crate::{
-    CommandResult, Failed, Output,
+    CommandResult, Output,
     connection::Address,
     output::{confirm, write_note},
-    some_names,
-    table::Table,
-    text::Text,
-    time::{self, format_option, format_timestamp},
 };
 
 /// Options for scheduling drills.
@@ -52,27 +44,6 @@ pub struct Unschedule {
 #[derive(Debug, Serialize)]
 struct Schedules {
     schedules: Vec<Row>,
-}
-
-/// A schedule as operators see it.
-#[derive(Debug, Serialize)]
-pub struct Row {
-    /// The schedule's name.
-    pub name: Text,
-    /// What its drills do.
-    pub drill: Text,
-    /// When they start.
-    pub when: Text,
-    /// The cluster that runs them.
-    pub cluster: Text,
-    /// When the next one starts.
-    pub next: Option<String>,
-    /// How many have ended.
-    pub ended: i64,
-    /// The ID of the latest.
-    pub last_drill: Option<Text>,
-    /// `running`, `passed`, or why the latest did not pass.
-    pub last_result: Option<Text>,
 }
 
 impl Schedule {
@@ -119,38 +90,6 @@ pub(super) async fn list(address: &Address, output: Output) -> Result<(), Failed
         DrillServiceClient::new(address.connect().await?).list_drill_schedules(ListDrillSchedulesRequest {}).await;
     let all = all.map_err(|status| address.failed("list the schedules", &status))?.into_inner();
     Schedules { schedules: all.by_name.into_values().map(Row::of).collect() }.write(output)
-}
-
-impl Row {
-    /// Describe a schedule.
-    pub fn of(schedule: DrillSchedule) -> Self {
-        let (DrillPlan { namespaces, evacuated_cluster, to_cluster, is_forced, selector, .. }, progress) =
-            (schedule.plan.unwrap_or_default(), schedule.progress.unwrap_or_default());
-        let Selector { mut patterns, labels } = selector.unwrap_or_default();
-        patterns.extend(labels.iter().map(|(key, value)| format!("{key}={value}")));
-        let only = if patterns.is_empty() { String::new() } else { format!(" ({})", some_names(&patterns)) };
-        let what =
-            if namespaces.is_empty() { format!("evacuate {evacuated_cluster}{only}") } else { some_names(&namespaces) };
-        let to = if to_cluster.is_empty() { String::new() } else { format!(" to {to_cluster}") };
-        let every = schedule
-            .every
-            .map_or_else(|| "once".to_owned(), |every| format!("every {}", format_option(duration(Some(&every)))));
-        let result = match progress.last_finding {
-            _ if progress.ended < progress.started => "running".to_owned(),
-            finding if finding.is_empty() => "passed".to_owned(),
-            finding => finding,
-        };
-        Self {
-            name: schedule.name.into(),
-            drill: format!("{what}{to}{}", if is_forced { ", forced" } else { "" }).into(),
-            when: format!("{every} {}", schedule.window).trim_end().into(),
-            cluster: schedule.cluster.into(),
-            next: schedule.next_time.map(|time| format_timestamp(time.into())),
-            ended: progress.ended,
-            last_drill: (0 < progress.started).then(|| progress.last_drill_id.into()),
-            last_result: (0 < progress.started).then(|| result.into()),
-        }
-    }
 }
 
 impl fmt::Display for Schedules {

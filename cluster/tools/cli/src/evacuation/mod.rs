@@ -1,7 +1,5 @@
 //! `meridian evacuate` and `meridian failback`: the servers move the namespaces, and the command shows their progress.
 
-mod report;
-
 use std::{process::ExitCode, time::Duration};
 
 use proto::meridian::evacuation::v1::{
@@ -9,19 +7,19 @@ use proto::meridian::evacuation::v1::{
     evacuation_service_client::EvacuationServiceClient,
 };
 use replicator_types::time::proto_duration;
-use system::Signals;
+use reports::{
+    evacuation::{Progress, Report, is_running, label, total_loss},
+    text::{plural, shell_word},
+};
+use system::{Failed, Signals};
 use tokio::time::{Instant, sleep};
 
-use self::report::Report;
-pub use self::report::{Progress, is_running, loss, omissions, state, summary, total_loss, unconfirmed};
 use crate::{
-    CommandResult, Failed, Output,
+    CommandResult, Output,
     connection::{Address, Connection},
     failover::HandoverLimits,
     output::confirm,
-    plural,
     progress::{Bar, note},
-    shell_word,
 };
 
 /// Move all namespaces that are active in a cluster to other clusters, without data loss. The quorum gives the cluster none
@@ -91,16 +89,6 @@ struct Options {
 }
 
 type Client = EvacuationServiceClient<Connection>;
-
-/// Parse a label: `KEY=VALUE`.
-///
-/// # Errors
-///
-/// A message that says what is expected.
-pub fn label(text: &str) -> Result<(String, String), String> {
-    let (key, value) = text.split_once('=').filter(|(key, _)| !key.is_empty()).ok_or("expected KEY=VALUE")?;
-    Ok((key.into(), value.into()))
-}
 
 impl Selection {
     pub(crate) fn selector(&self) -> Selector {
@@ -234,5 +222,7 @@ impl Options {
 
 /// Exit code of `--plan` if something is in the way.
 const EXIT_BLOCKED: u8 = 3;
+
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+
 const PATIENCE: Duration = Duration::from_secs(15);

@@ -3,15 +3,16 @@
 use std::time::Duration;
 
 use proto::meridian::failover::v1::{
-    AbortHandoverRequest, HandOverRequest, HandoverEnded, HandoverProgress, HandoverResult, Waiting,
+    AbortHandoverRequest, HandOverRequest, HandoverEnded, HandoverProgress, HandoverResult,
     failover_service_client::FailoverServiceClient, handover_progress::Stage,
 };
 use replicator_types::time::proto_duration;
-use system::Signals;
+use reports::{handover::progress, time::format_duration};
+use system::{Failed, Signals};
 use tonic::{Code, Streaming};
 
 use super::{Failover, FailoverResult};
-use crate::{Failed, connection::Connection, output::write_note, time::format_duration};
+use crate::{connection::Connection, output::write_note};
 
 /// A client for the cluster given on the command line.
 type Client = FailoverServiceClient<Connection>;
@@ -132,32 +133,15 @@ async fn abort(client: &mut Client, namespace: &str) -> Result<bool, tonic::Stat
     Ok(client.abort_handover(request).await?.into_inner().in_time)
 }
 
-/// Describe what a handover is waiting for.
-pub fn progress(stage: &Stage, to: &str) -> String {
-    let shards = |waiting: &Waiting| match waiting.shards.len() {
-        1 => format!("shard {}", waiting.shards[0]),
-        count => format!("{count} shards"),
-    };
-    match stage {
-        Stage::CatchingUp(waiting) if !waiting.reason.is_empty() => {
-            format!("waiting: {}; all requests are served", waiting.reason)
-        }
-        Stage::CatchingUp(behind) => {
-            format!("waiting for {to} to catch up in {}; all requests are served", shards(behind))
-        }
-        Stage::Draining(left) => format!("writes are paused; waiting for {} to replicate fully to {to}", shards(left)),
-        Stage::Switching(_) => format!("waiting for {to} to confirm that it is active"),
-        Stage::Releasing(_) => "returning the namespace to its original cluster".to_owned(),
-        Stage::Ended(_) => "the failover has ended".to_owned(),
-    }
-}
-
 /// Delay before the first progress message. A faster handover prints none.
 const FIRST_PROGRESS_DELAY: Duration = Duration::from_secs(1);
+
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(3);
 
 #[cfg(test)]
 mod tests {
+    use proto::meridian::failover::v1::Waiting;
+
     use super::*;
 
     #[test]

@@ -3,9 +3,8 @@
 use std::fmt;
 
 use proto::meridian::failover::v1::UnmetRequirement;
+use reports::text::Text;
 use serde::Serialize;
-
-use crate::text::Text;
 
 /// Something that a cluster needs to serve a namespace, and does not have.
 #[derive(Debug, PartialEq, Serialize)]

@@ -7,7 +7,11 @@ mod plan;
 use std::{fmt, process::ExitCode, time::Duration};
 
 use proto::{
-    meridian::quorum::v1::{TakeOverRequest, quorum_service_client::QuorumServiceClient},
+    meridian::{
+        failover::v1::{PlanFailoverRequest, failover_service_client::FailoverServiceClient},
+        quorum::v1::{TakeOverRequest, quorum_service_client::QuorumServiceClient},
+        status::v1::{GetReplicationStatusRequest, status_service_client::StatusServiceClient},
+    },
     temporal::api::{
         replication::v1::NamespaceReplicationConfig,
         workflowservice::v1::{
@@ -17,21 +21,25 @@ use proto::{
     },
 };
 use replicator_types::namespace::GroupMembership;
+use reports::{
+    text::{Text, some_names},
+    time,
+    time::format_duration,
+};
 use serde::Serialize;
+use system::Failed;
 use tonic::Status;
 
-pub use self::graceful::progress;
 pub(crate) use self::missing::Missing;
 use self::plan::Unreplicated;
 use super::{
-    CommandResult, Failed, Output,
+    CommandResult, Output,
     connection::{Address, Connection},
-    group::{self, Groups},
+    group,
+    group::Groups,
     output::{confirm, write_note},
-    some_names,
-    text::Text,
-    time::{self, format_duration},
 };
+use crate::failover::plan::Plan;
 
 /// Fail a namespace over to another cluster without data loss: writes pause briefly until the target has caught up. The
 /// command can be sent to any cluster of the namespace. Ctrl-C cancels the failover. The other namespaces of its group move with it.
@@ -325,6 +333,24 @@ impl fmt::Display for FailoverResult {
             Some(paused) => write!(f, " Writes paused for {}.", format_duration(paused)),
             None => Ok(()),
         }
+    }
+}
+
+impl Failover {
+    /// Request the failover plan from the server.
+    pub(crate) async fn fetch_plan(&self, channel: Connection, to: &str) -> Result<Plan, Status> {
+        let request =
+            PlanFailoverRequest { namespace: self.namespace.clone(), to_cluster: to.to_owned(), is_urgent: self.force };
+        let plan = FailoverServiceClient::new(channel).plan_failover(request).await?;
+        Ok(Plan::of(plan.into_inner()))
+    }
+
+    /// Describe the name collision that blocks even a forced failover: the target has a different namespace of this
+    /// name.
+    pub(crate) async fn collision(&self, channel: Connection, to: &str) -> Option<String> {
+        let status = StatusServiceClient::new(channel).get_replication_status(GetReplicationStatusRequest {}).await;
+        let mut found = status.ok()?.into_inner().collisions.into_iter();
+        found.find(|found| found.namespace == self.namespace && found.other_cluster_name == to).map(|found| found.text)
     }
 }
 

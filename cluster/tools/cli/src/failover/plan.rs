@@ -2,22 +2,18 @@
 
 use std::{fmt, time::Duration};
 
-use proto::meridian::{
-    failover::v1::{self as wire, PlanFailoverRequest, failover_service_client::FailoverServiceClient},
-    status::v1::{GetReplicationStatusRequest, status_service_client::StatusServiceClient},
-};
+use proto::meridian::failover::v1 as wire;
+use reports::{table::Table, text::Text, time::format_duration};
 use serde::Serialize;
-use tonic::Status;
 
-use super::{Failover, Missing};
-use crate::{connection::Connection, table::Table, text::Text, time::format_duration};
+use super::Missing;
 
 /// The plan for failing over one namespace.
 #[derive(Debug, Serialize)]
-pub(super) struct Plan {
-    namespace: Text,
+pub(crate) struct Plan {
+    pub(crate) namespace: Text,
     from: Text,
-    to: Text,
+    pub(crate) to: Text,
     failover_version: i64,
     /// Whether a graceful failover could start immediately, without data loss.
     pub(super) safe: bool,
@@ -68,26 +64,8 @@ struct Shard {
     exposure: Unreplicated,
 }
 
-impl Failover {
-    /// Request the failover plan from the server.
-    pub(super) async fn fetch_plan(&self, channel: Connection, to: &str) -> Result<Plan, Status> {
-        let request =
-            PlanFailoverRequest { namespace: self.namespace.clone(), to_cluster: to.to_owned(), is_urgent: self.force };
-        let plan = FailoverServiceClient::new(channel).plan_failover(request).await?;
-        Ok(Plan::of(plan.into_inner()))
-    }
-
-    /// Describe the name collision that blocks even a forced failover: the target has a different namespace of this
-    /// name.
-    pub(super) async fn collision(&self, channel: Connection, to: &str) -> Option<String> {
-        let status = StatusServiceClient::new(channel).get_replication_status(GetReplicationStatusRequest {}).await;
-        let mut found = status.ok()?.into_inner().collisions.into_iter();
-        found.find(|found| found.namespace == self.namespace && found.other_cluster_name == to).map(|found| found.text)
-    }
-}
-
 impl Plan {
-    fn of(plan: wire::FailoverPlan) -> Self {
+    pub(crate) fn of(plan: wire::FailoverPlan) -> Self {
         let shards = plan.shards.into_iter().map(|shard| Shard {
             shard: shard.shard,
             connected: shard.connected,
@@ -99,7 +77,7 @@ impl Plan {
             unconfirmed: plan
                 .exposure
                 .filter(|it| it.is_unconfirmed)
-                .map(|it| crate::evacuation::unconfirmed(&plan.to_cluster, it).into()),
+                .map(|it| reports::evacuation::unconfirmed(&plan.to_cluster, it).into()),
             namespace: plan.namespace.into(),
             from: plan.from_cluster.into(),
             to: plan.to_cluster.into(),

@@ -2,16 +2,18 @@
 
 use std::{fs, path::PathBuf, process::ExitCode};
 
-use super::{
+use migration::{
     check::Clusters,
     reachability::PeerAddresses,
-    report::{self, NamespaceReport, Report, recorded},
-    side::{Side, Source},
+    report,
+    report::{NamespaceReport, Report, recorded},
+    side::Side,
     steps::known_address,
 };
-use crate::{
-    CommandResult, Failed, Output, connection::Address, failover::HandoverLimits, output::confirm, progress::note,
-};
+use system::Failed;
+
+use super::connecting::{Source, connect_to_meridian};
+use crate::{CommandResult, Output, connection::Address, failover::HandoverLimits, output::confirm, progress::note};
 
 /// Move namespaces from a running Temporal cluster to this one, without downtime.
 ///
@@ -75,7 +77,7 @@ impl Migrate {
     ///
     /// [`Failed`]. What was done so far stays, and the command can be run again.
     pub async fn run(&self, output: Output) -> Result<ExitCode, Failed> {
-        let meridian = Side::meridian(&self.address).await?;
+        let meridian = connect_to_meridian(&self.address).await?;
         if self.step == Some(Step::Report) {
             return self.write(&self.stored_report(&meridian).await?, output).map(|()| ExitCode::SUCCESS);
         }
@@ -84,7 +86,7 @@ impl Migrate {
         let steps = self.step.map_or_else(|| vec![Step::Copy, Step::Verify, Step::Switch], |step| vec![step]);
         let mut report = match steps[0] {
             Step::Check | Step::Copy => {
-                let mut report = clusters.check(&namespaces, &self.source).await?;
+                let mut report = clusters.check(&namespaces, &self.source.pace()).await?;
                 clusters.check_reachability(&self.peer_addresses(&clusters).await, &mut report).await?;
                 report
             }
@@ -131,11 +133,13 @@ impl Migrate {
     }
 
     async fn take(&self, step: Step, clusters: &Clusters, name: &str) -> Result<String, Failed> {
+        let HandoverLimits { max_pause, catch_up } = self.limits;
+        let limits = migration::operator::HandoverLimits { max_pause, catch_up };
         match step {
-            Step::Copy => clusters.copy(name, &self.source).await,
+            Step::Copy => clusters.copy(name, &self.source.pace()).await,
             Step::Verify => clusters.verify(name, true).await,
-            Step::Switch => clusters.switch(name, self.limits).await,
-            Step::Back => clusters.back(name, self.limits).await,
+            Step::Switch => clusters.switch(name, limits).await,
+            Step::Back => clusters.back(name, limits).await,
             Step::Finish => clusters.finish(name, self.force).await,
             Step::Check | Step::Report => unreachable!("they change nothing, and are not recorded"),
         }
@@ -159,7 +163,7 @@ impl Migrate {
             // `check` needs no right to list the clusters.
             let known = known_address(&clusters.meridian, name).await.ok().flatten();
             let known = known.and_then(|(address, is_connected)| is_connected.then_some(address));
-            option.clone().or(known).unwrap_or_else(|| side.address.with_port())
+            option.clone().or(known).unwrap_or_else(|| side.operator.dialed_address())
         };
         PeerAddresses {
             temporal: choose(&self.from_advertise, clusters.temporal_name(), &clusters.temporal).await,

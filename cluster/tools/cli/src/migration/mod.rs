@@ -1,19 +1,6 @@
-//! `meridian migrate` and `meridian import`: the two ways from Temporal to Meridian.
-//!
-//! Each step derives what is left to do from the state of the two clusters, so it can be interrupted and run again.
+//! `meridian migrate` and `meridian import`: the two ways from Temporal to Meridian. Their steps are in [`migration`].
 
-mod side;
-
-mod report;
-mod settings;
-
-mod check;
-mod reachability;
-mod steps;
-
-mod import_runs;
-mod import_schedules;
-
+mod connecting;
 mod import;
 mod migrate;
 

@@ -11,15 +11,15 @@ use proto::{
         AddOrUpdateRemoteClusterRequest, operator_service_client::OperatorServiceClient,
     },
 };
+use reports::{text::Text, time};
 use serde::Serialize;
+use system::Failed;
 
 use super::survey::{GlobalNamespace, Survey};
 use crate::{
-    CommandResult, Failed, Output,
+    CommandResult, Output,
     connection::Address,
     progress::{note, wait_for},
-    text::Text,
-    time,
 };
 
 /// Options for adding a cluster.

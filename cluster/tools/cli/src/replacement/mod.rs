@@ -9,7 +9,9 @@ mod replace;
 mod retire;
 mod survey;
 
-use super::{Failed, Output};
+use system::Failed;
+
+use super::Output;
 
 /// The steps of a replacement, in order.
 #[derive(Debug, clap::Subcommand)]

@@ -2,15 +2,16 @@
 
 use std::fmt;
 
+use reports::text::Text;
 use serde::Serialize;
+use system::Failed;
 
 use super::survey::Survey;
 use crate::{
-    CommandResult, Failed, Output,
+    CommandResult, Output,
     connection::Address,
     failover::{Failover, FailoverResult, HandoverLimits},
     progress::note,
-    text::Text,
 };
 
 /// Options for moving namespaces.

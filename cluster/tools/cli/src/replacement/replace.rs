@@ -5,24 +5,26 @@
 
 use std::{collections::BTreeMap, fmt, time::Duration};
 
+use policies::data_update;
 use proto::temporal::api::operatorservice::v1::{
     RemoveRemoteClusterRequest, operator_service_client::OperatorServiceClient,
 };
+use reports::{
+    text::{Text, shell_word},
+    time,
+};
 use serde::Serialize;
+use system::Failed;
 
 use super::{
     add::{connect, what_is_missing},
     survey::{GlobalNamespace, Survey},
 };
 use crate::{
-    CommandResult, Failed, Output,
+    CommandResult, Output,
     connection::Address,
-    group::data_update,
     output::confirm,
     progress::{note, wait_for},
-    shell_word,
-    text::Text,
-    time,
 };
 
 /// Options for replacing a cluster.

@@ -6,16 +6,16 @@ use proto::meridian::{
     lifecycle::v1::{RetireClusterRequest, lifecycle_service_client::LifecycleServiceClient},
     quorum::v1::{RemoveMemberRequest, quorum_service_client::QuorumServiceClient},
 };
+use reports::{text::Text, time};
 use serde::Serialize;
+use system::Failed;
 
 use super::survey::Survey;
 use crate::{
-    CommandResult, Failed, Output,
+    CommandResult, Output,
     connection::Address,
     output::confirm,
     progress::{note, wait_for},
-    text::Text,
-    time,
 };
 
 /// Options for retiring a cluster.

@@ -22,10 +22,10 @@ use proto::{
         },
     },
 };
+use system::Failed;
 use tonic::Code;
 
 use crate::{
-    Failed,
     connection::{Address, Connection},
     progress::note,
 };

@@ -6,9 +6,8 @@ use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
     KeyUsagePurpose, PublicKeyData,
 };
+use system::Failed;
 use x509_parser::{parse_x509_certificate, pem::parse_x509_pem};
-
-use crate::Failed;
 
 pub(super) struct Authority {
     issuer: Issuer<'static, KeyPair>,

@@ -1,14 +1,8 @@
 //! New folders, which are written completely or not at all.
 
-use std::{
-    collections::BTreeMap,
-    fs::{self, OpenOptions},
-    io::{self, Write},
-    os::unix::fs::OpenOptionsExt,
-    path::Path,
-};
+use std::{collections::BTreeMap, fs, fs::OpenOptions, io, io::Write, os::unix::fs::OpenOptionsExt, path::Path};
 
-use crate::Failed;
+use system::Failed;
 
 /// The files of each folder: name, permissions and content.
 #[derive(Default)]

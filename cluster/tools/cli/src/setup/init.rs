@@ -4,8 +4,10 @@ use std::{collections::BTreeSet, fmt, net::SocketAddr, path::PathBuf, time::Dura
 
 use askama::Template;
 use clap::ValueEnum;
+use reports::{table::Table, time};
 use serde::Serialize;
 use serde_json::Value;
+use system::Failed;
 
 use super::{
     certificates::{Authority, Identity},
@@ -15,9 +17,8 @@ use super::{
     stores::sql_section,
 };
 use crate::{
-    CommandResult, Failed, Output, Table,
+    CommandResult, Output,
     policy::{Detection, Durability},
-    time,
 };
 
 /// Write the configuration and certificates of a new deployment: a folder for each place. Started from them in any order, the

@@ -9,12 +9,13 @@ use proto::meridian::{
 };
 use replicator_types::time::duration;
 use serde::Serialize;
+use system::Failed;
 
 use super::{
     haproxy::ProxyOptions,
     place::{Place, host_and_port},
 };
-use crate::{CommandResult, Failed, Output, connection::Address, group, write_note};
+use crate::{CommandResult, Output, connection::Address, group, write_note};
 
 /// Print the configuration of a HAProxy that gives applications one address for all clusters. The queried cluster comes
 /// first, and the others by their distance from it.

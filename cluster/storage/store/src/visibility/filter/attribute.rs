@@ -1,14 +1,12 @@
 //! The search attributes that conditions refer to.
 
-use std::sync::Arc;
-
 use replicator_types::{
     io::VisibilityRecord,
     search::{Names, Type, builtin},
 };
 
 use super::Value;
-use crate::visibility::index;
+use crate::visibility::{index, index::Field};
 
 /// A search attribute, as a query names it.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -17,15 +15,6 @@ pub enum Attribute {
     Column(Column),
     /// An attribute that is set on some runs.
     Field(Field),
-}
-
-/// A search attribute that is set on some runs.
-#[derive(Clone, Debug, Eq, PartialEq)]
-pub struct Field {
-    /// Its name.
-    pub name: Arc<str>,
-    /// Its type.
-    pub kind: Type,
 }
 
 /// The system attributes, which every run has. The numbers appear in page tokens.

@@ -19,21 +19,23 @@
 //! A `KeywordList` equals each of its elements. A `Text` equals a string if they have a word in common, ignoring case
 //! and accents. For a run without such a value, `=` is false and `!=` is true.
 
-use replicator_types::{io::VisibilityRecord, time::Timestamp};
-
-pub use replicator_types::search::Value;
-
 pub mod attribute;
 mod lexer;
 mod literal;
 mod parser;
 mod schedules;
 
+#[cfg(test)]
+mod tests;
+pub use replicator_types::search::Value;
+use replicator_types::{io::VisibilityRecord, time::Timestamp};
+
 pub use self::{
-    attribute::{Attribute, Column, Field},
+    attribute::{Attribute, Column},
     parser::parse,
     schedules::{batches, only_workflows, parse_activities, parse_operations, parse_schedules},
 };
+pub use crate::visibility::index::Field;
 
 /// A parsed list or count query.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -212,6 +214,3 @@ impl Order {
         }
     }
 }
-
-#[cfg(test)]
-mod tests;

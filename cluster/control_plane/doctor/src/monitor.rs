@@ -1,0 +1,179 @@
+//! The observations that need neither a shard nor the store, so that they are at hand in any outage. They answer
+//! heartbeats and health checks, and tell the frontend which calls to hold.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use documents::document::Documents;
+use frontend::{Frontend, NoLease, Outlook, Policy};
+use health::{Contact, Observations, Route};
+use metadata::Metadata;
+use multi_host::missing_service;
+use network::heartbeats::Heartbeats;
+use persistence::writability::Writability;
+use proto::meridian::doctor::v1::{GetHeartbeatRequest, Heartbeat};
+use quorum_driver::Quorum;
+use replicator::{ids::NamespaceId, namespace::NamespaceState};
+use tokio::{
+    sync::Notify,
+    time::{Instant, sleep, timeout},
+};
+
+/// Observes the health of this process and its peers. Clones share all state.
+#[derive(Clone)]
+pub struct Monitor {
+    /// Namespaces and clusters.
+    pub metadata: Metadata,
+    /// The public API of this host.
+    pub frontend: Frontend,
+    /// This cluster's member of the quorum.
+    pub quorum: Quorum,
+    /// Which peers respond.
+    pub heartbeats: Heartbeats,
+    /// Whether the store takes writes.
+    pub writability: Writability,
+    /// The replicated records.
+    pub documents: Documents,
+    /// The name of the cluster's policy for forwarding calls.
+    pub forwarding: &'static str,
+    /// Notified when the clients' connections should get a GOAWAY.
+    pub go_away: Arc<Notify>,
+    /// What clones of the monitor share.
+    pub state: Arc<Mutex<State>>,
+}
+
+/// What the monitor remembers between observations.
+#[derive(Default)]
+pub struct State {
+    /// Since when the lease check has refused each namespace.
+    refused: BTreeMap<NamespaceId, Instant>,
+    /// The last cluster that knew this one with another database, and when.
+    disowned: Option<(String, Instant)>,
+    setup_obstacle: Option<String>,
+}
+
+impl Monitor {
+    /// Keeps the frontend informed, for as long as the process runs.
+    pub async fn run(self) {
+        let mut next_go_away = Instant::now();
+        loop {
+            let seen = self.observe().await;
+            let outlooks = BTreeMap::from_iter(seen.all_namespaces().filter_map(|it| match seen.route(it) {
+                Route::Unavailable(_) => Some((it.id, Outlook::Unavailable)),
+                Route::FailingOver(_) => Some((it.id, Outlook::FailingOver)),
+                _ => self.quorum.controls_failover(it.id).then_some((it.id, Outlook::Automatic)),
+            }));
+            let serves_nothing = seen.all_namespaces().all(|it| outlooks.get(&it.id) == Some(&Outlook::Unavailable));
+            if serves_nothing && !seen.namespaces.is_empty() && next_go_away <= Instant::now() {
+                self.go_away.notify_waiters();
+                next_go_away = Instant::now() + GO_AWAY_INTERVAL;
+            }
+            self.frontend.outlooks.set(outlooks);
+            sleep(INTERVAL).await;
+        }
+    }
+
+    /// What routing depends on. The quorum's view is large, and decides nothing while all peers answer.
+    pub async fn observe(&self) -> Observations {
+        let mut seen = self.observe_self();
+        if !self.quorum.decisions().members.is_empty() && !seen.peers.values().all(Contact::is_punctual) {
+            seen.quorum = timeout(INTERVAL, self.quorum.describe()).await.ok().and_then(Result::ok).unwrap_or_default();
+        }
+        seen
+    }
+
+    /// What this process has in its memory.
+    pub fn observe_self(&self) -> Observations {
+        let view = self.metadata.clusters().view();
+        let peers =
+            BTreeMap::from_iter(view.peers.values().map(|it| (it.name.to_string(), self.heartbeats.contact(it))));
+        let fault = self.writability.fault().or_else(|| missing_service(self.frontend.hosts.as_ref()?));
+        let mut state = self.lock();
+        let mut seen = Observations {
+            now: (self.frontend.clock)(),
+            here: view.current().to_string(),
+            own: Heartbeat {
+                cluster_id: self.metadata.clusters().own().cluster_id.to_string(),
+                fault: fault.unwrap_or_default(),
+                refusals: BTreeMap::new(),
+                answering: peers.iter().filter(|(_, it)| it.is_answering()).map(|(name, _)| name.clone()).collect(),
+                forwarding: self.forwarding.into(),
+            },
+            peers,
+            disowned_by: state.disowned.clone().filter(|(_, at)| at.elapsed() < DISOWNED_TIME).map(|(by, _)| by),
+            setup_obstacle: state.setup_obstacle.clone(),
+            evacuations: self.documents.evacuations.get(),
+            failovers: self.documents.failovers.get(),
+            verifications: self.documents.verifications.get(),
+            ..Observations::default()
+        };
+        let (mut namespaces, before) = (self.metadata.namespaces().list(), std::mem::take(&mut state.refused));
+        namespaces.retain(|it| it.state != NamespaceState::Deleted && it.is_on(view.current()));
+        namespaces.sort_by(|one, other| one.name.cmp(&other.name));
+        for mut namespace in namespaces {
+            match Some(&namespace)
+                .filter(|it| it.is_active_in(view.current()))
+                .and_then(|it| (self.frontend.lease)(it).err())
+            {
+                // The quorum knows it before the record does, which needs a write.
+                Some(NoLease { active: Some(active), .. }) => {
+                    Arc::make_mut(&mut namespace).active = active;
+                    seen.outdated.insert(namespace.id);
+                }
+                Some(NoLease { text, .. }) => {
+                    let since = before.get(&namespace.id).copied().unwrap_or_else(Instant::now);
+                    state.refused.insert(namespace.id, since);
+                    let refusals =
+                        if since.elapsed() < FAILOVER_TIME { &mut seen.new_refusals } else { &mut seen.own.refusals };
+                    refusals.insert(namespace.name.clone(), text.trim_end_matches(", try again").into());
+                }
+                None => {}
+            }
+            if self.frontend.policy_of(&namespace) != Policy::AllApis {
+                seen.unforwarded.insert(namespace.id);
+            }
+            if namespace.is_replicated() { &mut seen.namespaces } else { &mut seen.unreplicated }.push(namespace);
+        }
+        seen
+    }
+
+    /// Answers a peer. Only an empty cluster takes the caller's word that it should have another database.
+    pub(super) fn heartbeat(&self, request: GetHeartbeatRequest) -> Heartbeat {
+        let seen = self.observe_self();
+        if request.known_cluster_id != seen.own.cluster_id
+            && seen.peers.is_empty()
+            && seen.all_namespaces().next().is_none()
+        {
+            self.on_disowned(request.cluster);
+        }
+        seen.own
+    }
+
+    /// Notes that a cluster knows this one with another database.
+    pub fn on_disowned(&self, by: String) {
+        self.lock().disowned = Some((by, Instant::now()));
+    }
+
+    /// Records what holds up the declared deployment, if anything.
+    pub fn set_setup_obstacle(&self, obstacle: Option<String>) {
+        self.lock().setup_obstacle = obstacle;
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+const INTERVAL: Duration = Duration::from_millis(500);
+
+/// A client may reconnect before DNS or its load balancer has switched, so the GOAWAY is repeated.
+const GO_AWAY_INTERVAL: Duration = Duration::from_secs(5);
+
+/// A new active cluster accepts its lease within this time.
+const FAILOVER_TIME: Duration = Duration::from_secs(2);
+
+/// Covers two heartbeats.
+const DISOWNED_TIME: Duration = Duration::from_millis(2_500);

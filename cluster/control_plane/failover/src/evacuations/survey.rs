@@ -1,0 +1,195 @@
+//! What one cluster contributes to the plan of an evacuation. No cluster knows all namespaces, and only the active one knows
+//! what is not replicated yet.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
+
+use futures_util::{StreamExt, stream};
+use operations::status::PeerLag;
+use proto::meridian::evacuation::v1::{EvacuationRequest, GetSurveyRequest, Selector, Survey, SurveyedNamespace};
+use readiness::{
+    requirements,
+    requirements::{Takeover, Waivers},
+};
+use replicator::{
+    namespace::{GroupMembership, Namespace, NamespaceState},
+    version::ClusterName,
+};
+use tokio::time::{sleep, timeout};
+
+use crate::{Failovers, outage};
+
+impl Failovers {
+    pub(super) async fn survey(&self, asked: &GetSurveyRequest) -> Survey {
+        let (request, lags) = (asked.request.clone().unwrap_or_default(), self.operations.lags.by_peer().await);
+        if request.is_failback {
+            self.log_handovers().await;
+        }
+        let selected = select(self.driver.metadata.namespaces().list(), &request, &asked.namespaces);
+        let waivers = Waivers {
+            lost_clusters: request.without_clusters.iter().map(|it| it.as_str().into()).collect(),
+            is_automatic: false,
+        };
+        let surveyed =
+            Vec::from_iter(selected.iter().map(|namespace| self.survey_namespace(namespace, &lags, &waivers)));
+        let namespaces = stream::iter(surveyed).buffered(CONCURRENCY).collect().await;
+        let contacts = lags.iter().map(|(peer, lag)| (peer.to_string(), outage::outage(lag))).collect();
+        Survey { namespaces, contacts }
+    }
+
+    /// Until its source has logged a handover, the target's entry looks like that of a forced failover, which a failback
+    /// would undo.
+    async fn log_handovers(&self) {
+        let (driver, here) = (&self.driver, self.driver.metadata.clusters().own().name.clone());
+        let is_ending = || {
+            driver.metadata.namespaces().list().iter().any(|it| !it.is_active_in(&here) && driver.running.drives(it.id))
+        };
+        let _ = timeout(MAX_WAIT, async {
+            while is_ending() {
+                sleep(MAX_WAIT / 50).await;
+            }
+        })
+        .await;
+        driver.log.store(&self.operations.lags, &driver.quorum.decisions()).await;
+    }
+
+    async fn survey_namespace(
+        &self,
+        namespace: &Namespace,
+        lags: &BTreeMap<Arc<str>, PeerLag>,
+        waivers: &Waivers,
+    ) -> SurveyedNamespace {
+        let here = self.driver.metadata.clusters().own().name.clone();
+        let GroupMembership { group, position } =
+            GroupMembership::of(&namespace.data).unwrap_or(GroupMembership { group: String::new(), position: 0 });
+        let mut surveyed = SurveyedNamespace {
+            name: namespace.name.clone(),
+            active_cluster: namespace.active.to_string(),
+            failover_version: namespace.failover_version.0,
+            clusters: self.preferred_clusters(namespace).iter().map(ToString::to_string).collect(),
+            group,
+            position,
+            ..SurveyedNamespace::default()
+        };
+        if namespace.is_active_in(&here) {
+            for (peer, lag) in lags.iter().filter(|(peer, _)| namespace.is_on(&ClusterName::from(&***peer))) {
+                let unreplicated = lag.unreplicated.get(&namespace.id).cloned().unwrap_or_default();
+                let is_complete = lag.is_complete && !lag.has_gap && !lag.resyncing.contains(&namespace.id);
+                surveyed
+                    .exposures
+                    .insert(peer.to_string(), self.exposure(&(&**peer).into(), &unreplicated, is_complete));
+            }
+        } else {
+            let target = &self.driver.inspector().local(namespace).await;
+            surveyed.blockers =
+                requirements::blockers(&Takeover { namespace, to: &here, target, active: None, waivers }.unmet());
+        }
+        surveyed
+    }
+
+    /// The synchronous replica comes first, then the order of the policy.
+    fn preferred_clusters(&self, namespace: &Namespace) -> Vec<ClusterName> {
+        let decisions = self.driver.quorum.decisions();
+        let governed = decisions.namespaces.get(&namespace.id);
+        let preferred =
+            Vec::from_iter(governed.into_iter().flat_map(|it| it.sync_replica.iter().chain(&it.policy.order)));
+        let mut clusters = Vec::from_iter(namespace.members().cloned());
+        clusters.sort_by_key(|cluster| preferred.iter().position(|it| *it == cluster).unwrap_or(usize::MAX));
+        clusters
+    }
+}
+
+/// The namespaces that a request is about. `absent`: those that a failback brings back.
+fn select(mut all: Vec<Arc<Namespace>>, request: &EvacuationRequest, absent: &[String]) -> Vec<Arc<Namespace>> {
+    let (cluster, selector) =
+        (ClusterName::from(request.cluster.as_str()), request.selector.clone().unwrap_or_default());
+    all.retain(|it| {
+        it.state != NamespaceState::Deleted && it.is_on(&cluster) && (it.active == cluster) != request.is_failback
+    });
+    let absent = BTreeSet::from_iter(absent);
+    let is_chosen = |it: &Namespace| matches(&selector, it) && (!request.is_failback || absent.contains(&it.name));
+    let group = |it: &Namespace| GroupMembership::of(&it.data).map(|membership| membership.group);
+    let groups = BTreeSet::from_iter(all.iter().filter(|it| is_chosen(it)).filter_map(|it| group(it)));
+    all.retain(|it| is_chosen(it) || group(it).is_some_and(|group| groups.contains(&group)));
+    all
+}
+
+fn matches(selector: &Selector, namespace: &Namespace) -> bool {
+    (selector.patterns.is_empty() || selector.patterns.iter().any(|pattern| matches_pattern(pattern, &namespace.name)))
+        && selector.labels.iter().all(|(key, value)| namespace.data.get(key) == Some(value))
+}
+
+/// Whether a selector selects a namespace by its name alone.
+pub(super) fn names(selector: &Selector, name: &str) -> bool {
+    selector.labels.is_empty() && selector.patterns.iter().any(|pattern| matches_pattern(pattern, name))
+}
+
+fn matches_pattern(pattern: &str, name: &str) -> bool {
+    let Some((start, rest)) = pattern.split_once('*') else { return pattern == name };
+    let (middle, end) = rest.rsplit_once('*').unwrap_or(("", rest));
+    let between = name.strip_prefix(start).and_then(|name| name.strip_suffix(end));
+    between.and_then(|name| middle.split('*').try_fold(name, |name, part| Some(name.split_once(part)?.1))).is_some()
+}
+
+const CONCURRENCY: usize = 16;
+
+/// For a handover that has switched to be confirmed.
+const MAX_WAIT: Duration = Duration::from_secs(1);
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use replicator::{ids::NamespaceId, version::FailoverVersion};
+
+    use super::*;
+
+    #[test]
+    fn a_star_stands_for_any_text() {
+        for (pattern, name) in
+            [("shop", "shop"), ("*", ""), ("s*", "shop"), ("*p", "shop"), ("s*o*", "shop"), ("**h**p", "shop")]
+        {
+            assert!(matches_pattern(pattern, name), "{pattern}");
+        }
+        for (pattern, name) in [("sho", "shop"), ("sh*hop", "shop"), ("*o*h*", "shop"), ("", "shop"), ("s?op", "shop")]
+        {
+            assert!(!matches_pattern(pattern, name), "{pattern}");
+        }
+    }
+
+    #[test]
+    fn a_selected_namespace_brings_its_group() {
+        let namespace = |(name, active, data): (&str, &str, &[(&str, &str)])| {
+            let clusters = vec![active.into(), if active == "a" { "b" } else { "a" }.into()];
+            let mut namespace =
+                Namespace::global(NamespaceId::from_bytes([1; 16]), name, clusters, FailoverVersion(1), Duration::MAX);
+            namespace.data = data.iter().map(|(key, value)| ((*key).into(), (*value).into())).collect();
+            Arc::new(namespace)
+        };
+        let (gold, grouped) = (("tier", "gold"), (GroupMembership::KEY, "pay/1"));
+        let all = [
+            ("shop", "a", &[gold, grouped][..]),
+            ("bank", "a", &[grouped]),
+            ("mail", "a", &[]),
+            ("away", "b", &[gold]),
+            ("own", "b", &[]),
+        ];
+        let selected = |is_failback, patterns: &[&str], label: Option<(&str, &str)>| {
+            let labels = label.into_iter().map(|(key, value)| (key.into(), value.into())).collect();
+            let selector = Some(Selector { patterns: patterns.iter().map(|it| (*it).into()).collect(), labels });
+            let request = EvacuationRequest { cluster: "a".into(), is_failback, selector, ..Default::default() };
+            Vec::from_iter(
+                select(all.map(namespace).into(), &request, &["away".into(), "mail".into()])
+                    .iter()
+                    .map(|it| it.name.clone()),
+            )
+        };
+        assert_eq!(selected(false, &[], None), ["shop", "bank", "mail"]);
+        assert_eq!(selected(false, &[], Some(gold)), ["shop", "bank"]);
+        assert_eq!(selected(false, &["m*", "away"], None), ["mail"]);
+        assert_eq!(selected(true, &[], None), ["away"]);
+    }
+}

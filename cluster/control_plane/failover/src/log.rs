@@ -1,0 +1,307 @@
+//! The log of failovers, with what each has cost: the time without service (RTO), and the data that the target lacked (RPO).
+//!
+//! The source of a graceful failover knows its pause. The target of any failover knows when it last heard from the source. What
+//! it lacked is measured when the source is back: it is the tasks that were written before the failover, and arrive after it.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use documents::{
+    document::{Document, Replicated},
+    failover_log::{MAX_ENTRIES, merge},
+};
+use metadata::Metadata;
+use operations::status::Lags;
+use ports::{Clock, Spawner};
+use proto::meridian::{
+    doctor::v1::ClusterState,
+    timeline::v1::{FailoverEntry, FailoverLog},
+};
+use quorum::{Decisions, journal::Kind};
+use quorum_driver::{Author, Quorum};
+use replicator::{
+    ids::{ClusterId, NamespaceId},
+    io::Report,
+    namespace::{Namespace, Outcome},
+    time::{Timestamp, proto_duration},
+    version::ClusterName,
+};
+use tokio::{
+    sync::Notify,
+    time::{sleep, timeout},
+};
+use tracing::warn;
+
+/// Notes whether the quorum made a failover because of a fault, and whether its rules excluded a loss.
+fn add_decision(entry: &mut FailoverEntry, decisions: &Decisions) {
+    let is_this = |kind: &Kind| matches!(kind, Kind::FailedOver { version, .. } if version.0 == entry.failover_version);
+    let decided = decisions.journal.iter().rfind(|it| it.subject == entry.namespace && is_this(&it.kind));
+    let governed = decisions.namespaces.values().find(|it| it.name == entry.namespace);
+    if let Some(policy) =
+        decided.filter(|it| it.requester == Author::quorum().as_str()).and(governed).map(|it| &it.policy)
+    {
+        entry.is_automatic =
+            !policy.fails_back || policy.order.first().is_none_or(|it| it.as_str() != entry.to_cluster);
+        entry.is_lossless = policy.is_lossless() && decisions.has_in_sync_sets();
+    }
+}
+
+/// Writes the log. Clones share all state.
+#[derive(Clone)]
+pub struct FailoverRecorder {
+    document: Document<FailoverLog>,
+    metadata: Metadata,
+    clock: Clock,
+    state: Arc<Mutex<State>>,
+    has_news: Arc<Notify>,
+    /// Held while entries are on their way to the store.
+    storing: Arc<tokio::sync::Mutex<()>>,
+}
+
+#[derive(Default)]
+struct State {
+    /// The active cluster of each global namespace.
+    active: BTreeMap<NamespaceId, ClusterName>,
+    /// Entries that are not stored yet.
+    unstored: Vec<FailoverEntry>,
+    /// The failovers to this cluster whose source may still send tasks. Each counts those that are not stored yet.
+    unsettled: BTreeMap<NamespaceId, (Option<ClusterId>, FailoverEntry)>,
+}
+
+impl FailoverRecorder {
+    /// A recorder that writes to this document.
+    pub fn new(document: Document<FailoverLog>, metadata: Metadata, clock: Clock) -> Self {
+        let recorder = Self {
+            document,
+            metadata,
+            clock,
+            state: Arc::default(),
+            has_news: Arc::default(),
+            storing: Arc::default(),
+        };
+        let here = recorder.metadata.clusters().own().name.to_string();
+        for entry in recorder.document.get().entries.iter().filter(|it| it.to_cluster == here && !it.is_settled) {
+            if let Some(namespace) = recorder.metadata.namespaces().get(&entry.namespace) {
+                recorder.await_source(
+                    &mut recorder.lock(),
+                    namespace.id,
+                    FailoverEntry { late_tasks: 0, ..entry.clone() },
+                );
+            }
+        }
+        recorder
+    }
+
+    /// Starts recording the failovers to this cluster.
+    pub async fn start(&self, lags: Lags, quorum: Quorum, spawn: &Spawner) {
+        let recorder = self.clone();
+        self.metadata.namespaces().listen(Box::new(move |namespace| recorder.on_namespace(namespace))).await;
+        let recorder = self.clone();
+        spawn(Box::pin(async move {
+            loop {
+                let is_idle = recorder.is_idle();
+                let _ =
+                    timeout(if is_idle { Duration::MAX } else { CHECK_INTERVAL }, recorder.has_news.notified()).await;
+                // An evacuation brings hundreds.
+                sleep(BATCH_DELAY).await;
+                recorder.store(&lags, &quorum.decisions()).await;
+            }
+        }));
+    }
+
+    /// The stored log.
+    pub fn get(&self) -> Arc<FailoverLog> {
+        self.document.get()
+    }
+
+    /// Exchanges the log with the peers that respond promptly.
+    pub(crate) async fn synchronize(&self) {
+        self.document.synchronize().await;
+    }
+
+    /// Records a handover from this cluster.
+    pub(crate) fn on_handover(&self, namespace: &Namespace, to: &ClusterName, outcome: &Outcome) {
+        let Outcome::Completed { version, paused } = outcome else { return };
+        self.lock().unstored.push(FailoverEntry {
+            failover_version: version.0,
+            writes_paused: Some(proto_duration(*paused)),
+            is_settled: true,
+            ..self.entry(namespace, &namespace.active, to)
+        });
+        self.has_news.notify_one();
+    }
+
+    /// Counts a task that a shard of this host has applied, if it is late.
+    pub fn on_report(&self, report: &Report) {
+        let Report::Applied { from, namespace, written } = *report else { return };
+        let mut state = self.lock();
+        let Some((source, entry)) = state.unsettled.get_mut(&namespace) else { return };
+        if *source == Some(from) && Some(written) <= entry.time.map(Timestamp::from) {
+            let (first_late_write, last_late_write) = (Some(written.into()), Some(written.into()));
+            *entry = merge(
+                FailoverEntry { late_tasks: entry.late_tasks + 1, first_late_write, last_late_write, ..entry.clone() },
+                entry,
+            );
+        }
+    }
+
+    fn on_namespace(&self, namespace: &Namespace) {
+        let mut state = self.lock();
+        if !namespace.is_global || namespace.is_removed() {
+            state.active.remove(&namespace.id);
+            return;
+        }
+        let before = state.active.insert(namespace.id, namespace.active.clone());
+        if let Some(from) =
+            before.filter(|it| *it != namespace.active && namespace.active == self.metadata.clusters().own().name)
+        {
+            let entry = self.entry(namespace, &from, &namespace.active);
+            state.unstored.push(entry.clone());
+            self.await_source(&mut state, namespace.id, entry);
+            self.has_news.notify_one();
+        }
+    }
+
+    fn await_source(&self, state: &mut State, namespace: NamespaceId, entry: FailoverEntry) {
+        let source = self.metadata.clusters().view().federation.topology.id_of(&entry.from_cluster.as_str().into());
+        state.unsettled.insert(namespace, (source, entry));
+    }
+
+    fn entry(&self, namespace: &Namespace, from: &ClusterName, to: &ClusterName) -> FailoverEntry {
+        FailoverEntry {
+            namespace: namespace.name.clone(),
+            failover_version: namespace.failover_version.0,
+            time: Some((self.clock)().into()),
+            from_cluster: from.to_string(),
+            to_cluster: to.to_string(),
+            ..FailoverEntry::default()
+        }
+    }
+
+    /// Stores the new entries and counts, and notes which sources have sent everything.
+    pub async fn store(&self, lags: &Lags, decisions: &Decisions) {
+        let _guard = self.storing.lock().await;
+        let peers = lags.by_peer().await;
+        let contact = |entry: &FailoverEntry| peers.get(entry.from_cluster.as_str()).and_then(|lag| lag.contact);
+        let mut entries = std::mem::take(&mut self.lock().unstored);
+        for entry in entries.iter_mut().filter(|entry| entry.writes_paused.is_none()) {
+            add_decision(entry, decisions);
+            // Without any contact since this cluster started, the outage has lasted for an unknown time.
+            let source = peers.get(entry.from_cluster.as_str()).map(|lag| lag.heartbeats.clone()).unwrap_or_default();
+            // Nor is the age of a fault known that the source reports itself.
+            let silence = source
+                .last_answer
+                .filter(|_| source.state() != ClusterState::Faulty)
+                .unwrap_or_default()
+                .saturating_sub(lags.age(entry.time.map(Timestamp::from)));
+            entry.outage = entry.outage.or((!source.is_punctual()).then(|| proto_duration(silence)));
+        }
+        let (mut late, awaited) = (Vec::new(), self.lock().unsettled.clone());
+        for (id, (_, entry)) in awaited {
+            let is_settled = contact(&entry).is_some_and(|it| it.is_open) && {
+                let lacking = lags.shards.lacking(id).await;
+                lacking.unresponsive.is_empty()
+                    && !lacking.missing_writes_from.contains(&entry.from_cluster.as_str().into())
+            };
+            let mut state = self.lock();
+            let Some((_, counted)) =
+                state.unsettled.get_mut(&id).filter(|(_, it)| it.failover_version == entry.failover_version)
+            else {
+                continue;
+            };
+            let late_tasks = std::mem::take(&mut counted.late_tasks);
+            late.extend((is_settled || 0 < late_tasks).then(|| FailoverEntry {
+                is_settled,
+                late_tasks,
+                ..counted.clone()
+            }));
+            if is_settled
+                || !self
+                    .metadata
+                    .clusters()
+                    .view()
+                    .records
+                    .contains_key(&ClusterName::from(entry.from_cluster.as_str()))
+            {
+                state.unsettled.remove(&id);
+            }
+        }
+        entries.extend(late);
+        if entries.is_empty() {
+            return;
+        }
+        // Each host counts the tasks of its own shards.
+        let add = |log: &mut FailoverLog| {
+            let counts = BTreeMap::from_iter(
+                log.entries.iter().map(|it| ((it.namespace.clone(), it.failover_version), it.late_tasks)),
+            );
+            let stored =
+                |it: &FailoverEntry| counts.get(&(it.namespace.clone(), it.failover_version)).copied().unwrap_or(0);
+            let entries = entries
+                .iter()
+                .map(|it| FailoverEntry { late_tasks: stored(it) + it.late_tasks, ..it.clone() })
+                .collect();
+            log.merge_copy(FailoverLog { entries });
+            Ok(())
+        };
+        if let Err(status) = self.document.change(add).await {
+            warn!(status = status.message(), "cannot store the failover log; retrying");
+            let mut state = self.lock();
+            state.unstored.extend(entries);
+            state.unstored.truncate(2 * MAX_ENTRIES);
+        }
+    }
+
+    fn is_idle(&self) -> bool {
+        let state = self.lock();
+        state.unstored.is_empty() && state.unsettled.is_empty()
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+const BATCH_DELAY: Duration = Duration::from_millis(500);
+
+const CHECK_INTERVAL: Duration = Duration::from_secs(2);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn entry(namespace: &str, millis: i64) -> FailoverEntry {
+        FailoverEntry {
+            namespace: namespace.into(),
+            time: Some(Timestamp::from_millis(millis).into()),
+            ..FailoverEntry::default()
+        }
+    }
+
+    #[test]
+    fn the_accounts_of_source_and_target_become_one_entry() {
+        let second = Some(proto_duration(Duration::from_secs(1)));
+        let source = FailoverLog {
+            entries: vec![FailoverEntry { writes_paused: second, is_settled: true, ..entry("shop", 9) }],
+        };
+        let target =
+            FailoverLog { entries: vec![entry("mail", 3), FailoverEntry { late_tasks: 2, ..entry("shop", 7) }] };
+        for (mut ours, theirs) in [(source.clone(), target.clone()), (target, source)] {
+            ours.merge_copy(theirs);
+            let shop = FailoverEntry { writes_paused: second, is_settled: true, late_tasks: 2, ..entry("shop", 7) };
+            assert_eq!(ours.entries, [entry("mail", 3), shop]);
+        }
+    }
+
+    #[test]
+    fn the_oldest_entries_are_dropped() {
+        let mut log = FailoverLog::default();
+        log.merge_copy(FailoverLog {
+            entries: (0..=MAX_ENTRIES as i64).map(|it| entry(&it.to_string(), it)).collect(),
+        });
+        assert_eq!((log.entries.len(), log.entries[0].namespace.as_str()), (MAX_ENTRIES, "1"));
+    }
+}

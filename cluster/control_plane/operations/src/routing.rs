@@ -1,0 +1,75 @@
+//! Routes a request to the host that owns a workflow.
+
+use std::time::Duration;
+
+use hosts::{Host, HostCallError, Hosts, MOVED, Owner};
+use replicator::ids::WorkflowKey;
+use tokio::time::sleep;
+use tonic::{Response, Status, metadata::MetadataValue};
+
+use crate::Operations;
+
+/// Finds the host of a workflow whose shard may be moving. The requests routed this way are read-only, so they are safe
+/// to retry.
+pub(super) struct WorkflowRoute<'a> {
+    hosts: Option<&'a Hosts>,
+    workflow: &'a WorkflowKey,
+    tries: u32,
+}
+
+impl Operations {
+    /// The route to a workflow.
+    pub(super) fn route_to<'a>(&'a self, workflow: &'a WorkflowKey) -> WorkflowRoute<'a> {
+        WorkflowRoute { hosts: self.shards.hosts.as_ref(), workflow, tries: 0 }
+    }
+
+    /// Like [`Self::route_to`], but it also leads to other hosts while serving a call that another host forwarded.
+    pub(super) fn route_to_any_host<'a>(&'a self, workflow: &'a WorkflowKey) -> WorkflowRoute<'a> {
+        WorkflowRoute { hosts: self.hosts.as_ref(), workflow, tries: 0 }
+    }
+}
+
+impl WorkflowRoute<'_> {
+    /// The host to try next; `None` if it is this host. The previous host, if any, did not have the workflow.
+    ///
+    /// # Errors
+    ///
+    /// [`moved`], after too many attempts.
+    pub(super) async fn next(&mut self) -> Result<Option<Host>, Status> {
+        let Some(hosts) = self.hosts else { return Ok(None) };
+        while self.tries < MAX_ATTEMPTS {
+            if self.tries > 0 {
+                sleep(RETRY_INTERVAL).await;
+            }
+            self.tries += 1;
+            match hosts.workflow_owner(self.workflow) {
+                Owner::Local => return Ok(None),
+                Owner::Remote(host) => return Ok(Some(host)),
+                Owner::Unassigned => {}
+            }
+        }
+        Err(moved())
+    }
+}
+
+/// Unwraps another host's response. An unreachable host counts as not having the workflow.
+pub(super) fn host_response<A>(response: Result<Response<A>, HostCallError>) -> Result<A, Status> {
+    match response {
+        Ok(response) => Ok(response.into_inner()),
+        Err(HostCallError::Refused(status)) => Err(status),
+        Err(HostCallError::Moved | HostCallError::NotReached | HostCallError::Lost) => Err(moved()),
+    }
+}
+
+/// The error of a host that does not own the target of a call.
+pub(super) fn moved() -> Status {
+    let mut status = Status::unavailable("the workflow is moving to another host; try again");
+    status.metadata_mut().insert(MOVED, MetadataValue::from_static("true"));
+    status
+}
+
+/// The maximum number of attempts to find a workflow's host.
+const MAX_ATTEMPTS: u32 = 100;
+
+/// The delay between attempts.
+const RETRY_INTERVAL: Duration = Duration::from_millis(50);

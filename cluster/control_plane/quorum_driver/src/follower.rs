@@ -1,0 +1,127 @@
+//! Applies the quorum's decisions to the namespace records of this cluster.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use metadata::Namespaces;
+use quorum::{Enforced, Governed, LeaseState};
+use replicator::{
+    ids::NamespaceId,
+    namespace::{Namespace, handover::change},
+    version::{ClusterName, FailoverVersion},
+};
+use store::Spawner;
+use tokio::{sync::watch, time::sleep};
+use tracing::warn;
+
+use crate::local_member::{Event, LocalMember};
+
+/// Connects the namespace records to the member, whenever this process runs it. Clones share all state.
+#[derive(Clone)]
+pub(super) struct Follower {
+    namespaces: Namespaces,
+    state: Arc<Mutex<State>>,
+}
+
+#[derive(Default)]
+struct State {
+    /// The active cluster and failover version of each global namespace.
+    records: BTreeMap<NamespaceId, (ClusterName, FailoverVersion)>,
+    member: Option<LocalMember>,
+}
+
+impl Follower {
+    pub(super) async fn new(namespaces: &Namespaces) -> Self {
+        let state = Arc::<Mutex<State>>::default();
+        let follower = Self { namespaces: namespaces.clone(), state: state.clone() };
+        let listener = move |namespace: &Arc<Namespace>| {
+            if namespace.is_global {
+                let (mut state, active, version) = (lock(&state), &namespace.active, namespace.failover_version);
+                state.records.insert(namespace.id, (active.clone(), version));
+                state
+                    .member
+                    .iter()
+                    .for_each(|member| member.send(Event::Record(namespace.id, active.clone(), version)));
+            }
+        };
+        namespaces.listen(Box::new(listener)).await;
+        follower
+    }
+
+    /// Starts reporting the records to a member, and applying the failovers that the quorum decides.
+    pub(super) fn attach(&self, member: &LocalMember, spawn: &Spawner) {
+        let mut state = lock(&self.state);
+        for (id, (active, version)) in &state.records {
+            member.send(Event::Record(*id, active.clone(), *version));
+        }
+        state.member = Some(member.clone());
+        spawn(Box::pin(follow(member.lease_state.clone(), self.namespaces.clone())));
+    }
+}
+
+fn lock(state: &Mutex<State>) -> MutexGuard<'_, State> {
+    state.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+async fn follow(mut lease_state: watch::Receiver<Arc<LeaseState>>, namespaces: Namespaces) {
+    let mut seen = 0;
+    loop {
+        let decisions = lease_state.borrow_and_update().decisions.clone();
+        let mut is_done = true;
+        for (id, governed) in decisions.namespaces.iter().filter(|_| seen < decisions.index) {
+            let Some(namespace) = namespaces.get_by_id(*id) else { continue };
+            if namespace.failover_version < governed.version {
+                is_done &= apply_decision(&namespaces, &namespace.name, governed.clone()).await;
+            }
+        }
+        if !is_done {
+            sleep(WRITE_RETRY_INTERVAL).await;
+            continue;
+        }
+        seen = decisions.index;
+        if lease_state.changed().await.is_err() {
+            return;
+        }
+    }
+}
+
+/// Sets or clears a namespace's synchronous replica: the cluster that must have every write before it is acknowledged.
+pub(super) async fn set_sync_replica(namespaces: Namespaces, member: LocalMember, id: NamespaceId, enforced: Enforced) {
+    while let Some(namespace) = namespaces.get_by_id(id) {
+        let Enforced { replica, next } = enforced.clone();
+        let decide =
+            move |old: &Namespace, _, _: &_| Ok(change::set_sync_replica(old, replica.as_ref(), next.as_ref()));
+        match namespaces.change_if(namespace.name.clone(), decide).await {
+            Ok(_) => break,
+            Err(status) => {
+                warn!(
+                    namespace = namespace.name,
+                    status = status.message(),
+                    "cannot record the synchronous replica; retrying"
+                );
+                sleep(WRITE_RETRY_INTERVAL).await;
+            }
+        }
+    }
+    member.send(Event::SyncReplicaSet(id));
+}
+
+/// Writes a decision to the namespace record. Returns whether it was written, or never can be.
+async fn apply_decision(namespaces: &Namespaces, name: &str, governed: Governed) -> bool {
+    let decide = move |old: &Namespace, _, federation: &_| {
+        Ok(change::quorum_failover(old, &governed.active_cluster, governed.version, governed.since, federation))
+    };
+    match namespaces.change_if(name.to_owned(), decide).await {
+        Ok(_) => true,
+        Err(status) => {
+            warn!(namespace = name, status = status.message(), "cannot record a quorum decision yet");
+            status.code() == tonic::Code::NotFound
+        }
+    }
+}
+
+/// The delay before a failed write is retried.
+const WRITE_RETRY_INTERVAL: Duration = Duration::from_millis(100);

@@ -1,0 +1,298 @@
+//! The health that this cluster reports to the quorum: whether its store accepts writes, whether all its shards and
+//! services are running, and what keeps it from taking over a namespace.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+use documents::{document::Document, evacuations::evacuated_clusters};
+use futures_util::future::{join, join_all};
+use history::History;
+use hosts::Service;
+use hosts::{Host, HostCallError, Hosts};
+use multi_host::{AllShards, missing_service, quarantined_at_least};
+use proto::meridian::{
+    evacuation::v1::Evacuations,
+    internal::v1::{
+        GetHealthRequest, GetHealthResponse, NamespaceHealth, member_host_service_client::MemberHostServiceClient,
+    },
+};
+use quorum::{ClusterFault, Decisions, Enforced, NamespaceStatus};
+use readiness::Inspector;
+use replicator::{
+    ids::NamespaceId,
+    namespace::GroupMembership,
+    shard::ReplicaStatus,
+    time::{duration, proto_duration},
+    version::{ClusterName, FailoverVersion},
+};
+use store::Store;
+use tokio::time::{sleep, timeout};
+use tonic::Code;
+
+use crate::{
+    driver::Parts,
+    local_member::{Event, LocalMember},
+    store_probe,
+    store_probe::StoreProbe,
+};
+
+/// Starts the health checks. They run while the quorum governs at least one namespace.
+pub(super) fn start(member: LocalMember, parts: &Parts, shards: AllShards, evacuations: Document<Evacuations>) {
+    let (mut probe, monotonic) =
+        (StoreProbe::new(parts.store.clone(), parts.monotonic.clone()), parts.monotonic.clone());
+    let (mut lease_state, mut failing_since, me) = (member.lease_state.clone(), None, parts.me.name.clone());
+    let Some(metadata) = parts.metadata.clone() else { return };
+    (parts.spawn)(Box::pin(async move {
+        // The channel closes when the member stops.
+        while lease_state.has_changed().is_ok()
+            && lease_state.wait_for(|state| !state.decisions.namespaces.is_empty()).await.is_ok()
+        {
+            let store_fault = probe.check().await;
+            let decisions = lease_state.borrow().decisions.clone();
+            let namespaces = checked_namespaces(&decisions, &me);
+            let (local, mut hosts) = join(of_shards(&shards.local, &namespaces), of_others(&shards, &namespaces)).await;
+            hosts.push(local);
+            let (count, now) = (shards.local.shard_count() as usize, monotonic());
+            let failing = fault(&hosts, count, shards.hosts.as_ref());
+            failing_since = failing.as_ref().map(|_| failing_since.unwrap_or(now));
+            let grace = if shards.hosts.is_some() { HOST_GRACE_PERIOD } else { Duration::ZERO };
+            let lasted = failing_since.and_then(|since| now.checked_sub(since + grace));
+            let shard_fault =
+                failing.zip(lasted).map(|((text, is_down), lasted)| ClusterFault { text, lasted, is_down });
+            let timeouts = decisions.namespaces.iter().map(|(id, governed)| (*id, governed.policy.replica_timeout()));
+            let mut statuses = statuses(&hosts, count, timeouts);
+            for (id, status) in &mut statuses {
+                let Some(record) = metadata.namespaces().get_by_id(*id) else { continue };
+                status.evacuated = evacuated_clusters(&evacuations.get(), &record.name);
+                status.group = GroupMembership::of(&record.data);
+            }
+            check_entering(Inspector { metadata: &metadata, shards: &shards }, &decisions, &mut statuses).await;
+            member.send(Event::Health(store_fault.or(shard_fault), statuses));
+            sleep(CHECK_INTERVAL).await;
+        }
+    }));
+}
+
+/// A namespace to check, and the failover version under which this cluster is its synchronous replica.
+pub(super) type Checked = (NamespaceId, Option<FailoverVersion>);
+
+fn checked_namespaces(decisions: &Decisions, me: &ClusterName) -> Vec<Checked> {
+    let all = decisions.namespaces.iter();
+    all.map(|(id, it)| (*id, (it.active_cluster != *me && decisions.is_in_sync(it, me)).then_some(it.version)))
+        .collect()
+}
+
+/// A cluster that is about to enter the in-sync set must also have what is replicated outside the shards. No other counts
+/// as complete: the log may drop the present replica, because it was restored, before this status is used.
+async fn check_entering(
+    inspector: Inspector<'_>,
+    decisions: &Decisions,
+    statuses: &mut BTreeMap<NamespaceId, NamespaceStatus>,
+) {
+    let mut checks = Vec::new();
+    for (id, status) in statuses.iter_mut().filter(|(_, status)| status.is_replica_complete) {
+        let logged = decisions.namespaces[id].sync_replica.as_ref();
+        let entering = status.enforced.clusters().last().filter(|name| Some(*name) != logged).cloned();
+        status.is_replica_complete = !decisions.has_in_sync_sets();
+        if let Some(name) = entering.filter(|_| decisions.has_in_sync_sets()) {
+            // The rest follow in later rounds.
+            let is_checked = checks.len() < MAX_ENTERING;
+            checks.push(async move {
+                status.is_replica_complete =
+                    is_checked && timeout(HOST_TIMEOUT, inspector.has_settings(*id, &name)).await == Ok(true);
+            });
+        }
+    }
+    join_all(checks).await;
+}
+
+/// The health of a host that does not run the member.
+pub(super) async fn of_host(history: &History, store: &dyn Store, namespaces: &[Checked]) -> GetHealthResponse {
+    let mut health = of_shards(history, namespaces).await;
+    if !health.shard_ids.is_empty() && !store_probe::is_reachable(store).await {
+        health.fault = "one of its processes cannot reach the store".into();
+    }
+    health
+}
+
+/// The address of a host whose release serves calls without a lease, if there is one.
+pub(super) async fn outdated_host(hosts: &Hosts) -> Option<String> {
+    let is_outdated = async |host: Host| match ask(&host, &[]).await {
+        Err(HostCallError::Refused(status)) if status.code() == Code::Unimplemented => {
+            Some(host.member().address.clone())
+        }
+        _ => None,
+    };
+    join_all(hosts.all_others().into_iter().map(is_outdated)).await.into_iter().flatten().next()
+}
+
+/// The health of the other hosts that respond.
+async fn of_others(shards: &AllShards, namespaces: &[Checked]) -> Vec<GetHealthResponse> {
+    let others = shards.hosts.as_ref().map(|hosts| hosts.others(Service::History)).unwrap_or_default();
+    let responses = join_all(others.iter().map(|host| ask(host, namespaces))).await;
+    responses.into_iter().flatten().filter(|health| health.namespaces.len() == namespaces.len()).collect()
+}
+
+async fn ask(host: &Host, namespaces: &[Checked]) -> Result<GetHealthResponse, HostCallError> {
+    let request = GetHealthRequest {
+        namespace_ids: namespaces.iter().map(|(id, _)| id.to_string()).collect(),
+        in_sync_versions: namespaces.iter().filter_map(|(id, version)| Some((id.to_string(), (*version)?.0))).collect(),
+    };
+    let mut client = MemberHostServiceClient::new(host.channel());
+    let response = timeout(HOST_TIMEOUT, host.await_response(client.get_health(request))).await;
+    response.map_err(|_| HostCallError::Lost)?.map(tonic::Response::into_inner)
+}
+
+/// The health of this host's shards.
+async fn of_shards(history: &History, namespaces: &[Checked]) -> GetHealthResponse {
+    let mut health = GetHealthResponse { fault: history.failure_summary().unwrap_or_default(), ..Default::default() };
+    let quarantined = history.quarantined().await;
+    for (number, (namespace, in_sync_at)) in namespaces.iter().copied().enumerate() {
+        let listed = quarantined.values().flatten().filter(|task| task.run.workflow.namespace == namespace).count();
+        let (status, resynced) = (history.namespace_status(namespace).await, history.resynced(namespace).await);
+        if number == 0 {
+            health.shard_ids = resynced.keys().map(|shard| shard.0).collect();
+        }
+        let confirmations = history.confirmations(namespace, in_sync_at).await;
+        let is_complete = confirmations.keys().map(|shard| &shard.0).eq(&health.shard_ids);
+        let confirmations = confirmations.into_values().filter(|_| is_complete).map(of_shard);
+        health.namespaces.push(NamespaceHealth {
+            quarantined_tasks: quarantined_at_least(status.as_ref(), listed) as u64,
+            // The replica has all that was acknowledged. The source of its resync may be waiting for its takeover.
+            shards_needing_resync: resynced.values().filter(|it| !**it && in_sync_at.is_none()).count() as u64,
+            ..confirmations.reduce(merge).unwrap_or_default()
+        });
+    }
+    health
+}
+
+fn of_shard(ReplicaStatus { confirmation: status, lags, complete_version }: ReplicaStatus) -> NamespaceHealth {
+    NamespaceHealth {
+        lags: lags.into_iter().map(|(name, lag)| (name.to_string(), proto_duration(lag))).collect(),
+        complete_version: complete_version.unwrap_or_default().0,
+        oldest_wait: Some(proto_duration(status.oldest_wait)),
+        next_sync_replica: status.next_sync_replica.map(|name| name.to_string()).unwrap_or_default(),
+        sync_replica: status.sync_replica.map(|name| name.to_string()).unwrap_or_default(),
+        is_in_sync: status.is_in_sync,
+        is_late: quorum::Policy::default().replica_timeout() < status.oldest_wait,
+        caught_up_clusters: status.caught_up.iter().map(ToString::to_string).collect(),
+        ..NamespaceHealth::default()
+    }
+}
+
+/// The state of a namespace in two sets of shards together.
+fn merge(mut one: NamespaceHealth, other: NamespaceHealth) -> NamespaceHealth {
+    one.caught_up_clusters.retain(|name| other.caught_up_clusters.contains(name));
+    let longer = |one, other| proto_duration(duration(one).max(duration(other)));
+    let lags =
+        one.lags.iter().filter_map(|(name, lag)| Some((name.clone(), longer(Some(lag), Some(other.lags.get(name)?)))));
+    if (&one.sync_replica, &one.next_sync_replica) != (&other.sync_replica, &other.next_sync_replica) {
+        (one.sync_replica, one.next_sync_replica) = Default::default();
+    }
+    NamespaceHealth {
+        lags: lags.collect(),
+        oldest_wait: Some(longer(one.oldest_wait.as_ref(), other.oldest_wait.as_ref())),
+        complete_version: one.complete_version.min(other.complete_version),
+        next_sync_replica: one.next_sync_replica,
+        quarantined_tasks: one.quarantined_tasks.saturating_add(other.quarantined_tasks),
+        shards_needing_resync: one.shards_needing_resync.saturating_add(other.shards_needing_resync),
+        sync_replica: one.sync_replica,
+        is_in_sync: one.is_in_sync && other.is_in_sync,
+        is_late: one.is_late || other.is_late,
+        caught_up_clusters: one.caught_up_clusters,
+    }
+}
+
+/// What keeps the hosts from serving, and whether the cluster is down. The cause of a few failing shards may be a run,
+/// which would follow its namespace in a failover, so the policy's minimum stay applies to them.
+fn fault(health: &[GetHealthResponse], shards: usize, hosts: Option<&Hosts>) -> Option<(String, bool)> {
+    let failing = health.iter().find(|host| !host.fault.is_empty()).map(|host| (host.fault.clone(), false));
+    let Some(hosts) = hosts else { return failing };
+    if let Some(text) = missing_service(hosts) {
+        return Some((text, true));
+    }
+    match shards.saturating_sub(running_shards(health).len()) {
+        0 => failing,
+        missing => Some((format!("{missing} of its {shards} shards are not running"), shards < 2 * missing)),
+    }
+}
+
+fn running_shards(health: &[GetHealthResponse]) -> BTreeSet<u32> {
+    health.iter().flat_map(|host| &host.shard_ids).copied().collect()
+}
+
+fn statuses(
+    health: &[GetHealthResponse],
+    shards: usize,
+    replica_timeouts: impl IntoIterator<Item = (NamespaceId, Duration)>,
+) -> BTreeMap<NamespaceId, NamespaceStatus> {
+    // Of two hosts that report a shard, one is a former owner.
+    let reported: usize = health.iter().map(|host| host.shard_ids.len()).sum();
+    let is_complete = reported == shards && running_shards(health).len() == shards;
+    let status = |number: usize, replica_timeout: Duration| {
+        let owners = health.iter().filter(|host| !host.shard_ids.is_empty());
+        let all = owners.map(|host| host.namespaces[number].clone()).reduce(merge).unwrap_or_default();
+        let obstacle = match (all.quarantined_tasks, all.shards_needing_resync) {
+            (0, 0) => None,
+            (0, shards) => Some(format!("it still needs a resync in {shards} shards")),
+            (quarantined, _) => Some(format!("it has {quarantined} quarantined tasks of the namespace")),
+        };
+        // A host of release 0.3 reports only its own verdict.
+        let is_late =
+            |it: &NamespaceHealth| it.oldest_wait.map_or(it.is_late, |wait| replica_timeout < duration(Some(&wait)));
+        let is_replica_late = health.iter().any(|host| is_late(&host.namespaces[number]));
+        let all = if is_complete { all } else { NamespaceHealth::default() };
+        let name = |name: &str| (!name.is_empty()).then(|| name.into());
+        NamespaceStatus {
+            obstacle,
+            is_replica_late,
+            enforced: Enforced { replica: name(&all.sync_replica), next: name(&all.next_sync_replica) },
+            is_replica_complete: all.is_in_sync,
+            nearly_caught_up: all.caught_up_clusters.iter().map(|name| name.as_str().into()).collect(),
+            complete_version: FailoverVersion(all.complete_version),
+            lags: all.lags.iter().map(|(name, lag)| (name.as_str().into(), duration(Some(lag)))).collect(),
+            ..NamespaceStatus::default()
+        }
+    };
+    replica_timeouts.into_iter().enumerate().map(|(number, (id, timeout))| (id, status(number, timeout))).collect()
+}
+
+/// For how many namespaces one round asks a peer about its settings.
+const MAX_ENTERING: usize = 64;
+/// The interval between health checks.
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+
+/// How long another host may take to report its health.
+const HOST_TIMEOUT: Duration = Duration::from_millis(1_200);
+
+/// How long the other hosts have to take over from a lost one before the cluster reports a fault.
+const HOST_GRACE_PERIOD: Duration = Duration::from_secs(5);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_synchronous_replica_counts_only_if_the_one_owner_of_each_shard_waits_for_it() {
+        let replica = |hosts: &[(&[u32], &str)]| {
+            let host = |(shards, name): &(&[u32], &str)| GetHealthResponse {
+                shard_ids: shards.to_vec(),
+                namespaces: vec![NamespaceHealth { sync_replica: (*name).into(), ..NamespaceHealth::default() }],
+                ..GetHealthResponse::default()
+            };
+            let statuses = statuses(
+                &Vec::from_iter(hosts.iter().map(host)),
+                3,
+                [(NamespaceId::from_bytes([1; 16]), Duration::MAX)],
+            );
+            statuses.into_values().next().unwrap().enforced.replica.map(|name| name.to_string())
+        };
+        assert_eq!(replica(&[(&[1, 2], "b"), (&[3], "b"), (&[], "")]).as_deref(), Some("b"));
+        assert_eq!(replica(&[(&[1, 2], "b"), (&[3], "")]), None);
+        assert_eq!(replica(&[(&[1, 2], "b")]), None, "a shard is missing");
+        assert_eq!(replica(&[(&[1, 2], "b"), (&[2], "b")]), None, "one is missing, and one has two owners");
+        assert_eq!(replica(&[(&[1, 2], "b"), (&[2, 3], "b")]), None);
+    }
+}

@@ -1,0 +1,493 @@
+//! The quorum member of this cluster, or of a witness: the runtime around [`quorum::Member`], which makes all
+//! decisions.
+//!
+//! One task owns the member (`driver`). `transport` sends its packets, `follower` applies its decisions to the namespace
+//! records, and `health` reports the cluster's health to it. After a restore from a backup, `restore` rules on how each
+//! namespace resumes. The rest of the cluster uses [`Quorum`] to submit proposals and to learn which namespaces it may
+//! serve.
+//!
+//! In a multi-host cluster, one host at a time runs the member (`hosting`). The others call it (`host_service`).
+
+mod author;
+mod driver;
+mod follower;
+mod health;
+mod host_service;
+mod hosting;
+mod local_member;
+mod restore;
+pub mod rollback;
+mod service;
+pub mod settings;
+pub mod standby_archival;
+mod store_probe;
+mod transport;
+
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
+
+use frontend::{Lease, NoLease};
+use hosts::Host;
+use metadata::Namespaces;
+use ports::MonotonicClock;
+use proto::meridian::{
+    internal::v1::{ProposeRequest, ReportRemovalRequest, member_host_service_client::MemberHostServiceClient},
+    quorum::v1::{GetQuorumRequest, GetQuorumResponse, Unprotected, quorum_service_client::QuorumServiceClient},
+};
+use quorum::{
+    Action, Command, Denied, Durability, Governed, LeaseState, Mode, MonotonicTime, Ownership, Policy,
+    command::Failover,
+};
+use replicator::{
+    ids::NamespaceId,
+    namespace::{Federation, Namespace, Refusal, handover::change},
+    time::{Timestamp, duration},
+    version::{ClusterName, FailoverVersion},
+};
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep, timeout},
+};
+use tonic::Status;
+
+pub use self::{
+    author::Author,
+    driver::Parts,
+    host_service::MemberHost,
+    hosting::{ClusterParts, start, start_witness},
+    restore::arbiter,
+    service::Service,
+    transport::Transport,
+};
+use crate::local_member::{Event, LocalMember};
+
+/// The status of the quorum.
+pub struct QuorumStatus {
+    /// Whether the quorum has a leader, and so can make decisions.
+    pub has_leader: bool,
+    /// How many more members can fail without losing the majority.
+    pub spare: usize,
+    /// The time left on this cluster's lease.
+    pub lease: Duration,
+    /// The synchronous namespaces that lack their protection.
+    pub unprotected: Vec<Unprotected>,
+}
+
+/// A member counts as present if the last contact was within this time.
+const CONTACT_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// A handle to the member. Clones share the member.
+#[derive(Clone)]
+pub struct Quorum {
+    cluster: ClusterName,
+    /// Where the member runs; `None` while this host does not know.
+    location: watch::Receiver<Option<Location>>,
+    lease_state: watch::Receiver<Arc<LeaseState>>,
+    /// Whether any call may need a lease check.
+    governs: Arc<AtomicBool>,
+    monotonic: MonotonicClock,
+}
+
+/// The host that runs the member.
+#[derive(Clone)]
+enum Location {
+    Here(LocalMember),
+    Elsewhere(Host),
+}
+
+/// Each further attempt prolongs the write pause.
+const MAX_STEP_DOWNS: u32 = 3;
+
+/// How long after a refusal the decision that caused it may reach this process.
+const DECISION_DELAY: Duration = Duration::from_millis(250);
+
+/// A healthy cluster accepts a lease within a tick and a round of consensus.
+const FIRST_LEASE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// A healthy standby enters the in-sync set within a few health checks.
+const FIRST_REPLICA_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How long a call waits for a host to run the member, or for this host to learn a decision.
+const LOCATION_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Waits for the response of the host that runs the member.
+async fn response_of<T>(
+    host: &Host,
+    call: impl Future<Output = Result<tonic::Response<T>, Status>>,
+) -> Result<T, Status> {
+    match host.await_response(call).await {
+        Ok(response) => Ok(response.into_inner()),
+        Err(hosts::HostCallError::Refused(status)) => Err(status),
+        Err(_) => {
+            Err(Status::unavailable("lost contact with the process that runs the quorum member; check the outcome"))
+        }
+    }
+}
+
+/// Why this cluster asks the quorum for a failover.
+#[derive(Clone, Copy, Eq, PartialEq)]
+pub enum FailoverKind {
+    /// An operator accepts that writes may be lost.
+    Forced,
+    /// This cluster is the active one, and has stopped serving the namespace.
+    Handover,
+    /// The target of its handover has not accepted the namespace in time.
+    TakeBack,
+}
+
+impl Quorum {
+    /// Waits briefly until some host runs the member.
+    async fn locate(&self) -> Result<Location, Status> {
+        let mut location = self.location.clone();
+        let found = timeout(LOCATION_TIMEOUT, location.wait_for(Option::is_some)).await;
+        let found = found.ok().and_then(|found| found.ok()?.clone());
+        found.ok_or_else(|| Status::unavailable("no process of this cluster runs its quorum member yet, try again"))
+    }
+
+    /// The member, if this process runs it.
+    fn local_member(&self) -> Result<LocalMember, Status> {
+        match &*self.location.borrow() {
+            Some(Location::Here(member)) => Ok(member.clone()),
+            _ => Err(Status::unavailable("this cluster's quorum member is moving to another process, try again")),
+        }
+    }
+
+    /// Returns the check by which the frontend learns whether the cluster may serve a namespace.
+    pub fn lease(&self, namespaces: &Namespaces) -> Lease {
+        let (quorum, namespaces) = (self.clone(), namespaces.clone());
+        Arc::new(move |namespace| {
+            if quorum.governs.load(Ordering::Relaxed) {
+                quorum.check(namespace)?;
+            }
+            // The caller's copy of the record may predate the namespace's resumption.
+            let is_waiting = |namespace: &Namespace| namespaces.needs_recovery(namespace);
+            if is_waiting(namespace) && namespaces.get_by_id(namespace.id).is_none_or(|now| is_waiting(&now)) {
+                let (name, cluster) = (&namespace.name, &quorum.cluster);
+                let text = format!(
+                    "cluster {cluster} was restored from a backup and is recovering namespace {name} from \
+                         peers, try again"
+                );
+                return Err(NoLease { text, active: None });
+            }
+            Ok(())
+        })
+    }
+
+    fn check(&self, namespace: &Namespace) -> Result<(), NoLease> {
+        let now = MonotonicTime((self.monotonic)());
+        let lease_state = self.lease_state.borrow();
+        let checked = lease_state.check(&self.cluster, namespace.id, namespace.failover_version, now);
+        // No policy can exist for a local namespace.
+        if checked == Err(Denied::CopyExpired) && !namespace.is_global {
+            return Ok(());
+        }
+        checked.map_err(|denied| {
+            let (name, cluster) = (&namespace.name, &self.cluster);
+            match denied {
+                Denied::Elsewhere(active) => {
+                    NoLease { text: format!("namespace {name} is active in cluster {active}"), active: Some(active) }
+                }
+                Denied::FailingOver => {
+                    NoLease { text: format!("namespace {name} is failing over, try again"), active: None }
+                }
+                Denied::CutOff => NoLease {
+                    text: format!(
+                        "cluster {cluster} cannot reach a majority of the quorum that governs namespace {name}, \
+                             try again"
+                    ),
+                    active: None,
+                },
+                Denied::NoSyncReplica => NoLease {
+                    text: format!("namespace {name} has no synchronous replica, which its policy requires, try again"),
+                    active: None,
+                },
+                Denied::CopyExpired => NoLease {
+                    text: format!(
+                        "this process of cluster {cluster} has lost contact with the others or with the database, try again"
+                    ),
+                    active: None,
+                },
+                Denied::Restored => NoLease {
+                    text: format!(
+                        "cluster {cluster} was restored from a backup and awaits readmission to the quorum, try \
+                             again"
+                    ),
+                    active: None,
+                },
+            }
+        })
+    }
+
+    /// All decisions that this cluster knows of.
+    pub fn decisions(&self) -> Arc<quorum::Decisions> {
+        self.lease_state.borrow().decisions.clone()
+    }
+
+    /// A receiver that is notified of every decision.
+    pub fn watch(&self) -> watch::Receiver<Arc<LeaseState>> {
+        self.lease_state.clone()
+    }
+
+    /// Whether every failover of a namespace must be decided by the quorum.
+    pub fn controls_failover(&self, namespace: NamespaceId) -> bool {
+        let lease_state = self.lease_state.borrow();
+        lease_state.decisions.namespaces.get(&namespace).is_some_and(|governed| governed.policy.mode == Mode::Automatic)
+    }
+
+    /// Proposes a failover and waits until this cluster has applied the decision. Returns the namespace's failover
+    /// version.
+    ///
+    /// # Errors
+    ///
+    /// The reason why the failover was rejected, or that its outcome is unknown.
+    pub async fn fail_over(
+        &self,
+        namespace: &Namespace,
+        to: &ClusterName,
+        requester: &str,
+        kind: FailoverKind,
+    ) -> Result<FailoverVersion, Status> {
+        let (reason, has_stepped_down) = match kind {
+            FailoverKind::Forced => ("", false),
+            FailoverKind::Handover => ("it was handed over", true),
+            FailoverKind::TakeBack => ("the new side did not take it", false),
+        };
+        let governed = self.lease_state.borrow().decisions.namespaces.get(&namespace.id).cloned();
+        let Some(governed) = governed else {
+            return Err(Status::failed_precondition("the quorum does not govern the namespace"));
+        };
+        if governed.active_cluster == *to {
+            return Ok(governed.version);
+        }
+        let failover = Failover {
+            namespace: namespace.id,
+            revision: governed.revision,
+            from: governed.active_cluster,
+            to: to.clone(),
+            version: namespace.failover_version,
+            is_forced_takeover: false,
+            is_complete: has_stepped_down,
+            is_automatic: kind != FailoverKind::Forced,
+        };
+        self.propose(requester, reason, Action::Failover(failover), has_stepped_down).await?;
+        let decisions = self.lease_state.borrow().decisions.clone();
+        let now = decisions.namespaces.get(&namespace.id).filter(|governed| governed.active_cluster == *to);
+        now.map(|governed| governed.version).ok_or_else(|| Status::aborted("another failover happened in the meantime"))
+    }
+
+    /// Steps down for a namespace whose writes are paused, and has it failed over to a cluster that has all of them.
+    ///
+    /// A step-down holds for one revision, so any concurrent decision about the namespace voids it. It is then repeated
+    /// a few times, as long as `is_paused` guarantees that nothing was written in between.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::fail_over`].
+    pub async fn hand_over(
+        &self,
+        namespace: &Namespace,
+        to: &ClusterName,
+        requester: &str,
+        is_paused: impl Fn() -> bool,
+    ) -> Result<FailoverVersion, Status> {
+        let mut lease_state = self.watch();
+        let position =
+            |state: &LeaseState| state.decisions.namespaces.get(&namespace.id).map(|it| (it.version, it.revision));
+        let mut attempts = 0;
+        loop {
+            attempts += 1;
+            let before = position(&lease_state.borrow());
+            let result = self.fail_over(namespace, to, requester, FailoverKind::Handover).await;
+            let (Err(_), Some((version, _))) = (&result, before) else { return result };
+            // The refusal may reach this process before the decision that caused it.
+            let changed = timeout(DECISION_DELAY, lease_state.wait_for(|state| position(state) != before)).await;
+            let after = changed.ok().and_then(Result::ok).and_then(|state| position(&state));
+            if after.is_none_or(|(now, _)| now != version) || MAX_STEP_DOWNS <= attempts || !is_paused() {
+                return result;
+            }
+        }
+    }
+
+    /// Whether the namespace's active cluster has accepted exactly this failover version.
+    pub fn is_accepted(&self, namespace: NamespaceId, version: FailoverVersion) -> bool {
+        self.decisions()
+            .namespaces
+            .get(&namespace)
+            .is_some_and(|it| it.version == version && it.ownership != Ownership::Vacant)
+    }
+
+    /// Waits until the namespace's active cluster has accepted this failover version, or the namespace has a higher
+    /// one.
+    pub async fn wait_until_accepted(&self, namespace: NamespaceId, version: FailoverVersion) {
+        let mut lease_state = self.lease_state.clone();
+        let is_accepted = |lease_state: &Arc<LeaseState>| {
+            lease_state.decisions.namespaces.get(&namespace).is_none_or(|governed| {
+                version < governed.version || version == governed.version && governed.ownership != Ownership::Vacant
+            })
+        };
+        // The sender is dropped only when the process ends.
+        let _ = lease_state.wait_for(is_accepted).await;
+    }
+
+    /// Makes this cluster the active cluster of a namespace without a majority.
+    ///
+    /// # Errors
+    ///
+    /// If the namespace record cannot be changed.
+    async fn force(&self, namespaces: &Namespaces, namespace: &Namespace) -> Result<FailoverVersion, Status> {
+        let (here, member) = (self.cluster.clone(), self.local_member()?);
+        let take = move |old: &Namespace, now, federation: &Federation| {
+            let next = federation.topology.next_version(&here, FailoverVersion(old.failover_version.0 + 1));
+            let version = next.expect("it is a known cluster");
+            change::quorum_failover(old, &here, version, now, federation)
+                .ok_or_else(|| Refusal::InvalidArgument("another failover happened in the meantime".into()))
+        };
+        let taken = namespaces.change(namespace.name.clone(), take).await?;
+        member.send(Event::Force(taken.id, taken.failover_version));
+        Ok(taken.failover_version)
+    }
+
+    /// Returns whether the quorum can make decisions, and the state of this cluster's lease.
+    ///
+    /// # Errors
+    ///
+    /// If there is no quorum.
+    pub async fn status(&self) -> Result<QuorumStatus, Status> {
+        if self.lease_state.borrow().decisions.members.is_empty() {
+            return Err(Status::failed_precondition("there is no quorum"));
+        }
+        let view = timeout(LOCATION_TIMEOUT, self.describe()).await;
+        let view = view.map_err(|_| Status::unavailable("the quorum member does not respond"))??;
+        let voters = view.members.iter().filter(|member| member.is_voter);
+        let contacts = voters.clone().filter_map(|member| member.heard.as_ref());
+        let present = contacts.filter(|ago| duration(Some(ago)) < CONTACT_TIMEOUT).count();
+        let spare = present.saturating_sub(voters.count() / 2 + 1);
+        Ok(QuorumStatus {
+            has_leader: !view.leader.is_empty(),
+            spare,
+            lease: duration(view.lease.as_ref()),
+            unprotected: view.unprotected,
+        })
+    }
+
+    /// The decisions and the members, as this cluster's member sees them.
+    pub async fn describe(&self) -> Result<GetQuorumResponse, Status> {
+        match self.locate().await? {
+            Location::Here(member) => service::describe(&member).await,
+            Location::Elsewhere(host) => {
+                let mut client = QuorumServiceClient::new(host.channel()).max_decoding_message_size(usize::MAX);
+                response_of(&host, client.get_quorum(GetQuorumRequest {})).await
+            }
+        }
+    }
+
+    /// Submits a proposal and waits for its result.
+    async fn propose(
+        &self,
+        requester: &str,
+        reason: &str,
+        action: Action,
+        has_stepped_down: bool,
+    ) -> Result<(), Status> {
+        let (requester, reason) = (requester.to_owned(), reason.to_owned());
+        let index = match self.locate().await? {
+            Location::Here(member) => member.propose(requester, reason, action, has_stepped_down).await?,
+            Location::Elsewhere(host) => {
+                let command = Command { at: Timestamp::ZERO, requester, reason, ticket: 0, action };
+                let request = ProposeRequest { command: Some((&command).into()), has_stepped_down };
+                response_of(&host, MemberHostServiceClient::new(host.channel()).propose(request)).await?.index
+            }
+        };
+        let mut lease_state = self.watch();
+        match timeout(LOCATION_TIMEOUT, lease_state.wait_for(|state| index <= state.decisions.index)).await {
+            Ok(Ok(_)) => Ok(()),
+            _ => Err(Status::unavailable("the quorum has decided, but this process has not learned the decision yet")),
+        }
+    }
+
+    /// Tells the member of a restored cluster that its former group has removed it.
+    async fn report_removal(&self) -> Result<(), Status> {
+        match self.locate().await? {
+            Location::Here(member) => member.send(Event::Removed),
+            Location::Elsewhere(host) => {
+                let mut client = MemberHostServiceClient::new(host.channel());
+                response_of(&host, client.report_removal(ReportRemovalRequest {})).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Has the log drop a synchronous replica for which a change has waited too long, if the policy allows that.
+    pub(crate) async fn drop_late_replica(&self, namespace: NamespaceId, governed: &Governed, late: &ClusterName) {
+        if governed.policy.durability == Durability::Remote
+            && governed.active_cluster == self.cluster
+            && governed.sync_replica.as_ref() == Some(late)
+        {
+            let action =
+                Action::SetSyncReplica { namespace, revision: governed.revision, sync_replica: None, member: None };
+            // The caller tries again while the replica is there.
+            _ = self
+                .propose(self.cluster.as_str(), &format!("cluster {late} no longer confirms writes"), action, false)
+                .await;
+        }
+    }
+
+    /// Waits briefly until a namespace's policy is in force. Returns what is not, if anything.
+    async fn await_policy(&self, namespace: &Namespace) -> Result<Option<String>, Status> {
+        let has_lease = self.await_first_lease(namespace.id).await;
+        let until = Instant::now() + FIRST_REPLICA_TIMEOUT;
+        while self.controls_failover(namespace.id) {
+            let view = self.describe().await?;
+            if view.members.iter().filter(|member| member.is_voter).count() < 3 {
+                return Ok(Some("automatic failover takes effect once the quorum has three voters".into()));
+            }
+            if !has_lease {
+                return Ok(Some(format!(
+                    "automatic failover takes effect once cluster {} has accepted a lease",
+                    namespace.active
+                )));
+            }
+            match view.unprotected.iter().find(|it| it.namespace == namespace.name) {
+                None => break,
+                Some(it) if until <= Instant::now() => {
+                    return Ok(Some(format!("zero RPO is not in force yet: {}", it.reason)));
+                }
+                Some(_) => sleep(quorum::timing::TICK).await,
+            }
+        }
+        Ok(None)
+    }
+
+    /// Sets the policy of a namespace.
+    async fn set_policy(
+        &self,
+        namespace: &Namespace,
+        policy: Policy,
+        requester: &str,
+        reason: &str,
+    ) -> Result<(), Status> {
+        let action = Action::SetPolicy {
+            namespace: namespace.id,
+            name: namespace.name.clone(),
+            policy,
+            active_cluster: namespace.active.clone(),
+            version: namespace.failover_version,
+        };
+        self.propose(requester, reason, action, false).await
+    }
+
+    /// Waits briefly until the active cluster has accepted a lease, if the namespace's policy requires one. Before that, the
+    /// quorum cannot take the namespace from it. Returns whether the policy is in effect.
+    async fn await_first_lease(&self, namespace: NamespaceId) -> bool {
+        let is_in_effect = |state: &Arc<LeaseState>| {
+            let governed = state.decisions.namespaces.get(&namespace);
+            governed.is_none_or(|it| !state.decisions.is_leased(it) || it.ownership != Ownership::Unleased)
+        };
+        timeout(FIRST_LEASE_TIMEOUT, self.watch().wait_for(is_in_effect)).await.is_ok_and(|state| state.is_ok())
+    }
+}

@@ -1,0 +1,150 @@
+//! How the quorum rules on the namespaces of a cluster that was restored from a backup.
+//!
+//! The backup may predate a failover, a policy or the quorum itself. So the cluster asks its peers whether it is a
+//! member. If it is, it waits until the quorum has readmitted it. A namespace under a policy then gets its new failover
+//! version through a log entry. That entry names a revision, so it has no effect if the quorum has failed the namespace
+//! over in the meantime.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, PoisonError},
+};
+
+use metadata::{Arbiter, Metadata, Peer, Ruling};
+use proto::meridian::quorum::v1::{GreetRequest, Membership};
+use quorum::{Action, Governed, LeaseState, Mode, Ownership};
+use replicator::{namespace::Namespace, version::ClusterName};
+use tonic::Code;
+
+use crate::{Quorum, local_member::GroupView, transport::Transport};
+
+/// Returns the arbiter that rules on the namespaces of `metadata`.
+pub fn arbiter(quorum: Quorum, transport: Transport, metadata: Metadata) -> Arbiter {
+    let restore = Arc::new(Restore { quorum, transport, metadata, responses: Mutex::default() });
+    Arc::new(move |namespace, peers| {
+        let restore = restore.clone();
+        Box::pin(async move { restore.rule(namespace, &peers).await })
+    })
+}
+
+/// This member's reply to a restored cluster that asks whether it is a member.
+pub(crate) fn membership(cluster: &str, view: &GroupView, lease_state: &LeaseState) -> Membership {
+    let decisions = &lease_state.decisions;
+    let was_removed = decisions.index != 0 && !decisions.members.contains_key(&view.me.id);
+    if lease_state.is_awaiting_readmission {
+        Membership::Unknown
+    } else if view.group == 0 || was_removed {
+        Membership::Unspecified
+    } else if decisions.named(&cluster.into()).is_some() {
+        Membership::Member
+    } else if view.leader.is_some() {
+        Membership::NoMember
+    } else {
+        Membership::Unknown
+    }
+}
+
+struct Restore {
+    quorum: Quorum,
+    transport: Transport,
+    metadata: Metadata,
+    /// Cached responses of peers, which cannot change while this cluster is not a member.
+    responses: Mutex<BTreeMap<ClusterName, Membership>>,
+}
+
+impl Restore {
+    async fn rule(&self, namespace: Arc<Namespace>, peers: &[Peer]) -> Result<Ruling, String> {
+        let lease_state = self.quorum.lease_state.borrow().clone();
+        if lease_state.decisions.index == 0 {
+            return self.check_not_member(&lease_state, peers).await.map(|()| Ruling::Ungoverned);
+        }
+        let Some(governed) = lease_state.decisions.namespaces.get(&namespace.id) else { return Ok(Ruling::Ungoverned) };
+        if namespace.failover_version < governed.version {
+            return Err("a quorum decision has not been recorded yet".into());
+        }
+        // A cluster that is not a member learns of no further decisions.
+        let is_member = lease_state.decisions.named(&self.quorum.cluster).is_some();
+        if governed.policy.mode == Mode::Manual || !is_member {
+            return Ok(Ruling::Ungoverned);
+        }
+        if namespace.is_active_in(&self.quorum.cluster) {
+            // The newest member of this name is that of the restored store.
+            let members = lease_state.decisions.members.values().filter(|peer| peer.name == self.quorum.cluster);
+            if members
+                .max_by_key(|peer| peer.joined)
+                .is_some_and(|me| lease_state.decisions.has_lost_writes(governed, me.id))
+            {
+                return Err(
+                    "the backup may lack acknowledged writes, so another cluster must take the namespace over".into()
+                );
+            }
+            self.take_new_version(namespace, governed, lease_state.incarnation).await?;
+        }
+        Ok(Ruling::Decided)
+    }
+
+    /// Succeeds if no quorum counts this cluster as a member.
+    async fn check_not_member(&self, lease_state: &LeaseState, peers: &[Peer]) -> Result<(), String> {
+        let mut is_removed = false;
+        for peer in peers {
+            match self.query_membership(peer).await? {
+                Membership::Member => return Err(NOT_READMITTED.into()),
+                Membership::Unknown => return Err(format!("cluster {} does not know the quorum's members", peer.name)),
+                Membership::NoMember => is_removed = true,
+                Membership::Unspecified => {}
+            }
+        }
+        match (lease_state.is_awaiting_readmission, is_removed) {
+            (false, _) => Ok(()),
+            (true, false) => Err(NOT_READMITTED.into()),
+            (true, true) => self.quorum.report_removal().await.map_err(|status| status.message().to_owned()),
+        }
+    }
+
+    async fn query_membership(&self, peer: &Peer) -> Result<Membership, String> {
+        let responses = || self.responses.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(known) = responses().get(&peer.name) {
+            return Ok(*known);
+        }
+        let request = GreetRequest { cluster: self.quorum.cluster.to_string() };
+        let response = match self.transport.greet_with(peer.name.as_str(), &peer.address, request).await {
+            Ok(response) => response.membership(),
+            // The peer is Temporal, release 0.1, or a multi-host cluster of release 0.2.
+            Err(status) if status.code() == Code::Unimplemented => Membership::Unspecified,
+            Err(status) => {
+                return Err(format!("cannot ask cluster {} about the quorum: {}", peer.name, status.message()));
+            }
+        };
+        if matches!(response, Membership::Unspecified | Membership::NoMember) {
+            responses().insert(peer.name.clone(), response);
+        }
+        Ok(response)
+    }
+
+    /// Has the quorum assign a failover version that no lost event has to a namespace that is active here. Waits until
+    /// the namespace record has that version.
+    async fn take_new_version(
+        &self,
+        mut namespace: Arc<Namespace>,
+        governed: &Governed,
+        incarnation: u64,
+    ) -> Result<(), String> {
+        let here = &self.quorum.cluster;
+        if governed.active_cluster != *here && governed.ownership != Ownership::Unleased {
+            return Err(format!("according to the quorum, it is active in cluster {}", governed.active_cluster));
+        }
+        let version =
+            self.metadata.clusters().view().federation.topology.version_after_restore(here, namespace.failover_version);
+        let version = version.expect("a cluster knows itself");
+        let (id, revision) = (namespace.id, governed.revision);
+        let accept = Action::Accept { namespace: id, revision, by: here.clone(), member: None, incarnation, version };
+        let accepted = self.quorum.propose(here.as_str(), "it was restored from a backup", accept, false).await;
+        accepted.map_err(|status| status.message().to_owned())?;
+        while namespace.failover_version < version {
+            namespace = self.metadata.namespaces().changed(&namespace).await.ok_or("the namespace no longer exists")?;
+        }
+        Ok(())
+    }
+}
+
+const NOT_READMITTED: &str = "the quorum has not readmitted this cluster yet";

@@ -1,0 +1,178 @@
+//! Detects that the store has gone back in time, as from a disk snapshot, and restarts the process to recover it like a
+//! restored backup.
+//!
+//! Every cluster and witness writes numbered checkpoints to its store (`writer`), and shows them to the others, who
+//! remember them. A store that lacks one that another has seen has lost writes (`record`). The comparison is made before
+//! a process does anything else, and then once a second.
+
+mod record;
+mod state;
+mod writer;
+
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, atomic::Ordering},
+    time::Duration,
+};
+
+use futures_util::future::{BoxFuture, join_all};
+use hosts::Hosts;
+use metadata::Metadata;
+use ports::Ports;
+use proto::meridian::{
+    quorum::v1::{TellCheckpointRequest, TellCheckpointResponse, member_service_client::MemberServiceClient},
+    replication::v1::Checkpoint,
+};
+use replicator::entropy::Entropy;
+use store::{Store, Unavailable};
+use tokio::{
+    sync::{mpsc, oneshot},
+    time::{Instant, sleep_until, timeout},
+};
+use uuid::Uuid;
+
+use self::writer::{Job, Writer};
+use crate::{Quorum, Transport, rollback::state::Shared};
+
+/// The rollback detection of a process. Clones share all state.
+#[derive(Clone)]
+pub struct RollbackDetector {
+    shared: Arc<Shared>,
+    jobs: mpsc::Sender<writer::Request>,
+    transport: Transport,
+}
+
+impl RollbackDetector {
+    /// Compares the store with what its contacts and the configured peers have seen of it. Does not return if it has
+    /// gone back in time.
+    pub async fn start(
+        store: Arc<dyn Store>,
+        store_id: Uuid,
+        configured: impl IntoIterator<Item = (String, String)>,
+        transport: Transport,
+        ports: &Ports,
+        seed: u64,
+    ) -> Result<Self, Unavailable> {
+        let shared =
+            Arc::new(Shared { store: store_id.as_u64_pair().1, state: Mutex::default(), is_synchronous: false.into() });
+        let mut writer = Writer {
+            incarnation: store.store_incarnation().await?,
+            store,
+            shared: shared.clone(),
+            version: None,
+            entropy: Entropy::new(seed),
+            restart: ports.restart.clone(),
+        };
+        writer.begin_epoch().await?;
+        let (jobs, inbox) = mpsc::channel(MAX_QUEUED_JOBS);
+        (ports.spawn)(Box::pin(writer.run(inbox)));
+        let contacts = BTreeMap::from_iter(configured.into_iter().chain(shared.lock().record.contacts.clone()));
+        let detector = Self { shared, jobs, transport };
+        join_all(contacts.iter().map(|(name, address)| detector.compare(name, address, true))).await;
+        Ok(detector)
+    }
+
+    /// Takes checkpoints and compares them with all peers and quorum members. One host does that for its cluster. A
+    /// witness has no metadata.
+    pub async fn run(self, name: String, quorum: Quorum, metadata: Option<Metadata>, hosts: Option<Hosts>) {
+        loop {
+            let (next, decisions) = (Instant::now() + INTERVAL, quorum.decisions());
+            let is_synchronous = decisions.namespaces.values().any(|governed| governed.policy.is_synchronous());
+            self.shared.is_synchronous.store(is_synchronous, Ordering::Relaxed);
+            let members = decisions.members.values().map(|it| (it.name.to_string(), it.address.clone()));
+            let mut contacts = BTreeMap::from_iter(members);
+            if let Some(view) = metadata.as_ref().map(|metadata| metadata.clusters().view()) {
+                let peers = view.peers.values().filter(|peer| peer.temporal.is_none());
+                contacts.extend(peers.map(|peer| (peer.name.to_string(), peer.address.clone())));
+            }
+            contacts.remove(&name);
+            if contacts.is_empty() && self.shared.lock().record.contacts.is_empty() {
+                // A cluster on its own writes nothing.
+            } else if hosts.as_ref().is_none_or(|hosts| hosts.is_my_singleton(writer::DOCUMENT)) {
+                self.submit_within(INTERVAL, Job::Contacts(contacts.clone())).await;
+                for (name, address) in contacts {
+                    let detector = self.clone();
+                    (self.transport.spawn)(Box::pin(async move { detector.compare(&name, &address, false).await }));
+                }
+            } else {
+                let job = if self.shared.lock().unsaved.is_empty() { Job::Read } else { Job::Checkpoint };
+                self.submit_within(INTERVAL, job).await;
+            }
+            sleep_until(next).await;
+        }
+    }
+
+    /// Exchanges new checkpoints with a peer, for writes that no frame carries.
+    pub(crate) async fn exchange_with(&self, name: &str, address: &str) {
+        self.submit_within(INTERVAL, Job::Checkpoint).await;
+        self.compare(name, address, true).await;
+    }
+
+    /// Answers another cluster or witness, even if this store is failing.
+    pub(crate) async fn respond(&self, request: TellCheckpointRequest) -> TellCheckpointResponse {
+        self.remember(request.checkpoint);
+        if request.needs_new_checkpoint {
+            self.submit_within(CALL_TIMEOUT / 4, Job::Checkpoint).await;
+        }
+        let mut seen = self.shared.lock().seen();
+        seen.retain(|it| request.checkpoint.is_some_and(|theirs| theirs.store == it.store));
+        TellCheckpointResponse { checkpoint: Some(self.shared.newest()), seen }
+    }
+
+    /// Restarts the process as restored.
+    pub async fn report(&self, evidence: String) {
+        self.submit(Job::RolledBack(evidence)).await;
+    }
+
+    /// An unreachable peer, or one of an earlier release, is no evidence either way.
+    async fn compare(&self, name: &str, address: &str, needs_new_checkpoint: bool) {
+        let request = TellCheckpointRequest { checkpoint: Some(self.shared.newest()), needs_new_checkpoint };
+        let call = |channel| async move { MemberServiceClient::new(channel).tell_checkpoint(request).await };
+        let Ok(response) = self.transport.call(name, address, CALL_TIMEOUT, call).await else { return };
+        self.remember(response.checkpoint);
+        let lost = || record::first_lost(&self.shared.lock().record, &response.seen).copied();
+        // Another host may have taken that checkpoint since the record was last read.
+        if lost().is_some()
+            && self.submit_within(CALL_TIMEOUT, Job::Read).await
+            && let Some(Checkpoint { number, .. }) = lost()
+        {
+            self.report(format!("it lacks checkpoint {number}, which {name} has seen")).await;
+        }
+    }
+
+    fn remember(&self, checkpoint: Option<Checkpoint>) {
+        checkpoint.into_iter().for_each(|checkpoint| record::remember(&mut self.shared.lock().unsaved, checkpoint));
+    }
+
+    /// Returns whether the job has succeeded.
+    async fn submit(&self, job: Job) -> bool {
+        let (waiter, done) = oneshot::channel();
+        self.jobs.send((job, waiter)).await.is_ok() && done.await.is_ok()
+    }
+
+    async fn submit_within(&self, time: Duration, job: Job) -> bool {
+        timeout(time, self.submit(job)).await == Ok(true)
+    }
+}
+
+impl history::Checkpoints for RollbackDetector {
+    /// A cluster whose store fails must still send what it has.
+    fn take(&self) -> BoxFuture<'_, Option<Checkpoint>> {
+        Box::pin(async {
+            let is_needed = self.shared.is_synchronous.load(Ordering::Relaxed);
+            (is_needed && self.submit_within(INTERVAL, Job::Checkpoint).await).then(|| self.shared.newest())
+        })
+    }
+
+    fn observe(&self, checkpoint: Checkpoint) {
+        self.remember(Some(checkpoint));
+    }
+}
+
+/// Without a synchronous policy, a rollback by less than this can go unnoticed.
+const INTERVAL: Duration = Duration::from_secs(1);
+
+/// Allows a TLS handshake and a call between continents. A silent peer delays a start by this much.
+const CALL_TIMEOUT: Duration = Duration::from_millis(1_500);
+
+const MAX_QUEUED_JOBS: usize = 1_024;

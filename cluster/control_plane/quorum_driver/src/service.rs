@@ -1,0 +1,350 @@
+//! The gRPC services for other members and for operators.
+
+use std::time::Duration;
+
+use hosts::{Host, Hosts};
+use metadata::Metadata;
+use proto::meridian::quorum::v1::{
+    AddMemberRequest, AddMemberResponse, GetQuorumRequest, GetQuorumResponse, GreetRequest, GreetResponse,
+    MemberStatus, RemoveMemberRequest, RemoveMemberResponse, SetPausedRequest, SetPausedResponse, SetPolicyRequest,
+    SetPolicyResponse, TakeOverRequest, TakeOverResponse, TellCheckpointRequest, TellCheckpointResponse, TellRequest,
+    TellResponse, Unprotected, member_service_client::MemberServiceClient, member_service_server::MemberService,
+    quorum_service_client::QuorumServiceClient, quorum_service_server::QuorumService,
+};
+use quorum::{
+    Action, Peer, Policy,
+    timing::{DRIFT, LEASE, TICK},
+};
+use replicator::time::proto_duration;
+use tokio::time::{Instant, sleep, timeout};
+use tonic::{Request, Response, Status, async_trait};
+
+use crate::{
+    Author, Location, Quorum, health,
+    local_member::{Event, GroupView, LocalMember},
+    response_of, restore,
+    rollback::RollbackDetector,
+    transport::Transport,
+};
+
+/// Implements both services. Clones share all state.
+#[derive(Clone)]
+pub struct Service {
+    /// This cluster's member of the quorum.
+    pub quorum: Quorum,
+    /// The connections to the other members.
+    pub transport: Transport,
+    /// Detects that the store has gone back in time.
+    pub rollbacks: RollbackDetector,
+    /// The namespaces and clusters; `None` for a witness.
+    pub metadata: Option<Metadata>,
+    /// The other hosts, if the cluster has several processes.
+    pub hosts: Option<Hosts>,
+    /// Whether the callers are those hosts, whose calls are not forwarded again.
+    pub is_internal: bool,
+}
+
+/// The decisions and the members, as a member in this process sees them.
+pub(super) async fn describe(member: &LocalMember) -> Result<GetQuorumResponse, Status> {
+    let group_view = member.call(Event::Inspect).await?;
+    let decisions = member.lease_state.borrow().decisions.clone();
+    let members = group_view.members.into_iter().map(|(id, is_voter, last_contact, fault)| MemberStatus {
+        name: decisions.members.get(&id).map_or_else(String::new, |peer| peer.name.to_string()),
+        is_voter,
+        heard: last_contact.map(proto_duration),
+        trouble: fault.unwrap_or_default(),
+    });
+    let unprotected = group_view.unprotected.into_iter().map(|it| Unprotected {
+        namespace: it.name,
+        reason: it.reason,
+        blocks_writes: it.blocks_writes,
+        force_target: it.force_target.map(|name| name.to_string()).unwrap_or_default(),
+    });
+    Ok(GetQuorumResponse {
+        unprotected: unprotected.collect(),
+        group: group_view.group,
+        members: members.collect(),
+        decisions: Some((&*decisions).into()),
+        leader: group_view.leader.map(|leader| leader.name.to_string()).unwrap_or_default(),
+        lease: group_view.lease.map(proto_duration),
+        findings: group_view.findings,
+    })
+}
+
+impl Service {
+    async fn group_view(&self) -> Result<GroupView, Status> {
+        self.quorum.local_member()?.call(Event::Inspect).await
+    }
+
+    /// The host to which a call for the member must be forwarded, if any.
+    async fn member_host(&self) -> Result<Option<Host>, Status> {
+        match self.quorum.locate().await? {
+            Location::Elsewhere(host) if !self.is_internal => Ok(Some(host)),
+            _ => Ok(None),
+        }
+    }
+
+    /// Fails if a process of this cluster would acknowledge writes without a lease.
+    async fn check_releases(&self) -> Result<(), Status> {
+        let Some(hosts) = &self.hosts else { return Ok(()) };
+        match health::outdated_host(hosts).await {
+            Some(address) => Err(Status::failed_precondition(format!(
+                "the process at {address} runs an earlier release: upgrade it before its cluster joins a quorum"
+            ))),
+            None => Ok(()),
+        }
+    }
+
+    /// The error for a new member that has not become a voter. It joins the group with the leader's first packet.
+    async fn explain_learner(&self, learner: &Peer) -> Result<Status, Status> {
+        let leader = self.group_view().await?.leader.ok_or_else(|| Status::unavailable("the quorum has no leader"))?;
+        let is_reached =
+            self.transport.greet(learner.name.as_str(), &learner.address).await.is_ok_and(|it| it.group != 0);
+        let (from, to) = if is_reached { (learner, &leader) } else { (&leader, learner) };
+        Ok(Status::failed_precondition(format!(
+            "{} was added, but cannot vote: check the link from {} to {} at {}, and its TLS settings. It votes as soon as \
+             that works",
+            learner.name, from.name, to.name, to.address
+        )))
+    }
+
+    fn metadata(&self) -> Result<&Metadata, Status> {
+        self.metadata
+            .as_ref()
+            .ok_or_else(|| Status::failed_precondition("this is a witness: send the request to a cluster"))
+    }
+
+    /// Probes the addresses of unresponsive members. A member whose store was restored has a new id, and is readmitted.
+    pub async fn readmit_restored_members(self) {
+        loop {
+            sleep(PROBE_INTERVAL).await;
+            let Ok(group_view) = self.group_view().await else { continue };
+            for silent in group_view.silent {
+                let Ok(greeting) = self.transport.greet(silent.name.as_str(), &silent.address).await else { continue };
+                let Some(Ok(peer)) = greeting.member.as_ref().map(Peer::try_from) else { continue };
+                if greeting.group == 0 && peer.name == silent.name && peer.id != silent.id {
+                    let why = "its store was restored from a backup";
+                    let joined = self.quorum.propose("the quorum", why, Action::Join(peer), false).await;
+                    if let Err(status) = joined {
+                        tracing::warn!(member = %silent.name, status = status.message(), "cannot readmit a member yet");
+                    }
+                }
+            }
+        }
+    }
+}
+
+#[async_trait]
+impl MemberService for Service {
+    async fn greet(&self, request: Request<GreetRequest>) -> Result<Response<GreetResponse>, Status> {
+        if let Some(host) = self.member_host().await? {
+            let mut client = MemberServiceClient::new(host.channel());
+            return response_of(&host, client.greet(request.into_inner())).await.map(Response::new);
+        }
+        if request.get_ref().cluster.is_empty() {
+            self.check_releases().await?;
+        }
+        let group_view = self.group_view().await?;
+        let lease_state = self.quorum.local_member()?.lease_state.borrow().clone();
+        let membership = restore::membership(&request.into_inner().cluster, &group_view, &lease_state).into();
+        Ok(Response::new(GreetResponse {
+            member: Some((&group_view.me).into()),
+            group: group_view.group,
+            membership,
+            finalized_rules: group_view.finalized_rules.0,
+        }))
+    }
+
+    async fn tell_checkpoint(
+        &self,
+        request: Request<TellCheckpointRequest>,
+    ) -> Result<Response<TellCheckpointResponse>, Status> {
+        Ok(Response::new(self.rollbacks.respond(request.into_inner()).await))
+    }
+
+    async fn tell(&self, request: Request<TellRequest>) -> Result<Response<TellResponse>, Status> {
+        let location = self.quorum.location.borrow().clone();
+        // Packets may be dropped; the sender retransmits them.
+        match location {
+            Some(Location::Here(member)) => member.send(Event::Packets(request.into_inner().packets)),
+            Some(Location::Elsewhere(host)) if !self.is_internal => {
+                _ = timeout(FORWARD_TIMEOUT, MemberServiceClient::new(host.channel()).tell(request.into_inner())).await;
+            }
+            _ => {}
+        }
+        Ok(Response::new(TellResponse {}))
+    }
+}
+
+#[async_trait]
+impl QuorumService for Service {
+    async fn get_quorum(&self, _: Request<GetQuorumRequest>) -> Result<Response<GetQuorumResponse>, Status> {
+        match self.is_internal {
+            true => describe(&self.quorum.local_member()?).await.map(Response::new),
+            false => self.quorum.describe().await.map(Response::new),
+        }
+    }
+
+    async fn add_member(&self, request: Request<AddMemberRequest>) -> Result<Response<AddMemberResponse>, Status> {
+        let author = Author::of(&request);
+        if let Some(host) = self.member_host().await? {
+            let request = author.attach_to(Request::new(request.into_inner()));
+            return response_of(&host, QuorumServiceClient::new(host.channel()).add_member(request))
+                .await
+                .map(Response::new);
+        }
+        let AddMemberRequest { cluster, address } = request.into_inner();
+        self.check_releases().await?;
+        let (greeted, address) = match (cluster.as_str(), address.as_str()) {
+            ("", "") => return Err(Status::invalid_argument("cluster or address is missing")),
+            ("", address) => (self.transport.greet_witness(address).await, address.to_owned()),
+            (name, "") => {
+                let view = self.metadata()?.clusters().view();
+                let peer = view.peers.get(&name.into());
+                let peer = peer.ok_or_else(|| Status::not_found(format!("cluster {name} is not connected here")))?;
+                if peer.temporal.is_some() {
+                    return Err(Status::failed_precondition(format!("cluster {name} is Temporal, which cannot vote")));
+                }
+                (self.transport.greet(name, &peer.address).await, peer.address.clone())
+            }
+            _ => return Err(Status::invalid_argument("cluster and address are mutually exclusive")),
+        };
+        let greeting = greeted.map_err(|status| {
+            Status::new(status.code(), format!("{address} cannot become a member: {}", status.message()))
+        })?;
+        let peer = greeting
+            .member
+            .as_ref()
+            .ok_or_else(|| Status::unavailable(format!("{address} did not identify itself")))?;
+        let peer = Peer::try_from(peer).map_err(|malformed| Status::unavailable(malformed.to_string()))?;
+        let group_view = self.group_view().await?;
+        if greeting.group != 0 && greeting.group != group_view.group {
+            return Err(Status::failed_precondition(format!("{} belongs to another quorum", peer.name)));
+        }
+        if greeting.finalized_rules < self.quorum.decisions().rules.0 {
+            let text = format!("{} cannot follow this quorum: upgrade it, and finalize the upgrade", peer.name);
+            return Err(Status::failed_precondition(text));
+        }
+        if group_view.group == 0 {
+            self.quorum.local_member()?.call(Event::Bootstrap).await?;
+        }
+        // The address that the operator gave overrides the one that the member reports.
+        let peer = Peer { address, ..peer };
+        let encoded = (&peer).into();
+        let is_voter =
+            |view: &GroupView| view.members.iter().find(|(id, ..)| *id == peer.id).map(|(_, votes, ..)| *votes);
+        // An earlier attempt may have left it as a learner.
+        if is_voter(&group_view) != Some(false) {
+            self.quorum.propose(author.as_str(), "", Action::Join(peer.clone()), false).await?;
+        }
+        // The new member becomes a voter once it has caught up with the log. Until then it adds no fault tolerance.
+        let until = Instant::now() + CATCH_UP_TIMEOUT;
+        while is_voter(&self.group_view().await?) != Some(true) {
+            if until <= Instant::now() {
+                return Err(self.explain_learner(&peer).await?);
+            }
+            sleep(TICK).await;
+        }
+        Ok(Response::new(AddMemberResponse { member: Some(encoded) }))
+    }
+
+    async fn remove_member(
+        &self,
+        request: Request<RemoveMemberRequest>,
+    ) -> Result<Response<RemoveMemberResponse>, Status> {
+        let author = Author::of(&request);
+        let name = request.into_inner().name;
+        let member = self.quorum.lease_state.borrow().decisions.named(&name.as_str().into()).map(|peer| peer.id);
+        let member = member.ok_or_else(|| Status::not_found(format!("{name} is not a member of the quorum")))?;
+        self.quorum.propose(author.as_str(), "", Action::Leave(member), false).await?;
+        Ok(Response::new(RemoveMemberResponse {}))
+    }
+
+    async fn set_policy(&self, request: Request<SetPolicyRequest>) -> Result<Response<SetPolicyResponse>, Status> {
+        let author = Author::of(&request);
+        let SetPolicyRequest { namespace, policy, reason, mut keep } = request.into_inner();
+        let namespace = self.metadata()?.namespaces().resolve(&namespace)?;
+        let policy = policy.ok_or_else(|| Status::invalid_argument("policy is missing"))?;
+        let unset = [("replica_timeout", policy.replica_timeout.is_none()), ("max_lag", policy.max_lag.is_none())];
+        let mut policy =
+            Policy::try_from(&policy).map_err(|malformed| Status::invalid_argument(malformed.to_string()))?;
+        if !namespace.is_global {
+            let text = format!("namespace {} is local to its cluster and cannot be failed over", namespace.name);
+            return Err(Status::failed_precondition(text));
+        }
+        let mut notice = String::new();
+        if let Some(before) = self.quorum.decisions().namespaces.get(&namespace.id) {
+            let order = before.policy.order.iter().filter(|cluster| namespace.is_on(cluster)).cloned().collect();
+            let before = Policy { order, ..before.policy.clone() };
+            // A client that does not know an option must not reset it, so only a zero clears a time.
+            keep.extend(unset.into_iter().filter(|(_, is_unset)| *is_unset).map(|(field, _)| field.to_owned()));
+            notice = policy.keep(&keep, &before).map_err(Status::invalid_argument)?.unwrap_or_default().into();
+        }
+        if policy.order.is_empty() {
+            // By default, prefer the current active cluster.
+            policy.order.push(namespace.active.clone());
+            policy.order.extend(namespace.clusters.iter().filter(|cluster| **cluster != namespace.active).cloned());
+        }
+        if let Some(unknown) = policy.order.iter().find(|cluster| !namespace.is_on(cluster)) {
+            let text = format!("policy.order: namespace {} is not in cluster {unknown}", namespace.name);
+            return Err(Status::invalid_argument(text));
+        }
+        let encoded = (&policy).into();
+        self.quorum.set_policy(&namespace, policy, author.as_str(), &reason).await?;
+        let notice = self.quorum.await_policy(&namespace).await?.unwrap_or(notice);
+        let governed = self.quorum.decisions().namespaces.get(&namespace.id).map(Into::into);
+        Ok(Response::new(SetPolicyResponse { policy: Some(encoded), governed, notice }))
+    }
+
+    async fn set_paused(&self, request: Request<SetPausedRequest>) -> Result<Response<SetPausedResponse>, Status> {
+        let author = Author::of(&request);
+        let SetPausedRequest { namespace, is_paused, reason } = request.into_inner();
+        let namespace = match namespace.as_str() {
+            "" => None,
+            name => Some(self.metadata()?.namespaces().resolve(name)?.id),
+        };
+        self.quorum.propose(author.as_str(), &reason, Action::Pause { namespace, is_paused }, false).await?;
+        Ok(Response::new(SetPausedResponse {}))
+    }
+
+    async fn take_over(&self, request: Request<TakeOverRequest>) -> Result<Response<TakeOverResponse>, Status> {
+        if let Some(host) = self.member_host().await? {
+            let mut client = QuorumServiceClient::new(host.channel());
+            return response_of(&host, client.take_over(request.into_inner())).await.map(Response::new);
+        }
+        let metadata = self.metadata()?;
+        let namespace = metadata.namespaces().resolve(&request.into_inner().namespace)?;
+        let here = metadata.clusters().view().current().clone();
+        if !self.quorum.controls_failover(namespace.id) {
+            let text = format!("the quorum does not govern namespace {}: use failover --force", namespace.name);
+            return Err(Status::failed_precondition(text));
+        }
+        if !namespace.is_on(&here) {
+            let text = format!("namespace {} is not in cluster {here}", namespace.name);
+            return Err(Status::failed_precondition(text));
+        }
+        // The active cluster may have just been granted a lease.
+        let until = Instant::now() + LEASE + DRIFT;
+        while Instant::now() < until {
+            if self.group_view().await?.leader.is_some() {
+                let text = format!(
+                    "the quorum has a majority, so it can fail over namespace {}: use failover --force",
+                    namespace.name
+                );
+                return Err(Status::failed_precondition(text));
+            }
+            sleep(TICK).await;
+        }
+        let version = self.quorum.force(metadata.namespaces(), &namespace).await?;
+        Ok(Response::new(TakeOverResponse { failover_version: version.0 }))
+    }
+}
+
+/// How long `add_member` waits for a new member to catch up with the log.
+const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// How often unresponsive members are probed.
+const PROBE_INTERVAL: Duration = Duration::from_secs(2);
+
+/// How long the host that runs the member may take to accept packets.
+const FORWARD_TIMEOUT: Duration = Duration::from_millis(500);

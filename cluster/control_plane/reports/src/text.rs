@@ -1,0 +1,116 @@
+//! Safe display of untrusted text. Names and IDs may contain escape sequences, line breaks and bidirectional control
+//! characters. A terminal would interpret them, so they are escaped. JSON output preserves the original values.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+/// An untrusted name, ID or message. It is always displayed on a single line.
+#[derive(Clone, Debug, Default, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
+#[serde(transparent)]
+pub struct Text(String);
+
+impl Text {
+    /// The original text, unescaped.
+    pub fn as_str(&self) -> &str {
+        &self.0
+    }
+
+    /// Format the text as a table cell. Long text is truncated in the middle, so that it does not widen every row.
+    pub fn cell(&self) -> String {
+        let text = line(&self.0);
+        let count = text.chars().count();
+        if count <= MAX_CELL_WIDTH {
+            return text;
+        }
+        let begin: String = text.chars().take(MAX_CELL_WIDTH / 2).collect();
+        let end: String = text.chars().skip(count + 1 - MAX_CELL_WIDTH / 2).collect();
+        format!("{begin}…{end}")
+    }
+
+    /// Join several texts into one cell.
+    pub fn cells(all: &[Self], between: &str) -> String {
+        all.iter().map(Self::cell).collect::<Vec<_>>().join(between)
+    }
+}
+
+impl From<String> for Text {
+    fn from(text: String) -> Self {
+        Self(text)
+    }
+}
+
+impl From<&str> for Text {
+    fn from(text: &str) -> Self {
+        Self(text.to_owned())
+    }
+}
+
+impl fmt::Display for Text {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&line(&self.0))
+    }
+}
+
+/// A count with its noun: `1 namespace`, `2 namespaces`.
+pub fn plural(count: usize, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}
+
+/// A name as one word of a command line that an operator may paste into a shell.
+pub fn shell_word(name: &str) -> String {
+    let is_plain = !name.is_empty() && name.chars().all(|it| it.is_ascii_alphanumeric() || "._-:".contains(it));
+    if is_plain { name.to_owned() } else { format!("'{}'", name.replace('\'', r"'\''")) }
+}
+
+/// The first few of many names.
+pub fn some_names(names: &[String]) -> String {
+    let listed =
+        names.iter().take(MAX_NAMES).map(|name| Text::from(name.as_str()).cell()).collect::<Vec<_>>().join(", ");
+    if names.len() <= MAX_NAMES { listed } else { format!("{listed} and {} more", names.len() - MAX_NAMES) }
+}
+
+const MAX_NAMES: usize = 5;
+
+/// Escape text so that it occupies a single line.
+pub fn line(text: &str) -> String {
+    let mut shown = String::with_capacity(text.len());
+    for character in text.chars() {
+        if needs_escaping(character) {
+            shown.extend(character.escape_default());
+        } else {
+            shown.push(character);
+        }
+    }
+    shown
+}
+
+/// Escape text, keeping its line breaks.
+pub fn lines(text: &str) -> String {
+    text.split('\n').map(line).collect::<Vec<_>>().join("\n")
+}
+
+/// Escape a JSON document without changing its value. Apart from line breaks, such characters occur only in its
+/// strings.
+pub fn json(document: &str) -> String {
+    let mut shown = String::with_capacity(document.len());
+    for character in document.chars() {
+        if character != '\n' && needs_escaping(character) {
+            shown.push_str(&format!("\\u{:04x}", u32::from(character)));
+        } else {
+            shown.push(character);
+        }
+    }
+    shown
+}
+
+/// Whether a terminal interprets a character instead of displaying it. No such character is above U+FFFF.
+pub fn needs_escaping(character: char) -> bool {
+    let is_directional = ['\u{61c}', '\u{200e}', '\u{200f}'].contains(&character)
+        || ('\u{2028}'..='\u{202e}').contains(&character)
+        || ('\u{2066}'..='\u{2069}').contains(&character);
+    character.is_control() || is_directional
+}
+
+/// Maximum width of a name in a table, in characters. Run IDs and most names are shorter.
+const MAX_CELL_WIDTH: usize = 48;

@@ -1,0 +1,146 @@
+//! A quorum member without a cluster. Two regions and a small third site then make three members.
+
+use std::sync::Arc;
+
+use authorization::ClusterTokens;
+use config::Witness;
+use doctor::WitnessFacts;
+use network::{access_control::secrets, security, security::Security};
+use observability::metrics::Metrics;
+use ports::Ports;
+use proto::meridian::{
+    doctor::v1::doctor_service_server::DoctorServiceServer, quorum::v1::member_service_server::MemberServiceServer,
+};
+use quorum::{MemberId, Peer};
+use quorum_driver::{Parts, Service, Transport, rollback::RollbackDetector};
+use replicator::entropy::Entropy;
+use store::{Store, Unavailable, sqlite};
+use system::{Failed, Signals};
+use tokio::net::TcpListener;
+use tokio_util::sync::CancellationToken;
+use tonic::{
+    Request, Status,
+    metadata::MetadataValue,
+    service::{Interceptor, Routes, interceptor::InterceptedService},
+    transport::server::TcpIncoming,
+};
+use tonic_health::ServingStatus;
+use tracing::{Instrument, info, info_span};
+
+use crate::{dev::Overrides, process};
+
+/// Run a witness until the system asks the process to stop.
+///
+/// # Errors
+///
+/// [`Failed`] when it cannot start.
+pub async fn run(witness: Witness, listener: TcpListener, overrides: &Overrides) -> Result<(), Failed> {
+    let mut signals = Signals::listen();
+    let span = info_span!("witness", witness = witness.name);
+    let security = Security::of(&witness.tls, None).map_err(|problems| {
+        let lines: Vec<_> = problems.iter().map(|problem| format!("\n  {problem}")).collect();
+        Failed(format!("the certificates of witness {} are invalid{}", witness.name, lines.concat()))
+    })?;
+    let mut ports = Ports::real(span.clone());
+    ports.connect = overrides.connector(security.to_peers());
+    let certificates = security.clone();
+    ports.certificates = Arc::new(move || certificates.expiries());
+    let tokens =
+        secrets::load_and_watch(&witness.cluster_tokens, &ports).map_err(|problem| Failed(problem.to_string()))?;
+    let store = sqlite::open(&sqlite::Location::File(witness.file.clone()), &ports.spawn).await;
+    let store = store.map_err(|failed| Failed(failed.to_string()))?;
+    let routes = start_on(Arc::new(store), &witness.name, &witness.rpc_address, tokens, &ports);
+    let routes = routes.instrument(span.clone()).await;
+    let routes = routes.map_err(|cause| Failed(format!("cannot start witness {}: {cause}", witness.name)))?;
+    let (closing, metrics) = (CancellationToken::new(), Metrics::new(&witness.name));
+    span.in_scope(|| security.watch(&ports, &metrics));
+    let stop = closing.clone();
+    let serving = async {
+        match security.frontend.clone() {
+            None => {
+                let incoming = TcpIncoming::from(listener).with_nodelay(Some(true));
+                process::serve_grpc(routes, incoming, process::GoAway::default(), stop, span.clone()).await;
+            }
+            Some(server) => {
+                let incoming =
+                    security::accept(listener, server, "witness", ports.spawn.clone(), &metrics, span.clone());
+                process::serve_grpc(routes, incoming, process::GoAway::default(), stop, span.clone()).await;
+            }
+        }
+    };
+    span.in_scope(|| info!("started"));
+    tokio::select! {
+        () = serving => {}
+        () = signals.stop_requested() => span.in_scope(|| info!("stopping")),
+    }
+    Ok(())
+}
+
+/// Starts a witness without its socket, so that a simulator can run it. Returns its services.
+///
+/// # Errors
+///
+/// If the store is unavailable, or the stored state cannot be decoded.
+pub async fn start_on(
+    store: Arc<dyn Store>,
+    name: &str,
+    address: &str,
+    tokens: ClusterTokens,
+    ports: &Ports,
+) -> Result<Routes, Unavailable> {
+    let mut entropy = Entropy::new(ports.seed);
+    let id = MemberId(entropy.next_u64() | 1);
+    let transport = Transport::new(ports.connect.clone(), crate::base::sign(name, tokens.clone()), ports.spawn.clone());
+    let store_id = store.begin_incarnation(entropy.uuid()).await?.id;
+    let rollbacks =
+        RollbackDetector::start(store.clone(), store_id, [], transport.clone(), ports, entropy.next_u64()).await?;
+    let parts = Parts {
+        rollbacks: rollbacks.clone(),
+        store,
+        me: Peer { id, name: name.into(), address: address.to_owned(), versions: None, joined: 0 },
+        clock: ports.now.clone(),
+        monotonic: ports.monotonic.clone(),
+        spawn: ports.spawn.clone(),
+        seed: entropy.next_u64(),
+        transport: transport.clone(),
+        metadata: None,
+        hand_over: Arc::new(|_, _| {}),
+    };
+    let service = Service {
+        quorum: quorum_driver::start_witness(parts).await?,
+        transport,
+        metadata: None,
+        hosts: None,
+        rollbacks: rollbacks.clone(),
+        is_internal: false,
+    };
+    (ports.spawn)(Box::pin(rollbacks.run(name.to_owned(), service.quorum.clone(), None, None)));
+    (ports.spawn)(Box::pin(service.clone().readmit_restored_members()));
+    let (health, health_service) = tonic_health::server::health_reporter();
+    health.set_service_status("", ServingStatus::Serving).await;
+    let guard = RequireClusterToken { tokens, name: name.to_owned() };
+    let members = InterceptedService::new(MemberServiceServer::new(service), guard.clone());
+    let doctor = InterceptedService::new(DoctorServiceServer::new(WitnessFacts(ports.clone())), guard);
+    Ok(Routes::new(members).add_service(doctor).add_service(health_service))
+}
+
+/// Rejects callers that do not present a cluster's secret, if any secrets are configured.
+#[derive(Clone)]
+struct RequireClusterToken {
+    tokens: ClusterTokens,
+    /// The witness's name. A rejection includes it, because the caller selects its secret by that name.
+    name: String,
+}
+
+impl Interceptor for RequireClusterToken {
+    fn call(&mut self, request: Request<()>) -> Result<Request<()>, Status> {
+        let presented = request.metadata().get(ClusterTokens::HEADER).and_then(|presented| presented.to_str().ok());
+        if self.tokens.is_empty() || presented.is_some_and(|presented| self.tokens.caller(presented).is_some()) {
+            return Ok(request);
+        }
+        let text = format!("the caller did not present a secret that it shares with witness {}", self.name);
+        let mut refusal = Status::permission_denied(text);
+        refusal.metadata_mut().insert_bin(Transport::WITNESS_NAME, MetadataValue::from_bytes(self.name.as_bytes()));
+        Err(refusal)
+    }
+}

@@ -1,0 +1,86 @@
+//! Copies a stopped cluster to another store, which may have another number of shards.
+
+use bytes::Bytes;
+use proto::temporal::server::api::persistence::v1::ClusterMetadata;
+use replicator::{
+    ids::{ClusterId, RangeId, ShardId},
+    io::StoredRun,
+    resharding::Resharding,
+    task::HistoryTask,
+    version::{Topology, failover::TopologyError},
+    workflow::MutableState,
+};
+use store::{
+    Failed, copy,
+    copy::{CopyableStore, RunOutline, ShardLayout, Source},
+};
+use visibility::rebuild;
+
+/// Copies a store that is not being written to an empty one, which gets `shards` shards if that is set. Calls
+/// `progress` with the number of runs copied so far, and returns the total.
+///
+/// # Errors
+///
+/// [`Failed`]. The source is unchanged, and no server starts on an incomplete copy.
+pub async fn copy_store(
+    from: &dyn CopyableStore,
+    to: &dyn CopyableStore,
+    shards: Option<u32>,
+    progress: impl FnMut(u64),
+) -> Result<u64, Failed> {
+    let Some(shards) = shards else { return copy::copy(from, to, decode_run, progress).await };
+    let refused = |why: &dyn std::fmt::Display| Failed(format!("--shards {shards}: {why}"));
+    let plan = |source: &Source<'_>| {
+        if source.own.history_shard_count.unsigned_abs() == shards {
+            return Ok(None);
+        }
+        let topology = topology(source).map_err(|error| refused(&error))?;
+        let plan = Resharding::new(topology, source.shards, shards).map_err(|refusal| refused(&refusal))?;
+        Ok(Some(Box::new(Layout(plan)) as _))
+    };
+    let runs = copy::copy_with_layout(from, to, decode_run, plan, progress).await?;
+    // A rebuild of a visibility index keeps its progress by shard.
+    let indexes = rebuild::describe(to).await?.indexes.into_iter();
+    let unfinished: Vec<_> =
+        indexes.filter(|(_, progress)| !progress.shard_ids.is_empty()).map(|(name, _)| name).collect();
+    if !unfinished.is_empty() {
+        rebuild::begin(to, &unfinished, shards).await?;
+    }
+    Ok(runs)
+}
+
+fn decode_run(stored: StoredRun) -> Result<RunOutline, Failed> {
+    let state = MutableState::decode(stored).map_err(|malformed| Failed(malformed.to_string()))?;
+    Ok(RunOutline { visibility: state.visibility(), histories: state.histories })
+}
+
+fn topology(source: &Source<'_>) -> Result<Topology, TopologyError> {
+    let id = |record: &ClusterMetadata| ClusterId(record.initial_failover_version.try_into().unwrap_or(0));
+    let own = source.own;
+    let mut topology = Topology::new(own.failover_version_increment, own.cluster_name.as_str().into(), id(own))?;
+    for record in source.peers.iter().chain([own]) {
+        topology.add(record.cluster_name.as_str().into(), id(record))?;
+        topology.set_shards(id(record), record.history_shard_count.unsigned_abs());
+    }
+    Ok(topology)
+}
+
+struct Layout(Resharding);
+
+impl ShardLayout for Layout {
+    fn shard_count(&self) -> u32 {
+        self.0.shard_count()
+    }
+
+    fn shard(&self, shard: ShardId) -> (RangeId, Bytes) {
+        self.0.shard(shard)
+    }
+
+    fn task(&self, task: HistoryTask) -> Option<(ShardId, HistoryTask)> {
+        self.0.task(task)
+    }
+
+    fn run(&self, stored: StoredRun) -> Result<StoredRun, Failed> {
+        self.0.run(stored).map_err(|malformed| Failed(malformed.to_string()))
+    }
+}
