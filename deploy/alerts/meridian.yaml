@@ -1,4 +1,4 @@
-# Alert rules for Prometheus. docs/alerts.md has a runbook for each.
+# Alert rules for Prometheus. docs/reference/alerts.md has a runbook for each.
 groups:
   - name: meridian-failover
     rules:

@@ -18,7 +18,7 @@ connect:
   enabled: true
   # Of the namespaces that they create.
   retention: 72h
-# A HAProxy that gives applications one address for all clusters: see docs/applications.md.
+# A HAProxy that gives applications one address for all clusters: see docs/guides/applications.md.
 proxy:
   enabled: false
   image: haproxy:3.2
@@ -77,7 +77,7 @@ server:
           # Default: the system's CAs.
           caFile: ""
           index: temporal_visibility_v1_dev
-          # Written but not read: see docs/visibility.md.
+          # Written but not read: see docs/guides/visibility.md.
           secondaryIndex: ""
           user: ""
           existingSecret: ""
@@ -106,7 +106,7 @@ server:
   tls:
     # For clients and peers. Peers identify this cluster by its name in the certificate.
     frontend: {secret: "", requireClientAuth: true}
-    # For traffic between this cluster's processes. The secret has one more entry, gossip.key: see docs/tls.md.
+    # For traffic between this cluster's processes. The secret has one more entry, gossip.key: see docs/guides/tls.md.
     internode: {secret: "", serverName: ""}
   metrics:
     annotations: {enabled: true}
@@ -149,7 +149,7 @@ witness:
 # Creates the schema before the server is installed.
 schema:
   enabled: true
-  # Also upgrades an older schema. Servers of release 0.2 must be stopped first: see docs/upgrading.md.
+  # Also upgrades an older schema. Servers of release 0.2 must be stopped first: see docs/guides/upgrading.md.
   update: false
   backoffLimit: 20
 

@@ -18,7 +18,7 @@ pub enum Reason {
     Unchecked(&'static str),
 }
 
-/// A known limit of failovers, as `docs/supported.md` lists them.
+/// A known limit of failovers, as `docs/reference/supported.md` lists them.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Limit {
     /// Work that was not replicated is done again.
@@ -392,7 +392,7 @@ mod tests {
     #[test]
     fn the_exemptions_stand_for_exactly_the_documented_limits_of_failovers() {
         let (_, section) =
-            include_str!("../../docs/supported.md").split_once("\n## Known limits of failovers").unwrap();
+            include_str!("../../docs/reference/supported.md").split_once("\n## Known limits of failovers").unwrap();
         let items = section.split("\n## ").next().unwrap().split("\n- ").skip(1);
         let documented: BTreeSet<_> = items.map(|item| item.split(".**").next().unwrap().trim_matches('*')).collect();
         let limits = Exemption::ALL.iter().map(|it| it.reason()).filter(|it| matches!(it, Reason::KnownLimit(_)));

@@ -17,7 +17,7 @@ from .deployment import Deployment, require
 class Setup(Deployment):
     async def test_the_page_leads_from_nothing_to_production(self):
         require("postgresql", "haproxy")
-        script = re.search(r"```sh\n(.*?)```", (TESTS.parent / "docs/production.md").read_text(), re.S)[1]
+        script = re.search(r"```sh\n(.*?)```", (TESTS.parent / "docs/start/production.md").read_text(), re.S)[1]
         self.folder.chmod(0o755)
         for name, port in zip("ab", reserve_ports(self.cleanup), strict=True):
             (folder := self.folder / f"postgres-{name}").mkdir()

@@ -120,7 +120,7 @@ class Rules(unittest.TestCase):
 
     def test_each_alert_is_tested_and_has_a_section_that_says_what_to_do(self):
         alerts = set(re.findall(r"alert: (\w+)", RULES.read_text()))
-        sections = set(re.findall(r"^### (\w+)$", (REPOSITORY / "docs/alerts.md").read_text(), re.MULTILINE))
+        sections = set(re.findall(r"^### (\w+)$", (REPOSITORY / "docs/reference/alerts.md").read_text(), re.MULTILINE))
         tested = set(re.findall(r"alertname: (\w+)", (HERE / "alerts.yaml").read_text()))
         self.assertEqual(alerts, sections)
         self.assertEqual(alerts, tested)

@@ -21,8 +21,8 @@ FOUNDATIONS = (
 
 # Files that are read by the tests of other packages than their own. The first prefix that matches names all readers.
 READERS = {
-    "docs/http-api.md": ["tests api http_api"],
-    "docs/supported.md": ["config", "simulations"],
+    "docs/reference/http-api.md": ["tests api http_api"],
+    "docs/reference/supported.md": ["config", "simulations"],
     "docs/": ["config"],
     "deploy/cluster-": ["config", "cluster", "fuzz-targets", "tests", "compatibility"],
     "deploy/tls/": ["config", "cluster", "tests", "compatibility"],

@@ -4,7 +4,7 @@
 //!
 //! A conversation is a script of steps by clients, workers and operators, with everything that they observe in return.
 //! The shards are the production code. Between steps, a seed injects faults that should be invisible: a restart, a
-//! cache eviction, broken streams, a failover. Every response must stay the same. `docs/conversations.md` explains the
+//! cache eviction, broken streams, a failover. Every response must stay the same. `docs/contributing/conversations.md` explains the
 //! steps.
 //!
 //! Modules in reading order.

@@ -17,7 +17,7 @@ use tests::{
 #[test]
 fn documented_commands_return_the_documented_responses() {
     let server = Server::meridian("http-api-page", 1, &[]);
-    let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/http-api.md");
+    let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs/reference/http-api.md");
     let text = fs::read_to_string(file).expect("the page");
     requirements::require("curl");
     let mut seen = 0;

@@ -36,10 +36,10 @@ fn the_release_has_notes() {
     let manifest = text(&root().join("Cargo.toml"));
     let version = manifest.lines().find_map(|line| line.strip_prefix("version = \"")?.strip_suffix('"'));
     let release = version.and_then(|version| version.rsplit_once('.')).expect("a number of three parts").0;
-    let notes = text(&root().join("docs/releases.md"));
+    let notes = text(&root().join("docs/reference/releases.md"));
     let newest =
         notes.lines().filter_map(|line| line.strip_prefix("## ")).find(|line| line.starts_with(char::is_numeric));
-    assert_eq!(newest, Some(release), "docs/releases.md begins with the notes of this release");
+    assert_eq!(newest, Some(release), "docs/reference/releases.md begins with the notes of this release");
 }
 
 #[test]

@@ -77,7 +77,7 @@ fn the_runbook_leads_through_each_disaster() {
     // The window of the scheduled drill must not be open during the test.
     let day = (UNIX_EPOCH.elapsed().expect("after 1970") + Duration::from_secs(3 * 86_400)).as_secs() / 86_400 % 7;
     let day = ["Thu/", "Fri/", "Sat/", "Sun/", "Mon/", "Tue/", "Wed/"][usize::try_from(day).expect("a weekday")];
-    let (all, mut headings) = (commands("docs/disaster-recovery.md"), Vec::new());
+    let (all, mut headings) = (commands("docs/guides/disaster-recovery.md"), Vec::new());
     for section in all.chunk_by(|one, other| one.0 == other.0) {
         let heading = section[0].0.as_str();
         headings.push(heading);

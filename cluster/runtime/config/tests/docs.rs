@@ -5,14 +5,14 @@ use std::collections::BTreeMap;
 use config::{Dynamic, Service, Services, parse};
 
 const PAGES: [&str; 8] = [
-    include_str!("../../../../docs/configuration.md"),
-    include_str!("../../../../docs/production.md"),
-    include_str!("../../../../docs/archival.md"),
-    include_str!("../../../../docs/cassandra.md"),
-    include_str!("../../../../docs/databases.md"),
-    include_str!("../../../../docs/visibility.md"),
-    include_str!("../../../../docs/running.md"),
-    include_str!("../../../../docs/tls.md"),
+    include_str!("../../../../docs/reference/configuration.md"),
+    include_str!("../../../../docs/start/production.md"),
+    include_str!("../../../../docs/guides/archival.md"),
+    include_str!("../../../../docs/guides/cassandra.md"),
+    include_str!("../../../../docs/guides/databases.md"),
+    include_str!("../../../../docs/guides/visibility.md"),
+    include_str!("../../../../docs/start/running.md"),
+    include_str!("../../../../docs/guides/tls.md"),
 ];
 
 /// Where a page shows a part of a file, the rest comes from here.

@@ -1,4 +1,4 @@
-//! Object names. Other programs rely on them: docs/archival.md is the contract.
+//! Object names. Other programs rely on them: docs/guides/archival.md is the contract.
 
 use aws_lc_rs::digest::{SHA256, digest};
 use replicator::{ids::RunKey, time::Timestamp};

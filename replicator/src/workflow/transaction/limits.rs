@@ -125,7 +125,7 @@ impl Default for RunLimits {
 mod tests {
     use super::*;
 
-    /// The values listed in `docs/configuration.md`. The simulator's checkers read their limits from here, so they
+    /// The values listed in `docs/reference/configuration.md`. The simulator's checkers read their limits from here, so they
     /// cannot detect a wrong default.
     #[test]
     fn the_default_limits_match_temporals() {
