@@ -141,12 +141,8 @@ pub fn build_request(
         }
         ExternalKind::NotifyParent(closed) => notify_parent(state, current, namespace, closed),
     };
-    let wait_until = wait_until(state, namespace, &body);
-    request_to(
-        namespace_id,
-        &to,
-        ExternalRequest { from: Some(from), what: Some(body), wait_until: wait_until.map(Into::into) },
-    )
+    let wait_until = wait_until(state, namespace, &body).map(Into::into);
+    request_to(namespace_id, &to, ExternalRequest { from: Some(from), what: Some(body), wait_until })
 }
 
 /// Until when the target asks for a retry if what another cluster wrote may still change its answer.
