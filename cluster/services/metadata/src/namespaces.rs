@@ -8,7 +8,6 @@ use std::{
 };
 
 use bytes::Bytes;
-use futures_util::StreamExt as _;
 use prost::Message;
 use proto::temporal::server::api::replication::v1::NamespaceTaskAttributes;
 use replicator_types::{

@@ -114,7 +114,6 @@ pub(crate) mod tests {
     fn a_name_is_one_word_for_the_shell() {
         assert_eq!(["eu-1", "a b", "it's; rm"].map(shell_word), ["eu-1", "'a b'", r"'it'\''s; rm'"]);
     }
-    use crate::{CommandResult, Output};
 
     /// Clears the screen, starts a new line and reverses the remaining text.
     pub(crate) const HOSTILE: &str = "or\u{1b}[2Jder\r\n\u{9b}31m\u{202e}7";

@@ -1,6 +1,6 @@
 //! The output of `meridian replication quarantine`.
 
-use std::{fmt, io::Read as _};
+use std::fmt;
 
 use proto::meridian::quarantine::{v1 as wire, v1::TaskName};
 use reports::{table::Table, text::Text};

@@ -3,7 +3,6 @@
 use std::{fmt, sync::Arc, thread::available_parallelism, time::Duration};
 
 use futures_util::future::BoxFuture;
-use sqlx::Connection as _;
 
 use super::Fence;
 
