@@ -23,7 +23,8 @@ pub struct Entry {
     at: i64,
     /// The time, formatted for display.
     pub time: String,
-    recorded: &'static str,
+    #[serde(rename = "deed")]
+    kind: &'static str,
     /// The namespace or member; empty means all.
     what: Text,
     from: Option<Text>,
@@ -45,11 +46,11 @@ impl Entry {
     pub fn sentence(&self) -> String {
         let clusters = match (&self.from, &self.to) {
             (Some(from), Some(to)) => format!(" from {} to {}", from.cell(), to.cell()),
-            (None, Some(by)) if self.recorded == CONFIRMED => format!(" by {}", by.cell()),
+            (None, Some(by)) if self.kind == CONFIRMED => format!(" by {}", by.cell()),
             (None, Some(to)) => format!(" to {}", to.cell()),
             _ => String::new(),
         };
-        format!("{}{clusters}", self.recorded)
+        format!("{}{clusters}", self.kind)
     }
 }
 
@@ -76,7 +77,7 @@ impl Journal {
                 index: recorded.index,
                 at: at.seconds(),
                 time: crate::time::format_timestamp(at),
-                recorded: name,
+                kind: name,
                 from: given(&recorded.from),
                 to: given(&recorded.to),
                 failover_version: (recorded.failover_version != 0).then_some(recorded.failover_version),

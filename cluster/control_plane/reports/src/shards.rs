@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use replicator::ids::ShardId;
+use replicator_types::ids::ShardId;
 
 /// Formats a set of shards for a message.
 pub fn format_shards(shards: &BTreeSet<ShardId>) -> String {
