@@ -1,5 +1,5 @@
 //! `meridian.drill.v1.DrillService`: stores the records of drills. The drills themselves are executed by
-//! `meridian drill run`, or on a schedule (`drill_schedules`).
+//! `meridian drill run`, or on a schedule ([`schedules`]).
 
 pub mod schedules;
 

@@ -1,4 +1,4 @@
-//! Loads configuration files.
+//! Reads a configuration file, and reports why it is refused.
 
 use std::{
     fmt,

@@ -1,5 +1,6 @@
-//! Requests that undo what a losing branch did to other workflows. They are kept with the run whose branch lost, and are
-//! sent like its other external requests; `request/compensation.rs` handles them.
+//! Requests that undo what a losing branch did to other workflows. They are kept with the run whose branch lost, or with
+//! the winner if that waits for a child of the orphan's id. They are sent like other external requests;
+//! `request/compensation.rs` handles them.
 
 use proto::{
     meridian::{
