@@ -10,11 +10,12 @@ from pathlib import Path
 
 from temporalio.runtime import Runtime, TelemetryConfig
 
+from harness import Failed
+
 from . import scenario
 from .evidence import Violation
 from .faults import MODES
 from .operations import OPERATIONS
-from .waiting import Failed
 
 # How many violations of each kind are printed.
 SHOWN = 5

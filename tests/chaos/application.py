@@ -15,8 +15,9 @@ from temporalio.client import (
     ScheduleSpec,
 )
 
+from harness import until
+
 from .deployment import CALL_TIMEOUT, NAMESPACE, Deployment
-from .waiting import until
 from .workers import DRIVERS
 
 # Workflow IDs and schedule IDs, each with the SDK that serves it.

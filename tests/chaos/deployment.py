@@ -3,8 +3,7 @@
 import asyncio
 import contextlib
 import json
-import signal
-from asyncio.subprocess import DEVNULL, PIPE, Process
+import os
 from datetime import timedelta
 from functools import partial
 from pathlib import Path
@@ -20,42 +19,16 @@ from temporalio.api.workflowservice.v1 import (
 )
 from temporalio.client import Client
 
-from . import machine
-from .network import Network
-from .waiting import DEADLINE, Failed, until
+import harness
+from harness import DEADLINE, Failed, Json, Network, Process, until
 
 CLUSTERS = ("a", "b")
 WITNESS = "w"
 NAMESPACE = "default"
-VERSION_INCREMENT = 10
 
 # The cluster that gets a call with this header serves it itself.
 NO_FORWARDING = {"xdc-redirection": "false"}
 CALL_TIMEOUT = timedelta(seconds=20)
-
-CLUSTER_CONFIG = """\
-log: {{stdout: true, level: info}}
-persistence:
-  defaultStore: default
-  numHistoryShards: 4
-  datastores:
-    default:
-      sql: {{pluginName: sqlite, databaseName: {name}.db, connectAttributes: {{mode: rwc}}}}
-services:
-  frontend:
-    rpc: {{grpcPort: {port}, bindOnLocalHost: true}}
-clusterMetadata:
-  enableGlobalNamespace: true
-  failoverVersionIncrement: {increment}
-  masterClusterName: {name}
-  currentClusterName: {name}
-  clusterInformation:
-    {name}: {{enabled: true, initialFailoverVersion: {version}, rpcAddress: "{proxy}"}}
-dcRedirectionPolicy: {{policy: {forwarding}}}
-"""
-WITNESS_CONFIG = """\
-witness: {{name: {name}, rpcAddress: "{proxy}", grpcPort: {port}, bindOnIP: 127.0.0.1, file: {name}.db}}
-"""
 
 
 def other(cluster: str) -> str:
@@ -67,12 +40,12 @@ class Deployment:
 
     def __init__(self, mode: str, folder: Path, cleanup: contextlib.AsyncExitStack) -> None:
         self.mode, self.folder, self.cleanup = mode, folder, cleanup
-        self.program = machine.meridian()
+        self.program = harness.meridian()
         self.servers = [*CLUSTERS, WITNESS] if mode in ("automatic", "remote") else [*CLUSTERS]
         self.ports: dict[str, int] = {}
         self.proxy_ports: dict[str, int] = {}
         for name in self.servers:
-            self.ports[name], self.proxy_ports[name] = machine.reserve_ports(cleanup)
+            self.ports[name], self.proxy_ports[name] = harness.free_ports(cleanup, 2)
         self.processes: dict[str, Process] = {}
         self.clients: dict[str, Client] = {}
         self.network = Network(lambda: {name: process.pid for name, process in self.processes.items()})
@@ -92,25 +65,24 @@ class Deployment:
             await self.form_quorum()
 
     async def start_servers(self, forwarding: str) -> None:
-        for version, name in enumerate(self.servers, 1):
-            config = (WITNESS_CONFIG if name == WITNESS else CLUSTER_CONFIG).format(
-                name=name,
-                port=self.ports[name],
-                proxy=self.proxy(name),
-                version=version,
-                increment=VERSION_INCREMENT,
-                forwarding=forwarding,
-            )
-            (self.folder / f"{name}.yaml").write_text(config)
-            proxy = await self.network.listen(self.proxy_ports[name], name, self.ports[name])
-            self.cleanup.callback(proxy.close)
-            await self.start_server(name)
+        for version, name in enumerate(CLUSTERS, 1):
+            port, store = self.ports[name], harness.sqlite_store(f"{name}.db")
+            config = harness.cluster_config(name, version, port, self.proxy(name), store, forwarding=forwarding)
+            await self.add_server(name, config)
+        if WITNESS in self.servers:
+            await self.add_witness()
+
+    async def add_witness(self) -> None:
+        config = harness.witness_config(WITNESS, self.ports[WITNESS], self.proxy(WITNESS), "w.db")
+        await self.add_server(WITNESS, config)
+
+    async def add_server(self, name: str, config: Json) -> None:
+        harness.write_config(self.folder / f"{name}.yaml", config)
+        await self.network.listen(self.cleanup, self.proxy_ports[name], name, self.ports[name])
+        self.start_server(name)
 
     async def connect(self, cluster: str) -> Client:
-        try:
-            return await Client.connect(self.address(cluster), namespace=NAMESPACE)
-        except RuntimeError as error:
-            raise Failed(error) from error
+        return await harness.connect(self.address(cluster), namespace=NAMESPACE)
 
     async def join(self) -> None:
         for name, client in self.clients.items():
@@ -138,53 +110,42 @@ class Deployment:
         ):
             await until(command, partial(self.json, "a", command))
 
-    async def start_server(self, name: str) -> None:
-        await self.launch(name, ["witness" if name == WITNESS else "server", "--config", f"{name}.yaml"], {})
+    def start_server(self, name: str) -> None:
+        self.launch(name, ["witness" if name == WITNESS else "server"], {})
 
-    async def launch(self, name: str, arguments: list[str], variables: dict[str, str]) -> None:
-        with (self.folder / f"{name}.log").open("ab") as log:
-            self.processes[name] = await asyncio.create_subprocess_exec(
-                *machine.END_WITH_PARENT,
-                self.program,
-                *arguments,
-                cwd=self.folder,
-                env={**machine.ENVIRONMENT, **variables},
-                stdin=DEVNULL,
-                stdout=log,
-                stderr=log,
-            )
-        self.cleanup.push_async_callback(machine.kill, self.processes[name])
+    def launch(self, name: str, words: list[str], variables: dict[str, str]) -> None:
+        file, environment = self.folder / f"{name}.yaml", os.environ | variables
+        self.processes[name] = harness.start_meridian(
+            self.cleanup, file, *words, program=[self.program], log=f"{name}.log", env=environment
+        )
 
     async def kill(self, name: str) -> None:
-        await machine.kill(self.processes.pop(name))
+        process = self.processes.pop(name)
+        process.kill()
+        await asyncio.to_thread(process.wait)
 
     def freeze(self, name: str) -> None:
-        self.processes[name].send_signal(signal.SIGSTOP)
+        self.processes[name].freeze()
 
     async def heal(self) -> None:
         """Ends all faults."""
         self.network.heal()
         for name in self.servers:
             if name not in self.processes:
-                await self.start_server(name)
-            elif self.processes[name].returncode is None:
-                self.processes[name].send_signal(signal.SIGCONT)
+                self.start_server(name)
+            elif self.processes[name].poll() is None:
+                self.processes[name].thaw()
             else:
                 raise Failed(f"server {name} has exited with code {self.processes[name].returncode}")
 
     async def command(self, cluster: str, words: str) -> tuple[int | None, str, str]:
         """The exit code, output and error output of a command of `meridian`."""
-        command = [str(self.program), *words.split(), "--address", self.address(cluster)]
-        process = await asyncio.create_subprocess_exec(
-            *machine.END_WITH_PARENT, *command, env=machine.ENVIRONMENT, stdin=DEVNULL, stdout=PIPE, stderr=PIPE
-        )
         try:
-            out, err = await asyncio.wait_for(process.communicate(), DEADLINE)
+            async with asyncio.timeout(DEADLINE):
+                done = await harness.capture_async(self.program, *words.split(), "--address", self.address(cluster))
         except TimeoutError:
             raise Failed(f"meridian {words} does not end") from None
-        finally:
-            await machine.kill(process)
-        return process.returncode, out.decode(), err.decode()
+        return done.returncode, done.stdout, done.stderr
 
     async def json(self, cluster: str, words: str) -> Any:
         """The output of a command that must succeed."""

@@ -6,9 +6,10 @@ from dataclasses import dataclass
 from random import Random
 from typing import Literal
 
-from .deployment import CLUSTERS, NAMESPACE, VERSION_INCREMENT, WITNESS, Deployment, other
+from harness import VERSION_INCREMENT, Failed, until
+
+from .deployment import CLUSTERS, NAMESPACE, WITNESS, Deployment, other
 from .load import Load
-from .waiting import Failed, until
 
 
 @dataclass(frozen=True)

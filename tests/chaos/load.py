@@ -15,10 +15,11 @@ from temporalio.api.workflowservice.v1 import SignalWorkflowExecutionRequest, Up
 from temporalio.converter import DataConverter
 from temporalio.service import RPCError, RPCStatusCode
 
+from harness import Failed, until
+
 from .application import LEDGERS
 from .deployment import CLUSTERS, NAMESPACE, NO_FORWARDING, Deployment, other
 from .evidence import Attempt, Input
-from .waiting import Failed, until
 
 MAX_IN_FLIGHT = 40
 MAX_ATTEMPTS = 12

@@ -11,14 +11,14 @@ from pathlib import Path
 
 from temporalio.service import RPCError
 
-from . import machine
+from harness import Failed, earlier_meridian, meridian, until
+
 from .application import LEDGERS
 from .deployment import CLUSTERS, NAMESPACE, NO_FORWARDING, WITNESS, other
 from .evidence import Input
 from .faults import Faults
 from .load import Load
 from .regions import PROCESSES, Regions, processes_of
-from .waiting import Failed, until
 
 # The mode of the deployment in which each operation runs. With synchronous replication, a cluster that is cut off could
 # acknowledge nothing whether or not it had a lease.
@@ -126,7 +126,7 @@ class Operations(Faults):
         """From `MERIDIAN_EARLIER` to the binary under test, or else from that to the next release of a test build."""
         regions = self.regions
         earlier: Release = (regions.program, {})
-        later: Release = (machine.meridian(), {} if machine.earlier_meridian() else NEXT_RELEASE)
+        later: Release = (meridian(), {} if earlier_meridian() else NEXT_RELEASE)
         async with self.calls_with_retries():
             for regions.program, regions.variables in (later, earlier, later):
                 await self.restart_witness()
@@ -137,7 +137,7 @@ class Operations(Faults):
                     await until(f"a failover to {to}", partial(regions.json, to, f"failover {NAMESPACE} --to {to}"))
                     await self.settle()
                     self.log(f"failed over to {to}")
-                is_pending = bool(machine.earlier_meridian()) and cluster != CLUSTERS[-1]
+                is_pending = bool(earlier_meridian()) and cluster != CLUSTERS[-1]
                 await until("the state of the guarantee", partial(self.expect_guarantee, cluster, is_pending))
 
     async def expect_guarantee(self, cluster: str, is_pending: bool) -> None:
@@ -154,7 +154,7 @@ class Operations(Faults):
 
         await self.regions.stop_process(WITNESS)
         await until("the quorum to miss the witness", partial(has_spare, 0))
-        await self.regions.start_server(WITNESS)
+        self.regions.start_server(WITNESS)
         await until("the witness to be back in the quorum", partial(has_spare, 1))
         await self.settle()
         self.log(f"the witness runs {(await self.regions.run('--version')).strip()}")
@@ -198,13 +198,13 @@ class Operations(Faults):
         regions = self.regions
 
         async def is_refused() -> None:
-            code, log = regions.processes[process].returncode, (regions.folder / f"{process}.log").read_text()
+            code, log = regions.processes[process].poll(), (regions.folder / f"{process}.log").read_text()
             if not code or "cannot read its format" not in log:
                 raise Failed(f"exit code {code}")
 
         await regions.stop_process(process)
         regions.program, regions.variables = earlier
-        await regions.launch_process(process)
+        regions.launch_process(process)
         await until("the earlier release to refuse the new format", is_refused)
         self.log(f"the earlier release no longer starts as {process}")
         regions.program, regions.variables = later

@@ -5,7 +5,9 @@ import contextlib
 from dataclasses import dataclass
 from pathlib import Path
 
-from . import application, checks, histories, machine
+from harness import Failed, earlier_meridian, until
+
+from . import application, checks, histories
 from .application import LEDGERS
 from .collect import Collector
 from .deployment import CLUSTERS, Deployment
@@ -14,7 +16,6 @@ from .faults import Faults
 from .load import Load
 from .operations import OPERATIONS, Operations
 from .regions import Regions
-from .waiting import Failed, until
 from .workers import DRIVERS, Worker
 
 
@@ -31,7 +32,7 @@ async def run(options: Options, folder: Path) -> list[Violation]:
         regions = Regions(OPERATIONS[options.mode], folder, cleanup) if options.mode in OPERATIONS else None
         deployment = regions or Deployment(options.mode, folder, cleanup)
         if options.mode == "upgrade":
-            deployment.program = machine.earlier_meridian() or deployment.program
+            deployment.program = earlier_meridian() or deployment.program
         await deployment.start("all-apis-forwarding" if options.seed % 2 else "selected-apis-forwarding")
         places = [(sdk, cluster) for sdk in DRIVERS for cluster in CLUSTERS]
         started = await asyncio.gather(*(Worker.start(deployment, *place) for place in places))

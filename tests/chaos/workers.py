@@ -2,17 +2,17 @@
 
 import asyncio
 import json
-from asyncio.subprocess import PIPE, Process
+from asyncio.subprocess import Process
 from typing import Self
 
-from . import machine
+from harness import DEADLINE, PROVISIONED, TESTS, Failed, start_piped
+
 from .deployment import Deployment
-from .waiting import DEADLINE, Failed
 
 # Each SDK polls the task queue of its name.
 DRIVERS = {
-    "python": [machine.PROVISIONED / "python/bin/python", machine.TESTS / "sdk/python/driver.py"],
-    "go": [machine.PROVISIONED / "go/driver"],
+    "python": [PROVISIONED / "python/bin/python", TESTS / "sdk/python/driver.py"],
+    "go": [PROVISIONED / "go/driver"],
 }
 
 
@@ -28,16 +28,7 @@ class Worker:
     async def start(cls, deployment: Deployment, sdk: str, cluster: str) -> Self:
         name = f"worker-{sdk}-{cluster}"
         with (deployment.folder / f"{name}.log").open("ab") as log:
-            process = await asyncio.create_subprocess_exec(
-                *machine.END_WITH_PARENT,
-                *DRIVERS[sdk],
-                env=machine.ENVIRONMENT,
-                stdin=PIPE,
-                stdout=PIPE,
-                stderr=log,
-                limit=1 << 24,
-            )
-        deployment.cleanup.push_async_callback(machine.kill, process)
+            process = await start_piped(deployment.cleanup, *DRIVERS[sdk], stderr=log, limit=1 << 24)
         worker = cls(process, deployment.address(cluster))
         await worker.ask("work_on_ledgers", name=name, queue=sdk)
         return worker

@@ -9,8 +9,8 @@ from collections.abc import Iterable
 
 from servers import Cluster
 from stores import Sqlite
-from support import free_port, temporary_folder
 
+from harness import free_port, temporary_folder
 from workflows import register
 
 # isort: split

@@ -12,7 +12,8 @@ import unittest
 from pathlib import Path
 
 from servers import Json, Witness, command
-from support import free_port, machine, temporary_folder
+
+from harness import REPOSITORY, free_port, run, temporary_folder, tool
 
 STORE = "persistence.datastores.default"
 INDEX = "persistence.datastores.search.elasticsearch"
@@ -185,8 +186,8 @@ def samples(folder: Path) -> list[Json]:
 
 def entries(owner: unittest.TestCase) -> set[str]:
     folder = temporary_folder(owner)
-    machine.tool("openssl")
-    machine.run(machine.REPOSITORY / "deploy/tls/certificates.sh", folder)
+    tool("openssl")
+    run(REPOSITORY / "deploy/tls/certificates.sh", folder)
     (folder / "keys.json").write_text('{"keys": []}')
     (folder / "empty.yaml").write_text("{}")
     return static_keys(folder) | dynamic_keys(folder) | witness_keys(owner, folder)

@@ -10,7 +10,8 @@ from pathlib import Path
 
 from servers import Cluster, Json, Witness
 from stores import Cassandra, Mariadb, OpenSearch, Postgresql, Sqlite, Store
-from support import RECORDED_PORTS, free_port, reserve_ports, temporary_folder
+
+from harness import RECORDED_PORTS, free_port, reserve_ports, temporary_folder
 
 # A store holds the addresses of its peers, so each kind has fixed ports. Add new kinds at the end.
 KINDS: dict[str, type[Store]] = {"sqlite": Sqlite, "postgresql": Postgresql, "mariadb": Mariadb, "cassandra": Cassandra}

@@ -1,15 +1,14 @@
 """A real Temporal cluster, and the fixture of a migration from it that is in progress."""
 
 import asyncio
-import contextlib
 import types
 import unittest
 from pathlib import Path
 
 from servers import CHANNEL_OPTIONS, Cluster, Frontend, Json
 from stores import Sqlite
-from support import RECORDED_PORTS, eventually, machine, program, reserve_ports, temporary_folder
 
+from harness import RECORDED_PORTS, eventually, meridian, reserve_ports, start, temporary_folder
 from workflows import Workflow, listed, register
 
 # isort: split
@@ -24,28 +23,26 @@ ORDERS = [f"order-{number}" for number in range(8)]
 class Movable(temporal.Temporal):
     """Temporal names its visibility index after the path of its database, so this one gets a relative path."""
 
-    async def launch(self, command: list[object]) -> None:
-        await super().launch([str(word).replace(f"{self.folder}/", "") for word in command])
+    def launch(self, command: list[object]) -> None:
+        super().launch([str(word).replace(f"{self.folder}/", "") for word in command])
 
 
 class Anonymous(Movable):
     """Temporal writes the name of its host into the histories of its own workflows, so this one sees another name."""
 
-    async def launch(self, command: list[object]) -> None:
+    def launch(self, command: list[object]) -> None:
         renamed = ["unshare", "--map-root-user", "--uts", "sh", "-c", 'hostname localhost && exec "$@"', "sh"]
-        await super().launch([*renamed, *command])
+        super().launch([*renamed, *command])
 
 
 class Temporal(Frontend):
     """The server of the migration tests, on a given port. Its initial failover version is that of cluster `a`."""
 
     def __init__(self, owner: unittest.TestCase, port: int, kind: type[Movable] = Movable) -> None:
-        machine.tool("setpriv")
         self.name, self.address = temporal.NAME, f"127.0.0.1:{port}"
-        folder, cleanup = temporary_folder(owner), contextlib.AsyncExitStack()
+        folder = temporary_folder(owner)
         self.run = owner.enterContext(asyncio.Runner()).run
-        owner.addCleanup(lambda: self.run(cleanup.aclose()))
-        self.server = kind(folder, cleanup, types.SimpleNamespace(release="1.32", shards=2, lanes=1))
+        self.server = kind(folder, owner, types.SimpleNamespace(release="1.32", shards=2, lanes=1))
         self.server.port, self.server.address = port, self.address
         self.store = Sqlite(self.server.database)
         self.channel = owner.enterContext(grpc.insecure_channel(self.address, CHANNEL_OPTIONS))
@@ -58,7 +55,7 @@ class Temporal(Frontend):
         self.run(self.server.start())
 
     def stop(self) -> None:
-        self.run(self.server.stop())
+        self.server.stop()
 
 
 class Migration:
@@ -90,7 +87,7 @@ class Migration:
         eventually("the lists of Temporal", lambda: len(listed(source, "copying")) == len(ORDERS))
         self.migrate("switched")
         line = ["migrate", "copy", "-n", "copying", "--rate", 1, "--from", source.address, "--address", b.address]
-        copy = machine.start(self.owner, b.folder.parent, program(), *line)
+        copy = start(self.owner, b.folder.parent, meridian(), *line)
         eventually("the first runs", lambda: len(listed(b, "copying")) >= 2)
         copy.kill()
         source.stop()

@@ -13,8 +13,8 @@ from from_temporal import Temporal
 from scenario import Scenario, quarantine, replace_state, wait_for_quarantine, wait_for_quorum
 from servers import Cluster, Json, command, command_json, start_worker
 from stores import Postgresql, Sqlite
-from support import eventually, free_port, machine, program, temporary_folder
 
+from harness import REPOSITORY, eventually, free_port, meridian, page, run, start, temporary_folder, tool
 from workflows import Workflow, connect, diverge, move, register
 
 TYPES = {bool: "boolean", int: "number", float: "number", str: "string", type(None): "null"}
@@ -90,7 +90,7 @@ class Outputs:
 
     def scrape(self, *clusters: Cluster) -> None:
         for cluster in clusters:
-            _, text = eventually("the metrics", lambda cluster=cluster: machine.page(cluster.metrics, "/metrics"))
+            _, text = eventually("the metrics", lambda cluster=cluster: page(cluster.metrics, "/metrics"))
             self.metrics.update(f"{name}: type {kind}" for name, kind in re.findall(r"(?m)^# TYPE (\S+) (\w+)", text))
             for name, labels in re.findall(r"(?m)^(\w+)\{(.*)\} ", text):
                 self.metrics.update(
@@ -118,7 +118,7 @@ class Outputs:
         worker = start_worker(a, "shop/losing")
         lost = Workflow(a, "shop", "twice").start("activity", "wait", queue="losing")
         execution = lost.wait_for("WORKFLOW_TASK_COMPLETED", 2).describe()["workflowExecutionInfo"]["execution"]
-        machine.end(worker)
+        worker.stop()
         a.stop()
         b.start()
         b.meridian("failover", "shop", "--to", "b", "--force", "--yes")
@@ -208,17 +208,17 @@ class Outputs:
         options = ["--to", "b", "--stay", "100ms", "--max-pause", "60s", "--workers", "main"]
         drill = self.run("drill run", "reports", *options, at=a)
         for worker in workers:
-            machine.end(worker)
+            worker.stop()
         self.run("drill show", drill["id"], at=a)
         self.run("drill run", "reports", "--to", "b", "--workers", "nobody", at=a, exit_code=1)
         endless = ["drill", "run", "reports", "--to", "b", "--stay", "1h", "--address", a.address]
-        process = machine.start(self.owner, self.deployment.folder, program(), *endless)
+        process = start(self.owner, self.deployment.folder, meridian(), *endless)
 
         def running() -> list[str]:
             return [one["id"] for one in self.run("drill list", at=a)["drills"] if one["state"] == "running"]
 
         # Like `failover --abort`, this prints no JSON.
-        machine.run(program(), "drill", "abort", *eventually("a running drill", running), "--address", a.address)
+        run(meridian(), "drill", "abort", *eventually("a running drill", running), "--address", a.address)
         process.wait(300)
 
     def quorum(self) -> None:
@@ -304,9 +304,9 @@ class Outputs:
 
     def demo(self) -> None:
         folder, port = temporary_folder(self.owner), free_port(self.owner, [0, 10, 20, 100, 110, 120, 200, 210])
-        process = machine.start(self.owner, folder, program(), "demo", "--port", port, "-o", "json")
+        process = start(self.owner, folder, meridian(), "demo", "--port", port, "-o", "json")
         eventually("meridian demo", lambda: "/console" in (folder / "log").read_text())
-        machine.end(process)
+        process.stop()
         self.note("demo", logged_json(folder))
 
     def restore(self) -> None:
@@ -330,28 +330,28 @@ class Outputs:
         file = folder / "config.yaml"
         file.write_text(json.dumps(self.a.config | {"services": {}, "dynamicConfigClient": {}}, indent=1))
         self.run("validate-config", file, exit_code=1)
-        example = (machine.REPOSITORY / "deploy/cluster-a.yaml").read_text()
+        example = (REPOSITORY / "deploy/cluster-a.yaml").read_text()
         file.write_text(example + "publicClient: {hostPort: 'a:7233'}\n")
         self.run("validate-config", file)
 
         port = free_port(self.owner, [0, 10, 20])
         options = ["--clusters", 1, "--port", port, "--db-dir", ".", "--log-level", "error", "-o", "json"]
-        process = machine.start(self.owner, folder, program(), "dev", *options)
+        process = start(self.owner, folder, meridian(), "dev", *options)
         self.note("dev", logged_json(folder))
-        machine.end(process)
+        process.stop()
         if self.has_0_3:
             folder, options = temporary_folder(self.owner), ["--port", port, "--log-level", "error", "-o", "json"]
-            process = machine.start(self.owner, folder, program(), "server", "start-dev", *options)
+            process = start(self.owner, folder, meridian(), "server", "start-dev", *options)
             self.note("server start-dev", logged_json(folder))
-            machine.end(process)
+            process.stop()
 
     def several_processes(self) -> None:
         """Two processes on PostgreSQL that call each other by TLS."""
-        machine.tool("openssl")
+        tool("openssl")
         store, folder = Postgresql(), temporary_folder(self.owner)
         for name in ("version", "setup", "update", "version"):
             self.run(f"schema {name}", "--store", store.url)
-        machine.run(machine.REPOSITORY / "deploy/tls/certificates.sh", folder)
+        run(REPOSITORY / "deploy/tls/certificates.sh", folder)
         server = {
             "certFile": "../a.pem",
             "keyFile": "../a.key",

@@ -15,7 +15,9 @@ from deployment import Deployment, kinds_of, pack, version
 from from_temporal import Migration
 from interface import LISTS, Interface
 from scenario import Scenario
-from support import RELEASES, machine, temporary_folder
+from support import RELEASES
+
+from harness import REPOSITORY, temporary_folder
 
 
 @contextlib.contextmanager
@@ -29,7 +31,7 @@ def new_owner() -> Iterator[unittest.TestCase]:
 
 def check_anonymous(folder: Path) -> None:
     """No file may name a folder, the host or the user of this machine, also not in the hexadecimal text of a dump."""
-    paths = [machine.REPOSITORY, Path.home(), folder.parent]
+    paths = [REPOSITORY, Path.home(), folder.parent]
     names = [socket.gethostname(), getpass.getuser()]
     patterns = [re.escape(f"{path}/".encode()) for path in paths]
     for name in (name.encode() for name in names):

@@ -7,9 +7,9 @@ from pathlib import Path
 from deployment import ARCHIVE, Deployment
 from servers import Cluster, Json, clock, command_json, payload, payloads, start_worker
 from stores import Sqlite
-from support import eventually, machine
 from worker import DUE
 
+from harness import eventually
 from workflows import Workflow, connect, diverge, listed, move, register, set_clusters
 
 DUE_SECONDS = int(DUE.total_seconds())
@@ -97,7 +97,7 @@ class Scenario:
         if deployment.since("0.3"):
             self.evacuation()
         self.replication_backlog()
-        machine.end(worker)
+        worker.stop()
         self.buffered_signal()
         self.ask()
         if deployment.since("0.2") and deployment.kind != "cassandra":

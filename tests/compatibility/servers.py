@@ -12,15 +12,16 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
-from support import HERE, eventually, free_port, is_listening, machine, program
+from support import HERE
+
+import harness
+from harness import Json, Process, eventually
 
 # isort: split
 import grpc
 from google.protobuf import json_format
 from temporalio.api.operatorservice.v1 import request_response_pb2 as operator_service
 from temporalio.api.workflowservice.v1 import request_response_pb2 as workflow_service
-
-Json = dict[str, Any]
 
 SERVICES = {
     "temporal.api.workflowservice.v1.WorkflowService": workflow_service,
@@ -36,16 +37,9 @@ CHANNEL_OPTIONS = [
 
 
 def command(*arguments: object, folder: Path | None = None) -> subprocess.CompletedProcess[str]:
-    """Run the binary under test, whatever its exit code. Unlike `machine.run`, keeps stdout and stderr apart."""
-    return subprocess.run(
-        [program(), *map(str, arguments)],
-        cwd=folder,
-        env={**os.environ, "USER": "operator"},
-        stdin=subprocess.DEVNULL,
-        capture_output=True,
-        text=True,
-        check=False,
-        timeout=300,
+    """Run the binary under test, whatever its exit code."""
+    return harness.capture(
+        harness.meridian(), *arguments, cwd=folder, env={**os.environ, "USER": "operator"}, timeout=300
     )
 
 
@@ -135,17 +129,19 @@ class Server:
         folder.mkdir(exist_ok=True)
 
     def start(self, variables: Mapping[str, str] | None = None) -> None:
-        (self.folder / "config.yaml").write_text(json.dumps(self.config, indent=1))
-        line = [program(), *self.arguments, "--config", "config.yaml"]
-        self.process = machine.start(self.owner, self.folder, *line, env={**os.environ, **(variables or {})})
+        file = harness.write_config(self.folder / "config.yaml", self.config)
+        # Faketime frees its shared memory only if the first program that loads it exits normally.
+        program = ["env", *(f"{name}={value}" for name, value in (variables or {}).items()), harness.meridian()]
+        self.process = harness.start_meridian(self.owner, file, *self.arguments, program=program)
+        self.owner.addCleanup(self.process.stop)
         eventually(f"{self.folder.name} to start", lambda: self.process.poll() is not None or self.is_ready())
         assert self.process.poll() is None, f"{self.folder.name} does not start:\n{self.log()}"
 
     def stop(self) -> None:
-        assert machine.end(self.process) == 0, f"{self.folder.name} did not stop cleanly:\n{self.log()}"
+        assert self.process.stop() == 0, f"{self.folder.name} did not stop cleanly:\n{self.log()}"
 
     def is_ready(self) -> bool:
-        return is_listening(self.port)
+        return harness.is_listening(self.port)
 
     def log(self) -> str:
         return (self.folder / "log").read_text()
@@ -155,36 +151,20 @@ class Witness(Server):
     """The witness `w`."""
 
     def __init__(self, owner: unittest.TestCase, folder: Path, port: int) -> None:
-        witness = {"name": "w", "rpcAddress": f"127.0.0.1:{port}", "grpcPort": port, "bindOnLocalHost": True}
-        super().__init__(owner, folder, port, {"witness": {**witness, "file": "witness.db"}}, "witness")
+        super().__init__(
+            owner, folder, port, harness.witness_config("w", port, f"127.0.0.1:{port}", "witness.db"), "witness"
+        )
 
 
 class Cluster(Server, Frontend):
     """The cluster `a` or `b`. Serves gRPC on its port and HTTP on the next. Visibility is in the last datastore."""
 
     def __init__(self, owner: unittest.TestCase, folder: Path, name: str, port: int, datastores: list[Json]) -> None:
-        self.name, self.http, self.metrics = name, port + 1, free_port(owner)
-        stores = dict(zip(["default", "lists"], datastores, strict=False))
-        own = {"enabled": True, "initialFailoverVersion": "ab".index(name) + 1, "rpcAddress": f"127.0.0.1:{port}"}
-        config = {
-            "log": {"level": "warn", "format": "text"},
-            "persistence": {
-                "defaultStore": "default",
-                "visibilityStore": list(stores)[-1],
-                "numHistoryShards": 2,
-                "datastores": stores,
-            },
-            "global": {"metrics": {"prometheus": {"listenAddress": f"127.0.0.1:{self.metrics}"}}},
-            "services": {"frontend": {"rpc": {"grpcPort": port, "httpPort": self.http, "bindOnLocalHost": True}}},
-            "clusterMetadata": {
-                "enableGlobalNamespace": True,
-                "failoverVersionIncrement": 10,
-                "masterClusterName": name,
-                "currentClusterName": name,
-                "clusterInformation": {name: own},
-            },
-            "dcRedirectionPolicy": {"policy": "noop"},
-        }
+        self.name, self.http, self.metrics = name, port + 1, harness.free_port(owner)
+        config = harness.cluster_config(name, "ab".index(name) + 1, port, f"127.0.0.1:{port}", *datastores, shards=2)
+        config["log"] = {"level": "warn", "format": "text"}
+        config["global"] = {"metrics": {"prometheus": {"listenAddress": f"127.0.0.1:{self.metrics}"}}}
+        config["services"]["frontend"]["rpc"]["httpPort"] = self.http
         super().__init__(owner, folder, port, config, "server")
         self.channel = owner.enterContext(grpc.insecure_channel(self.address, CHANNEL_OPTIONS))
 
@@ -194,15 +174,15 @@ class Cluster(Server, Frontend):
         self.config["dynamicConfigClient"] = {"filepath": "dynamic.yaml"}
 
     def is_ready(self) -> bool:
-        return (machine.page(self.http, "/readyz") or [0])[0] == 200
+        return harness.is_ready(self.http)
 
     def meridian(self, *arguments: object) -> Json:
         """The JSON output of a command that asks this cluster."""
         return command_json(*arguments, "--address", self.address)
 
 
-def start_worker(cluster: Cluster, *task_queues: str) -> subprocess.Popen[bytes]:
+def start_worker(cluster: Cluster, *task_queues: str) -> Process:
     """Start worker.py on task queues that are named as NAMESPACE/QUEUE."""
     folder = cluster.folder.parent / "worker"
     folder.mkdir(exist_ok=True)
-    return machine.start(cluster.owner, folder, sys.executable, HERE / "worker.py", cluster.address, *task_queues)
+    return harness.start(cluster.owner, folder, sys.executable, HERE / "worker.py", cluster.address, *task_queues)

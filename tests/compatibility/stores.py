@@ -18,7 +18,10 @@ from pathlib import Path
 from typing import Any
 
 from servers import Json, command_json
-from support import PROCESS, eventually, free_port, is_listening, machine, temporary_folder
+from support import PROCESS
+
+import harness
+from harness import PROVISIONED, REPOSITORY, eventually
 
 NAMES = (f"store{number}" for number in itertools.count(1))
 PASSWORD = "secret"
@@ -60,7 +63,7 @@ class Sqlite(Store):
     suffix = ".db"
 
     def __init__(self, file: Path | None = None) -> None:
-        self.url = str(file or temporary_folder(PROCESS) / "store.db")
+        self.url = str(file or harness.temporary_folder(PROCESS) / "store.db")
         self.datastore = {"sql": {"pluginName": "sqlite", "databaseName": self.url}}
 
     def setup(self) -> None:
@@ -113,15 +116,15 @@ class Postgresql(Store):
     @staticmethod
     @functools.cache
     def server() -> int:
-        port = free_port(PROCESS)
-        machine.postgres(PROCESS, temporary_folder(PROCESS), port, PASSWORD)
+        port = harness.free_port(PROCESS)
+        harness.postgres(PROCESS, harness.temporary_folder(PROCESS), port, PASSWORD)
         return port
 
     def sql(self, text: str) -> str:
-        return machine.run(machine.tool("psql"), "-XqAt", "-v", "ON_ERROR_STOP=1", self.url, input=text)
+        return harness.run(harness.tool("psql"), "-XqAt", "-v", "ON_ERROR_STOP=1", self.url, input=text)
 
     def dump(self, file: Path) -> None:
-        text = machine.run(machine.tool("pg_dump"), "--no-owner", "--no-privileges", self.url)
+        text = harness.run(harness.tool("pg_dump"), "--no-owner", "--no-privileges", self.url)
         # Without comments and settings that depend on the version of pg_dump.
         file.write_text(re.sub(r"(?m)^(--|\\(un)?restrict |SET transaction_timeout).*\n", "", text))
 
@@ -145,7 +148,7 @@ class Mariadb(Store):
     def __init__(self) -> None:
         port, self.name = self.server(), next(NAMES)
         self.login = ["--no-defaults", "--host=127.0.0.1", f"--port={port}", "--user=meridian", f"-p{PASSWORD}"]
-        machine.run(machine.tool("mariadb"), *self.login, input=f"CREATE DATABASE {self.name}")
+        harness.run(harness.tool("mariadb"), *self.login, input=f"CREATE DATABASE {self.name}")
         self.url = f"mysql://meridian:{PASSWORD}@127.0.0.1:{port}/{self.name}"
         login = {"connectAddr": f"127.0.0.1:{port}", "user": "meridian", "password": PASSWORD, "maxConns": 4}
         self.datastore = {"sql": {"pluginName": "mysql8", "databaseName": self.name, **login}}
@@ -153,16 +156,16 @@ class Mariadb(Store):
     @staticmethod
     @functools.cache
     def server() -> int:
-        port = free_port(PROCESS)
+        port = harness.free_port(PROCESS)
         user = f"GRANT ALL ON *.* TO meridian IDENTIFIED BY '{PASSWORD}'"
-        machine.mariadb(PROCESS, temporary_folder(PROCESS), port, user)
+        harness.mariadb(PROCESS, harness.temporary_folder(PROCESS), port, user)
         return port
 
     def sql(self, text: str) -> str:
-        return machine.run(machine.tool("mariadb"), *self.login, "--skip-column-names", self.name, input=text)
+        return harness.run(harness.tool("mariadb"), *self.login, "--skip-column-names", self.name, input=text)
 
     def dump(self, file: Path) -> None:
-        machine.run(machine.tool("mariadb-dump"), *self.login, "--skip-comments", "--hex-blob", "-r", file, self.name)
+        harness.run(harness.tool("mariadb-dump"), *self.login, "--skip-comments", "--hex-blob", "-r", file, self.name)
 
     def load(self, file: Path) -> None:
         self.sql(file.read_text())
@@ -181,18 +184,15 @@ class Mariadb(Store):
 
 def java_server(name: str) -> int:
     """Start a script of tests/servers. Returns its port."""
-    installed = machine.PROVISIONED / name
+    installed = PROVISIONED / name
     is_installed = (installed / "version").exists()
     if not any(Path("/usr/lib/jvm").glob("*17*/bin/javac")) or not (is_installed or shutil.which("mvn")):
         raise unittest.SkipTest("needs Java 17 and Maven (Debian: openjdk-17-jdk-headless maven)")
     if not is_installed:
         raise unittest.SkipTest(f"{name} is not installed: run tests/provision.sh")
-    port, folder = free_port(PROCESS), temporary_folder(PROCESS)
-    process = machine.start(
-        PROCESS, folder, machine.REPOSITORY / "tests/servers" / name, "run", installed, port, "data"
-    )
-    PROCESS.addCleanup(process.kill)
-    eventually(name, lambda: process.poll() is not None or is_listening(port), seconds=600)
+    port, folder = harness.free_port(PROCESS), harness.temporary_folder(PROCESS)
+    process = harness.start(PROCESS, folder, REPOSITORY / "tests/servers" / name, "run", installed, port, "data")
+    eventually(name, lambda: process.poll() is not None or harness.is_listening(port), seconds=600)
     assert process.poll() is None, f"{name} does not start:\n{(folder / 'log').read_text()}"
     return port
 

@@ -6,9 +6,10 @@ from pathlib import Path
 from deployment import unpack, version
 from from_temporal import ORDERS, Migration
 from servers import start_worker
-from support import releases, temporary_folder
+from support import releases
 from upgrade import differences
 
+from harness import temporary_folder
 from workflows import Workflow, listed
 
 

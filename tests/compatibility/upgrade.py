@@ -10,8 +10,9 @@ from deployment import Deployment, kinds_of, unpack, version
 from scenario import EVACUATED, SYNCHRONOUS, wait_for_quorum, wait_for_recovery_to_block, wait_for_replica
 from servers import Cluster, Json, clock, command_json, decoded, payloads, start_worker
 from stores import Sqlite, Store
-from support import PROCESS, eventually, free_port, releases, temporary_folder
+from support import PROCESS, releases
 
+from harness import eventually, free_port, temporary_folder
 from workflows import Workflow, listed, move, set_clusters
 
 # Fields that are not stored: they depend on the clock, or on which peers are currently in contact.

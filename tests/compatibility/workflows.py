@@ -1,7 +1,8 @@
 """Calls about the namespaces and workflows of the fixtures."""
 
 from servers import CallError, Cluster, Frontend, Json, decoded, payloads
-from support import eventually
+
+from harness import eventually
 
 
 def connect(a: Cluster, b: Cluster) -> None:

@@ -2,7 +2,6 @@
 
 from datetime import timedelta
 
-from chaos.waiting import until
 from google.protobuf.field_mask_pb2 import FieldMask
 from temporalio.api.activity.v1 import ActivityOptions
 from temporalio.api.common.v1 import RetryPolicy, WorkflowExecution
@@ -10,7 +9,9 @@ from temporalio.api.workflowservice import v1 as api
 from temporalio.service import RPCError
 from temporalio.worker import UnsandboxedWorkflowRunner, Worker
 
-from .pair import MERIDIAN, NAMESPACE, TEMPORAL, expect, expect_equal
+from harness import expect, until
+
+from .pair import MERIDIAN, NAMESPACE, TEMPORAL, expect_equal
 from .workflows import Retrying, resume
 
 TARGET = {"namespace": NAMESPACE, "execution": WorkflowExecution(workflow_id="steered"), "id": "1"}

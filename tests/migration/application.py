@@ -5,8 +5,6 @@ import itertools
 import uuid
 from datetime import datetime, timedelta
 
-from chaos import machine
-from chaos.waiting import DEADLINE, Failed, until
 from chaos.workers import DRIVERS
 from chaos.workers import Worker as DrivenWorker
 from temporalio import activity
@@ -36,8 +34,10 @@ from temporalio.client import (
 from temporalio.common import SearchAttributePair, TypedSearchAttributes, WorkerDeploymentVersion
 from temporalio.worker import UnsandboxedWorkflowRunner, Worker, WorkerDeploymentConfig
 
+from harness import DEADLINE, Failed, expect, kill_piped, until
+
 from . import workflows
-from .pair import NAMESPACE, TEMPORAL, expect, expect_equal
+from .pair import NAMESPACE, TEMPORAL, expect_equal
 from .workflows import CUSTOMER
 
 QUEUE, VERSIONED_QUEUE, RULED_QUEUE = "kinds", "versioned", "ruled"
@@ -84,7 +84,7 @@ class Application:
     async def stop_workers(self):
         await asyncio.gather(*(worker.shutdown() for worker, _ in self.workers))
         for driver in self.drivers:
-            await machine.kill(driver.process)
+            await kill_piped(driver.process)
         self.workers, self.drivers = [], []
 
     async def configure(self):

@@ -5,15 +5,14 @@ import asyncio
 import contextlib
 import itertools
 from collections import Counter
-from pathlib import Path
 
-from chaos import machine
-from chaos.waiting import until
 from temporalio.service import RPCError
+
+from harness import TESTS, expect, free_port, start, until
 
 from . import temporal
 from .leftovers import PROMPT_DELETION
-from .pair import MERIDIAN, NAMESPACE, SIDES, TEMPORAL, expect, expect_equal, other
+from .pair import MERIDIAN, NAMESPACE, SIDES, TEMPORAL, expect_equal, other
 from .raw import SHORT_RETENTION, Raw, command
 
 SETTINGS = {
@@ -126,12 +125,9 @@ async def begin(pair):
     """Returns the application, and the options that name Temporal behind its proxy."""
     pair.temporal.more_settings = SETTINGS
     await pair.start()
-    port, _ = machine.reserve_ports(pair.cleanup)
-    script = Path(__file__).parents[1] / "servers/proxy"
-    words = [script, pair.options.proxy, str(port), pair.temporal.address, pair.folder / "proxy"]
-    with (pair.folder / "proxy.log").open("ab") as log:
-        proxy = await asyncio.create_subprocess_exec(*machine.END_WITH_PARENT, *words, stderr=log)
-    pair.cleanup.push_async_callback(machine.kill, proxy)
+    port = free_port(pair.cleanup)
+    words = [TESTS / "servers/proxy", pair.options.proxy, port, pair.temporal.address, pair.folder / "proxy"]
+    start(pair.cleanup, pair.folder, *words, log="proxy.log")
     await until("the proxy", lambda: temporal.connect(f"127.0.0.1:{port}"))
     shop = Shop(pair)
     old = shop.sides[TEMPORAL]

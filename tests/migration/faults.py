@@ -7,8 +7,6 @@ import time
 from contextlib import closing
 from datetime import timedelta
 
-from chaos import machine
-from chaos.waiting import until
 from chaos.workers import DRIVERS, Worker
 from temporalio.api.history.v1 import History
 from temporalio.api.replication.v1 import NamespaceReplicationConfig
@@ -16,9 +14,11 @@ from temporalio.api.workflowservice.v1 import UpdateNamespaceRequest
 from temporalio.client import Client
 from temporalio.service import RPCError
 
+from harness import expect, until
+
 from .application import result
 from .load import LEDGERS, Load, check_determinism
-from .pair import MERIDIAN, NAMESPACE, SIDES, TEMPORAL, expect, expect_equal, other
+from .pair import MERIDIAN, NAMESPACE, SIDES, TEMPORAL, expect_equal, other
 
 
 async def blocked(pair):
@@ -27,7 +27,7 @@ async def blocked(pair):
     client = pair.clients[TEMPORAL]
     run = await until("the start", lambda: client.start_workflow("Idle", id="damaged", task_queue="nobody"))
     await run.signal("first")
-    await pair.temporal.stop()
+    pair.temporal.stop()
     damage_signal(pair.temporal.database)
     await pair.temporal.start()
     report = await pair.migrate("copy", code=1)
@@ -202,9 +202,9 @@ async def bulk(pair):
 
     # Only the copy of the list resumes, and runs with a visibility task are copied before it.
     await until("Temporal's visibility queues", has_trimmed)
-    first = await pair.spawn(*pair.migration(f"--rate={max(count // 30, 10)}"))
+    first = pair.spawn(*pair.migration(f"--rate={max(count // 30, 10)}"))
     copied = await until("a part of the copy", lambda: has_listed(MERIDIAN, count // 5))
-    await machine.kill(first)
+    first.crash()
     expect(copied < count, "the copy was complete before it was killed")
     started = time.monotonic()
     report = await pair.migrate("--rate=100000")

@@ -4,10 +4,11 @@ import asyncio
 import sqlite3
 from contextlib import closing
 
-from chaos.waiting import until
 from temporalio.api.operatorservice.v1 import AddSearchAttributesRequest, RemoveSearchAttributesRequest
 
-from .pair import MERIDIAN, NAMESPACE, SIDES, expect, expect_equal
+from harness import expect, until
+
+from .pair import MERIDIAN, NAMESPACE, SIDES, expect_equal
 from .raw import Raw, command, text
 
 # A deletion waits for the next checkpoint of these queues.

@@ -6,7 +6,6 @@ import uuid
 from collections import Counter
 from datetime import timedelta
 
-from chaos.waiting import until
 from chaos.workers import DRIVERS
 from temporalio.api.common.v1 import Payloads, WorkflowExecution
 from temporalio.api.enums.v1 import WorkflowTaskFailedCause
@@ -15,8 +14,10 @@ from temporalio.client import WorkflowUpdateFailedError, WorkflowUpdateRPCTimeou
 from temporalio.converter import default
 from temporalio.service import RPCError
 
+from harness import expect, until
+
 from .application import result
-from .pair import NAMESPACE, TEMPORAL, expect, other
+from .pair import NAMESPACE, TEMPORAL, other
 
 CALL_TIMEOUT = timedelta(seconds=5)
 LEDGERS = [f"ledger-{sdk}" for sdk in DRIVERS]

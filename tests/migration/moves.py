@@ -2,14 +2,14 @@
 
 import json
 
-from chaos import machine
-from chaos.waiting import until
 from temporalio.api.workflowservice.v1 import SetWorkerDeploymentCurrentVersionRequest
 from temporalio.service import RPCError
 
+from harness import expect, output, until
+
 from .application import Application, result
 from .load import Load, check_determinism
-from .pair import MERIDIAN, NAMESPACE, TEMPORAL, expect, expect_equal
+from .pair import MERIDIAN, NAMESPACE, TEMPORAL, expect_equal
 from .temporal import PROGRAMS
 
 
@@ -103,7 +103,7 @@ async def import_namespace(pair):
     last = await pair.json("import", *pair.source(), "--activate", "--settle=1s")
     print(f"first pass: {first}\nlast pass: {last}", flush=True)
     expect(last["is_active"] and last["unchanged_runs"] > 5 and last["not_carried"] == [], f"the last pass: {last}")
-    await pair.temporal.stop()
+    pair.temporal.stop()
     await application.start_workers(MERIDIAN)
     # No run names the task queue that has rules.
     await application.check_settings(MERIDIAN, with_rules=False)
@@ -117,12 +117,12 @@ async def import_file(pair):
     await application.configure()
     await application.open(TEMPORAL, "first")
     temporal, meridian = str(PROGRAMS[pair.options.release]), pair.clients[MERIDIAN]
-    text = await machine.run(
+    text = await output(
         temporal, "workflow", "show", "-w", "first-reset", "-o", "json", f"--address={pair.temporal.address}"
     )
     there = f"--address={pair.address(MERIDIAN)}"
-    await machine.run(temporal, "operator", "namespace", "create", "-n", NAMESPACE, there)
-    await machine.run(temporal, "operator", "search-attribute", "create", "--name=Stage", "--type=Int", there)
+    await output(temporal, "operator", "namespace", "create", "-n", NAMESPACE, there)
+    await output(temporal, "operator", "search-attribute", "create", "--name=Stage", "--type=Int", there)
     file, events = pair.folder / "history.json", json.loads(text)["events"]
     for content, error in [
         (text[: len(text) // 2], "the file is cut off"),

@@ -1,52 +1,34 @@
 """Temporal and Meridian, with a network between them that can be cut. Clients and workers connect directly."""
 
-import asyncio
 import json
-from asyncio.subprocess import DEVNULL, PIPE
 
-from chaos import machine
-from chaos.deployment import CLUSTER_CONFIG
-from chaos.network import Network
-from chaos.regions import Regions, processes_of
-from chaos.waiting import Failed, until
+from chaos.regions import Regions
 from temporalio.api.workflowservice.v1 import DescribeNamespaceRequest
+
+import harness
+from harness import Network, expect, until
 
 from . import temporal
 
 TEMPORAL, MERIDIAN = temporal.NAME, "meridian"
 SIDES = (TEMPORAL, MERIDIAN)
 NAMESPACE = "default"
-DYNAMIC_CONFIG = "dynamicConfigClient: {filepath: dynamic.yaml}\n"
+DYNAMIC_CONFIG = {"dynamicConfigClient": {"filepath": "dynamic.yaml"}}
 
 
 def other(side):
     return MERIDIAN if side == TEMPORAL else TEMPORAL
 
 
-def expect(condition, what):
-    if not condition:
-        raise Failed(what)
-
-
 def expect_equal(actual, expected, what):
     expect(actual == expected, f"{what}: {actual!r}, and should be {expected!r}")
-
-
-class Processes(Regions):
-    """Meridian as four processes on PostgreSQL."""
-
-    def configure(self, name, version, shards, database):
-        super().configure(name, version, shards, database)
-        for process in processes_of(name):
-            with (self.folder / f"{process}.yaml").open("a") as config:
-                config.write(DYNAMIC_CONFIG)
 
 
 class Pair:
     def __init__(self, folder, cleanup, options):
         self.folder, self.cleanup, self.options = folder, cleanup, options
         self.temporal = temporal.Temporal(folder, cleanup, options)
-        self.port, self.proxy_port = machine.reserve_ports(cleanup)
+        self.port, self.proxy_port = harness.free_ports(cleanup, 2)
         self.process = None
         self.clients, self.client_options = {}, {}
         self.forwarding, self.global_section = "noop", {}
@@ -62,60 +44,39 @@ class Pair:
         self.clients[MERIDIAN] = await until(
             "Meridian", lambda: temporal.connect(self.address(MERIDIAN), **self.client_options)
         )
-        proxy = await self.network.listen(self.temporal.proxy_port, TEMPORAL, self.temporal.port)
-        self.cleanup.callback(proxy.close)
+        await self.network.listen(self.cleanup, self.temporal.proxy_port, TEMPORAL, self.temporal.port)
 
     async def start_processes(self):
-        regions = Processes("manual", self.folder, self.cleanup)
-        regions.forwarding, self.network = "noop", regions.network
+        """Starts Meridian as four processes on PostgreSQL."""
+        regions = Regions("manual", self.folder, self.cleanup)
+        regions.forwarding, regions.more_config, self.network = "noop", DYNAMIC_CONFIG, regions.network
         self.network.process_ids = lambda: {
             name: process.pid for name, process in {TEMPORAL: self.temporal.process, **regions.processes}.items()
         }
-        await regions.start_postgres()
+        harness.postgres_on_socket(self.cleanup, regions.socket)
         await regions.balance(self.port, lambda: MERIDIAN)
         await regions.start_cluster(MERIDIAN, version=2, shards=4)
 
     async def start_meridian(self):
-        config = CLUSTER_CONFIG.format(
-            name=MERIDIAN,
-            port=self.port,
-            proxy=f"127.0.0.1:{self.proxy_port}",
-            version=2,
-            increment=10,
-            forwarding=self.forwarding,
-        )
-        config += f"global: {json.dumps(self.global_section)}\n"
-        (self.folder / "meridian.yaml").write_text(config + DYNAMIC_CONFIG)
-        with (self.folder / "meridian.log").open("ab") as log:
-            self.process = await asyncio.create_subprocess_exec(
-                *machine.END_WITH_PARENT,
-                machine.meridian(),
-                "server",
-                "--config=meridian.yaml",
-                cwd=self.folder,
-                env=machine.ENVIRONMENT,
-                stdin=DEVNULL,
-                stdout=log,
-                stderr=log,
-            )
-        self.cleanup.push_async_callback(machine.kill, self.process)
-        self.cleanup.callback((await self.network.listen(self.proxy_port, MERIDIAN, self.port)).close)
+        proxy, store = f"127.0.0.1:{self.proxy_port}", harness.sqlite_store("meridian.db")
+        config = harness.cluster_config(MERIDIAN, 2, self.port, proxy, store, forwarding=self.forwarding)
+        config |= {**DYNAMIC_CONFIG, "global": self.global_section}
+        file = harness.write_config(self.folder / "meridian.yaml", config)
+        self.process = harness.start_meridian(self.cleanup, file, "server", log="meridian.log")
+        await self.network.listen(self.cleanup, self.proxy_port, MERIDIAN, self.port)
 
-    async def spawn(self, *words):
+    def command_line(self, *words):
+        return [harness.meridian(), *words, f"--address={self.address(MERIDIAN)}"]
+
+    def spawn(self, *words):
         """Starts a `meridian` command."""
-        command = [machine.meridian(), *words, f"--address={self.address(MERIDIAN)}"]
-        process = await asyncio.create_subprocess_exec(
-            *command, env=machine.ENVIRONMENT, stdin=DEVNULL, stdout=PIPE, stderr=PIPE
-        )
-        self.cleanup.push_async_callback(machine.kill, process)
-        return process
+        return harness.start(self.cleanup, self.folder, *self.command_line(*words), log="command.log")
 
     async def meridian(self, *words, code=0):
         """Runs a `meridian` command that must exit with this code, and returns all that it prints."""
-        process = await self.spawn(*words)
-        out, err = (text.decode() for text in await process.communicate())
-        expect(process.returncode == code, f"meridian {' '.join(words)}: exit code {process.returncode}:\n{out}{err}")
-        return out if "-ojson" in words else out + err
+        done = await harness.capture_async(*self.command_line(*words))
+        expect(done.returncode == code, harness.describe(done))
+        return done.stdout if "-ojson" in words else done.stdout + done.stderr
 
     async def json(self, *words, code=0):
         return json.loads(await self.meridian(*words, "-ojson", code=code))

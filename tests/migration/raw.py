@@ -3,11 +3,12 @@
 import uuid
 from datetime import timedelta
 
-from chaos.waiting import until
 from temporalio.api.workflowservice import v1 as api
 from temporalio.service import RPCError, RPCStatusCode
 
-from .pair import NAMESPACE, expect
+from harness import expect, until
+
+from .pair import NAMESPACE
 
 SHORT_RETENTION = {"system.namespaceMinRetentionLocal": "1s", "system.namespaceMinRetentionGlobal": "1s"}
 

@@ -3,13 +3,14 @@
 import asyncio
 from datetime import timedelta
 
-from chaos.waiting import until
 from chaos.workers import Worker
 from temporalio.client import ScheduleUpdate
 
+from harness import expect, until
+
 from .application import check_actions, every_second
 from .faults import force
-from .pair import MERIDIAN, NAMESPACE, SIDES, TEMPORAL, expect, expect_equal, other
+from .pair import MERIDIAN, NAMESPACE, SIDES, TEMPORAL, expect_equal, other
 
 
 async def schedules(pair):

@@ -1,13 +1,9 @@
 """The commands that concern all clusters, while one of them is Temporal."""
 
-import asyncio
-
-from chaos import machine
-from chaos.deployment import CLUSTER_CONFIG
-from chaos.waiting import until
+from harness import cluster_config, expect, free_port, sqlite_store, start_meridian, until, write_config
 
 from . import temporal
-from .pair import MERIDIAN, NAMESPACE, SIDES, TEMPORAL, expect, expect_equal
+from .pair import MERIDIAN, NAMESPACE, SIDES, TEMPORAL, expect_equal
 from .raw import Raw
 
 
@@ -26,7 +22,7 @@ async def second_region(pair):
         printed = await pair.meridian(*line.split(), code=code)
         expect(f"cluster {TEMPORAL} is Temporal" in printed, printed)
 
-    address = await start_cluster(pair, "second")
+    address = start_cluster(pair, "second")
     second = Raw(await until("the cluster", lambda: temporal.connect(address)))
     await pair.meridian("cluster", "add", address)
     await pair.meridian("drill", "run", NAMESPACE, "--to=second")
@@ -44,17 +40,12 @@ async def second_region(pair):
     await pair.meridian("migrate", "back", *direct)
 
 
-async def start_cluster(pair, name):
-    port, _ = machine.reserve_ports(pair.cleanup)
+def start_cluster(pair, name):
+    port = free_port(pair.cleanup)
     address = f"127.0.0.1:{port}"
-    config = CLUSTER_CONFIG.format(name=name, port=port, proxy=address, version=3, increment=10, forwarding="noop")
-    (pair.folder / f"{name}.yaml").write_text(config)
-    command = [*machine.END_WITH_PARENT, machine.meridian(), "server", f"--config={name}.yaml"]
-    with (pair.folder / f"{name}.log").open("ab") as log:
-        process = await asyncio.create_subprocess_exec(
-            *command, cwd=pair.folder, env=machine.ENVIRONMENT, stdout=log, stderr=log
-        )
-    pair.cleanup.push_async_callback(machine.kill, process)
+    config = cluster_config(name, 3, port, address, sqlite_store(f"{name}.db"))
+    file = write_config(pair.folder / f"{name}.yaml", config)
+    process = start_meridian(pair.cleanup, file, "server", log=f"{name}.log")
     others = pair.network.process_ids
     pair.network.process_ids = lambda: {**others(), name: process.pid}
     return address

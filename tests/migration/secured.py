@@ -4,19 +4,20 @@ Temporal's development server can do neither, so this runs its production server
 """
 
 import json
+import os
 
-from chaos import machine
-from chaos.waiting import until
 from google.protobuf.duration_pb2 import Duration
 from temporalio.api.workflowservice.v1 import RegisterNamespaceRequest
 from temporalio.service import RPCError, RPCStatusCode
 
+from harness import PROVISIONED, expect, free_port, free_ports, output, until
+
 from . import temporal
 from .credentials import Credentials
-from .pair import MERIDIAN, NAMESPACE, TEMPORAL, Pair, expect, expect_equal
+from .pair import MERIDIAN, NAMESPACE, TEMPORAL, Pair, expect_equal
 
 VERSION = "1.32.0"
-PROGRAM = machine.PROVISIONED / f"temporal-{VERSION}/server"
+PROGRAM = PROVISIONED / f"temporal-{VERSION}/server"
 # Temporal's own workers have no token, and call the internal frontend.
 SERVICES = ("frontend", "internal-frontend", "history", "matching", "worker")
 
@@ -29,12 +30,12 @@ class SecuredTemporal(temporal.Temporal):
 
     async def create(self, is_global):
         if not PROGRAM.exists():
-            variables = {"GOBIN": str(PROGRAM.parent), "CGO_ENABLED": "0"}
-            await machine.run("go", "install", f"go.temporal.io/server/cmd/server@v{VERSION}", variables=variables)
+            variables = os.environ | {"GOBIN": str(PROGRAM.parent), "CGO_ENABLED": "0"}
+            await output("go", "install", f"go.temporal.io/server/cmd/server@v{VERSION}", cwd="/", env=variables)
         settings = {key: [{"value": value}] for key, value in self.settings().items()}
         (self.folder / "temporal-dynamic.yaml").write_text(json.dumps(settings))
         (self.folder / "temporal.yaml").write_text(json.dumps(self.configuration(is_global)))
-        await self.launch([PROGRAM, "--config-file=temporal.yaml", "start", *(f"--service={it}" for it in SERVICES)])
+        self.launch([PROGRAM, "--config-file=temporal.yaml", "start", *(f"--service={it}" for it in SERVICES)])
         client = await until("Temporal", lambda: temporal.connect(self.address, **self.credentials.for_sdk()))
         request = RegisterNamespaceRequest(
             namespace=NAMESPACE, workflow_execution_retention_period=Duration(seconds=86400)
@@ -46,10 +47,10 @@ class SecuredTemporal(temporal.Temporal):
     def configuration(self, is_global):
         services = {}
         for service in SERVICES:
-            grpc, membership = machine.reserve_ports(self.cleanup)
+            grpc, membership = free_ports(self.cleanup, 2)
             services[service] = {"rpc": {"grpcPort": grpc, "membershipPort": membership, "bindOnLocalHost": True}}
         services["frontend"]["rpc"] |= {"grpcPort": self.port, "httpPort": self.http_port}
-        services["internal-frontend"]["rpc"]["httpPort"] = machine.reserve_ports(self.cleanup)[0]
+        services["internal-frontend"]["rpc"]["httpPort"] = free_port(self.cleanup)
         attributes = {"setup": "true", "cache": "private", "journal_mode": "wal", "synchronous": "0"}
         sql = {"pluginName": "sqlite", "databaseName": self.database.name, "connectAttributes": attributes}
         sql |= {"connectAddr": "localhost", "connectProtocol": "tcp", "maxConns": 1, "maxIdleConns": 1}
@@ -91,7 +92,7 @@ class SecuredPair(Pair):
         self.key_file.write_text(self.credentials.admin)
         keys = {f"127.0.0.1:{self.temporal.proxy_port}": self.key_file.name}
         self.global_section = {**self.credentials.server(MERIDIAN), "temporalAPIKeys": keys}
-        machine.ENVIRONMENT.update(self.credentials.variables())
+        os.environ.update(self.credentials.variables())
 
     def source(self, permission="temporal-system:admin"):
         return super().source() + self.credentials.source_options(self.credentials.token(permission))

@@ -4,23 +4,21 @@ That server takes its number of shards and its failover settings from the cluste
 started once to create the database, the record is edited, and it is started again.
 """
 
-import asyncio
 import json
 import sqlite3
 import uuid
-from asyncio.subprocess import DEVNULL
 from contextlib import closing
 
-from chaos import machine
-from chaos.waiting import Failed, until
 from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
 from temporalio.api.workflowservice.v1 import GetClusterInfoRequest
-from temporalio.client import Client
+
+import harness
+from harness import PROVISIONED, until
 
 NAME = "active"
 PROGRAMS = {
-    "1.32": machine.PROVISIONED / "python/bin/temporal",
-    "1.29": machine.PROVISIONED / "temporal-1.29/bin/temporal",
+    "1.32": PROVISIONED / "python/bin/temporal",
+    "1.29": PROVISIONED / "temporal-1.29/bin/temporal",
 }
 SETTINGS = {
     "frontend.enableServerVersionCheck": False,
@@ -40,8 +38,7 @@ KEPT_TABLES = ("schema_", "namespace", "cluster_metadata_info", "sqlite_", "queu
 class Temporal:
     def __init__(self, folder, cleanup, options):
         self.folder, self.cleanup, self.options = folder, cleanup, options
-        self.port, self.proxy_port = machine.reserve_ports(cleanup)
-        self.http_port, self.metrics_port = machine.reserve_ports(cleanup)
+        self.port, self.proxy_port, self.http_port, self.metrics_port = harness.free_ports(cleanup, 4)
         self.address = f"127.0.0.1:{self.port}"
         self.database = folder / "temporal.db"
         self.process = None
@@ -49,7 +46,7 @@ class Temporal:
 
     async def create(self, is_global):
         await self.start()
-        await self.stop()
+        self.stop()
         with closing(sqlite3.connect(self.database)) as database, database:
             # The first start had one shard.
             for (table,) in database.execute("select name from sqlite_master where type = 'table'").fetchall():
@@ -91,35 +88,22 @@ class Temporal:
             "--sqlite-pragma=synchronous=off",
         ]
         command += [f"--dynamic-config-value={key}={json.dumps(value)}" for key, value in self.settings().items()]
-        await self.launch(command)
+        self.launch(command)
         return await until("Temporal", lambda: connect(self.address))
 
     def settings(self):
         lanes = {"history.EnableReplicationTaskTieredProcessing": self.options.lanes == 2}
         return {**SETTINGS, **lanes, **self.more_settings}
 
-    async def launch(self, command):
-        with (self.folder / "temporal.log").open("ab") as log:
-            self.process = await asyncio.create_subprocess_exec(
-                *machine.END_WITH_PARENT,
-                *command,
-                cwd=self.folder,
-                env=machine.ENVIRONMENT,
-                stdin=DEVNULL,
-                stdout=log,
-                stderr=log,
-            )
-        self.cleanup.push_async_callback(machine.kill, self.process)
+    def launch(self, command):
+        self.process = harness.start(self.cleanup, self.folder, *command, log="temporal.log")
 
-    async def stop(self):
-        await machine.kill(self.process)
+    def stop(self):
+        self.process.crash()
 
 
 async def connect(address, **options):
-    try:
-        client = await Client.connect(address, **options)
-    except RuntimeError as error:
-        raise Failed(error) from error
+    client = await harness.connect(address, **options)
     await client.workflow_service.get_cluster_info(GetClusterInfoRequest())
     return client
 

@@ -3,7 +3,9 @@
 import json
 import re
 
-from .deployment import Deployment, expect
+from harness import expect
+
+from .deployment import Deployment
 
 
 class Claims(Deployment):

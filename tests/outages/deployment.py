@@ -6,34 +6,26 @@ import json
 import os
 import resource
 import shlex
-import signal
 import subprocess
-import tempfile
 import unittest
 import uuid
 from datetime import timedelta
-from pathlib import Path
 
-from chaos.machine import END_WITH_PARENT, ENVIRONMENT, PROVISIONED, TESTS, meridian, reserve_ports
-from chaos.network import Network
-from chaos.waiting import Failed, until
 from temporalio.api.workflowservice.v1 import StartWorkflowExecutionRequest
 from temporalio.client import Client
 from temporalio.envconfig import ClientConfig
 from temporalio.service import RPCError
 
-PATH = f"{meridian().parent}:{PROVISIONED}/python/bin:{os.environ['PATH']}:/usr/sbin"
+import harness
+from harness import PROVISIONED, TESTS, Failed, Network, expect, until
+
+PATH = f"{harness.meridian().parent}:{PROVISIONED}/python/bin:{os.environ['PATH']}:/usr/sbin"
 
 
 def require(*tools):
-    checked = subprocess.run([TESTS / "requirements/check", *tools], capture_output=True, text=True, check=False)
+    checked = harness.capture(TESTS / "requirements/check", *tools)
     if checked.returncode:
         raise unittest.SkipTest(checked.stdout.strip())
-
-
-def expect(condition, text):
-    if not condition:
-        raise Failed(text)
 
 
 class Links(Network):
@@ -52,13 +44,13 @@ class Deployment(unittest.IsolatedAsyncioTestCase):
     async def asyncSetUp(self):
         asyncio.get_running_loop().set_debug(False)
         self.cleanup = await self.enterAsyncContext(contextlib.AsyncExitStack())
-        self.folder = Path(self.cleanup.enter_context(tempfile.TemporaryDirectory(prefix="meridian-outages-")))
+        self.folder = harness.temporary_folder(self.cleanup)
         # For gRPC, HTTP, metrics, and gRPC behind the links.
-        self.ports = {name: reserve_ports(self.cleanup) + reserve_ports(self.cleanup) for name in "abw"}
-        self.proxy = f"127.0.0.1:{reserve_ports(self.cleanup)[0]}"
+        self.ports = {name: harness.free_ports(self.cleanup, 4) for name in "abw"}
+        self.proxy = f"127.0.0.1:{harness.free_port(self.cleanup)}"
         self.processes = {}
         self.links = Links(lambda: {name: process.pid for name, process in self.processes.items()})
-        self.variables = {**ENVIRONMENT, "PATH": PATH}
+        self.variables = {**os.environ, "PATH": PATH}
 
     def place(self, name):
         return f"{name}=127.0.0.1:{','.join(map(str, self.ports[name][:3]))}"
@@ -74,7 +66,7 @@ class Deployment(unittest.IsolatedAsyncioTestCase):
             if has_links:
                 (file,), (port, *_, own_port) = (self.folder / name).glob("[cw]*.yaml"), self.ports[name]
                 file.write_text(file.read_text().replace(f"grpcPort: {port}", f"grpcPort: {own_port}"))
-                self.cleanup.callback((await self.links.listen(port, name, own_port)).close)
+                await self.links.listen(self.cleanup, port, name, own_port)
             self.start(name)
         await self.until_healthy()
 
@@ -85,24 +77,20 @@ class Deployment(unittest.IsolatedAsyncioTestCase):
 
     def spawn(self, name, line, folder=None):
         # The log goes through a pipe, and SIGXFSZ stays ignored, so that a full disk hits only the database.
-        with (self.folder / f"{name}.log").open("a") as file:
-            log = self.cleanup.enter_context(subprocess.Popen(["cat"], stdin=subprocess.PIPE, stdout=file))
-        options = {"cwd": folder or self.folder / name, "env": self.variables, "restore_signals": False}
-        process = subprocess.Popen(
-            [*END_WITH_PARENT, *shlex.split(line)], stdout=log.stdin, stderr=log.stdin, **options
-        )
-        self.processes[name] = self.cleanup.enter_context(process)
-        self.cleanup.callback(process.kill)
+        log = self.folder / f"{name}.log"
+        logger = harness.start(self.cleanup, self.folder, "cat", log=log, stdin=subprocess.PIPE)
+        pipe = self.cleanup.enter_context(logger).stdin
+        options = {"log": log, "stdout": pipe, "env": self.variables, "restore_signals": False}
+        self.processes[name] = harness.start(self.cleanup, folder or self.folder / name, *shlex.split(line), **options)
 
     def kill(self, name):
-        self.processes[name].kill()
-        self.processes[name].wait()
+        self.processes[name].crash()
 
     def freeze(self, name):
-        self.processes[name].send_signal(signal.SIGSTOP)
+        self.processes[name].freeze()
 
     def thaw(self, name):
-        self.processes[name].send_signal(signal.SIGCONT)
+        self.processes[name].thaw()
 
     def cut_off(self, name, others="abw"):
         self.links.stall(pair for other in others for pair in [(name, other), (other, name)])
@@ -111,8 +99,8 @@ class Deployment(unittest.IsolatedAsyncioTestCase):
         resource.prlimit(self.processes[name].pid, resource.RLIMIT_FSIZE, (room, resource.RLIM_INFINITY))
 
     async def command(self, line, at="default", folder=None, stdin=subprocess.DEVNULL):
-        options = {"cwd": folder or self.folder, "env": {**self.variables, "TEMPORAL_PROFILE": at}, "text": True}
-        return await asyncio.to_thread(subprocess.run, shlex.split(line), stdin=stdin, capture_output=True, **options)
+        options = {"cwd": folder or self.folder, "env": {**self.variables, "TEMPORAL_PROFILE": at}}
+        return await harness.capture_async(*shlex.split(line), stdin=stdin, **options)
 
     async def output(self, line, at="default", folder=None):
         done = await self.command(line, at, folder)

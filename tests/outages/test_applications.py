@@ -4,12 +4,10 @@ import asyncio
 import itertools
 import sys
 import time
-from asyncio.subprocess import PIPE
 
-from chaos.machine import END_WITH_PARENT, ENVIRONMENT, PROVISIONED, TESTS, kill
-from chaos.waiting import DEADLINE
+from harness import DEADLINE, PROVISIONED, TESTS, expect, start_piped
 
-from .deployment import Deployment, expect, require
+from .deployment import Deployment, require
 
 
 class Application:
@@ -67,11 +65,7 @@ class Application:
 class Applications(Deployment):
     async def launch(self, sdk, *command):
         with (self.folder / f"{sdk}.log").open("w") as log:
-            options = {"cwd": self.folder / "application", "env": ENVIRONMENT, "stderr": log}
-            process = await asyncio.create_subprocess_exec(
-                *END_WITH_PARENT, *command, stdin=PIPE, stdout=PIPE, **options
-            )
-        self.cleanup.push_async_callback(kill, process)
+            process = await start_piped(self.cleanup, *command, cwd=self.folder / "application", stderr=log)
         return Application(sdk, process)
 
     async def survive(self, fault):

@@ -7,9 +7,9 @@ import re
 import ssl
 from datetime import timedelta
 
-from chaos.machine import TESTS, reserve_ports
-from compatibility.support import machine
 from temporalio.api.workflowservice.v1 import PollWorkflowTaskQueueRequest
+
+from harness import TESTS, free_ports, postgres
 
 from .deployment import Deployment, require
 
@@ -18,10 +18,9 @@ class Setup(Deployment):
     async def test_the_page_leads_from_nothing_to_production(self):
         require("postgresql", "haproxy")
         script = re.search(r"```sh\n(.*?)```", (TESTS.parent / "docs/start/production.md").read_text(), re.S)[1]
-        self.folder.chmod(0o755)
-        for name, port in zip("ab", reserve_ports(self.cleanup), strict=True):
+        for name, port in zip("ab", free_ports(self.cleanup, 2), strict=True):
             (folder := self.folder / f"postgres-{name}").mkdir()
-            machine.postgres(self, folder, port, "secret")
+            postgres(self.cleanup, folder, port, "secret")
             url = f"postgres://postgres:secret@127.0.0.1:{port}/postgres"
             await self.eventually("PostgreSQL", lambda url=url: self.output(f"psql -c 'SELECT 1' {url}"))
             script = re.sub(rf"postgres://\S*db.{name}.example[^\s']*", url, script)

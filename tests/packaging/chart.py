@@ -3,7 +3,9 @@
 import subprocess
 
 import yaml
-from machine import REPOSITORY, tool
+from machine import tool
+
+from harness import REPOSITORY
 
 CHART = REPOSITORY / "deploy/chart"
 

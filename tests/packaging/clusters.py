@@ -4,7 +4,9 @@ import json
 import re
 from pathlib import Path
 
-from machine import REPOSITORY, end, free_ports, meridian, page, run, start, tool, until
+from machine import tool
+
+from harness import REPOSITORY, free_ports, is_ready, meridian, poll, run, start_meridian
 
 
 class Cluster:
@@ -14,7 +16,7 @@ class Cluster:
         self.test, self.name, self.folder = test, name, Path(folder) / name
         self.command = command or [meridian()]
         self.folder.mkdir()
-        self.grpc, self.http, self.metrics = free_ports(3)
+        self.grpc, self.http, self.metrics = free_ports(test, 3)
         text = (REPOSITORY / f"deploy/cluster-{name}.yaml").read_text()
         first = {"a": 7233, "b": 8233}[name]
         for port, own in [(first, self.grpc), (first + 10, self.http), (first + 20, self.metrics)]:
@@ -28,15 +30,14 @@ class Cluster:
         self.start()
 
     def start(self):
-        self.process = start(self.test, self.folder, *self.command, "server", "--config", "cluster.yaml")
-        until(f"cluster {self.name}", lambda: (page(self.http, "/readyz") or [0])[0] == 200)
+        self.process = start_meridian(self.test, self.folder / "cluster.yaml", "server", program=self.command)
+        poll(f"cluster {self.name}", lambda: is_ready(self.http))
 
     def stop(self):
-        return end(self.process)
+        return self.process.stop()
 
     def kill(self):
-        self.process.kill()
-        self.process.wait()
+        self.process.crash()
 
     def meridian(self, *arguments, **options):
         return run(meridian(), *arguments, "--address", self.address, **options)
@@ -53,5 +54,5 @@ def pair(test, folder, command=(), databases=(None, None)):
         here.temporal("operator", "cluster", "upsert", *there, "--enable-connection", "--enable-replication")
     both = ["--cluster", "a", "--cluster", "b", "--active-cluster", "a"]
     a.temporal("operator", "namespace", "create", "--global", *both, "--namespace", "shop")
-    until("the namespace in b", lambda: "shop" in b.temporal("operator", "namespace", "list"))
+    poll("the namespace in b", lambda: "shop" in b.temporal("operator", "namespace", "list"))
     return a, b

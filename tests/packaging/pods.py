@@ -9,16 +9,12 @@ import contextlib
 import os
 import shlex
 import subprocess
-import tempfile
 import unittest
 from pathlib import Path
 
-from machine import PATIENCE, REPOSITORY, meridian, postgres, run, start, tool, until
+from machine import tool
 
-
-def kill(process):
-    process.kill()
-    process.wait()
+from harness import PATIENCE, REPOSITORY, meridian, poll, postgres, run, start, temporary_folder
 
 
 class Network:
@@ -27,9 +23,7 @@ class Network:
     def __init__(self, test):
         if os.geteuid():
             raise unittest.SkipTest("only root can give pods a network of their own")
-        self.test, self.folder = test, Path(test.enterContext(tempfile.TemporaryDirectory()))
-        # Servers of databases go through the folder.
-        self.folder.chmod(0o755)
+        self.test, self.folder = test, temporary_folder(test)
         self.numbers = iter(range(1, 255))
         # The names that all places know, and the places.
         self.names, self.places = {}, []
@@ -40,7 +34,7 @@ class Network:
         """The process that holds a new network namespace, and what precedes a command that runs in it."""
         holder = start(self.test, self.folder, "unshare", "--net", "sleep", "infinity")
         path = Path(f"/proc/{holder.pid}/ns/net")
-        until("a network namespace", lambda: path.readlink() != Path("/proc/self/ns/net").readlink())
+        poll("a network namespace", lambda: path.readlink() != Path("/proc/self/ns/net").readlink())
         return holder.pid, ["nsenter", f"--net={path}"]
 
     def host(self):
@@ -161,7 +155,6 @@ class Pod:
         # All its processes end with the first.
         alone = ["unshare", "--pid", "--fork", "--kill-child", "sh", "-c", " && ".join([*steps, "true"])]
         self.process = start(self.place.network.test, self.folder, *alone)
-        self.place.network.test.addCleanup(kill, self.process)
         return self
 
     def environment(self, container):
@@ -225,7 +218,7 @@ class Pod:
         return self.log()
 
     def kill(self):
-        kill(self.process)
+        self.process.crash()
 
     def log(self):
         return (self.folder / "log").read_text()

@@ -9,7 +9,9 @@ from pathlib import Path
 
 import yaml
 from chart import CHART, named, rendered
-from machine import REPOSITORY, meridian, run, tool
+from machine import tool
+
+from harness import REPOSITORY, meridian, run
 
 STORES = "server.config.persistence"
 HOST = f"{STORES}.default.sql.host=db"

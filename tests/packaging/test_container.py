@@ -8,7 +8,9 @@ import tempfile
 import unittest
 from pathlib import Path
 
-from machine import REPOSITORY, composed, end, free_ports, image, meridian, page, postgres, run, start, tool, until
+from machine import composed, image, tool
+
+from harness import REPOSITORY, free_port, free_ports, meridian, page, poll, postgres, run, start
 
 CONTAINER = REPOSITORY / "deploy/container"
 
@@ -21,8 +23,8 @@ def read(file):
 class Container(unittest.TestCase):
     def setUp(self):
         self.folder = Path(self.enterContext(tempfile.TemporaryDirectory()))
-        (self.folder / "meridian").symlink_to(meridian().resolve())
-        self.http, self.grpc, self.metrics = free_ports(3)
+        (self.folder / "meridian").symlink_to(meridian())
+        self.http, self.grpc, self.metrics = free_ports(self, 3)
         self.environment = {
             "PATH": f"{self.folder}:{os.environ['PATH']}",
             "MERIDIAN_TEMPLATE": str(CONTAINER / "template.yaml"),
@@ -43,10 +45,10 @@ class Container(unittest.TestCase):
         environment = {**self.environment, **environment}
         container = start(self, self.folder, CONTAINER / "entrypoint", *arguments, env=environment)
         ready = [CONTAINER / "entrypoint", "ready"]
-        until("the container", lambda: subprocess.call(ready, env=environment, stderr=subprocess.DEVNULL) == 0)
+        poll("the container", lambda: subprocess.call(ready, env=environment, stderr=subprocess.DEVNULL) == 0)
         self.assertIn("build_information", page(self.metrics, "/metrics")[1])
         status = self.enter("status", "--address", f"127.0.0.1:{self.grpc}")
-        self.assertEqual(end(container), 0, "it drains itself")
+        self.assertEqual(container.stop(), 0, "it drains itself")
         return status
 
     def test_it_runs_a_cluster_without_a_database(self):
@@ -54,7 +56,7 @@ class Container(unittest.TestCase):
         self.assertIn("active", self.runs(DBNAME=str(self.folder / "cluster.db")))
 
     def test_it_prepares_and_uses_postgresql(self):
-        (port,) = free_ports(1)
+        port = free_port(self)
         password = 'a"b\\c$HOME ${HOME}@/:é'
         postgres(self, self.folder, port, password)
         database = {"DB": "postgres12", "POSTGRES_SEEDS": "127.0.0.1", "DB_PORT": str(port), "POSTGRES_PWD": password}
@@ -99,7 +101,7 @@ class Container(unittest.TestCase):
         environment = {**self.environment, **data, "DBNAME": str(self.folder / "cluster.db")}
         start(self, self.folder, CONTAINER / "entrypoint", env=environment)
         ready = [CONTAINER / "entrypoint", "ready"]
-        until("the container", lambda: subprocess.call(ready, env=environment, stderr=subprocess.DEVNULL) == 0)
+        poll("the container", lambda: subprocess.call(ready, env=environment, stderr=subprocess.DEVNULL) == 0)
         self.assertIn("requires TLS", self.enter("status", "--address", f"127.0.0.1:{self.grpc}", fails=True))
 
     def test_cassandra_and_a_search_engine_are_prepared_and_configured(self):

@@ -12,7 +12,9 @@ import unittest
 from pathlib import Path
 
 from chart import CHART
-from machine import free_ports, run, start, tool, until
+from machine import tool
+
+from harness import free_ports, poll, run, start
 
 CONTROLLERS = "deployment,replicaset,job,serviceaccount,garbagecollector,pvc-protection"
 # The kinds of objects that the chart makes, directly or not, with their groups.
@@ -26,7 +28,7 @@ class Kubernetes(unittest.TestCase):
     def setUp(self):
         self.folder = Path(self.enterContext(tempfile.TemporaryDirectory()))
         self.token = secrets.token_hex()
-        self.port, store, peers = free_ports(3)
+        self.port, store, peers = free_ports(self, 3)
         store, peers = (f"http://127.0.0.1:{port}" for port in [store, peers])
         etcd = [f"--listen-client-urls={store}", f"--advertise-client-urls={store}", f"--listen-peer-urls={peers}"]
         self.start("etcd", *etcd, f"--initial-advertise-peer-urls={peers}", f"--initial-cluster=default={peers}")
@@ -39,7 +41,7 @@ class Kubernetes(unittest.TestCase):
         options += ["--tls-cert-file=ca", "--tls-private-key-file=key", "--service-cluster-ip-range=10.0.0.0/24"]
         options += ["--service-account-key-file=key", "--service-account-signing-key-file=key"]
         self.start("kube-apiserver", *options, "--service-account-issuer=test", "--authorization-mode=RBAC")
-        until("the API server", self.is_ready)
+        poll("the API server", self.is_ready)
 
         cluster = {"server": f"https://127.0.0.1:{self.port}", "certificate-authority": "ca"}
         config = {"clusters": [{"name": "test", "cluster": cluster}], "current-context": "test"}
@@ -82,7 +84,7 @@ class Kubernetes(unittest.TestCase):
         labels = {"pod-security.kubernetes.io/enforce": "restricted", "pod-security.kubernetes.io/warn": "restricted"}
         self.call("POST", "/api/v1/namespaces", {"metadata": {"name": namespace, "labels": labels}})
         pod = {"metadata": {"name": "unconfined"}, "spec": {"containers": [{"name": "one", "image": "meridian"}]}}
-        until("a refusal", lambda: "violates PodSecurity" in self.call("POST", self.path("pods"), pod))
+        poll("a refusal", lambda: "violates PodSecurity" in self.call("POST", self.path("pods"), pod))
 
     def report(self):
         """What a node and a provisioner of volumes would report."""
@@ -97,7 +99,7 @@ class Kubernetes(unittest.TestCase):
         folder = Path(tempfile.mkdtemp(dir=self.folder))
         where = [f"--kubeconfig={self.folder}/config", f"--namespace={self.namespace}", "--wait"]
         helm = self.start("helm", *arguments, *where, folder=folder)
-        until(f"helm {arguments[0]}", lambda: self.report() or helm.poll() is not None)
+        poll(f"helm {arguments[0]}", lambda: self.report() or helm.poll() is not None)
         said = (folder / "log").read_text()
         self.assertEqual(helm.returncode, 0, said)
         self.assertNotIn("PodSecurity", said)
@@ -116,11 +118,11 @@ class Kubernetes(unittest.TestCase):
                 pods.setdefault(pod["labels"][COMPONENT], set()).add(pod["name"])
             return {component: len(names) for component, names in pods.items()} == counts and pods
 
-        return until(f"the pods {counts}", settled)
+        return poll(f"the pods {counts}", settled)
 
     def remove(self, *kept):
         self.helm("uninstall", "meridian")
-        until("the removal", lambda: tuple(kind for kind in KINDS for _ in self.listed(kind)) == kept)
+        poll("the removal", lambda: tuple(kind for kind in KINDS for _ in self.listed(kind)) == kept)
 
     def test_several_processes(self):
         self.enter("east")
@@ -136,7 +138,7 @@ class Kubernetes(unittest.TestCase):
         self.assertEqual(self.pods(**counts), first)
 
         self.install("--set", "server.image.tag=next")
-        until("new pods", lambda: not self.pods(**counts)["history"] & first["history"])
+        poll("new pods", lambda: not self.pods(**counts)["history"] & first["history"])
         self.helm("rollback", "meridian")
         self.install("--set", "server.layout=single-process")
         self.pods(server=1, web=1)

@@ -7,7 +7,9 @@ import tempfile
 import unittest
 from pathlib import Path
 
-from machine import REPOSITORY, apart, debian, meridian, packages, run, tool
+from machine import apart, debian, packages, tool
+
+from harness import REPOSITORY, meridian, run
 
 HERE = Path(__file__).resolve().parent
 

@@ -7,8 +7,9 @@ from urllib.parse import urlsplit
 
 import yaml
 from chart import CHART, rendered
-from machine import run, start, until
 from pods import Network, Place
+
+from harness import poll, run, start
 
 EXAMPLE = CHART / "examples/three-places.yaml"
 SQL = "server.config.persistence.default.sql"
@@ -63,11 +64,11 @@ class Places(unittest.TestCase):
     def install(self, place, *arguments):
         place.install(rendered("--values", EXAMPLE, "--set", f"{SMALL},currentCluster={place.name}", *arguments))
         for pod in place.pods():
-            until(f"{pod.folder.name} in {place.name}", pod.is_ready)
+            poll(f"{pod.folder.name} in {place.name}", pod.is_ready)
 
     def connected(self):
         for place in [self.east, self.west]:
-            until("the set-up", lambda place=place: "Nothing is down" in place.call("meridian", "status"))
+            poll("the set-up", lambda place=place: "Nothing is down" in place.call("meridian", "status"))
             self.assertRegex(place.call("meridian", "quorum", "status"), r"witness +witness +witness.north.example")
 
     def policy(self, place, namespace="shop"):
@@ -80,15 +81,15 @@ class Places(unittest.TestCase):
 
     def fails_over(self):
         """All servers of the active region are killed. The other one goes on with what that has acknowledged."""
-        until("a synchronous replica", lambda: self.policy(self.east)["confirmed_by"] == "west")
+        poll("a synchronous replica", lambda: self.policy(self.east)["confirmed_by"] == "west")
         order = ["--namespace", "shop", "--workflow-id", "order"]
         self.east.call("temporal", "workflow", "start", *order, "--type", "Order", "--task-queue", "orders")
         for pod in set(self.east.pods()) - set(self.east.pods("proxy")):
             pod.kill()
-        until("the failover", lambda: self.policy(self.west)["active"] == "west")
+        poll("the failover", lambda: self.policy(self.west)["active"] == "west")
         signal = ["temporal", "workflow", "signal", *order, "--name", "paid"]
-        until("a write", lambda: "Signal workflow succeeded" in self.west.call(*signal, fails=None))
-        until("the notification", lambda: "moved from east to west" in (self.pager / "log").read_text())
+        poll("a write", lambda: "Signal workflow succeeded" in self.west.call(*signal, fails=None))
+        poll("the notification", lambda: "moved from east to west" in (self.pager / "log").read_text())
         self.assertTrue(any("SignalWorkflowExecution" in pod.log() for pod in self.west.pods()), "it is audited")
 
     def test_the_example_forms_a_quorum_and_fails_over(self):
@@ -111,11 +112,11 @@ class Places(unittest.TestCase):
         values += ",policies.shop.minimumStay=1h,policies.bills.mode=recommend,policies.bills.order={west,east}"
         for place in [self.west, self.witness, self.east]:
             self.install(place, "--set", values)
-        until("the changed policy", lambda: self.policy(self.east)["minimum_stay_seconds"] == 3600)
-        until("the new policy", lambda: "bills" in self.west.call("meridian", "policy"))
+        poll("the changed policy", lambda: self.policy(self.east)["minimum_stay_seconds"] == 3600)
+        poll("the new policy", lambda: "bills" in self.west.call("meridian", "policy"))
         self.assertEqual((self.joins(), self.east.pods("server")), (joins, [server]))
         self.assertEqual(self.policy(self.west, "bills")["active"], "west")
-        until("the dynamic configuration", lambda: "4711" in server.log())
+        poll("the dynamic configuration", lambda: "4711" in server.log())
         self.install(self.east, "--set", f"{values},proxy.enabled=true,proxy.replicaCount=1,proxy.resolveOnce=true")
         behind_proxy = ["meridian", "status", "--address", f"{self.east.pods('proxy')[0].address}:7233"]
         self.assertIn("as seen by cluster east", self.west.call(*behind_proxy))
@@ -125,9 +126,9 @@ class Places(unittest.TestCase):
         # A policy can change while a region is down, and the region returns from its volume.
         values += ",policies.shop.minimumStay=0s,policies.shop.returns=true"
         self.install(self.west, "--set", values)
-        until("the changed policy", lambda: self.policy(self.west)["returns"])
+        poll("the changed policy", lambda: self.policy(self.west)["returns"])
         server.start()
-        until("the failback", lambda: self.policy(self.west)["active"] == "east")
+        poll("the failback", lambda: self.policy(self.west)["active"] == "east")
 
 
 if __name__ == "__main__":

@@ -9,7 +9,9 @@ import unittest
 from pathlib import Path
 
 from clusters import Cluster
-from machine import PATIENCE, REPOSITORY, end, meridian, run, start, tool, until
+from machine import tool
+
+from harness import PATIENCE, REPOSITORY, meridian, poll, run, start
 
 UNITS = REPOSITORY / "deploy/packaging/systemd"
 # What `systemd-analyze security` thinks of a unit: 0 is the safest, 10 has no protection.
@@ -81,7 +83,7 @@ class Units(unittest.TestCase):
                 self.assertEqual(told.recv(100), b"READY=1\n")
                 self.assertEqual(early.recv(9)[3], 4, "the first frame has the server's settings")
             cluster.temporal("operator", "namespace", "create", "--namespace", name)
-            self.assertEqual(end(server), 0)
+            self.assertEqual(server.stop(), 0)
 
     def test_a_socket_that_the_configuration_does_not_name_is_refused(self):
         cluster = Cluster(self, self.folder, "a")
@@ -100,8 +102,8 @@ class Units(unittest.TestCase):
         here = Path(__file__).resolve().parent
         load = start(self, self.folder, sys.executable, here / "load.py", "shop", cluster.address)
         third = ["workflow", "show", "-n", "shop", "-w", "load-3"]
-        until("load", lambda: "WorkflowExecutionCompleted" in cluster.temporal(*third, fails=None))
-        end(load)
+        poll("load", lambda: "WorkflowExecutionCompleted" in cluster.temporal(*third, fails=None))
+        load.stop()
         cluster.stop()
         calls = traced.read_text()
         self.assertEqual(set(re.findall(r"^\d+ +([a-z]\w+)\(", calls, re.MULTILINE)) - may, set())

@@ -1,19 +1,19 @@
 """An earlier release is replaced under load. `MERIDIAN_EARLIER` names its binary."""
 
 import json
-import os
 import re
 import sqlite3
 import sys
-import tempfile
 import unittest
 from contextlib import closing
 from pathlib import Path
 
 from clusters import pair
-from machine import end, free_ports, mariadb, meridian, postgres, run, start, tool, until
+from machine import tool
 
-EARLIER = os.environ.get("MERIDIAN_EARLIER")
+from harness import earlier_meridian, free_port, mariadb, meridian, poll, postgres, run, start, temporary_folder
+
+EARLIER = earlier_meridian()
 
 
 def is_0_3_or_later():
@@ -29,27 +29,26 @@ def format_of_file(cluster):
 @unittest.skipUnless(EARLIER, "MERIDIAN_EARLIER names no program of an earlier release")
 class Upgrade(unittest.TestCase):
     def setUp(self):
-        self.folder = Path(self.enterContext(tempfile.TemporaryDirectory()))
+        self.folder = temporary_folder(self)
 
     def test_clusters_with_files(self):
         self.upgraded(pair(self, self.folder, [EARLIER]), lambda cluster: None, format_of_file)
 
     def test_clusters_with_postgresql(self):
-        (port,) = free_ports(1)
+        port = free_port(self)
         server = self.folder / "postgres"
         server.mkdir()
-        self.folder.chmod(0o755)
         postgres(self, server, port, "secret")
         # Each has the database of its name.
         stores = {name: f"postgres://postgres:secret@127.0.0.1:{port}/{name}" for name in ["template1", "a", "b"]}
         sql = {"pluginName": "postgres12", "connectAddr": f"127.0.0.1:{port}", "user": "postgres", "password": "secret"}
         psql = [tool("psql"), stores["template1"], "-c"]
-        until("PostgreSQL", lambda: "CREATE" in run(*psql, "CREATE DATABASE a", fails=None))
+        poll("PostgreSQL", lambda: "CREATE" in run(*psql, "CREATE DATABASE a", fails=None))
         run(*psql, "CREATE DATABASE b")
         self.upgraded_on(stores, sql)
 
     def test_clusters_with_mariadb(self):
-        (port,) = free_ports(1)
+        port = free_port(self)
         server = self.folder / "mariadb"
         server.mkdir()
         user = "GRANT ALL ON *.* TO meridian IDENTIFIED BY 'secret'"
@@ -62,7 +61,7 @@ class Upgrade(unittest.TestCase):
         a, b = pair(self, self.folder, [EARLIER])
         order = ["-n", "shop", "--workflow-id", "order"]
         a.temporal("workflow", "start", *order, "--type", "Order", "--task-queue", "nobody")
-        until("the run in b", lambda: "Order" in b.temporal("workflow", "describe", *order, fails=None))
+        poll("the run in b", lambda: "Order" in b.temporal("workflow", "describe", *order, fails=None))
         self.assertEqual(b.stop(), 0)
         a.temporal("workflow", "signal", *order, "--name", "lost")
         a.kill()
@@ -80,13 +79,13 @@ class Upgrade(unittest.TestCase):
             self.assertEqual([run["workflow_id"] for run in report["runs"]], ["order"])
             return any(caveat["kind"] == "older-peer" for caveat in report["caveats"])
 
-        until("both signals, once each", lambda: signals(a) == signals(b) == ["won", "lost"])
+        poll("both signals, once each", lambda: signals(a) == signals(b) == ["won", "lost"])
         if is_0_3_or_later():
-            until("the announcement of the earlier release", lambda: not has_older_peer())
+            poll("the announcement of the earlier release", lambda: not has_older_peer())
         else:
             self.assertTrue(has_older_peer())
         self.upgrade(a, lambda cluster: None)
-        until("the announcement of a", lambda: not has_older_peer())
+        poll("the announcement of a", lambda: not has_older_peer())
         self.assertEqual(signals(b), ["won", "lost"])
         b.meridian("replication", "verify", "shop", "--to", "a")
 
@@ -111,12 +110,12 @@ class Upgrade(unittest.TestCase):
             steps += [(self.roll_back, b), (self.move, b), (self.move, a), (self.upgrade, b, prepare)]
         for step, *arguments in steps:
             before = self.counted(a)
-            until("load to go on", lambda before=before: self.counted(a) > before + 5)
+            poll("load to go on", lambda before=before: self.counted(a) > before + 5)
             step(*arguments)
-        self.assertEqual(end(load), 0, (self.folder / "log").read_text())
+        self.assertEqual(load.stop(), 0, (self.folder / "log").read_text())
         completed = int(re.search(r"^completed (\d+)$", (self.folder / "log").read_text(), re.MULTILINE)[1])
         for cluster in [a, b]:
-            until("every run to be over", lambda cluster=cluster: self.counted(cluster) >= completed)
+            poll("every run to be over", lambda cluster=cluster: self.counted(cluster) >= completed)
             self.assertEqual(self.counted(cluster), completed, "a workflow ran twice")
         a.meridian("replication", "verify", "shop", "--to", "b")
         if is_0_3_or_later():
@@ -149,7 +148,7 @@ class Upgrade(unittest.TestCase):
     def move(self, cluster):
         """Fail over as an operator does: first check that it is safe."""
         to = ["failover", "shop", "--to", cluster.name]
-        until("a safe moment", lambda: '"safe": true' in cluster.meridian(*to, "--plan", "-o", "json", fails=None))
+        poll("a safe moment", lambda: '"safe": true' in cluster.meridian(*to, "--plan", "-o", "json", fails=None))
         cluster.meridian(*to)
 
     def counted(self, cluster):

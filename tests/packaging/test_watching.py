@@ -9,7 +9,10 @@ import urllib.parse
 from pathlib import Path
 
 from clusters import pair
-from machine import REPOSITORY, end, free_ports, meridian, page, run, start, tool, until
+from machine import tool
+
+import harness
+from harness import REPOSITORY, poll
 
 RULES = REPOSITORY / "deploy/alerts/meridian.yaml"
 DASHBOARDS = sorted((REPOSITORY / "deploy/dashboards").glob("*.json"))
@@ -27,13 +30,15 @@ class Prometheus:
             "global: {scrape_interval: 1s, evaluation_interval: 1s}\nrule_files: [rules.yaml]\n"
             f"scrape_configs: [{{job_name: meridian, static_configs: [{{targets: {targets}}}]}}]\n"
         )
-        (self.port,) = free_ports(1)
+        self.port = harness.free_port(test)
         listen = f"--web.listen-address=127.0.0.1:{self.port}"
-        start(test, folder, tool("prometheus"), "--config.file=prometheus.yml", "--storage.tsdb.path=data", listen)
-        until("Prometheus", lambda: (page(self.port, "/-/ready") or [0])[0] == 200)
+        harness.start(
+            test, folder, tool("prometheus"), "--config.file=prometheus.yml", "--storage.tsdb.path=data", listen
+        )
+        poll("Prometheus", lambda: harness.is_ready(self.port, "/-/ready"))
 
     def get(self, path):
-        status, text = page(self.port, f"/api/v1/{path}")
+        status, text = harness.page(self.port, f"/api/v1/{path}")
         assert status == 200, f"{path}: {text}"
         return json.loads(text)["data"]
 
@@ -61,62 +66,61 @@ class Watching(unittest.TestCase):
     def test_every_panel_has_data_while_a_namespace_moves_and_alerts_fire(self):
         a, b = pair(self, self.folder)
         prometheus = Prometheus(self, self.folder, [a, b])
-        load = start(self, self.folder, sys.executable, HERE / "load.py", "shop", a.address, b.address)
-        until("load", lambda: prometheus.ask("sum(replication_tasks_applied) > 20"))
+        load = harness.start(self, self.folder, sys.executable, HERE / "load.py", "shop", a.address, b.address)
+        poll("load", lambda: prometheus.ask("sum(replication_tasks_applied) > 20"))
 
         a.meridian("failover", "shop", "--to", "b")
         a.meridian("failover", "shop", "--to", "a")
-        until("the failovers", lambda: prometheus.ask("sum(handovers) == 2"))
+        poll("the failovers", lambda: prometheus.ask("sum(handovers) == 2"))
         for dashboard in DASHBOARDS:
             for title, query in queries(dashboard):
                 with self.subTest(dashboard=dashboard.name, panel=title):
-                    values = until(f"data for {title}: {query}", lambda query=query: prometheus.ask(query))
+                    values = poll(f"data for {title}: {query}", lambda query=query: prometheus.ask(query))
                     self.assertTrue(any(value == value for value in values), "all of it is NaN")
-        self.assertEqual(end(load), 0)
+        self.assertEqual(load.stop(), 0)
 
     def test_alerts_fire_when_a_cluster_is_lost_and_its_namespace_forced_to_move(self):
         a, b = pair(self, self.folder)
         prometheus = Prometheus(self, self.folder, [a, b])
         of_run = ["--namespace", "shop", "--workflow-id", "one"]
         a.temporal("workflow", "start", *of_run, "--type", "T", "--task-queue", "q")
-        until("the run in b", lambda: prometheus.ask('replication_lag_events{cluster="a"} == 0'))
-        until("the alert", lambda: "MeridianNoWorkers" in prometheus.firing())
+        poll("the run in b", lambda: prometheus.ask('replication_lag_events{cluster="a"} == 0'))
+        poll("the alert", lambda: "MeridianNoWorkers" in prometheus.firing())
 
         b.kill()
         a.temporal("workflow", "signal", *of_run, "--name", "lost")
-        until("the alert", lambda: "MeridianDown" in prometheus.firing())
-        until("what b lacks", lambda: prometheus.ask('replication_lag_events{cluster="a", namespace="shop"} > 0'))
+        poll("the alert", lambda: "MeridianDown" in prometheus.firing())
+        poll("what b lacks", lambda: prometheus.ask('replication_lag_events{cluster="a", namespace="shop"} > 0'))
         a.kill()
         b.start()
         b.meridian("failover", "shop", "--to", "b", "--force", "--yes")
         b.temporal("workflow", "terminate", *of_run)
         a.start()
-        until("the alert", lambda: "MeridianEventsLost" in prometheus.firing())
+        poll("the alert", lambda: "MeridianEventsLost" in prometheus.firing())
 
     def test_alerts_fire_when_the_quorum_loses_its_members(self):
         a, b = pair(self, self.folder)
-        (port,) = free_ports(1)
-        at = f'{{name: w, rpcAddress: "127.0.0.1:{port}", grpcPort: {port}, bindOnIP: 127.0.0.1, file: witness.db}}'
-        (self.folder / "witness.yaml").write_text(f"witness: {at}\n")
-        witness = start(self, self.folder, meridian(), "witness", "--config", "witness.yaml")
+        port = harness.free_port(self)
+        config = harness.witness_config("w", port, f"127.0.0.1:{port}", "witness.db")
+        witness = harness.start_meridian(self, harness.write_config(self.folder / "witness.yaml", config), "witness")
         a.meridian("quorum", "add", "b")
         a.meridian("quorum", "add", "--witness", f"127.0.0.1:{port}")
         prometheus = Prometheus(self, self.folder, [a, b])
-        until("a lease", lambda: prometheus.ask('quorum_lease_seconds{cluster="a"} > 0'))
-        until("a member to spare", lambda: prometheus.ask('quorum_spare_members{cluster="a"} == 1'))
+        poll("a lease", lambda: prometheus.ask('quorum_lease_seconds{cluster="a"} > 0'))
+        poll("a member to spare", lambda: prometheus.ask('quorum_spare_members{cluster="a"} == 1'))
 
-        end(witness)
-        until("the alert", lambda: "MeridianQuorumFragile" in prometheus.firing())
+        witness.stop()
+        poll("the alert", lambda: "MeridianQuorumFragile" in prometheus.firing())
         b.kill()
-        until("the alerts", lambda: {"MeridianNoQuorum", "MeridianNoLease"} <= prometheus.firing())
+        poll("the alerts", lambda: {"MeridianNoQuorum", "MeridianNoLease"} <= prometheus.firing())
 
 
 class Rules(unittest.TestCase):
     def test_prometheus_reads_the_rules(self):
-        run(tool("promtool"), "check", "rules", RULES)
+        harness.run(tool("promtool"), "check", "rules", RULES)
 
     def test_alerts_fire_when_they_should(self):
-        run(tool("promtool"), "test", "rules", HERE / "alerts.yaml")
+        harness.run(tool("promtool"), "test", "rules", HERE / "alerts.yaml")
 
     def test_each_alert_is_tested_and_has_a_section_that_says_what_to_do(self):
         alerts = set(re.findall(r"alert: (\w+)", RULES.read_text()))

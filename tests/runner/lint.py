@@ -10,7 +10,7 @@ from .steps import PYTHON_TOOLS, ROOT, Step
 UNTYPED = (Path("deploy/package"), Path("deploy/packaging/licences.py"))
 
 # The folders of tests that are type-checked like the product.
-TYPED_TESTS = (Path("tests/chaos"), Path("tests/runner"))
+TYPED_TESTS = (Path("tests/chaos"), Path("tests/harness"), Path("tests/runner"))
 
 NODE = ROOT / "tests/sdk/typescript"
 

@@ -29,7 +29,12 @@ class Changes(unittest.TestCase):
     def test_the_chaos_test_follows_the_server_and_the_sdk_workers(self):
         for file in ("replicator/src/shard/workflows/turn.rs", "tests/sdk/go/ledger.go"):
             self.assertIn("chaos", affected(file))
-        self.assertEqual(affected("tests/chaos/checks.py"), {"chaos", "migration", "outages", "python"})
+        self.assertEqual(affected("tests/chaos/checks.py"), {"chaos", "migration", "python"})
+
+    def test_a_python_package_affects_the_suites_that_import_it(self):
+        for file in ROOT.glob("tests/*/*.py"):
+            for package in re.findall(r"^from (harness|chaos|migration|outages)\b", file.read_text(), re.MULTILINE):
+                self.assertIn(file.parent.name, affected(f"tests/{package}/__init__.py"), file)
 
     def test_a_document_is_checked_by_the_house_rules(self):
         self.assertEqual(affected_by(["README.md", "tests/fuzz/README.md"], PACKAGES).names, {"tests house"})

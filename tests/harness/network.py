@@ -13,6 +13,8 @@ import stat
 import struct
 from collections.abc import Callable, Iterable, Mapping
 
+from .cleanup import Owner, defer
+
 # From one server to another.
 Direction = tuple[str, str]
 Address = tuple[str, int]
@@ -28,8 +30,9 @@ class Network:
         self.stalls: set[Direction] = set()
         self.connections: dict[asyncio.StreamWriter, Direction] = {}
 
-    async def listen(self, port: int, server: str, server_port: int) -> asyncio.Server:
-        return await asyncio.start_server(functools.partial(self.accept, server, server_port), "127.0.0.1", port)
+    async def listen(self, owner: Owner, port: int, server: str, server_port: int) -> None:
+        proxy = await asyncio.start_server(functools.partial(self.accept, server, server_port), "127.0.0.1", port)
+        defer(owner, proxy.close)
 
     def cut(self, directions: Iterable[Direction]) -> None:
         """Resets the connections that were opened in these directions, and rejects new ones."""
