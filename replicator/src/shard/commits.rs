@@ -27,7 +27,7 @@ impl Shard {
         let mut immediate = Vec::new();
         for task in in_flight.tasks {
             match &task.kind {
-                TaskKind::Quarantined(_) => self.on_quarantined(task),
+                TaskKind::Quarantined(_) => self.quarantine.on_written(task, &mut self.storage),
                 TaskKind::Tombstone(_) => {
                     self.tombstones.add(&task);
                     self.sender.send_late_removal(&task.run, &self.tombstones, &self.meta, &mut self.storage);
@@ -51,7 +51,7 @@ impl Shard {
             }
         }
         for row in in_flight.replication_tasks {
-            self.add_unconfirmed(&row.task);
+            self.confirmations.add_unconfirmed(&row.task, &self.workflows, &self.meta);
             schedule_frontier(&mut self.timers, &self.meta, now);
             // Persist a new segment, so that the backlog limit holds across restarts.
             if self.sender.add(now, row) {
@@ -77,7 +77,7 @@ impl Shard {
             let is_due = |task: &HistoryTask| is_active || is_local(&task.kind);
             for task in immediate.into_iter().filter(is_due) {
                 if !self.defer_reapplication(now, &task) {
-                    self.park_work(&key, Work::Task(Box::new(task)));
+                    self.workflows.park(&key, Work::Task(Box::new(task)));
                 }
             }
             self.advance(now, &key);
@@ -124,7 +124,7 @@ impl Shard {
         }
         if let Some(key) = key.filter(|_| !planted(Defect::RetriesAreForgotten)) {
             self.sync_speculative_tasks(&key);
-            self.schedule_retry(now, &key);
+            self.workflows.schedule_retry(now, &key);
         }
     }
 
@@ -144,12 +144,12 @@ impl Shard {
                 in_flight.work_to_retry.push(Work::CheckOutbound(request.run));
             }
         }
-        self.on_drain_proof_failed(&in_flight.drained);
+        self.handovers.on_proof_failed(&in_flight.drained);
         if let Some((key, last)) = in_flight.last_removal.take() {
             self.sender.on_removals_written(key, last, false);
             self.timers.set_if_unset(Timer::Send, now + RETRY_DELAY);
         }
-        self.on_quarantine_removal_failed(&in_flight.completed);
+        self.quarantine.on_removal_failed(&in_flight.completed);
         self.tombstones.on_tombstone_removal_failed(&in_flight.completed);
         if let Some(gaps) = in_flight.record_gaps.take() {
             self.receiver.requeue_gaps(gaps);
@@ -157,9 +157,9 @@ impl Shard {
             self.timers.set_if_unset(Timer::Record, now + RETRY_DELAY);
         }
         if let Some(rejected) = in_flight.quarantined.take() {
-            self.on_quarantine_write_failed(now, &in_flight.tasks, rejected);
+            self.quarantine.on_write_failed(now, &in_flight.tasks, rejected);
         }
-        if in_flight.workflow.as_ref().is_some_and(|key| self.failover.has_replies_awaiting_flush(key)) {
+        if in_flight.workflow.as_ref().is_some_and(|key| self.confirmations.is_awaiting_flush(key)) {
             in_flight.work_to_retry.push(Work::CheckBuffer);
         }
         let Some(key) = in_flight.workflow else { return };

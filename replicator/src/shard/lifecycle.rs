@@ -88,12 +88,12 @@ impl Shard {
         if self.used_task_ids.may_contain(store_incarnation, self.storage.next_task_id()) {
             return self.acquire_range(true);
         }
-        self.failover.on_acquired(self.storage.next_task_id());
+        self.confirmations.on_acquired(self.storage.next_task_id());
         if written_in != Some(store_incarnation) || has_retired_peer {
             self.timers.set(Timer::Record, now);
         }
         self.meta.store_incarnation = Some(store_incarnation);
-        self.failover.restore(&record);
+        self.earlier_writes.restore(&record);
         self.recoveries.restore(&record);
         (self.stability, self.barriers) =
             (StabilityTracker::from_record(&record, store_incarnation), Barriers::default());
@@ -159,7 +159,8 @@ impl Shard {
             }
             Category::Timer => {
                 self.queues.on_read(category, tasks, &self.uncommitted_tasks());
-                self.read_quarantine(ReadPurpose::Queue(Category::Quarantine));
+                let load = self.quarantine.read_page(self.queues.limits());
+                self.storage.begin_read(ReadPurpose::Queue(Category::Quarantine), load);
             }
             Category::Quarantine => {
                 self.on_quarantine_page(now, tasks);
@@ -193,7 +194,7 @@ impl Shard {
             self.update_memberships(now, namespace.id);
             if !namespace.is_active_in(self.meta.topology.current()) {
                 self.begin_quiescing(now, namespace);
-            } else if self.failover.is_paused(namespace.id) {
+            } else if self.handovers.is_paused(namespace.id) {
                 // A pause may have begun before the queues were loaded, and they show which runs have a started
                 // workflow task.
                 self.flush_buffers(now, namespace.id);
@@ -216,11 +217,11 @@ impl Shard {
 
     /// Catches up on what needed the runs with a started workflow task, if the first page of timers did not have them all.
     pub(super) fn on_started_tasks_known(&mut self, now: Timestamp) {
-        let needs_flush = |id: &NamespaceId| self.failover.is_quiescing(*id) || self.failover.is_paused(*id);
+        let needs_flush = |id: &NamespaceId| self.gates.is_quiescing(*id) || self.handovers.is_paused(*id);
         for id in Vec::from_iter(self.meta.namespaces.keys().copied().filter(needs_flush)) {
             self.flush_buffers(now, id);
         }
-        for key in self.failover.workflows_awaiting_flush() {
+        for key in self.confirmations.workflows_awaiting_flush() {
             self.park_and_advance(now, key, Work::CheckBuffer);
         }
         self.announce_quiesced();
@@ -263,7 +264,8 @@ impl Shard {
         self.outbound.clear();
         self.exhausted_range = None;
         self.storage.set_queues_loaded(false);
-        self.failover.on_ownership_lost();
+        self.handovers.reset_watermarks();
+        self.confirmations.on_ownership_lost();
         self.sender.rewind();
         self.sender.abandon_reads();
         self.acquire();
@@ -309,7 +311,7 @@ impl Shard {
         };
         self.sender.save(&mut record, !self.recoveries.is_empty());
         self.receiver.save(&mut record);
-        self.failover.save(&mut record);
+        self.earlier_writes.save(&mut record);
         self.recoveries.save(&mut record);
         self.stability.save(&mut record, &self.meta.namespaces);
         self.timers.clear(Timer::StoreAcks);

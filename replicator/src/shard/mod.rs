@@ -1,9 +1,9 @@
 //! The shard: a single state machine that is the endpoint of the protocol. [`crate::io`] is its entire external
 //! interface.
 //!
-//! Each folder is a component. Its fields are private to the folder, and the rest of the shard calls its methods. The
-//! components of replication do not know [`Shard`]: they take what they read as arguments, queue their I/O in the storage
-//! and the timers, and return what concerns another component.
+//! Each folder is a component. Its fields are private to the folder, and the rest of the shard calls its methods. No
+//! component knows [`Shard`]: it takes what it reads as arguments, queues its I/O in the storage and the timers, and returns
+//! what concerns another component.
 //!
 //! - `storage`: ownership, the reads and writes in flight, and the outputs that wait for a write;
 //! - `workflows`: the workflow cache, and the turns in which a workflow's work is decided;
@@ -13,8 +13,8 @@
 //! - `recovery` and `erasure`: how a restored store rejoins, and when runs leave the store;
 //! - `failover`: what a namespace waits for when its active cluster changes.
 //!
-//! The files at this level route between the components: `shard` (inputs), `lifecycle`, `commits`, `routing`,
-//! `tasks` and `timeouts`. The others define the types that the components exchange.
+//! The modules below are in three groups: the components, the types that they exchange, and the methods of [`Shard`], which
+//! route between the components. Begin with `shard` (the inputs), `turns` and `commits`.
 
 mod erasure;
 mod failover;
@@ -27,6 +27,7 @@ mod storage;
 mod tombstones;
 mod workflows;
 
+mod decisions;
 mod in_flight;
 mod metadata;
 mod restore;
@@ -35,13 +36,23 @@ mod timers;
 mod work;
 
 mod commits;
+mod erasing;
+mod joining;
 mod lifecycle;
 mod namespace_status;
-mod routing;
+mod outbound_work;
+mod pausing;
+mod promoting;
+mod quarantining;
+mod receiving;
+mod sending;
 #[expect(clippy::module_inception, reason = "the type that the module is named after")]
 mod shard;
+mod slots;
+mod sync_replication;
 mod tasks;
 mod timeouts;
+mod turns;
 
 pub use shard::Shard;
 pub use status::{CacheStats, ConfirmationStatus, NamespaceStatus, PeerReplicationStatus, ReplicaStatus, Unreplicated};

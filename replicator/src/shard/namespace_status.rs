@@ -4,7 +4,7 @@ use alloc::{string::ToString, vec::Vec};
 
 use proto::meridian::divergence::v1::{Caveat, CaveatKind};
 
-use super::{Shard, failover::InboundStreams, status::NamespaceStatus};
+use super::{Shard, status::NamespaceStatus};
 use crate::{
     ids::{ClusterId, NamespaceId},
     io::{StreamKey, StreamRole},
@@ -74,7 +74,7 @@ impl Shard {
         if self.meta.topology.name_of(peer) == Some(&namespace.active) {
             return self.inbound_streams(peer).all(|key| self.receiver.target(key).is_some_and(|it| it.is_open));
         }
-        InboundStreams::new(self.meta.shard, &self.meta.topology, &self.receiver).is_quiesced(peer, namespace)
+        self.inbound().is_quiesced(peer, namespace)
     }
 
     fn inbound_streams(&self, cluster: ClusterId) -> impl Iterator<Item = StreamKey> + '_ {

@@ -5,8 +5,8 @@ use alloc::{boxed::Box, sync::Arc, vec::Vec};
 use proto::temporal::api::enums::v1::ResourceExhaustedCause;
 
 use super::{
-    failover::Failover,
-    outbound::Outbound,
+    failover::{Confirmations, EarlierWrites, Gates, Handovers, LostTargets, Reapplications, WriteTimes},
+    outbound::{Archiving, Outbound},
     quarantine::Quarantine,
     receiver::Receiver,
     restore::UsedTaskIds,
@@ -71,8 +71,10 @@ pub struct Shard {
     pub(super) queues: Queues,
     /// The range that has run out of task ids, while the next one is being acquired.
     pub(super) exhausted_range: Option<RangeId>,
-    /// Requests of runs to other workflows, to Nexus handlers and to the archives.
+    /// Requests of runs to other workflows and to Nexus handlers.
     pub(super) outbound: Outbound,
+    /// The closed runs that are due for archival.
+    pub(super) archiving: Archiving,
     /// Replication to peers.
     pub(super) sender: Sender,
     /// Replication from peers.
@@ -87,8 +89,20 @@ pub struct Shard {
     pub(super) barriers: Barriers,
     /// The namespaces that wait because the store was restored from a backup.
     pub(super) recoveries: Recoveries,
-    /// What a namespace waits for during a failover or a handover.
-    pub(super) failover: Failover,
+    /// Namespaces that have just failed over, with what remains to be awaited or announced.
+    pub(super) gates: Gates,
+    /// Namespaces that are active here and are being handed over.
+    pub(super) handovers: Handovers,
+    /// Outputs that are held until another cluster has the writes that they depend on.
+    pub(super) confirmations: Confirmations,
+    /// When the shard's task ids were allocated.
+    pub(super) write_times: WriteTimes,
+    /// How far the writes of third clusters are known to be here.
+    pub(super) earlier_writes: EarlierWrites,
+    /// How long the reapplication of losing branches' inputs is deferred.
+    pub(super) reapplications: Reapplications,
+    /// The namespaces that may have lost children and Nexus handlers.
+    pub(super) lost_targets: LostTargets,
     /// The deadlines that no component keeps itself.
     pub(super) timers: Timers,
     /// The task ids that other incarnations of the store have used.
@@ -115,13 +129,20 @@ impl Shard {
             queues: Queues::default(),
             exhausted_range: None,
             outbound: Outbound::default(),
+            archiving: Archiving::default(),
             sender: Sender::default(),
             receiver: Receiver::default(),
             quarantine: Quarantine::default(),
             tombstones: Tombstones::default(),
             stability: StabilityTracker::default(),
             barriers: Barriers::default(),
-            failover: Failover::default(),
+            gates: Gates::default(),
+            handovers: Handovers::default(),
+            confirmations: Confirmations::default(),
+            write_times: WriteTimes::default(),
+            earlier_writes: EarlierWrites::default(),
+            reapplications: Reapplications::default(),
+            lost_targets: LostTargets::default(),
             timers: Timers::default(),
             used_task_ids: UsedTaskIds::default(),
             existed_since: Timestamp::MAX,
@@ -224,7 +245,7 @@ impl Shard {
 
     /// Handles a caller's request. The reply is emitted once the write that it acknowledges is durable.
     pub fn handle_request(&mut self, now: Timestamp, id: RequestId, request: Request) {
-        self.failover.set_time(now);
+        self.confirmations.set_time(now);
         let key = request.workflow.clone();
         if !self.meta.namespaces.contains_key(&key.namespace) {
             let failure = Failure::Unavailable("the namespace is not known to the shard yet".into());
@@ -244,14 +265,14 @@ impl Shard {
             self.storage.fail_request(id, failure);
             return;
         }
-        self.failover.track_request(id, &key, &request.call);
+        self.confirmations.track_request(id, &key, &request.call);
         self.park_and_advance(now, key, Work::Request(id, Box::new(request)));
     }
 
     /// Handles a caller that has stopped waiting. A query or a poll for an update is dropped and gets no reply. Any
     /// other request is still executed.
     pub fn handle_caller_gone(&mut self, key: &WorkflowKey, id: RequestId) {
-        self.failover.untrack_request(id);
+        self.confirmations.untrack_request(id);
         if self.workflows.detach_caller(key, id) {
             self.evict_some();
         }
@@ -259,7 +280,7 @@ impl Shard {
 
     /// Handles the result of a read.
     pub fn handle_loaded(&mut self, now: Timestamp, id: LoadId, loaded: Loaded) {
-        self.failover.set_time(now);
+        self.confirmations.set_time(now);
         if let Some(skip_ahead) = self.storage.pending_acquire(id) {
             return self.on_shard_loaded(now, skip_ahead, loaded);
         }
@@ -270,7 +291,7 @@ impl Shard {
                 self.on_slot_loaded(now, id, &key, loaded);
                 // A failover may have been waiting only for this read, if no write follows it.
                 self.check_handovers();
-                if self.failover.is_quiescing(key.namespace) {
+                if self.gates.is_quiescing(key.namespace) {
                     self.announce_quiesced();
                     self.schedule_send(now);
                 }
@@ -291,7 +312,7 @@ impl Shard {
 
     /// Handles the outcome of a write.
     pub fn handle_commit(&mut self, now: Timestamp, id: TransactionId, outcome: CommitOutcome) {
-        self.failover.set_time(now);
+        self.confirmations.set_time(now);
         // Writes that were in flight when the shard was lost have already been failed.
         let Some(in_flight) = self.storage.take_write(id) else { return };
         match outcome {
@@ -319,7 +340,7 @@ impl Shard {
 
     /// Handles an event of a replication stream.
     pub fn handle_stream(&mut self, now: Timestamp, key: StreamKey, event: StreamEvent) {
-        self.failover.set_time(now);
+        self.confirmations.set_time(now);
         if matches!(event, StreamEvent::Opened) {
             self.stability.on_stream_opened();
         }
@@ -360,7 +381,7 @@ impl Shard {
     /// Handles a snapshot in which these namespaces, and no others, are new or have changed. The cost does not depend on
     /// how many others there are.
     pub fn handle_namespaces(&mut self, now: Timestamp, snapshot: &NamespaceSnapshot, changed: &[NamespaceId]) {
-        self.failover.set_time(now);
+        self.confirmations.set_time(now);
         let before = core::mem::replace(&mut self.meta.namespaces, snapshot.clone());
         for namespace in changed.iter().filter_map(|id| snapshot.get(id)) {
             let (id, previous) = (namespace.id, before.get(&namespace.id));
@@ -388,7 +409,7 @@ impl Shard {
     /// Returns the next output. The driver drains all outputs after every input.
     pub fn poll_output(&mut self) -> Option<Output> {
         loop {
-            let Some(output) = self.storage.poll() else { return self.failover.poll_released() };
+            let Some(output) = self.storage.poll() else { return self.confirmations.poll_released() };
             if let Some(output) = self.hold_unconfirmed(output) {
                 return Some(output);
             }

@@ -4,7 +4,8 @@ use alloc::{boxed::Box, collections::BTreeSet, vec::Vec};
 
 use super::{
     Shard,
-    failover::Failover,
+    failover::{Gates, Handovers},
+    metadata::Metadata,
     storage::ReadPurpose,
     timers::{RETRY_DELAY, Timer},
     work::Work,
@@ -13,10 +14,9 @@ use crate::{
     ids::{NamespaceId, WorkflowKey},
     io::Loaded,
     namespace::Namespace,
-    queue::{TimerClass, TimerGroup},
+    queue::{Selection, TimerClass, TimerGroup},
     task::{Category, HistoryTask, TaskKey, TaskKind, TimerTask, TransferTask},
     time::Timestamp,
-    version::ClusterName,
 };
 
 impl Shard {
@@ -26,13 +26,8 @@ impl Shard {
         let limit = self.queues.limits().window;
         while self.is_ready() && self.has_capacity() {
             let can_run = |group: TimerGroup| match group.class {
-                TimerClass::Archival => self.outbound.archival_due(group.namespace) < limit,
-                _ => can_run(
-                    group,
-                    self.meta.namespaces.get(&group.namespace),
-                    self.meta.topology.current(),
-                    &self.failover,
-                ),
+                TimerClass::Archival => self.archiving.due_in(group.namespace) < limit,
+                _ => can_run(group, &self.meta, &self.gates, &self.handovers),
             };
             let Some(task) = self.queues.pop_due(now, can_run) else { break };
             if task.kind == TaskKind::Timer(TimerTask::Archive) {
@@ -59,8 +54,8 @@ impl Shard {
         self.queues.find_lost_workflow_tasks(|id, version| {
             let namespace = self.meta.namespaces.get(&id).filter(|it| it.is_active_in(self.meta.topology.current()));
             namespace.is_some_and(|it| version < it.failover_version)
-                && !(self.recoveries.is_recovering(id) || self.failover.holds_tasks(id))
-                && !self.failover.is_unanswered(id)
+                && !(self.recoveries.is_recovering(id) || self.gates.is_closed(id) || self.handovers.is_paused(id))
+                && !self.gates.is_unanswered(id)
         });
     }
 
@@ -109,7 +104,7 @@ impl Shard {
             }
         }
         self.read_queues(now);
-        self.advance_quarantine_window(now);
+        self.quarantine.advance_window(now, self.queues.limits(), &mut self.storage);
     }
 
     /// Offers the tasks in the windows that matching lacks.
@@ -139,13 +134,8 @@ impl Shard {
         let limit = self.queues.limits().window;
         while self.is_ready() && self.timers.get(Timer::QueueRead).is_none() {
             let can_resume = |group: TimerGroup| match group.class {
-                TimerClass::Archival => self.outbound.archival_due(group.namespace) <= limit / 2,
-                _ => can_run(
-                    group,
-                    self.meta.namespaces.get(&group.namespace),
-                    self.meta.topology.current(),
-                    &self.failover,
-                ),
+                TimerClass::Archival => self.archiving.due_in(group.namespace) <= limit / 2,
+                _ => can_run(group, &self.meta, &self.gates, &self.handovers),
             };
             let Some(read) = self.queues.next_read(now, can_resume) else { return };
             self.storage
@@ -171,12 +161,47 @@ impl Shard {
     pub(super) fn uncommitted_tasks(&self) -> BTreeSet<TaskKey> {
         self.storage.writes_in_flight().flat_map(|write| &write.tasks).map(|task| task.key).collect()
     }
+
+    /// Returns whether the task is a reapplication that must be deferred.
+    pub(super) fn defer_reapplication(&mut self, now: Timestamp, task: &HistoryTask) -> bool {
+        if task.kind != TaskKind::Transfer(TransferTask::Reapply) {
+            return false;
+        }
+        let is_quarantined = self.quarantine.contains_workflow(&task.run.workflow);
+        let is_resyncing = self.receiver.is_receiving_resync(task.run.workflow.namespace);
+        self.reapplications.defer(now, task, is_quarantined, is_resyncing, &mut self.timers)
+    }
+
+    /// Parks the workflow's pending reapplication tasks. A standby checks them whenever the workflow gets a new run,
+    /// while the run that may have the inputs is still among the latest.
+    pub(super) fn recheck_reapplications(&mut self, now: Timestamp, workflow: &WorkflowKey) {
+        if !self.queues.holds_all_reapplications() {
+            self.queues.sweep(Selection::Reapplications);
+        }
+        for task in Vec::from_iter(self.queues.reapplications_of(workflow).cloned()) {
+            if !self.defer_reapplication(now, &task) {
+                self.workflows.park(workflow, Work::Task(Box::new(task)));
+            }
+        }
+    }
+
+    /// Reprocesses all pending reapplication tasks.
+    pub(super) fn retry_reapplications(&mut self, now: Timestamp) {
+        let may_be_pending = |key: &WorkflowKey| {
+            !self.queues.holds_all_reapplications() || self.queues.reapplications_of(key).next().is_some()
+        };
+        self.reapplications.retain_pending(may_be_pending);
+        self.queues.sweep(Selection::Reapplications);
+        self.advance_queues(now);
+    }
 }
 
 /// Whether a group's timers would be decided without delay.
-fn can_run(group: TimerGroup, namespace: Option<&Namespace>, here: &ClusterName, failover: &Failover) -> bool {
-    namespace.is_some_and(|it| group.class != TimerClass::Decision || it.is_active_in(here) && !it.is_removed())
-        && !failover.holds_tasks(group.namespace)
+fn can_run(group: TimerGroup, meta: &Metadata, gates: &Gates, handovers: &Handovers) -> bool {
+    let may_decide = |it: &Namespace| it.is_active_in(meta.topology.current()) && !it.is_removed();
+    meta.namespaces.get(&group.namespace).is_some_and(|it| group.class != TimerClass::Decision || may_decide(it))
+        && !gates.is_closed(group.namespace)
+        && !handovers.is_paused(group.namespace)
 }
 
 /// Whether every cluster executes the task itself, active or not.

@@ -21,7 +21,7 @@ impl Shard {
 
     /// Fires the timers that are due.
     pub fn handle_timeout(&mut self, now: Timestamp) {
-        self.failover.set_time(now);
+        self.confirmations.set_time(now);
         for &timer in Timer::ALL {
             if self.deadline(timer).is_some_and(|due| due <= now) {
                 self.fire(now, timer);
@@ -37,9 +37,12 @@ impl Shard {
     fn deadline(&self, timer: Timer) -> Option<Timestamp> {
         match timer {
             Timer::Tasks => self.queues.next_due().filter(|_| self.storage.queues_loaded() && self.has_capacity()),
-            Timer::Failover => self.failover.next_due(),
+            Timer::Failover => [self.gates.next_due(), self.handovers.next_due(), self.confirmations.next_due()]
+                .into_iter()
+                .flatten()
+                .min(),
             Timer::Quarantine => self.quarantine.next_due(),
-            Timer::Outbound => self.outbound.next_due(),
+            Timer::Outbound => self.outbound.next_due().into_iter().chain(self.archiving.next_due()).min(),
             Timer::Tombstones => self.tombstones.next_due(),
             Timer::WorkflowRetry => self.workflows.next_due(),
             // An acknowledgement reports what is quarantined, and the peer relies on that to confirm writes.

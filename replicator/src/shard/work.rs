@@ -153,6 +153,17 @@ pub(super) struct RejectedTask {
     pub(super) reason: String,
 }
 
+/// The state of a namespace's peers, as far as the result of a fetch depends on it.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct FetchPeers {
+    /// The source was restored. It responds only after its resync, which is waiting for the task that needs the fetch.
+    pub(super) is_source_recovering: bool,
+    /// A member other than the source may have written what has not arrived.
+    pub(super) has_unquiesced_third: bool,
+    /// Some peer was restored from a backup.
+    pub(super) has_restored: bool,
+}
+
 /// The placeholder run for tasks that name none.
 pub(super) fn unknown_run() -> RunKey {
     let workflow = WorkflowKey { namespace: NamespaceId::from_bytes([0; 16]), workflow: "".into() };

@@ -34,13 +34,17 @@ fn fields_of_a_part_of_the_shard_are_private_to_its_folder() {
 }
 
 #[test]
-fn the_components_of_replication_do_not_know_the_shard() {
-    let folders = ["sender", "receiver", "recovery", "erasure", "tombstones"]
-        .map(|it| Path::new("replicator/src/shard").join(it));
-    let files = core()
-        .filter(|(file, code)| folders.iter().any(|folder| file.starts_with(folder)) && code.contains("impl Shard "));
+fn the_parts_of_the_shard_do_not_know_it() {
+    let is_in_part = |file: &Path| file.strip_prefix("replicator/src/shard").is_ok_and(|it| 1 < it.iter().count());
+    let names_shard = |line: &str| {
+        !line.trim_start().starts_with("//")
+            && line
+                .split(|it: char| !it.is_alphanumeric() && it != ':')
+                .any(|word| word == "Shard" || word.ends_with("shard::Shard"))
+    };
+    let files = core().filter(|(file, code)| is_in_part(file) && code.lines().any(names_shard));
     none(&Vec::from_iter(
-        files.map(|(file, _)| format!("{}: return a decision, and route it in `routing`", file.display())),
+        files.map(|(file, _)| format!("{}: return a decision, and let `Shard` route it", file.display())),
     ));
 }
 

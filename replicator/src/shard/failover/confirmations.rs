@@ -1,5 +1,6 @@
 //! The outputs that are held for a synchronous replica, and what each is waiting for.
 
+use crate::io::Call;
 use alloc::{
     collections::{BTreeMap, BTreeSet, VecDeque},
     vec::Vec,
@@ -21,7 +22,7 @@ use crate::{
 
 /// The outputs that are held for synchronous replicas.
 #[derive(Debug, Default)]
-pub(super) struct Confirmations {
+pub(crate) struct Confirmations {
     /// The time of the latest input.
     pub(super) now: Timestamp,
     /// The synchronous replicas of each namespace that is active here and has any.
@@ -47,25 +48,25 @@ pub(super) struct Confirmations {
 
 impl Confirmations {
     /// Whether any output is waiting for a replica's acknowledgement, or would be.
-    pub(super) fn is_urgent(&self) -> bool {
+    pub(crate) fn is_urgent(&self) -> bool {
         self.waiting.values().any(|waiting| waiting.writes.has_writes() || !waiting.outputs.is_empty())
     }
 
     /// Whether replies are waiting until the workflow's event buffer is known to be replicated.
-    pub(super) fn is_awaiting_flush(&self, workflow: &WorkflowKey) -> bool {
+    pub(crate) fn is_awaiting_flush(&self, workflow: &WorkflowKey) -> bool {
         self.awaiting_flush.contains_key(workflow)
     }
 
     /// Whether a workflow must stay in memory. After an eviction its buffer would not be known to be empty, so its
     /// replies would be held until its workflow task ends. That would include the reply that delivers the task to a
     /// worker.
-    pub(super) fn pins_workflow(&self, workflow: &WorkflowKey, slot: &Slot) -> bool {
+    pub(crate) fn pins_workflow(&self, workflow: &WorkflowKey, slot: &Slot) -> bool {
         let mut tasks = slot.runs().filter_map(|run| run.state.workflow_task.pending.as_ref());
         self.sync_replicas.contains_key(&workflow.namespace) && tasks.any(|task| task.started.is_some())
     }
 
     /// The earliest deadline of a held reply.
-    pub(super) fn next_due(&self) -> Option<Timestamp> {
+    pub(crate) fn next_due(&self) -> Option<Timestamp> {
         self.deadlines.first().map(|(due, _)| *due)
     }
 
@@ -102,7 +103,7 @@ impl Confirmations {
     }
 
     /// The starts that a reply which has timed out would have delivered, unless a retry of its request may still do that.
-    pub(super) fn undelivered_starts(&self, expired: &Held) -> Vec<UndeliveredStart> {
+    pub(crate) fn undelivered_starts(&self, expired: &Held) -> Vec<UndeliveredStart> {
         let is_retried = |scheduled| {
             let waiting = self.waiting.get(&expired.workflow.namespace).into_iter().flat_map(|it| it.outputs.values());
             let held = waiting.flatten().map(|held| (&held.workflow, &held.dependency));
@@ -116,12 +117,56 @@ impl Confirmations {
     }
 
     /// Removes and returns the replies that have timed out.
-    pub(super) fn take_expired(&mut self, now: Timestamp) -> Vec<Held> {
+    pub(crate) fn take_expired(&mut self, now: Timestamp) -> Vec<Held> {
         if self.next_due().is_none_or(|due| now < due) {
             return Vec::new();
         }
         self.waiting.values_mut().for_each(|waiting| waiting.overdue = waiting.oldest());
         self.take(|held| held.deadline().is_some_and(|(deadline, _)| deadline <= now))
+    }
+
+    /// Records the time of the shard's latest input, from which the timeout of a held reply is measured.
+    pub(crate) fn set_time(&mut self, now: Timestamp) {
+        self.now = now;
+    }
+
+    /// Tracks a request whose reply may have to wait for a peer.
+    pub(crate) fn track_request(&mut self, request: RequestId, workflow: &WorkflowKey, call: &Call) {
+        if let Some(dependency) = Dependency::of_call(call) {
+            self.tracked_requests.insert(request, (workflow.clone(), dependency));
+        }
+    }
+
+    /// Stops tracking a request whose caller has gone.
+    pub(crate) fn untrack_request(&mut self, request: RequestId) {
+        self.tracked_requests.remove(&request);
+    }
+
+    /// The workflows whose replies wait until their event buffer is known to be replicated.
+    pub(crate) fn workflows_awaiting_flush(&self) -> Vec<WorkflowKey> {
+        self.awaiting_flush.keys().cloned().collect()
+    }
+
+    /// The next output that no longer waits for a synchronous replica.
+    pub(crate) fn poll_released(&mut self) -> Option<Output> {
+        self.released.pop_front()
+    }
+
+    /// Handles the loss of the shard. All calls are begun again.
+    pub(crate) fn on_ownership_lost(&mut self) {
+        self.take(|held| matches!(held.output, Output::Call(..) | Output::Outbound(..)));
+    }
+
+    /// Handles a new range. Which of the earlier owners' writes are confirmed is unknown.
+    pub(crate) fn on_acquired(&mut self, first_task: TaskId) {
+        for namespace in Vec::from_iter(self.sync_replicas.keys().copied()) {
+            self.assume_unconfirmed(namespace, first_task);
+        }
+    }
+
+    /// Lets an output leave without a confirmation.
+    pub(crate) fn release_unconfirmed(&mut self, output: Output) {
+        self.released.push_back(output);
     }
 }
 
@@ -170,7 +215,7 @@ impl Waiting {
 
 /// An output that waits. Calls and requests are bounded by their dispatcher, and replies by their deadlines.
 #[derive(Debug)]
-pub(super) struct Held {
+pub(crate) struct Held {
     pub(super) output: Output,
     pub(super) workflow: WorkflowKey,
     pub(super) dependency: Dependency,
@@ -201,6 +246,14 @@ impl Held {
             _ => &[],
         };
         tasks.iter().filter(|task| has_limited_attempts(task))
+    }
+
+    pub(crate) fn workflow(&self) -> &WorkflowKey {
+        &self.workflow
+    }
+
+    pub(crate) fn into_output(self) -> Output {
+        self.output
     }
 }
 

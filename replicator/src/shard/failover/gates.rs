@@ -1,9 +1,22 @@
 //! What a shard must wait for, and what it must announce, after a failover.
+//!
+//! A forced failover does not depend on the old active cluster. But if that cluster is reachable, a short wait avoids a
+//! conflict. The old active cluster learns of the failover, flushes the events that were buffered behind started
+//! workflow tasks, and then announces on every stream that the namespace is quiesced: it has stopped writing for it.
+//! Until then, and until any resync of the namespace from that cluster is complete, the new active cluster holds its
+//! decisions. It holds them only briefly, and not at all if no stream is open.
 
+use super::quiescence::InboundStreams;
+use crate::{
+    defects::{Defect, planted},
+    io::Report,
+    namespace::Namespace,
+};
 use alloc::{
     collections::{BTreeMap, BTreeSet},
     vec::Vec,
 };
+use core::time::Duration;
 
 use crate::{
     ids::{ClusterId, NamespaceId},
@@ -14,48 +27,58 @@ use crate::{
 
 /// The namespaces of a shard that have just failed over.
 #[derive(Debug, Default)]
-pub(super) struct Gates {
+pub(crate) struct Gates {
     /// Namespaces that have become active here and whose decisions wait for the old active cluster.
     closed: BTreeMap<NamespaceId, Gate>,
     /// Namespaces that are active elsewhere and that this shard has not yet announced as quiesced.
     quiescing: BTreeMap<NamespaceId, FailoverVersion>,
     /// Clusters that were connected when a gate opened without them. If their streams close, they count as lost.
-    pub(super) unanswered: BTreeSet<(NamespaceId, ClusterId)>,
+    unanswered: BTreeSet<(NamespaceId, ClusterId)>,
     /// The announcements wait until this write or a later one has committed. A former owner of the shard does not know
     /// what the present one has written.
-    pub(super) ownership_proof: Option<TransactionId>,
+    ownership_proof: Option<TransactionId>,
 }
 
 impl Gates {
-    /// Holds the decisions of a namespace that has become active here.
-    pub(super) fn close(&mut self, id: NamespaceId, gate: Gate) {
-        self.quiescing.remove(&id);
-        self.closed.insert(id, gate);
+    /// Holds the decisions of a namespace that has become active here, until these streams have announced it as quiesced.
+    /// Returns whether there is any to wait for.
+    pub(crate) fn close(
+        &mut self,
+        now: Timestamp,
+        namespace: &Namespace,
+        awaited_streams: BTreeSet<StreamKey>,
+    ) -> bool {
+        let must_wait = !awaited_streams.is_empty() && !planted(Defect::NobodyIsWaitedFor);
+        self.quiescing.remove(&namespace.id);
+        let gate = Gate { version: namespace.failover_version, awaited_streams, deadline: now + GATE_TIMEOUT };
+        self.closed.insert(namespace.id, gate);
+        must_wait
     }
 
-    /// Stops holding the decisions of a namespace.
-    pub(super) fn open(&mut self, id: NamespaceId) -> Option<Gate> {
-        self.closed.remove(&id)
+    /// Stops holding the decisions of a namespace. If they were held, returns the report of its promotion.
+    pub(crate) fn open(&mut self, id: NamespaceId) -> Option<Report> {
+        let gate = self.closed.remove(&id)?;
+        Some(Report::Promoted { namespace: id, version: gate.version, unheard: gate.awaited_streams.len() })
     }
 
     /// Whether the decisions of a namespace are held.
-    pub(super) fn is_closed(&self, id: NamespaceId) -> bool {
+    pub(crate) fn is_closed(&self, id: NamespaceId) -> bool {
         self.closed.contains_key(&id)
     }
 
     /// The earliest time at which a gate opens without the old active cluster.
-    pub(super) fn next_due(&self) -> Option<Timestamp> {
+    pub(crate) fn next_due(&self) -> Option<Timestamp> {
         self.closed.values().map(|gate| gate.deadline).min()
     }
 
     /// The namespaces whose gates have timed out.
-    pub(super) fn expired(&self, now: Timestamp) -> Vec<NamespaceId> {
+    pub(crate) fn expired(&self, now: Timestamp) -> Vec<NamespaceId> {
         self.closed.iter().filter(|(_, gate)| gate.deadline <= now).map(|(id, _)| *id).collect()
     }
 
     /// Records that the old active cluster has announced the namespace as quiesced on one stream. Returns whether the
     /// gate has no stream left to wait for.
-    pub(super) fn on_quiesced(&mut self, stream: StreamKey, id: NamespaceId, version: FailoverVersion) -> bool {
+    pub(crate) fn on_quiesced(&mut self, stream: StreamKey, id: NamespaceId, version: FailoverVersion) -> bool {
         let gate = self.closed.get_mut(&id).filter(|gate| version >= gate.version);
         gate.is_some_and(|gate| {
             gate.awaited_streams.remove(&stream);
@@ -64,7 +87,7 @@ impl Gates {
     }
 
     /// Stops waiting for a closed stream. Returns the namespaces whose gates have no stream left to wait for.
-    pub(super) fn on_stream_closed(&mut self, stream: StreamKey) -> Vec<NamespaceId> {
+    pub(crate) fn on_stream_closed(&mut self, stream: StreamKey) -> Vec<NamespaceId> {
         let ready = self.closed.iter_mut().filter_map(|(id, gate)| {
             gate.awaited_streams.remove(&stream);
             gate.awaited_streams.is_empty().then_some(*id)
@@ -73,39 +96,73 @@ impl Gates {
     }
 
     /// Takes the namespaces whose failover a cluster has not answered.
-    pub(super) fn take_unanswered(&mut self, cluster: ClusterId) -> Vec<NamespaceId> {
+    pub(crate) fn take_unanswered(&mut self, cluster: ClusterId) -> Vec<NamespaceId> {
         self.unanswered.extract_if(.., |(_, peer)| *peer == cluster).map(|(id, _)| id).collect()
     }
 
     /// Marks a namespace that is active elsewhere, so that it is announced to peers once this shard has stopped writing
     /// for it.
-    pub(super) fn begin_quiescing(&mut self, id: NamespaceId, version: FailoverVersion) {
+    pub(crate) fn begin_quiescing(&mut self, id: NamespaceId, version: FailoverVersion) {
         self.quiescing.insert(id, version);
     }
 
-    /// The namespaces that are not announced as quiesced yet.
-    pub(super) fn quiescing(&self) -> impl Iterator<Item = (NamespaceId, FailoverVersion)> + '_ {
-        self.quiescing.iter().map(|(id, version)| (*id, *version))
-    }
-
     /// Whether the namespace has yet to be announced as quiesced.
-    pub(super) fn is_quiescing(&self, id: NamespaceId) -> bool {
+    pub(crate) fn is_quiescing(&self, id: NamespaceId) -> bool {
         self.quiescing.contains_key(&id)
     }
 
-    /// Records that this shard has stopped writing for the namespace.
-    pub(super) fn finish_quiescing(&mut self, id: NamespaceId) {
-        self.quiescing.remove(&id);
+    /// Takes the namespaces for which this shard has stopped writing, unless it has yet to prove its ownership.
+    pub(crate) fn take_quiesced(
+        &mut self,
+        is_quiescent: impl Fn(NamespaceId) -> bool,
+    ) -> Vec<(NamespaceId, FailoverVersion)> {
+        if self.ownership_proof.is_some() {
+            return Vec::new();
+        }
+        self.quiescing.extract_if(.., |id, _| is_quiescent(*id)).collect()
+    }
+
+    /// Holds the announcements until this write or a later one has committed. Returns whether they were held already.
+    pub(crate) fn require_proof(&mut self, write: TransactionId) -> bool {
+        self.ownership_proof.replace(write).is_some()
+    }
+
+    /// Stops holding the announcements if such a write has committed.
+    pub(crate) fn check_proof(&mut self, has_committed_since: impl FnOnce(TransactionId) -> bool) {
+        self.ownership_proof.take_if(|write| has_committed_since(*write));
+    }
+
+    /// Sorts the peers that have not reacted to the failover of a namespace that is active here, and returns whether any is
+    /// lost. A connected one is not: the results of its tasks may still arrive, and a retry would conflict with them.
+    pub(crate) fn check_peers(&mut self, namespace: &Namespace, streams: &InboundStreams<'_>) -> bool {
+        let (connected, lost): (Vec<_>, Vec<_>) =
+            streams.unanswered_peers(namespace).partition(|peer| streams.is_any_open(*peer));
+        self.unanswered.extend(connected.into_iter().map(|peer| (namespace.id, peer)));
+        !lost.is_empty()
+    }
+
+    /// Records that a cluster has reacted to the namespace's failover. Returns whether it was waited for.
+    pub(crate) fn on_answered(&mut self, id: NamespaceId, cluster: ClusterId) -> bool {
+        self.unanswered.remove(&(id, cluster))
+    }
+
+    /// Whether a connected cluster has yet to react to the namespace's failover.
+    pub(crate) fn is_unanswered(&self, namespace: NamespaceId) -> bool {
+        self.unanswered.range((namespace, ClusterId(0))..).next().is_some_and(|(id, _)| *id == namespace)
     }
 }
 
 /// Holds a namespace's decisions.
 #[derive(Debug)]
-pub(super) struct Gate {
+struct Gate {
     /// The failover version under which the namespace became active here.
-    pub(super) version: FailoverVersion,
+    version: FailoverVersion,
     /// The streams on which the old active cluster has not yet announced the namespace as quiesced.
-    pub(super) awaited_streams: BTreeSet<StreamKey>,
+    awaited_streams: BTreeSet<StreamKey>,
     /// When the gate opens regardless.
-    pub(super) deadline: Timestamp,
+    deadline: Timestamp,
 }
+
+/// The maximum time for which a promoted namespace waits for the old active cluster. It covers a round trip between
+/// distant regions plus a group commit, and is too short for users to notice.
+const GATE_TIMEOUT: Duration = Duration::from_millis(250);

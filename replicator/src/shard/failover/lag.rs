@@ -3,22 +3,16 @@
 use alloc::{collections::BTreeMap, vec::Vec};
 use core::time::Duration;
 
-use proto::temporal::api::enums::v1::EventType;
-
-use crate::{
-    ids::{NamespaceId, TaskId},
-    shard::Shard,
-    time::Timestamp,
-    version::ClusterName,
-};
+use super::confirming::HasApplied;
+use crate::{ids::TaskId, namespace::Namespace, time::Timestamp, version::ClusterName};
 
 /// Samples of the shard's next task id, oldest first. A peer that has the tasks below one has all that was written
 /// until its time.
 #[derive(Debug, Default)]
-pub(super) struct WriteTimes(Vec<(TaskId, Timestamp)>);
+pub(crate) struct WriteTimes(Vec<(TaskId, Timestamp)>);
 
 impl WriteTimes {
-    fn sample(&mut self, next: TaskId, now: Timestamp) {
+    pub(crate) fn sample(&mut self, next: TaskId, now: Timestamp) {
         self.0.pop_if(|(last, _)| *last == next);
         self.0.push((next, now));
         if MAX_SAMPLES < self.0.len() {
@@ -33,27 +27,18 @@ impl WriteTimes {
     fn applied_until(&self, has_applied: impl Fn(TaskId) -> bool) -> Option<Timestamp> {
         self.0[..self.0.partition_point(|(next, _)| has_applied(*next))].last().map(|(_, time)| *time)
     }
-}
 
-impl Shard {
-    /// If the namespace is active here, returns an upper bound on the lag of each peer for which one is known. The
-    /// bound is as tight as the polls are frequent.
-    pub fn poll_lags(&mut self, now: Timestamp, id: NamespaceId) -> BTreeMap<ClusterName, Duration> {
-        let Some(namespace) = self.meta.namespaces.get(&id).filter(|_| self.is_ready() && self.meta.is_active(id))
-        else {
-            return BTreeMap::new();
-        };
-        self.failover.write_times.sample(self.storage.next_task_id(), now);
-        let slots = self.queues.runs_with_started_task(id).filter_map(|run| self.workflows.get(&run.workflow));
-        let runs = slots.flat_map(|slot| slot.runs());
-        let buffered = runs.flat_map(|run| run.state.unreplicated_events(namespace.failover_version));
-        // The started event of an activity is buffered with its close, and dated earlier.
-        let buffered = buffered.filter(|event| event.event_type() != EventType::ActivityTaskStarted);
-        let oldest_buffered = buffered.filter_map(|event| event.event_time).map(Timestamp::from).fold(now, Ord::min);
+    /// An upper bound on the lag of each of the namespace's clusters for which one is known.
+    pub(crate) fn lags(
+        &self,
+        now: Timestamp,
+        namespace: &Namespace,
+        oldest_buffered: Option<Timestamp>,
+        has_applied: &HasApplied<'_>,
+    ) -> BTreeMap<ClusterName, Duration> {
         let lag = |name: &ClusterName| {
-            let until =
-                self.failover.write_times.applied_until(|next| self.sender.has_applied(name, id, next, &self.meta))?;
-            Some((name.clone(), now.since(until.min(oldest_buffered))))
+            let until = self.applied_until(|next| has_applied(name, namespace.id, next))?;
+            Some((name.clone(), now.since(oldest_buffered.into_iter().fold(until.min(now), Ord::min))))
         };
         namespace.clusters.iter().filter_map(lag).collect()
     }

@@ -1,13 +1,14 @@
 //! Which peers have announced a namespace as quiesced on all their streams to this shard.
 
 use crate::{
-    ids::{ClusterId, ShardId, StoreIncarnation},
+    ids::{ClusterId, NamespaceId, ShardId, StoreIncarnation},
     io::{StreamKey, StreamRole},
     namespace::Namespace,
     shard::{metadata::Metadata, receiver::Receiver, sender::Sender},
-    version::Topology,
+    version::{ClusterName, Topology},
     workflow::{MutableState, transaction::draft::Quiescence},
 };
+use alloc::collections::BTreeSet;
 
 /// The inbound streams of one shard.
 #[derive(Debug)]
@@ -18,8 +19,44 @@ pub(crate) struct InboundStreams<'a> {
 }
 
 impl<'a> InboundStreams<'a> {
-    pub(crate) fn new(shard: ShardId, topology: &'a Topology, receiver: &'a Receiver) -> Self {
-        Self { shard, topology, receiver }
+    pub(crate) fn new(meta: &'a Metadata, receiver: &'a Receiver) -> Self {
+        Self { shard: meta.shard, topology: &meta.topology, receiver }
+    }
+
+    pub(super) fn is_any_open(&self, peer: ClusterId) -> bool {
+        self.receiver.targets().any(|target| target.is_open && target.key.cluster == peer)
+    }
+
+    pub(crate) fn is_resync_pending(&self, stream: StreamKey, id: NamespaceId) -> bool {
+        self.receiver.resyncs().pending_streams(id).any(|pending| pending == stream)
+    }
+
+    /// Whether everything that a cluster wrote before the failover has arrived.
+    pub(crate) fn has_answered(&self, peer: ClusterId, namespace: &Namespace) -> bool {
+        self.is_quiesced(peer, namespace)
+            && self.receiver.resyncs().pending_streams(namespace.id).all(|stream| stream.cluster != peer)
+    }
+
+    /// The standby clusters for which that does not hold.
+    pub(super) fn unanswered_peers(&self, namespace: &Namespace) -> impl Iterator<Item = ClusterId> {
+        let peers = namespace.members().filter(|it| **it != namespace.active).filter_map(|it| self.topology.id_of(it));
+        peers.filter(|peer| !self.has_answered(*peer, namespace))
+    }
+
+    /// A peer's open streams on which its last writes before the failover have not arrived.
+    pub(crate) fn unanswered_streams(&self, peer: &ClusterName, namespace: &Namespace) -> BTreeSet<StreamKey> {
+        let (peer, id) = (self.topology.id_of(peer), namespace.id);
+        let open = self.receiver.targets().filter(|target| target.is_open && Some(target.key.cluster) == peer);
+        let awaited =
+            open.filter(|it| !it.is_quiesced(id, namespace.failover_version) || self.is_resync_pending(it.key, id));
+        awaited.map(|target| target.key).collect()
+    }
+
+    /// The namespace's other clusters, except the active one, that have not announced it as quiesced.
+    pub(crate) fn unquiesced_peers(&self, namespace: &Namespace) -> BTreeSet<ClusterName> {
+        let is_quiesced = |peer| self.topology.id_of(peer).is_some_and(|peer| self.is_quiesced(peer, namespace));
+        let others = namespace.members().filter(|name| *name != self.topology.current() && **name != namespace.active);
+        others.filter(|peer| !is_quiesced(peer)).cloned().collect()
     }
 }
 
@@ -35,20 +72,17 @@ pub(crate) struct WorkflowStreams<'a> {
 
 impl<'a> WorkflowStreams<'a> {
     pub(crate) fn new(meta: &'a Metadata, receiver: &'a Receiver, sender: &'a Sender, is_quarantined: bool) -> Self {
-        Self { streams: InboundStreams::new(meta.shard, &meta.topology, receiver), sender, meta, is_quarantined }
+        Self { streams: InboundStreams::new(meta, receiver), sender, meta, is_quarantined }
     }
 }
 
 impl Quiescence for WorkflowStreams<'_> {
     fn is_quiesced(&self, peer: ClusterId, namespace: &Namespace) -> bool {
-        let mut resyncing = self.streams.receiver.resyncs().pending_streams(namespace.id);
-        !self.is_quarantined
-            && self.streams.is_quiesced(peer, namespace)
-            && resyncing.all(|stream| stream.cluster != peer)
+        !self.is_quarantined && self.streams.has_answered(peer, namespace)
     }
 
     fn is_connected(&self, peer: ClusterId) -> bool {
-        self.streams.receiver.targets().any(|target| target.is_open && target.key.cluster == peer)
+        self.streams.is_any_open(peer)
     }
 
     fn has_restored_peer(&self) -> bool {

@@ -15,19 +15,23 @@ use core::time::Duration;
 
 use proto::meridian::persistence::v1::ShardRecord;
 
+use super::quiescence::InboundStreams;
 use crate::{
     defects::{Defect, planted},
     ids::{ClusterId, NamespaceId},
     namespace::Namespace,
-    shard::{Shard, timers::Timer},
-    stream::relay::Relay,
+    shard::{
+        metadata::Metadata,
+        timers::{Timer, Timers},
+    },
     time::Timestamp,
-    version::FailoverVersion,
+    version::{FailoverVersion, Topology},
+    workflow::transaction::draft::Quiescence,
 };
 
 /// How far a shard has the writes of third clusters, for the namespaces that have any.
 #[derive(Debug, Default)]
-pub(super) struct EarlierWrites {
+pub(crate) struct EarlierWrites {
     /// The writes under lower versions are here, or will be when the pending resyncs end.
     complete: BTreeMap<NamespaceId, FailoverVersion>,
     /// Since when an announcement has been missing.
@@ -38,103 +42,108 @@ pub(super) struct EarlierWrites {
 
 impl EarlierWrites {
     /// The record has the pending resyncs too, so a restart neither forgets nor repeats one.
-    pub(super) fn save(&self, record: &mut ShardRecord) {
+    pub(crate) fn save(&self, record: &mut ShardRecord) {
         record.complete_versions = self.complete.iter().map(|(id, version)| (id.to_string(), version.0)).collect();
     }
 
-    pub(super) fn restore(&mut self, record: &ShardRecord) {
+    pub(crate) fn restore(&mut self, record: &ShardRecord) {
         let stored = record.complete_versions.iter();
         self.complete =
             stored.filter_map(|(id, it)| Some((NamespaceId::parse(id).ok()?, FailoverVersion(*it)))).collect();
     }
-}
 
-impl Shard {
+    /// Whether the namespace has third clusters, and has been checked.
+    pub(crate) fn is_tracked(&self, id: NamespaceId) -> bool {
+        self.complete.contains_key(&id)
+    }
+
     /// Schedules the check of a namespace that has just failed over.
-    pub(super) fn schedule_earlier_writes(&mut self, now: Timestamp, namespace: &Namespace) {
+    pub(crate) fn schedule(&mut self, now: Timestamp, namespace: &Namespace, timers: &mut Timers) {
         if 2 < namespace.clusters.len() {
-            self.failover.earlier_writes.missing_since.remove(&namespace.id);
-            self.failover.earlier_writes.unchecked.insert(namespace.id);
-            self.timers.set_if_unset(Timer::EarlierWrites, now + ANNOUNCEMENT_TIMEOUT);
+            self.missing_since.remove(&namespace.id);
+            self.retry(now, namespace.id, timers);
         }
     }
 
-    /// Checks those namespaces while a third cluster has not quiesced. Only the quorum knows whether a synchronous replica
-    /// has all writes already, so it polls such namespaces itself.
-    pub(in crate::shard) fn check_earlier_writes(&mut self, now: Timestamp) {
-        for id in core::mem::take(&mut self.failover.earlier_writes.unchecked) {
-            if self.unquiesced_peers(id).is_empty() {
-                self.failover.earlier_writes.missing_since.remove(&id);
-                continue;
-            }
-            let is_due = |it: &&Namespace| it.is_on(self.meta.topology.current()) && it.sync_replica.is_none();
-            let Some(version) = self.meta.namespaces.get(&id).filter(is_due).map(|it| it.failover_version) else {
+    /// Schedules another check of a namespace.
+    pub(crate) fn retry(&mut self, now: Timestamp, id: NamespaceId, timers: &mut Timers) {
+        self.unchecked.insert(id);
+        timers.set_if_unset(Timer::EarlierWrites, now + ANNOUNCEMENT_TIMEOUT);
+    }
+
+    /// Returns the scheduled namespaces of which a third cluster has not quiesced, with their versions. Only the quorum knows
+    /// whether a synchronous replica has all writes already, so it polls such namespaces itself.
+    pub(crate) fn take_due(
+        &mut self,
+        streams: &InboundStreams<'_>,
+        meta: &Metadata,
+    ) -> Vec<(NamespaceId, FailoverVersion)> {
+        let mut due = Vec::new();
+        for id in core::mem::take(&mut self.unchecked) {
+            let Some(namespace) = meta.namespaces.get(&id).filter(|it| !streams.unquiesced_peers(it).is_empty()) else {
+                self.missing_since.remove(&id);
                 continue;
             };
-            if self.poll_earlier_writes(now, id, None) != Some(version) {
-                self.failover.earlier_writes.unchecked.insert(id);
-                self.timers.set(Timer::EarlierWrites, now + ANNOUNCEMENT_TIMEOUT);
+            if namespace.is_on(meta.topology.current()) && namespace.sync_replica.is_none() {
+                due.push((id, namespace.failover_version));
             }
         }
+        due
     }
 
-    /// Returns a failover version before which this shard has the writes of third clusters, and requests those that
-    /// no stream will deliver. `in_sync_at`: the version under which this cluster is the synchronous replica.
-    pub fn poll_earlier_writes(
+    /// Checks how far the writes of third clusters are here. `in_sync_at`: the version under which this cluster is the
+    /// synchronous replica.
+    pub(crate) fn check(
         &mut self,
         now: Timestamp,
-        id: NamespaceId,
+        namespace: &Namespace,
         in_sync_at: Option<FailoverVersion>,
-    ) -> Option<FailoverVersion> {
-        let namespace = self.meta.namespaces.get(&id).filter(|_| self.is_ready() && self.is_synced(id))?;
-        let (version, complete) = (namespace.failover_version, self.failover.earlier_writes.complete.get(&id).copied());
+        peers: &impl Quiescence,
+        topology: &Topology,
+    ) -> Completeness {
+        let (id, version) = (namespace.id, namespace.failover_version);
         if namespace.clusters.len() < 3 || namespace.is_removed() || planted(Defect::ReplicaLacksEarlierWrites) {
-            self.failover.earlier_writes.complete.remove(&id);
-            return Some(version);
+            self.complete.remove(&id);
+            return Completeness::Unchanged(Some(version));
         }
+        let complete = self.complete.get(&id).copied();
         if complete == Some(version) {
-            return complete;
+            return Completeness::Unchanged(complete);
         }
-        let active = self.meta.topology.id_of(&namespace.active);
-        let is_present = |peer: &ClusterId| Some(*peer) == active || self.has_quiesced(*peer, namespace);
-        let (present, absent): (Vec<_>, Vec<_>) = namespace.peers(&self.meta.topology).partition(is_present);
-        if in_sync_at != Some(version) && absent.iter().any(|peer| self.may_have_written(*peer, namespace, complete)) {
-            let since = *self.failover.earlier_writes.missing_since.entry(id).or_insert(now);
+        let active = topology.id_of(&namespace.active);
+        let is_present = |peer: &ClusterId| Some(*peer) == active || peers.is_quiesced(*peer, namespace);
+        let (present, absent): (Vec<_>, Vec<_>) = namespace.peers(topology).partition(is_present);
+        let may_lack_writes = in_sync_at != Some(version)
+            && absent.iter().any(|peer| may_have_written(topology, *peer, namespace, complete));
+        if may_lack_writes {
+            let since = *self.missing_since.entry(id).or_insert(now);
             if now.since(since) < ANNOUNCEMENT_TIMEOUT || present.is_empty() {
-                return complete;
+                return Completeness::Unchanged(complete);
             }
-            present
-                .into_iter()
-                .for_each(|peer| self.receiver.request_resync_from(now, id, peer, &self.meta, &mut self.timers));
         }
-        self.failover.earlier_writes.missing_since.remove(&id);
-        self.failover.earlier_writes.complete.insert(id, version);
-        self.timers.set(Timer::Record, now);
-        self.is_synced(id).then_some(version)
+        self.missing_since.remove(&id);
+        self.complete.insert(id, version);
+        Completeness::AfterResyncs(if may_lack_writes { present } else { Vec::new() })
     }
+}
 
-    /// Which of its peers' writes of a namespace this cluster passes on to the other peers.
-    pub(in crate::shard) fn relay(&self, id: NamespaceId) -> Relay {
-        if self.recoveries.is_recovering(id) {
-            Relay::None
-        } else if self.failover.earlier_writes.complete.contains_key(&id) && self.meta.is_active(id) {
-            Relay::All
-        } else if self.receiver.resyncs().has_completed(id) {
-            Relay::Indirect
-        } else {
-            Relay::None
-        }
-    }
+/// What a check of the earlier writes has found.
+pub(crate) enum Completeness {
+    /// The writes under versions below this one are here.
+    Unchanged(Option<FailoverVersion>),
+    /// The writes before the present version are here once these peers have resynced the namespace. The record must be written.
+    AfterResyncs(Vec<ClusterId>),
+}
 
-    /// Whether a cluster owns a version between `since` and the present one.
-    fn may_have_written(&self, peer: ClusterId, namespace: &Namespace, since: Option<FailoverVersion>) -> bool {
-        let first = self
-            .meta
-            .topology
-            .name_of(peer)
-            .and_then(|name| self.meta.topology.next_version(name, since.unwrap_or_default()));
-        !namespace.failover_history.is_empty() && first.is_none_or(|first| first < namespace.failover_version)
-    }
+/// Whether a cluster owns a version between `since` and the present one.
+fn may_have_written(
+    topology: &Topology,
+    peer: ClusterId,
+    namespace: &Namespace,
+    since: Option<FailoverVersion>,
+) -> bool {
+    let first = topology.name_of(peer).and_then(|name| topology.next_version(name, since.unwrap_or_default()));
+    !namespace.failover_history.is_empty() && first.is_none_or(|first| first < namespace.failover_version)
 }
 
 /// A connected cluster announces within this time that it has quiesced.

@@ -12,14 +12,14 @@ use crate::{ids::NamespaceId, io::Output, queue::Queues, task::TaskKey, time::Ti
 
 /// The archival timers that are due.
 #[derive(Debug, Default)]
-pub(super) struct Archiving {
+pub(crate) struct Archiving {
     due: BTreeMap<NamespaceId, BTreeMap<TaskKey, State>>,
     dispatcher: Dispatcher<NamespaceId, (NamespaceId, TaskKey), MAX_IN_FLIGHT>,
 }
 
 impl Archiving {
     /// An archival timer is due. Returns the attempt, if it begins now.
-    pub(super) fn add(
+    pub(crate) fn add(
         &mut self,
         now: Timestamp,
         namespace: NamespaceId,
@@ -31,7 +31,7 @@ impl Archiving {
     }
 
     /// An attempt has ended. Returns `false` if none was in flight.
-    pub(super) fn end(&mut self, now: Timestamp, namespace: NamespaceId, key: TaskKey, is_archived: bool) -> bool {
+    pub(crate) fn end(&mut self, now: Timestamp, namespace: NamespaceId, key: TaskKey, is_archived: bool) -> bool {
         if self.due.get(&namespace).and_then(|due| due.get(&key)) != Some(&State::InFlight) {
             return false;
         }
@@ -46,7 +46,7 @@ impl Archiving {
     }
 
     /// The queued attempts of a namespace for which there is capacity.
-    pub(super) fn resume(&mut self, now: Timestamp, namespace: NamespaceId, queues: &Queues) -> Vec<Output> {
+    pub(crate) fn resume(&mut self, now: Timestamp, namespace: NamespaceId, queues: &Queues) -> Vec<Output> {
         let mut attempts = Vec::new();
         while let Some((_, key)) = self.dispatcher.next_waiter(&namespace) {
             attempts.extend(self.begin(now, namespace, key, queues));
@@ -55,22 +55,22 @@ impl Archiving {
     }
 
     /// The attempts whose backoff is over.
-    pub(super) fn take_due(&mut self, now: Timestamp, queues: &Queues) -> Vec<Output> {
+    pub(crate) fn take_due(&mut self, now: Timestamp, queues: &Queues) -> Vec<Output> {
         let due = self.dispatcher.take_due(now);
         due.into_iter().filter_map(|(namespace, key)| self.begin(now, namespace, key, queues)).collect()
     }
 
     /// See [`crate::shard::Shard::archival_backlog`].
-    pub(super) fn backlog(&self) -> impl Iterator<Item = (NamespaceId, usize, Timestamp)> {
+    pub(crate) fn backlog(&self) -> impl Iterator<Item = (NamespaceId, usize, Timestamp)> {
         self.due.iter().filter_map(|(namespace, due)| Some((*namespace, due.len(), due.keys().next()?.fire_time)))
     }
 
-    pub(super) fn due_in(&self, namespace: NamespaceId) -> usize {
+    pub(crate) fn due_in(&self, namespace: NamespaceId) -> usize {
         self.due.get(&namespace).map_or(0, BTreeMap::len)
     }
 
     /// When [`Self::take_due`] has to be called next.
-    pub(super) fn next_due(&self) -> Option<Timestamp> {
+    pub(crate) fn next_due(&self) -> Option<Timestamp> {
         self.dispatcher.next_due()
     }
 

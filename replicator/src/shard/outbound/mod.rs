@@ -6,25 +6,24 @@ mod archival;
 mod calls;
 mod dispatcher;
 mod nexus;
-mod routing;
 
-use alloc::vec::Vec;
+use alloc::{collections::BTreeSet, vec::Vec};
 
-use self::{archival::Archiving, calls::Calls, nexus::NexusRequests};
+pub(crate) use self::archival::Archiving;
+use self::{calls::Calls, nexus::NexusRequests};
 use crate::{
-    ids::NamespaceId,
+    ids::RunKey,
     io::{CallId, OutboundId, Output},
     namespace::Namespace,
     time::Timestamp,
     workflow::MutableState,
 };
 
-/// The outbound work of a shard.
+/// The calls and requests of a shard's runs.
 #[derive(Debug, Default)]
 pub(crate) struct Outbound {
     calls: Calls,
     nexus: NexusRequests,
-    archiving: Archiving,
 }
 
 impl Outbound {
@@ -52,20 +51,39 @@ impl Outbound {
         self.nexus.end(id);
     }
 
-    /// The number of a namespace's runs that wait for the archives, as far as they are in memory.
-    pub(crate) fn archival_due(&self, namespace: NamespaceId) -> usize {
-        self.archiving.due_in(namespace)
+    /// Retries a call with backoff, because its response is unknown or could not be handled.
+    pub(crate) fn retry_call(&mut self, now: Timestamp, id: CallId) {
+        self.calls.retry(now, id);
+    }
+
+    /// The next run that waits to make a call, if there is capacity now.
+    pub(crate) fn next_caller(&mut self) -> Option<RunKey> {
+        self.calls.next_waiter()
+    }
+
+    /// A request got its response. Returns the run that gets the freed capacity.
+    pub(crate) fn on_response(&mut self, id: &OutboundId) -> Option<RunKey> {
+        self.nexus.on_response(id)
+    }
+
+    /// The runs that can retry calls now.
+    pub(crate) fn take_due_callers(&mut self, now: Timestamp) -> BTreeSet<RunKey> {
+        self.calls.take_due(now)
+    }
+
+    /// The runs that can retry requests now.
+    pub(crate) fn take_due_senders(&mut self, now: Timestamp) -> Vec<RunKey> {
+        self.nexus.take_due(now)
     }
 
     /// When the next retry is due.
     pub(crate) fn next_due(&self) -> Option<Timestamp> {
-        [self.calls.next_due(), self.nexus.next_due(), self.archiving.next_due()].into_iter().flatten().min()
+        [self.calls.next_due(), self.nexus.next_due()].into_iter().flatten().min()
     }
 
-    /// Drops the calls and requests after the shard was lost; its next owner derives them from the runs. Archival
-    /// continues, since its tasks stay queued.
+    /// Drops the calls and requests after the shard was lost; its next owner derives them from the runs.
     pub(crate) fn clear(&mut self) {
-        (self.calls, self.nexus) = Default::default();
+        *self = Self::default();
     }
 }
 

@@ -16,6 +16,7 @@ use alloc::{
 };
 use core::time::Duration;
 
+pub(crate) use self::retrying::parse_quarantined;
 use self::window::Window;
 use crate::{
     ids::{ClusterId, NamespaceId, RunId, RunKey, ShardId, TaskId, WorkflowKey},
@@ -69,7 +70,7 @@ impl Quarantine {
     }
 
     /// Removes a task that is not in the store. The tasks behind it become due immediately.
-    fn remove(&mut self, now: Timestamp, key: TaskKey) -> Option<(RunKey, Quarantined)> {
+    pub(crate) fn remove(&mut self, now: Timestamp, key: TaskKey) -> Option<(RunKey, Quarantined)> {
         self.window.reader.on_removed(key);
         let (run, task) = self.unlink(key)?;
         match self.runs.get_mut(&run) {
@@ -245,7 +246,7 @@ impl Quarantine {
     }
 
     /// Whether this exact task is already quarantined, which happens when its stream restarts.
-    fn contains_task(&self, rejected: &RejectedTask) -> bool {
+    pub(crate) fn contains_task(&self, rejected: &RejectedTask) -> bool {
         let identity = (rejected.stream.cluster, rejected.stream.shard, rejected.source_task_id);
         let is_same =
             |quarantined: &Quarantined| (quarantined.cluster, quarantined.shard, quarantined.source) == identity;
@@ -259,7 +260,7 @@ impl Quarantine {
     }
 
     /// Returns the first task of each run whose retry is due, and schedules its next retry with exponential backoff.
-    fn take_due(&mut self, now: Timestamp) -> Vec<(RunKey, TaskKey, Quarantined)> {
+    pub(crate) fn take_due(&mut self, now: Timestamp) -> Vec<(RunKey, TaskKey, Quarantined)> {
         let mut due = Vec::new();
         for (run, entry) in self.runs.iter_mut().filter(|(_, entry)| entry.retry_at <= now) {
             if entry.head().is_some_and(|(key, _)| self.in_flight.contains(&key)) {

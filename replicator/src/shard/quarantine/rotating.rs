@@ -1,19 +1,20 @@
 //! Reads the quarantined tasks that are beyond the [window](super::window), in rotation.
 
-use alloc::vec::Vec;
+use alloc::{collections::BTreeSet, vec::Vec};
 use core::time::Duration;
 
 use super::{INITIAL_BACKOFF, Quarantine};
 use crate::{
-    io::Loaded,
+    io::Load,
+    queue::QueueLimits,
     resharding,
     shard::{
-        Shard,
-        storage::ReadPurpose,
-        timers::{RETRY_DELAY, Timer},
+        storage::{ReadPurpose, Storage},
+        timers::RETRY_DELAY,
     },
     task::{Category, HistoryTask, TaskKey, TaskKind},
     time::Timestamp,
+    version::Topology,
 };
 
 impl Quarantine {
@@ -45,25 +46,21 @@ impl Quarantine {
             }
         }
     }
-}
 
-impl Shard {
-    /// The number of quarantined tasks that [`Self::quarantined`] does not list, because they are not in memory.
-    #[must_use]
-    pub fn quarantined_in_store(&self) -> usize {
-        self.quarantine.window.stored.values().map(|(count, _)| count).sum()
+    /// The number of tasks that are not in memory.
+    pub(crate) fn count_in_store(&self) -> usize {
+        self.window.stored.values().map(|(count, _)| count).sum()
     }
 
     /// Keeps the window within its limit, and reads a page if one is due.
-    pub(in crate::shard) fn advance_quarantine_window(&mut self, now: Timestamp) {
-        let limits = self.queues.limits();
-        self.trim_quarantine(limits.tasks + limits.page);
-        let window = &mut self.quarantine.window;
+    pub(crate) fn advance_window(&mut self, now: Timestamp, limits: QueueLimits, storage: &mut Storage) {
+        self.shrink_to(limits.tasks + limits.page, storage);
+        let window = &mut self.window;
         if window.is_counted() && window.stored.is_empty() {
             window.read_at = None;
             return;
         }
-        let has_room = self.quarantine.run_by_key.len() <= limits.tasks / 2;
+        let has_room = self.run_by_key.len() <= limits.tasks / 2;
         if window.reader.is_reading() {
             window.read_at = None;
             return;
@@ -73,57 +70,52 @@ impl Shard {
             return;
         }
         window.read_at = None;
-        self.trim_quarantine(limits.tasks);
-        self.read_quarantine(ReadPurpose::Quarantine);
+        self.shrink_to(limits.tasks, storage);
+        storage.begin_read(ReadPurpose::Quarantine, self.read_page(limits));
     }
 
-    fn trim_quarantine(&mut self, limit: usize) {
-        if limit < self.quarantine.run_by_key.len() {
-            let removing = self.storage.writes_in_flight().flat_map(|write| &write.completed);
+    fn shrink_to(&mut self, limit: usize, storage: &Storage) {
+        if limit < self.run_by_key.len() {
+            let removing = storage.writes_in_flight().flat_map(|write| &write.completed);
             let removing: Vec<TaskKey> =
                 removing.filter(|(of, _)| *of == Category::Quarantine).map(|(_, key)| *key).collect();
-            self.quarantine.trim(limit, |key| removing.contains(&key));
+            self.trim(limit, |key| removing.contains(&key));
         }
     }
 
-    /// Begins the read of the next page.
-    pub(in crate::shard) fn read_quarantine(&mut self, purpose: ReadPurpose) {
-        let window = &mut self.quarantine.window;
+    /// Returns the read of the next page.
+    pub(crate) fn read_page(&mut self, limits: QueueLimits) -> Load {
+        let window = &mut self.window;
         let after = if window.is_counted() { window.cursor } else { window.counted };
-        let load = window.reader.begin((), Category::Quarantine, after, self.queues.limits().page);
-        self.storage.begin_read(purpose, load);
+        window.reader.begin((), Category::Quarantine, after, limits.page)
     }
 
-    /// Handles the result of a read after the shard has become ready.
-    pub(in crate::shard) fn on_quarantine_loaded(&mut self, now: Timestamp, loaded: Loaded) {
-        self.quarantine.window.has_failed = !matches!(loaded, Loaded::Tasks(_));
-        let Loaded::Tasks(tasks) = loaded else {
-            self.quarantine.window.reader.abandon();
-            self.quarantine.window.read_at = Some(now + RETRY_DELAY);
-            return;
-        };
-        let was_counted = self.quarantine.is_counted();
-        self.on_quarantine_page(now, tasks);
-        if !was_counted && self.quarantine.is_counted() {
-            self.timers.set_if_unset(Timer::Ack, now);
-            self.finish_recoveries(now);
-            self.advance_resyncs();
-        }
+    /// Handles a failed read of a page.
+    pub(crate) fn on_read_failed(&mut self, now: Timestamp) {
+        self.window.has_failed = true;
+        self.window.reader.abandon();
+        self.window.read_at = Some(now + RETRY_DELAY);
     }
 
     /// Takes the tasks of a page.
-    pub(in crate::shard) fn on_quarantine_page(&mut self, now: Timestamp, tasks: Vec<HistoryTask>) {
-        let (limits, uncommitted) = (self.queues.limits(), self.uncommitted_tasks());
-        let quarantine = &mut self.quarantine;
-        let Some(((), page)) = quarantine.window.reader.finish(tasks, &uncommitted) else { return };
-        let is_rotating = quarantine.window.is_counted();
+    pub(crate) fn on_page(
+        &mut self,
+        now: Timestamp,
+        tasks: Vec<HistoryTask>,
+        uncommitted: &BTreeSet<TaskKey>,
+        limits: QueueLimits,
+        topology: &Topology,
+    ) {
+        self.window.has_failed = false;
+        let Some(((), page)) = self.window.reader.finish(tasks, uncommitted) else { return };
+        let is_rotating = self.window.is_counted();
         for mut task in page.tasks {
-            resharding::follow_source_shard(&mut task, &self.meta.topology);
-            quarantine.load(now, task, is_rotating || quarantine.run_by_key.len() < limits.tasks);
+            resharding::follow_source_shard(&mut task, topology);
+            self.load(now, task, is_rotating || self.run_by_key.len() < limits.tasks);
         }
-        quarantine.window.counted = quarantine.window.counted.max(page.through);
+        self.window.counted = self.window.counted.max(page.through);
         if is_rotating {
-            quarantine.window.cursor = if page.through == TaskKey::MAX { TaskKey::MIN } else { page.through };
+            self.window.cursor = if page.through == TaskKey::MAX { TaskKey::MIN } else { page.through };
         }
     }
 }

@@ -33,7 +33,7 @@ fn inputs_keep_their_order() {
 #[test]
 fn reapplication_waits_for_a_resync_for_a_bounded_time() {
     let (mut world, run) = split_brain(2);
-    world.clusters[B].shard.failover.set_max_reapply_delay(MAX_REAPPLY_DELAY);
+    world.clusters[B].shard.reapplications.set_max_reapply_delay(MAX_REAPPLY_DELAY);
     world.signal(A, "one");
     world.signal(B, "two");
     world.deliver_all();

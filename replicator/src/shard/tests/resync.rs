@@ -15,7 +15,7 @@ pub(super) fn streaming_world(count: usize) -> World {
     let mut world = World::new(count);
     world.is_streaming = true;
     for cluster in 0..count {
-        world.clusters[cluster].shard.failover.set_max_reapply_delay(MAX_REAPPLY_DELAY);
+        world.clusters[cluster].shard.reapplications.set_max_reapply_delay(MAX_REAPPLY_DELAY);
         reconnect(&mut world, cluster);
     }
     exchange(&mut world);

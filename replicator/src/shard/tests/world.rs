@@ -160,7 +160,7 @@ impl World {
         let namespace = self.namespace.clone();
         // Only clusters with open streams resync each other.
         if !self.is_streaming {
-            self.clusters[index].shard.failover.set_max_reapply_delay(Duration::ZERO);
+            self.clusters[index].shard.reapplications.set_max_reapply_delay(Duration::ZERO);
         }
         self.clusters[index].shard.handle_namespace(self.now, namespace);
         self.open_streams(index);

@@ -3,7 +3,6 @@
 use alloc::{
     boxed::Box,
     collections::{BTreeMap, VecDeque},
-    string::String,
     vec::Vec,
 };
 
@@ -14,15 +13,10 @@ use super::{
 use crate::{
     defects::{Defect, planted},
     ids::{EventId, RunId, RunKey, TaskId},
-    io::{
-        BacklogTask, CallId, CallOutcome, Dispatch, OutboundId, Output, Reply, Report, Request, RequestId, Response,
-        StreamKey,
-    },
-    ndc::{
-        RunClock, placement,
-        reapplication::{self, ReapplyOutcome},
-    },
+    io::{BacklogTask, CallId, CallOutcome, Report, Request, RequestId, Response, StreamKey},
+    ndc::{RunClock, placement, reapplication, reapplication::ReapplyOutcome},
     shard::{
+        decisions::{Decisions, Deletion, StopReason},
         erasure::RemovalReason,
         quarantine::Quarantine,
         receiver::Receiver,
@@ -33,30 +27,27 @@ use crate::{
     stream::{
         Incoming,
         incoming::IncomingKind,
-        receive::{self, BranchSwitch, ReceiveOutcome},
-        relay::{self, Relay},
-        salvage, survivor,
-        whole_run::{self, WholeRunTasks},
+        receive,
+        receive::{BranchSwitch, ReceiveOutcome},
+        relay,
+        relay::Relay,
+        salvage, survivor, whole_run,
+        whole_run::WholeRunTasks,
     },
-    task::{Category, ExpiredBranch, HistoryTask, Removal, TaskKey, TaskKind, TimerTask, TransferTask},
+    task::{Category, ExpiredBranch, HistoryTask, Removal, TaskKind, TimerTask, TransferTask},
     time::Timestamp,
-    version::{FailoverVersion, Gap, VersionHistory, VersionHistoryItem},
+    version::{FailoverVersion, VersionHistory, VersionHistoryItem},
     workflow::{
         activities::activity_attempt::UndeliveredStart,
         conflicts::{buffered_events, failover},
-        external::{
-            external_request,
-            lost_children::{self, Postponed},
-        },
+        external::{external_request, lost_children, lost_children::Postponed},
         kinds::schedules,
-        nexus::{self, lost_handlers},
-        request::{self, Handled},
+        nexus,
+        nexus::lost_handlers,
+        request,
+        request::Handled,
         state::mutable_state::Hidden,
-        tasks::{
-            dispatch,
-            due::{self, TimerOutcome},
-            retention,
-        },
+        tasks::{dispatch, due, due::TimerOutcome, retention},
         transaction::draft::{Draft, Need},
     },
 };
@@ -73,91 +64,43 @@ pub(super) enum Mode {
     Passive,
 }
 
-/// Why a turn stops early.
-pub(super) enum StopReason {
-    /// This turn must be written before the work can be decided.
-    NeedsWrite(Work),
-    /// The work needs data that must be read first.
-    NeedsRead(Work, Need),
-    /// The missing events between the two ends of the gap must be fetched first.
-    MissingEvents(Box<InboundTask>, Gap),
-    /// Another run of the workflow must be fetched first, from the start or following this event.
-    MissingRunEnd(Box<InboundTask>, RunId, Option<VersionHistoryItem>),
-    /// A peer's task left the draft inconsistent. All other work is decided again without it.
-    Rejected(Box<InboundTask>, String),
-}
-
-/// A run that is to be removed.
-pub(super) struct Deletion {
-    pub(super) run: RunId,
-    /// The task that triggered the removal and completes with it, unless the run tracks that task itself.
-    pub(super) completed_task: Option<(Category, TaskKey)>,
-    /// The removal to record; `None` derives it from the run's current state.
-    pub(super) removal: Option<Removal>,
-    /// Why the run is removed.
-    pub(super) reason: RemovalReason,
-}
-
 /// The components that are consulted to admit a peer's task.
-pub(super) struct AdmissionContext<'a> {
-    pub(super) receiver: &'a Receiver,
-    pub(super) quarantine: &'a Quarantine,
-    pub(super) tombstones: &'a Tombstones,
-    pub(super) vector: Option<&'a VersionVector>,
+pub(crate) struct AdmissionContext<'a> {
+    receiver: &'a Receiver,
+    quarantine: &'a Quarantine,
+    tombstones: &'a Tombstones,
+    vector: Option<&'a VersionVector>,
     /// The store has existed at least since this time.
-    pub(super) existed_since: Timestamp,
+    existed_since: Timestamp,
 }
 
-/// What a turn produces besides the draft.
+impl<'a> AdmissionContext<'a> {
+    pub(crate) fn new(
+        receiver: &'a Receiver,
+        quarantine: &'a Quarantine,
+        tombstones: &'a Tombstones,
+        vector: Option<&'a VersionVector>,
+        existed_since: Timestamp,
+    ) -> Self {
+        Self { receiver, quarantine, tombstones, vector, existed_since }
+    }
+}
+
+/// A turn in progress.
 #[derive(Default)]
-pub(super) struct Turn {
-    /// Replies to the requests that were decided.
-    pub(super) replies: Vec<(RequestId, Reply)>,
-    /// Tasks to dispatch to matching.
-    pub(super) dispatches: Vec<Dispatch>,
-    /// Peers' tasks that were applied or needed no change. They are acknowledged afterwards.
-    pub(super) applied: Vec<(StreamKey, TaskId)>,
-    /// Callers' tasks that were applied or needed no change.
-    pub(super) requested: Vec<(RequestId, Box<InboundTask>)>,
-    /// Reports for operators.
-    pub(super) reports: Vec<Report>,
-    /// The work to decide again if the write fails. Requests are not included.
-    pub(super) work_to_retry: Vec<Work>,
-    /// Timers that fired. They are removed from their queue in the same transaction as their effects.
-    pub(super) fired_timers: Vec<TaskKey>,
-    /// Runs to be removed.
-    pub(super) deletions: Vec<Deletion>,
-    /// Peers' branches that cannot be merged with this cluster's, because one of the two was removed.
-    pub(super) expired_branches: Vec<(RunId, ExpiredBranch)>,
+pub(crate) struct Turn {
     /// Whether the draft holds local decisions or replicated changes; it never holds both. So a peer's writes are not
     /// replicated as this cluster's, and no reply is lost when a peer's task invalidates the draft.
     mode: Mode,
-    /// Tasks that leave quarantine.
-    pub(super) released: Vec<TaskKey>,
-    /// Peers' tasks whose run has quarantined tasks. They are quarantined, too.
-    pub(super) to_quarantine: Vec<InboundTask>,
-    /// Replication tasks that resend events, with those events.
-    pub(super) resync_tasks: Vec<BacklogTask>,
-    /// Runs whose resync tasks this turn writes, or that need none.
-    pub(super) resynced_runs: Vec<(StreamKey, RunKey)>,
-    /// Calls of the workflow's runs that have completed.
-    pub(super) completed_calls: Vec<CallId>,
-    /// Requests to Nexus handlers and callback receivers that have completed.
-    pub(super) completed_deliveries: Vec<OutboundId>,
-    /// New outbound calls and requests of both kinds.
-    pub(super) outbound: Vec<Output>,
     /// Whether a reapplication may wait for the writer of a losing branch.
     may_wait_for_writer: bool,
-    /// Whether one waits for it; `None` if none was decided.
-    pub(super) awaits_writer: Option<bool>,
     /// Which of the peers' writes are passed on to the other peers.
     relay: Relay,
-    /// Why the turn stopped early, if it did.
-    pub(super) stop: Option<StopReason>,
+    pub(super) decisions: Decisions,
 }
 
 impl Turn {
-    pub(super) fn new(may_wait_for_writer: bool, relay: Relay) -> Self {
+    pub(crate) fn new(may_wait_for_writer: bool, relay: Relay) -> Self {
         Self { may_wait_for_writer, relay, ..Self::default() }
     }
 
@@ -186,7 +129,7 @@ impl Turn {
                 (work, _) => self.decide(draft, work),
             }
             // The remaining work is decided after the removal has been written.
-            if self.stop.is_some() || !self.deletions.is_empty() {
+            if self.decisions.stop.is_some() || !self.decisions.deletions.is_empty() {
                 return;
             }
         }
@@ -234,14 +177,14 @@ impl Turn {
                 if self.mode == Mode::Unset
                     && placement::promote_continuation(draft, inbound.incoming.run.run, removal) =>
             {
-                self.stop = Some(StopReason::NeedsWrite(Work::Incoming(inbound)));
+                self.decisions.stop = Some(StopReason::NeedsWrite(Work::Incoming(inbound)));
             }
             Admission::Apply => self.decide(draft, Work::Incoming(inbound)),
             Admission::Skipped => {}
             Admission::Wait(Blocker::Fetch(run)) => {
                 fetching.get_mut(&run).expect("the fetch is in flight").waiting.push_back(*inbound);
             }
-            Admission::Wait(Blocker::Quarantine) => self.to_quarantine.push(*inbound),
+            Admission::Wait(Blocker::Quarantine) => self.decisions.to_quarantine.push(*inbound),
             Admission::Stale => {
                 let (incoming, is_active) = (&inbound.incoming, self.mode == Mode::Active);
                 // A successor of the run continues, whether it was started here or at the peer.
@@ -251,7 +194,7 @@ impl Turn {
                         .successor()
                         .is_some_and(|next| is_active || receive::follow_successor(draft, next).is_some())
                 {
-                    self.stop = Some(StopReason::NeedsWrite(Work::Incoming(inbound)));
+                    self.decisions.stop = Some(StopReason::NeedsWrite(Work::Incoming(inbound)));
                 } else {
                     self.remove_peers_copy(&inbound, &facts);
                     self.finish_incoming(inbound);
@@ -273,7 +216,7 @@ impl Turn {
                 version: draft.namespace.failover_version,
             });
             let local = draft.runs.get(&run).map_or(start, |run| run.state.histories.current().versions.clone());
-            self.expired_branches.push((
+            self.decisions.expired_branches.push((
                 run,
                 ExpiredBranch { remote: remote.clone(), local, salvaged: Default::default() }.with_events(batches),
             ));
@@ -290,7 +233,12 @@ impl Turn {
         let is_last_part = history.batches.last().is_some_and(|batch| batch.last() == last.event_id);
         if facts.own_version == Some(last.version) && is_last_part && !is_known {
             let (removal, reason) = (Removal::from_versions(history.versions.clone()), RemovalReason::StaleCopy);
-            self.deletions.push(Deletion { run: run.run, completed_task: None, removal: Some(removal), reason });
+            self.decisions.deletions.push(Deletion {
+                run: run.run,
+                completed_task: None,
+                removal: Some(removal),
+                reason,
+            });
         }
     }
 
@@ -331,9 +279,10 @@ impl Turn {
         let Some(branch) = local.and_then(|local| ExpiredBranch::between(remote, local)) else { return };
         let is_noted =
             |(other, noted): &(RunId, ExpiredBranch)| *other == run.run && noted.remote.last().version == last.version;
-        let is_known = tombstones.has_expired_branch(run, last.version) || self.expired_branches.iter().any(is_noted);
+        let is_known =
+            tombstones.has_expired_branch(run, last.version) || self.decisions.expired_branches.iter().any(is_noted);
         if !is_known && !planted(Defect::ExpiredBranchIsNotReported) {
-            self.expired_branches.push((run.run, branch));
+            self.decisions.expired_branches.push((run.run, branch));
         }
     }
 
@@ -351,20 +300,20 @@ impl Turn {
             _ => Mode::Active,
         };
         if self.mode != Mode::Unset && self.mode != mode {
-            self.stop = Some(StopReason::NeedsWrite(work));
+            self.decisions.stop = Some(StopReason::NeedsWrite(work));
             return;
         }
         if mode == Mode::Active && !draft.is_recovering && !matches!(work, Work::FlushBuffer(_)) {
             // Buffered events that the old active cluster has acknowledged precede whatever is decided here.
             if let Some(delivery) = buffered_events::deliver(draft) {
-                self.expired_branches.extend(delivery.discarded);
-                return self.stop = Some(StopReason::NeedsWrite(work));
+                self.decisions.expired_branches.extend(delivery.discarded);
+                return self.decisions.stop = Some(StopReason::NeedsWrite(work));
             }
             // A schedule that Temporal has run is taken over before anything is decided about it.
             match schedules::temporal::adopt(draft) {
                 Ok(false) => {}
-                Ok(true) => return self.stop = Some(StopReason::NeedsWrite(work)),
-                Err(need) => return self.stop = Some(StopReason::NeedsRead(work, need)),
+                Ok(true) => return self.decisions.stop = Some(StopReason::NeedsWrite(work)),
+                Err(need) => return self.decisions.stop = Some(StopReason::NeedsRead(work, need)),
             }
         }
         match work {
@@ -379,9 +328,9 @@ impl Turn {
             Work::Incoming(inbound) => self.decide_incoming(draft, inbound),
             Work::FlushBuffer(run) => {
                 self.mode = mode;
-                self.resync_tasks.extend(flush_buffered_events(draft, run.run));
+                self.decisions.resync_tasks.extend(flush_buffered_events(draft, run.run));
                 schedules::temporal::suspend(draft, run.run);
-                self.work_to_retry.push(Work::FlushBuffer(run));
+                self.decisions.work_to_retry.push(Work::FlushBuffer(run));
             }
             Work::CallCompleted(id, outcome) => {
                 self.mode = mode;
@@ -390,13 +339,13 @@ impl Turn {
             Work::DeliveryCompleted(id, delivery) => {
                 self.mode = mode;
                 nexus::conclude(draft, &id, delivery.as_ref().clone());
-                self.completed_deliveries.push(id.clone());
-                self.work_to_retry.push(Work::DeliveryCompleted(id, delivery));
+                self.decisions.completed_deliveries.push(id.clone());
+                self.decisions.work_to_retry.push(Work::DeliveryCompleted(id, delivery));
             }
             Work::RetryLostTasks(run) => {
                 self.mode = mode;
                 due::retry_lost_tasks(draft, run.run);
-                self.work_to_retry.push(Work::RetryLostTasks(run));
+                self.decisions.work_to_retry.push(Work::RetryLostTasks(run));
             }
             Work::RevertStart(start) => self.revert_start(draft, start),
             // Outbound requests are checked after every turn.
@@ -407,21 +356,23 @@ impl Turn {
 
     fn decide_request(&mut self, draft: &mut Draft<'_>, id: RequestId, request: Box<Request>) {
         if let Some(run) = request::quietly_deleted(draft, &request) {
-            self.deletions.push(Deletion {
+            self.decisions.deletions.push(Deletion {
                 run,
                 completed_task: None,
                 removal: None,
                 reason: RemovalReason::NamespaceRemoved,
             });
-            self.replies.push((id, Ok(Response::Done)));
+            self.decisions.replies.push((id, Ok(Response::Done)));
             return;
         }
         match request::handle(draft, id, &request) {
-            Ok(Handled::Replied(response)) => self.replies.push((id, Ok(response))),
+            Ok(Handled::Replied(response)) => self.decisions.replies.push((id, Ok(response))),
             Ok(Handled::Deferred) => {}
-            Ok(Handled::Needs(need)) => self.stop = Some(StopReason::NeedsRead(Work::Request(id, request), need)),
-            Ok(Handled::AfterWrite) => self.stop = Some(StopReason::NeedsWrite(Work::Request(id, request))),
-            Err(failure) => self.replies.push((id, Err(failure))),
+            Ok(Handled::Needs(need)) => {
+                self.decisions.stop = Some(StopReason::NeedsRead(Work::Request(id, request), need))
+            }
+            Ok(Handled::AfterWrite) => self.decisions.stop = Some(StopReason::NeedsWrite(Work::Request(id, request))),
+            Err(failure) => self.decisions.replies.push((id, Err(failure))),
         }
     }
 
@@ -439,8 +390,8 @@ impl Turn {
             .and_then(|()| external_request::handle_response(draft, id.run.run, id.event, id.is_after_close, outcome));
         match handled {
             Ok(()) => {
-                self.completed_calls.push(id.clone());
-                self.work_to_retry.push(Work::CallCompleted(id, outcome));
+                self.decisions.completed_calls.push(id.clone());
+                self.decisions.work_to_retry.push(Work::CallCompleted(id, outcome));
             }
             Err(postponed) => self.postpone(Work::CallCompleted(id, outcome), postponed),
         }
@@ -451,16 +402,16 @@ impl Turn {
         match whole_run::build_tasks(draft, run.run, to.cluster) {
             WholeRunTasks::Tasks(tasks) => {
                 self.mode = mode;
-                self.resync_tasks.extend(tasks);
-                self.resynced_runs.push((to, run.clone()));
-                self.work_to_retry.push(Work::Resync(run, to));
+                self.decisions.resync_tasks.extend(tasks);
+                self.decisions.resynced_runs.push((to, run.clone()));
+                self.decisions.work_to_retry.push(Work::Resync(run, to));
             }
             WholeRunTasks::AfterWrite => {
                 self.mode = mode;
-                self.stop = Some(StopReason::NeedsWrite(Work::Resync(run, to)));
+                self.decisions.stop = Some(StopReason::NeedsWrite(Work::Resync(run, to)));
             }
             WholeRunTasks::NeedsEvents(range) => {
-                self.stop = Some(StopReason::NeedsRead(Work::Resync(run, to), Need::Events(range)))
+                self.decisions.stop = Some(StopReason::NeedsRead(Work::Resync(run, to), Need::Events(range)))
             }
         }
     }
@@ -483,20 +434,20 @@ impl Turn {
             TaskKind::Transfer(TransferTask::Call) => {
                 lost_children::recheck(draft, task.run.run);
                 lost_handlers::recheck(draft, task.run.run);
-                self.work_to_retry.push(Work::Task(task));
+                self.decisions.work_to_retry.push(Work::Task(task));
             }
             TaskKind::Transfer(TransferTask::Workflow { .. } | TransferTask::Activity { .. }) => {
                 if let Some(run) = draft.runs.get_mut(&task.run.run) {
                     run.changes.is_bookkeeping |= !run.changes.is_touched();
                     (run.changes.passive, run.changes.regenerate_tasks) = (true, true);
                 }
-                self.work_to_retry.push(Work::Task(task));
+                self.decisions.work_to_retry.push(Work::Task(task));
             }
             TaskKind::Transfer(TransferTask::Dispatch(_)) => {
                 let run = draft.runs.get(&task.run.run);
-                self.dispatches.extend(run.and_then(|run| dispatch::dispatch(&run.state, &task)));
+                self.decisions.dispatches.extend(run.and_then(|run| dispatch::dispatch(&run.state, &task)));
                 // If this turn's write fails, the task must be dispatched again.
-                self.work_to_retry.push(Work::Task(task));
+                self.decisions.work_to_retry.push(Work::Task(task));
             }
             TaskKind::Timer(_) => self.fire_timer(draft, task),
             TaskKind::Replication(_)
@@ -514,19 +465,19 @@ impl Turn {
         let run = task.run.run;
         let erase = |completed_task| Deletion { run, completed_task, removal: None, reason: RemovalReason::Deleted };
         match draft.runs.get(&run).map(|run| run.state.local.is_deleted) {
-            None => self.deletions.push(erase(Some((Category::Transfer, task.key)))),
+            None => self.decisions.deletions.push(erase(Some((Category::Transfer, task.key)))),
             Some(true) if draft.horizon == Horizon::Untracked => {
                 if !retention::defer_deletion(draft, run) {
-                    self.deletions.push(erase(None));
+                    self.decisions.deletions.push(erase(None));
                 }
             }
             Some(true) => {
                 retention::hide_deleted(draft, run);
-                self.resync_tasks.extend(whole_run::deletion_task(draft, run, None));
+                self.decisions.resync_tasks.extend(whole_run::deletion_task(draft, run, None));
             }
             Some(false) => {}
         }
-        self.work_to_retry.push(Work::Task(task));
+        self.decisions.work_to_retry.push(Work::Task(task));
     }
 
     fn fire_timer(&mut self, draft: &mut Draft<'_>, task: Box<HistoryTask>) {
@@ -538,21 +489,21 @@ impl Turn {
                     Some(Hidden::DeletionDeferred) => RemovalReason::Deleted,
                     Some(Hidden::Expired) | None => RemovalReason::Retention(task.key.id),
                 };
-                self.deletions.push(Deletion {
+                self.decisions.deletions.push(Deletion {
                     run,
                     completed_task: Some((Category::Timer, task.key)),
                     removal: None,
                     reason,
                 });
             }
-            TimerOutcome::Changed | TimerOutcome::Stale => self.fired_timers.push(task.key),
+            TimerOutcome::Changed | TimerOutcome::Stale => self.decisions.fired_timers.push(task.key),
         }
         if task.kind == TaskKind::Timer(TimerTask::RunTimeout)
             && draft.runs.get(&run).is_some_and(|it| it.state.execution.is_zombie())
         {
             placement::abandon_if_stable(draft, run);
         }
-        self.work_to_retry.push(Work::Task(task));
+        self.decisions.work_to_retry.push(Work::Task(task));
     }
 
     fn reapply(&mut self, draft: &mut Draft<'_>, task: Box<HistoryTask>) {
@@ -565,9 +516,9 @@ impl Turn {
                 }
             }
             ReapplyOutcome::NotActive => {}
-            ReapplyOutcome::AwaitsWriter => self.awaits_writer = Some(true),
-            ReapplyOutcome::Needs(need) => self.stop = Some(StopReason::NeedsRead(Work::Task(task), need)),
-            ReapplyOutcome::AfterWrite => self.stop = Some(StopReason::NeedsWrite(Work::Task(task))),
+            ReapplyOutcome::AwaitsWriter => self.decisions.awaits_writer = Some(true),
+            ReapplyOutcome::Needs(need) => self.decisions.stop = Some(StopReason::NeedsRead(Work::Task(task), need)),
+            ReapplyOutcome::AfterWrite => self.decisions.stop = Some(StopReason::NeedsWrite(Work::Task(task))),
             ReapplyOutcome::Done {
                 source,
                 target: into,
@@ -576,14 +527,15 @@ impl Turn {
                 discarded: lost,
                 expired,
             } => {
-                self.expired_branches
+                self.decisions
+                    .expired_branches
                     .extend(expired.into_iter().filter(|_| !planted(Defect::ExpiredBranchIsNotReported)));
-                self.awaits_writer.get_or_insert(false);
+                self.decisions.awaits_writer.get_or_insert(false);
                 let from = RunKey { workflow: draft.key.clone(), run: source };
-                self.reports.push(Report::Reapplied { from, into, given, known, lost });
+                self.decisions.reports.push(Report::Reapplied { from, into, given, known, lost });
                 match source == task.run.run {
-                    true => self.work_to_retry.push(Work::Task(task)),
-                    false => self.stop = Some(StopReason::NeedsWrite(Work::Task(task))),
+                    true => self.decisions.work_to_retry.push(Work::Task(task)),
+                    false => self.decisions.stop = Some(StopReason::NeedsWrite(Work::Task(task))),
                 }
             }
         }
@@ -597,28 +549,32 @@ impl Turn {
         let buffer = whole_run::lost_buffer(draft, inbound.incoming.run.run);
         match receive::receive(draft, &inbound.incoming) {
             ReceiveOutcome::Applied { digest_differs, conflict, lost } => {
-                self.resync_tasks.extend(whole_run::rescue_signals(draft, inbound.incoming.run.run, buffer));
+                self.decisions.resync_tasks.extend(whole_run::rescue_signals(draft, inbound.incoming.run.run, buffer));
                 self.mode = Mode::Passive;
                 let run = || inbound.incoming.run.clone();
                 // Tasks that leave quarantine may be applied in a different order than they arrived, so an activity's
                 // state may still be missing.
                 if digest_differs && !matches!(inbound.origin, InboundOrigin::Quarantined(_)) {
-                    self.reports.push(Report::DigestDiffers { run: run(), from });
+                    self.decisions.reports.push(Report::DigestDiffers { run: run(), from });
                 }
                 if let Some(BranchSwitch { winner: won, loser: lost }) = conflict {
-                    self.reports.push(Report::Conflict { run: run(), won, lost });
+                    self.decisions.reports.push(Report::Conflict { run: run(), won, lost });
                 }
                 if lost.events > 0 {
-                    self.reports.push(Report::EventsLost { run: run(), events: lost.events, bytes: lost.bytes });
+                    self.decisions.reports.push(Report::EventsLost {
+                        run: run(),
+                        events: lost.events,
+                        bytes: lost.bytes,
+                    });
                 }
                 if let InboundOrigin::Streamed(_) = inbound.origin {
-                    self.reports.push(applied(&inbound));
+                    self.decisions.reports.push(applied(&inbound));
                 }
                 if let removal @ Some(_) = receive::removal_of_reopened(draft, inbound.incoming.run.run) {
                     let (run, reason) = (inbound.incoming.run.run, RemovalReason::Peer(from));
-                    self.deletions.push(Deletion { run, completed_task: None, removal, reason });
+                    self.decisions.deletions.push(Deletion { run, completed_task: None, removal, reason });
                 } else if self.relay.includes(draft.topology, &inbound.incoming, from) {
-                    self.resync_tasks.extend(relay::tasks(draft, &inbound.incoming, from));
+                    self.decisions.resync_tasks.extend(relay::tasks(draft, &inbound.incoming, from));
                 }
                 self.finish_incoming(inbound);
             }
@@ -628,16 +584,16 @@ impl Turn {
             }
             ReceiveOutcome::Survives(last) => self.resend_surviving_run(draft, inbound, last),
             ReceiveOutcome::MissingEvents { after, before } => {
-                self.stop = Some(StopReason::MissingEvents(inbound, (after, before)))
+                self.decisions.stop = Some(StopReason::MissingEvents(inbound, (after, before)))
             }
             ReceiveOutcome::FetchBeforeTerminate { run, after } => {
-                self.stop = Some(StopReason::MissingRunEnd(inbound, run, after))
+                self.decisions.stop = Some(StopReason::MissingRunEnd(inbound, run, after))
             }
             ReceiveOutcome::NeedsEvents(range) => {
-                self.stop = Some(StopReason::NeedsRead(Work::Incoming(inbound), Need::Events(range)));
+                self.decisions.stop = Some(StopReason::NeedsRead(Work::Incoming(inbound), Need::Events(range)));
             }
-            ReceiveOutcome::AfterWrite => self.stop = Some(StopReason::NeedsWrite(Work::Incoming(inbound))),
-            ReceiveOutcome::Refused(reason) => self.stop = Some(StopReason::Rejected(inbound, reason)),
+            ReceiveOutcome::AfterWrite => self.decisions.stop = Some(StopReason::NeedsWrite(Work::Incoming(inbound))),
+            ReceiveOutcome::Refused(reason) => self.decisions.stop = Some(StopReason::Rejected(inbound, reason)),
         }
     }
 
@@ -645,29 +601,29 @@ impl Turn {
         let (run, from) = (inbound.incoming.run.run, inbound.stream.cluster);
         if let Some(salvaged) = salvage::before_removal(draft, &inbound.incoming, &removal) {
             // The record with the events takes the place of one without.
-            self.expired_branches.retain(|(other, _)| *other != run);
+            self.decisions.expired_branches.retain(|(other, _)| *other != run);
             match salvaged {
-                Ok(branch) => self.expired_branches.push((run, branch)),
+                Ok(branch) => self.decisions.expired_branches.push((run, branch)),
                 Err(postponed) => return self.postpone(Work::Incoming(inbound), postponed),
             }
         }
         self.mode = Mode::Passive;
         draft.deleted_clock = draft.deleted_clock.max(RunClock::from_removal(&removal));
 
-        self.deletions.push(Deletion {
+        self.decisions.deletions.push(Deletion {
             run,
             completed_task: None,
             removal: Some(removal),
             reason: RemovalReason::Peer(from),
         });
         if let InboundOrigin::Streamed(_) = inbound.origin {
-            self.reports.push(applied(&inbound));
+            self.decisions.reports.push(applied(&inbound));
         }
         self.finish_incoming(inbound);
     }
 
     fn postpone(&mut self, work: Work, until: Postponed) {
-        self.stop = Some(match until {
+        self.decisions.stop = Some(match until {
             Postponed::Needs(need) => StopReason::NeedsRead(work, need),
             Postponed::AfterWrite => StopReason::NeedsWrite(work),
         });
@@ -678,26 +634,26 @@ impl Turn {
         match survivor::resend_to_peers(draft, inbound.incoming.run.run, last) {
             WholeRunTasks::Tasks(tasks) => {
                 self.mode = Mode::Passive;
-                self.resync_tasks.extend(tasks);
+                self.decisions.resync_tasks.extend(tasks);
                 self.finish_incoming(inbound);
             }
-            WholeRunTasks::AfterWrite => self.stop = Some(StopReason::NeedsWrite(Work::Incoming(inbound))),
+            WholeRunTasks::AfterWrite => self.decisions.stop = Some(StopReason::NeedsWrite(Work::Incoming(inbound))),
             WholeRunTasks::NeedsEvents(range) => {
-                self.stop = Some(StopReason::NeedsRead(Work::Incoming(inbound), Need::Events(range)))
+                self.decisions.stop = Some(StopReason::NeedsRead(Work::Incoming(inbound), Need::Events(range)))
             }
         }
     }
 
     fn finish_incoming(&mut self, inbound: Box<InboundTask>) {
-        self.applied.extend(inbound.task_to_ack());
+        self.decisions.applied.extend(inbound.task_to_ack());
         match inbound.origin {
-            InboundOrigin::Quarantined(key) => self.released.push(key),
+            InboundOrigin::Quarantined(key) => self.decisions.released.push(key),
             // If the write fails, the caller is told so and retries.
-            InboundOrigin::Requested(id) => return self.requested.push((id, inbound)),
+            InboundOrigin::Requested(id) => return self.decisions.requested.push((id, inbound)),
             InboundOrigin::Streamed(_) | InboundOrigin::Piggybacked | InboundOrigin::Fetched(_) => {}
         }
         // A duplicate may repeat what this same turn applied. If the write fails, it must be decided again.
-        self.work_to_retry.push(Work::Incoming(inbound));
+        self.decisions.work_to_retry.push(Work::Incoming(inbound));
     }
 }
 

@@ -1,20 +1,20 @@
 //! Loads the runs and the history that a workflow needs for its next work item.
 
-use alloc::{boxed::Box, collections::BTreeMap, string::String, vec::Vec};
+use alloc::{
+    boxed::Box,
+    collections::{BTreeMap, VecDeque},
+    string::String,
+    vec::Vec,
+};
 
 use super::{
-    fetching::BRANCH_UNREADABLE,
+    Workflows,
     slot::{Phase, Slot},
 };
 use crate::{
     ids::{RunKey, WorkflowKey},
-    io::{Failure, Load, LoadId, Loaded, StoredRun},
-    shard::{
-        Shard,
-        storage::ReadPurpose,
-        timers::{REAPPLY_RETRY_DELAY, Timer},
-        work::Work,
-    },
+    io::{Load, LoadId, Loaded, RequestId, StoredRun},
+    shard::work::Work,
     time::Timestamp,
     workflow::{
         MutableState,
@@ -24,55 +24,67 @@ use crate::{
     },
 };
 
-impl Shard {
-    /// Starts a read for a slot.
-    pub(super) fn load_slot(&mut self, key: &WorkflowKey, load: Load) {
-        let id = self.storage.begin_read(ReadPurpose::Slot(key.clone()), load);
-        if let Some(slot) = self.workflows.get_mut(key) {
-            slot.phase = Phase::Loading(id);
-        }
+/// The outcome of a slot's read. The strings describe the problem.
+pub(crate) enum ReadOutcome {
+    Ready,
+    /// An event range needs another read.
+    Incomplete(Load),
+    /// An event range cannot be read. Only the work that needs it is affected, and has left the slot.
+    RangeUnreadable(Option<Work>, String),
+    /// The stored state is corrupt, so that retrying does not help. The work of replication has left the slot, so that it
+    /// blocks nothing else.
+    Corrupt(VecDeque<Work>, String),
+    Failed(String),
+}
+
+impl Slot {
+    pub(crate) fn begin_read(&mut self, id: LoadId) {
+        self.phase = Phase::Loading(id);
     }
 
-    /// Handles the result of a slot's read.
-    pub(in crate::shard) fn on_slot_loaded(&mut self, now: Timestamp, id: LoadId, key: &WorkflowKey, loaded: Loaded) {
-        let Some(slot) = self.workflows.get_mut(key).filter(|slot| slot.phase == Phase::Loading(id)) else { return };
+    pub(crate) fn is_reading(&self, id: LoadId) -> bool {
+        self.phase == Phase::Loading(id)
+    }
+
+    /// Handles the result of the read in flight.
+    pub(crate) fn on_loaded(&mut self, loaded: Loaded) -> ReadOutcome {
         let problem = match loaded {
             Loaded::Current(stored) => match stored.map(decode).transpose() {
                 Ok(run) => {
-                    slot.current = run.as_ref().map(|run| run.state.run.run);
-                    slot.runs.extend(run.map(|run| (run.state.run.run, Box::new(run))));
+                    self.current = run.as_ref().map(|run| run.state.run.run);
+                    self.runs.extend(run.map(|run| (run.state.run.run, Box::new(run))));
                     None
                 }
-                Err(problem) => return self.on_slot_corrupt(now, key, &problem),
+                Err(problem) => return self.on_corrupt(problem),
             },
             Loaded::NoRuns => {
-                slot.absent.extend(slot.parked.iter().flat_map(Work::required_runs));
+                self.absent.extend(self.parked.iter().flat_map(Work::required_runs));
                 None
             }
             Loaded::Run(Some(stored)) => match decode(stored) {
                 // The state that was loaded earlier is stale: another host has owned the shard since.
                 Ok(run)
-                    if run.state.execution.phase == RunPhase::Running && slot.current != Some(run.state.run.run) =>
+                    if run.state.execution.phase == RunPhase::Running && self.current != Some(run.state.run.run) =>
                 {
                     Some(alloc::format!("run {} is running but is not the current run", run.state.run.run))
                 }
                 Ok(run) => {
-                    slot.runs.insert(run.state.run.run, Box::new(run));
+                    self.runs.insert(run.state.run.run, Box::new(run));
                     None
                 }
-                Err(problem) => return self.on_slot_corrupt(now, key, &problem),
+                Err(problem) => return self.on_corrupt(problem),
             },
             Loaded::Run(None) => {
-                slot.absent.extend(slot.requested_run);
+                self.absent.extend(self.requested_run);
                 None
             }
-            Loaded::Branch { batches, next } => match slot.continue_range_read(&batches, next) {
+            Loaded::Branch { batches, next } => match self.continue_range_read(&batches, next) {
                 Ok(None) => None,
-                Ok(Some(load)) => return self.load_slot(key, load),
-                Err(problem) => return self.on_event_range_unreadable(now, key, problem),
+                Ok(Some(load)) => return ReadOutcome::Incomplete(load),
+                Err(problem) => return self.on_range_unreadable(problem),
             },
-            Loaded::Failed(problem) if slot.range_read.is_some() => {
-                return self.on_event_range_unreadable(now, key, problem);
+            Loaded::Failed(problem) if self.range_read.is_some() => {
+                return self.on_range_unreadable(problem);
             }
             Loaded::Failed(problem) => Some(problem),
             Loaded::Shard { .. }
@@ -82,97 +94,40 @@ impl Shard {
             | Loaded::PeerHistory(_)
             | Loaded::PeerNotFound => Some("the result does not match the read".into()),
         };
-        match problem {
-            None => {
-                slot.phase = Phase::Ready;
-                self.advance(now, key);
-            }
-            Some(problem) => self.on_slot_unreadable(now, key, &problem),
+        if let Some(problem) = problem {
+            return ReadOutcome::Failed(problem);
         }
+        self.phase = Phase::Ready;
+        ReadOutcome::Ready
     }
 
-    /// Handles an event range that cannot be read. Only the work that needs it is affected.
-    fn on_event_range_unreadable(&mut self, now: Timestamp, key: &WorkflowKey, problem: String) {
-        let Some(slot) = self.workflows.get_mut(key) else { return };
-        slot.phase = Phase::Ready;
-        slot.range_read = None;
-        match slot.parked.pop_front() {
-            Some(Work::Incoming(inbound)) => {
-                let reason = alloc::format!("{BRANCH_UNREADABLE}: {problem}");
-                self.reject_inbound(now, *inbound, reason);
-            }
-            Some(Work::Request(id, _)) => {
-                let failure = Failure::Unavailable(alloc::format!("the history could not be read: {problem}"));
-                self.storage.fail_request(id, failure);
-            }
-            Some(Work::Resync(run, to)) => self.on_resync_run_unreadable(now, run, to, problem),
-            // The task is still in its queue.
-            Some(Work::Task(_)) => self.timers.set_if_unset(Timer::Reapply, now + REAPPLY_RETRY_DELAY),
-            Some(Work::CallCompleted(id, _)) => self.retry_call(now, id),
-            other => slot.parked.extend(other),
-        }
-        self.advance(now, key);
+    fn on_range_unreadable(&mut self, problem: String) -> ReadOutcome {
+        (self.phase, self.range_read) = (Phase::Ready, None);
+        ReadOutcome::RangeUnreadable(self.parked.pop_front(), problem)
     }
 
-    /// Handles a workflow whose stored state is corrupt, so that retrying does not help. Peers' tasks for it are
-    /// quarantined, so that they block nothing else.
-    fn on_slot_corrupt(&mut self, now: Timestamp, key: &WorkflowKey, problem: &str) {
-        let Some(slot) = self.workflows.get_mut(key) else { return };
-        let (replication_work, rest) = core::mem::take(&mut slot.parked).into_iter().partition(is_replication_work);
-        slot.parked = rest;
-        for work in Vec::<Work>::from(replication_work) {
-            match work {
-                Work::Incoming(inbound) => {
-                    let reason = alloc::format!("what is stored of its workflow cannot be read: {problem}");
-                    self.reject_inbound(now, *inbound, reason);
-                }
-                Work::Resync(run, to) => self.on_resync_run_unreadable(now, run, to, problem.into()),
-                Work::Request(..)
-                | Work::Task(_)
-                | Work::FlushBuffer(..)
-                | Work::CallCompleted(..)
-                | Work::DeliveryCompleted(..)
-                | Work::CheckOutbound(_)
-                | Work::RetryLostTasks(_)
-                | Work::RevertStart(_)
-                | Work::CheckBuffer => {}
-            }
-        }
-        self.on_slot_unreadable(now, key, problem);
+    fn on_corrupt(&mut self, problem: String) -> ReadOutcome {
+        ReadOutcome::Corrupt(self.take_parked(|work| matches!(work, Work::Incoming(_) | Work::Resync(..))), problem)
     }
+}
 
-    /// Handles a failed read. Requests fail with a retryable error; all other work is retried internally.
-    fn on_slot_unreadable(&mut self, now: Timestamp, key: &WorkflowKey, problem: &str) {
-        let Some(slot) = self.workflows.get_mut(key) else { return };
+impl Workflows {
+    /// Handles a failed read. Returns the parked requests, which fail; all other work is retried with backoff.
+    pub(crate) fn on_read_failed(&mut self, now: Timestamp, key: &WorkflowKey) -> Vec<RequestId> {
+        let Some(slot) = self.get_mut(key) else { return Vec::new() };
         slot.unload();
-        let (requests, rest) = core::mem::take(&mut slot.parked).into_iter().partition(is_request);
-        slot.parked = rest;
-        self.sync_speculative_tasks(key);
-        for work in Vec::<Work>::from(requests) {
-            if let Work::Request(id, _) = work {
-                let failure = Failure::Unavailable(alloc::format!("the workflow could not be read: {problem}"));
-                self.storage.fail_request(id, failure);
-            }
-        }
-        if self.workflows.get(key).is_some_and(Slot::is_idle) {
-            return self.workflows.remove(key);
-        }
-        self.workflows.update_size(key);
-        if self.workflows.get(key).is_some_and(|slot| !slot.parked.is_empty()) {
+        let requests = slot.take_requests();
+        if slot.is_idle() {
+            self.remove(key);
+        } else if !slot.parked.is_empty() {
             self.schedule_retry(now, key);
         }
+        self.update_size(key);
+        requests
     }
 }
 
-fn is_request(work: &Work) -> bool {
-    matches!(work, Work::Request(..))
-}
-
-fn is_replication_work(work: &Work) -> bool {
-    matches!(work, Work::Incoming(_) | Work::Resync(..))
-}
-
-fn decode(stored: StoredRun) -> Result<Run, alloc::string::String> {
+fn decode(stored: StoredRun) -> Result<Run, String> {
     let key: RunKey = stored.run.clone();
     let rows = RowSizes::from_rows(&stored.state, &stored.items);
     let state = MutableState::decode(stored).map_err(|error| alloc::format!("run {}: {error}", key.run))?;

@@ -9,7 +9,7 @@ mod deciding;
 mod fetching;
 mod loading;
 mod pacing;
-mod parking;
+mod rejecting;
 mod removing;
 mod slot;
 mod turn;
@@ -20,13 +20,18 @@ use alloc::{
     vec::Vec,
 };
 
+pub(crate) use self::{
+    deciding::{AdmissionContext, Turn},
+    loading::ReadOutcome,
+    rejecting::{BRANCH_UNREADABLE, Rejection},
+    slot::Slot,
+    turn::{FollowUp, Step},
+};
 use crate::{
     ids::{NamespaceId, WorkflowKey},
     shard::work::Work,
     time::Timestamp,
 };
-
-pub(crate) use self::slot::Slot;
 
 /// The workflows of a shard that are in memory.
 #[derive(Debug)]
@@ -72,7 +77,7 @@ impl Workflows {
     }
 
     /// Returns a workflow's slot mutably, if it is in memory.
-    fn get_mut(&mut self, key: &WorkflowKey) -> Option<&mut Slot> {
+    pub(crate) fn get_mut(&mut self, key: &WorkflowKey) -> Option<&mut Slot> {
         self.slots.get_mut(key)
     }
 
@@ -118,7 +123,7 @@ impl Workflows {
     }
 
     /// Updates a slot's estimated size after its loaded state has changed.
-    fn update_size(&mut self, key: &WorkflowKey) {
+    pub(crate) fn update_size(&mut self, key: &WorkflowKey) {
         if let Some(slot) = self.slots.get_mut(key) {
             let estimated_size = slot.estimated_size(key);
             self.estimated_size = self.estimated_size - slot.accounted_size + estimated_size;
@@ -129,7 +134,11 @@ impl Workflows {
     /// Evicts the least recently used slots until the cache is within its limit, and returns their keys. The number of
     /// slots that are examined is bounded. Those that are busy or pinned move to the end, so the next call examines
     /// others.
-    fn evict(&mut self, max_examined: usize, is_pinned: impl Fn(&WorkflowKey, &Slot) -> bool) -> Vec<WorkflowKey> {
+    pub(crate) fn evict(
+        &mut self,
+        max_examined: usize,
+        is_pinned: impl Fn(&WorkflowKey, &Slot) -> bool,
+    ) -> Vec<WorkflowKey> {
         let mut evicted_keys = Vec::new();
         for _ in 0..max_examined.min(self.slots.len()) {
             if self.estimated_size <= self.limit {
@@ -205,8 +214,9 @@ const DEFAULT_SIZE_LIMIT: usize = 64 << 20;
 
 #[cfg(test)]
 mod tests {
-    use super::{slot::Phase, *};
     use std::{format, vec};
+
+    use super::{slot::Phase, *};
 
     #[test]
     fn the_least_recently_used_slot_is_evicted_first() {

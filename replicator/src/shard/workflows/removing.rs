@@ -13,7 +13,7 @@ use crate::{
 
 impl Slot {
     /// The removal of a run in its present state.
-    pub(super) fn removal_of(&self, id: RunId, reason: RemovalReason) -> Option<Removal> {
+    pub(crate) fn removal_of(&self, id: RunId, reason: RemovalReason) -> Option<Removal> {
         let (state, is_expired) = (&self.runs.get(&id)?.state, matches!(reason, RemovalReason::Retention(_)));
         let is_deleted = matches!(reason, RemovalReason::Deleted | RemovalReason::DeletedEverywhere);
         Some(Removal {
@@ -26,7 +26,7 @@ impl Slot {
     }
 
     /// Deletes a run, and discards all other changes that the turn made to it.
-    pub(super) fn delete_run(&mut self, key: &WorkflowKey, id: RunId, closed: &mut ClosedDraft) {
+    pub(crate) fn delete_run(&mut self, key: &WorkflowKey, id: RunId, closed: &mut ClosedDraft) {
         // Earlier fetches are irrelevant to tasks that arrive for the run later.
         self.fetched.remove(&id);
         let Some(run) = self.runs.remove(&id) else { return };

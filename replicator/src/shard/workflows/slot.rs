@@ -1,5 +1,6 @@
 //! One workflow in a shard: its loaded runs and its parked work.
 
+use crate::io::RequestId;
 use alloc::{
     boxed::Box,
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -85,7 +86,7 @@ impl Slot {
 
     /// Drops closed predecessor runs when there are many, because a workflow that keeps continuing as new would
     /// accumulate them without bound. They are reloaded on demand.
-    pub(super) fn evict_predecessors(&mut self) {
+    pub(crate) fn evict_predecessors(&mut self) {
         if self.runs.len() <= MAX_RUNS {
             return;
         }
@@ -103,7 +104,7 @@ impl Slot {
     }
 
     /// Whether peers' tasks are pending here. Each task may also carry its run's successor.
-    pub(super) fn has_inbound_tasks(&self) -> bool {
+    pub(crate) fn has_inbound_tasks(&self) -> bool {
         !self.fetching.is_empty() || self.parked.iter().any(|work| matches!(work, Work::Incoming(_)))
     }
 
@@ -167,6 +168,28 @@ impl Slot {
         }
     }
 
+    /// Parks work behind all other.
+    pub(crate) fn park(&mut self, work: Work) {
+        self.parked.push_back(work);
+    }
+
+    pub(crate) fn parked_count(&self) -> usize {
+        self.parked.len()
+    }
+
+    /// Removes and returns the parked work that matches.
+    pub(super) fn take_parked(&mut self, is_taken: fn(&Work) -> bool) -> VecDeque<Work> {
+        let (taken, rest) = core::mem::take(&mut self.parked).into_iter().partition(is_taken);
+        self.parked = rest;
+        taken
+    }
+
+    /// Removes and returns the parked requests.
+    pub(super) fn take_requests(&mut self) -> Vec<RequestId> {
+        let requests = self.take_parked(|work| matches!(work, Work::Request(..)));
+        requests.iter().filter_map(|work| if let Work::Request(id, _) = work { Some(*id) } else { None }).collect()
+    }
+
     /// Requeues work whose write failed. Later tasks of the same run that wait for a fetch stay behind it.
     pub(super) fn requeue(&mut self, work: Work) {
         match work {
@@ -179,15 +202,6 @@ impl Slot {
             }
             work => self.parked.push_front(work),
         }
-    }
-
-    /// Rolls back an aborted turn: parks its work again, in order, and drops the runs that it changed.
-    pub(super) fn roll_back(&mut self, decided: Vec<Work>, to_quarantine: Vec<InboundTask>) {
-        let to_quarantine = to_quarantine.into_iter().map(|inbound| Work::Incoming(Box::new(inbound)));
-        for work in decided.into_iter().chain(to_quarantine).rev() {
-            self.parked.push_front(work);
-        }
-        self.unload();
     }
 
     /// Abandons the fetches in flight, and parks the tasks that waited for them so that they fetch again.

@@ -1,374 +1,175 @@
-//! A slot's turn: all work that is parked at a ready workflow is decided together and becomes one transaction.
+//! A slot's turn: all work that is parked at a ready workflow is decided together.
 
 use alloc::{
     boxed::Box,
-    collections::{BTreeMap, BTreeSet, VecDeque},
+    collections::{BTreeMap, BTreeSet},
     string::String,
-    vec::Vec,
 };
 
 use super::{
-    deciding::{AdmissionContext, Deletion, StopReason, Turn},
-    slot::Phase,
+    deciding::{AdmissionContext, Turn},
+    rejecting::EVENTS_MISSING_AT_PEER,
+    slot::{Phase, Slot},
 };
 use crate::{
-    defects::{Defect, planted},
-    ids::{RunId, RunKey, TaskId, WorkflowKey},
-    io::{BacklogTask, Dispatch, Load, Output, Response, Transaction},
-    routing::Routing,
+    ids::{RunId, RunKey, WorkflowKey},
+    io::{Dispatch, Load, Response, TransactionId},
     shard::{
-        Shard,
-        erasure::{RemovalReason, unsettled_loss},
-        failover::WorkflowStreams,
-        in_flight::InFlightWrite,
-        sender::RunFootprint,
-        timers::Timer,
-        work::Work,
+        decisions::{Decisions, StopReason, WorkingSet},
+        work::{InboundTask, Work},
     },
-    stream::{survivor, tail},
-    task::{Category, HistoryTask, TaskKind},
-    time::Timestamp,
+    stream::survivor,
     workflow::{
         MutableState,
         tasks::dispatch,
-        transaction::{
-            close::ClosedDraft,
-            draft::{Draft, Need, Run},
-        },
+        transaction::draft::{Draft, Need, Run},
     },
 };
 
-impl Shard {
-    /// Makes as much progress on the workflow's parked work as possible.
-    pub(in crate::shard) fn advance(&mut self, now: Timestamp, key: &WorkflowKey) {
-        let (mut fewest_parked, mut idle_turns) = (usize::MAX, 0);
-        loop {
-            self.sync_speculative_tasks(key);
-            if !self.is_ready() {
-                return;
-            }
-            let is_allowed = self.failover.work_filter(key.namespace, self.recoveries.is_recovering(key.namespace));
-            let Some(slot) = self.workflows.get_mut(key) else { return };
-            idle_turns = if slot.parked.len() < fewest_parked { 0 } else { idle_turns + 1 };
-            fewest_parked = fewest_parked.min(slot.parked.len());
-            assert!(idle_turns < MAX_IDLE_TURNS, "a turn completes work, or starts a read or a write");
-            if !slot.parked.iter().all(is_allowed) {
-                // Held work keeps its order, behind the work that may proceed.
-                let parked = core::mem::take(&mut slot.parked);
-                let (next, rest): (VecDeque<_>, VecDeque<_>) = parked.into_iter().partition(is_allowed);
-                slot.parked = next.into_iter().chain(rest).collect();
-            }
-            if !slot.parked.front().is_some_and(is_allowed) {
-                return;
-            }
-            // Requests do not wait for the backoff: their callers get a reply without delay.
-            if slot.is_backing_off && !matches!(slot.parked.front(), Some(Work::Request(..))) {
-                return;
-            }
-            let load = match slot.phase {
-                Phase::Loading(_) | Phase::Committing(_) => return,
-                Phase::Empty => Some(Load::Current(key.clone())),
-                Phase::Ready => {
-                    slot.requested_run = slot.missing_run();
-                    slot.requested_run.map(|run| Load::Run(RunKey { workflow: key.clone(), run }))
-                }
-            };
-            let has_tombstones = self.tombstones.require(key, &mut self.storage);
-            match load {
-                Some(load) => return self.load_slot(key, load),
-                // Work waits for its namespace: a retention timer may be due before the shard knows it.
-                None if !has_tombstones || !self.meta.namespaces.contains_key(&key.namespace) => return,
-                None => self.take_turn(now, key, is_allowed),
-            }
-        }
-    }
+/// What a slot needs in order to make progress.
+pub(crate) enum Step {
+    Read(Load),
+    Decide,
+}
 
-    /// Decides the work that is parked at a ready slot.
-    fn take_turn(&mut self, now: Timestamp, key: &WorkflowKey, is_allowed: fn(&Work) -> bool) {
-        let (namespace, relay) = (&self.meta.namespaces[&key.namespace], self.relay(key.namespace));
-        let (horizon, version_floor) =
-            (self.horizon(now, namespace), self.recoveries.version_floor(namespace, &self.meta));
-        let ids = self.storage.task_ids().expect("only an owner decides");
-        let slot = self.workflows.get_mut(key).expect("work is parked at its slot");
-        assert_eq!(slot.phase, Phase::Ready, "a workflow has at most one read or write in flight");
-        let (min_task_id, mut current) = (ids.peek(), slot.current);
-        let mut runs = core::mem::take(&mut slot.runs);
-        let (loaded_ranges, absent) = (core::mem::take(&mut slot.loaded_ranges), core::mem::take(&mut slot.absent));
-        slot.needed_run = None;
-        let mut turn = Turn::new(self.failover.may_wait_for_writer(now, key), relay);
-        let peers =
-            WorkflowStreams::new(&self.meta, &self.receiver, &self.sender, self.quarantine.contains_workflow(key));
-        let (deleted_clock, deleted_run) = self.tombstones.deleted_current(key).unzip();
-        let mut draft = Draft {
-            key,
-            namespace,
-            namespaces: &self.meta.namespaces,
-            topology: &self.meta.topology,
-            peer_features: self.sender.peer_features(),
-            peers: &peers,
-            limits: self.limits.for_namespace(&namespace.name),
-            endpoints: &self.endpoints,
-            routing: Routing::of(&self.routings, key.namespace),
-            backlogs: self.queues.backlogs(),
-            loaded_ranges: &loaded_ranges,
-            absent: &absent,
-            is_recovering: self.recoveries.may_lack_own_events(key.namespace),
-            version_floor,
-            horizon,
-            unsettled_runs: &Vec::from_iter(self.queues.reapplications_of(key).map(|task| task.run.run)),
-            fetched_gaps: &slot.fetched,
-            quarantined: &self.quarantine.recent_runs(key),
-            tombstoned_version: self.tombstones.highest_version(key),
-            has_expired_tombstone: self.tombstones.has_expired_run(key),
-            deleted_clock,
-            deleted_run,
-            now,
-            entropy: &mut self.entropy,
-            task_ids: ids,
-            runs: &mut runs,
-            current: &mut current,
-            stored_current: slot.current,
-            replies: Vec::new(),
-            reports: Vec::new(),
-        };
-        let (receiver, quarantine, tombstones) = (&self.receiver, &self.quarantine, &self.tombstones);
-        let vector = self.stability.vector(key.namespace);
-        let context = AdmissionContext { receiver, quarantine, tombstones, vector, existed_since: self.existed_since };
-        turn.decide_parked(&mut draft, &mut slot.parked, &mut slot.fetching, &context, is_allowed);
-        let stop = turn.stop.take();
-        if let Some(StopReason::Rejected(inbound, reason)) = stop {
-            // The draft is partially modified: discard it, and decide the remaining work again from the stored state.
-            turn.work_to_retry.extend(turn.requested.into_iter().map(|(_, inbound)| Work::Incoming(inbound)));
-            slot.roll_back(turn.work_to_retry, turn.to_quarantine);
-            return self.reject_inbound(now, *inbound, reason);
-        }
-        turn.replies.extend(turn.requested.drain(..).map(|(id, _)| (id, Ok(Response::Done))));
-        turn.resync_tasks.extend(survivor::forward_backfills(&mut draft));
-        turn.dispatches.extend(misdirected_offers(draft.runs));
-        let closed = draft.close();
-        turn.dispatches.retain(|dispatched| is_still_needed(&runs, dispatched));
-        turn.completed_calls.drain(..).for_each(|id| self.outbound.end_call(&id));
-        turn.completed_deliveries.drain(..).for_each(|id| self.outbound.end_request(&id));
-        if namespace.is_active_in(self.meta.topology.current()) && !self.recoveries.is_recovering(key.namespace) {
-            turn.dispatches.extend(closed.speculative_tasks.iter().filter_map(Dispatch::of));
-            let current = current.and_then(|id| runs.get(&id)).map(|run| &run.state);
-            turn.outbound = self.outbound.begin(now, may_send(&runs, &slot.parked, stop.as_ref()), current, namespace);
-        }
-        (slot.runs, slot.current) = (runs, current);
-        if matches!(stop, Some(StopReason::NeedsRead(..))) {
-            slot.absent = absent;
-        }
-        if !matches!(stop, None | Some(StopReason::MissingEvents(..) | StopReason::MissingRunEnd(..))) {
-            slot.loaded_ranges = loaded_ranges;
-        }
-        let transaction = self.build_transaction(now, key, closed, &mut turn);
-        self.finish_turn(now, key, min_task_id, transaction, turn, stop);
-    }
+/// What the work needs at which a turn has stopped.
+pub(crate) enum FollowUp {
+    /// A read of the store.
+    Read(Load),
+    /// Events of a run from a peer.
+    Fetch(RunId, Load),
+    /// The peer's task cannot be applied, for this reason.
+    Reject(Box<InboundTask>, String),
+}
 
-    /// Writes the turn's transaction, or emits its outputs immediately if there is nothing to write.
-    fn finish_turn(
-        &mut self,
-        now: Timestamp,
-        key: &WorkflowKey,
-        min_task_id: TaskId,
-        closed: Option<(Transaction, Vec<Output>)>,
-        turn: Turn,
-        mut stop: Option<StopReason>,
-    ) {
-        let is_complete = stop.is_none();
-        let has_new_run = closed.as_ref().is_some_and(|(transaction, _)| transaction.current.is_some());
-        let outputs = turn.replies.into_iter().map(|(id, reply)| Output::Reply(id, Box::new(reply)));
-        let outputs = outputs.chain(turn.dispatches.into_iter().map(Output::Dispatch)).chain(turn.outbound);
-        let outputs = outputs.chain(turn.reports.into_iter().map(|report| Output::Report(Box::new(report))));
-        match closed {
-            None => {
-                outputs.for_each(|output| self.storage.emit(output));
-                // What follows may take another turn of this workflow, which must not overtake the stopped work.
-                self.handle_turn_stop(now, key, stop.take());
-                self.on_applied(now, &turn.applied);
-                self.on_runs_resynced(now, &turn.resynced_runs);
-                self.recheck_buffer_flushed(now, key);
-                // Peers confirm every allocated id, including those of memory-only tasks.
-                if min_task_id < self.storage.next_task_id() {
-                    self.schedule_send(now);
-                }
-            }
-            Some((transaction, after_commit)) => {
-                // Nothing is sent for a run that has seen a later failover than this cluster.
-                let version = self.meta.namespaces[&key.namespace].failover_version;
-                let is_ahead = transaction.tasks.iter().any(|task| version < task.version);
-                let in_flight = InFlightWrite {
-                    workflow: Some(key.clone()),
-                    min_task_id,
-                    tasks: transaction.tasks.clone(),
-                    is_undispatched: is_ahead || !self.meta.is_active(key.namespace),
-                    completed: transaction.completed.clone(),
-                    replication_tasks: replication_tasks(&transaction, turn.resync_tasks),
-                    applied: turn.applied,
-                    work_to_retry: turn.work_to_retry,
-                    resynced_runs: turn.resynced_runs,
-                    record_gaps: transaction.shard_state.is_some().then(|| self.receiver.take_gaps()),
-                    quarantined: None,
-                    last_removal: None,
-                    drained: Vec::new(),
-                };
-                let id = self.storage.begin_write(transaction, in_flight);
-                for output in after_commit.into_iter().chain(outputs) {
-                    match planted(Defect::UpdateIsAnsweredEarly) && is_update_reply(&output) {
-                        false => self.storage.emit_after_commit(id, output),
-                        true => self.storage.emit(output),
-                    }
-                }
-                self.workflows.get_mut(key).expect("a slot is not evicted during its turn").phase =
-                    Phase::Committing(id);
-            }
+impl Slot {
+    /// The next step for the parked work that `is_allowed`; `None` if the slot waits.
+    pub(crate) fn next_step(&mut self, key: &WorkflowKey, is_allowed: fn(&Work) -> bool) -> Option<Step> {
+        if !self.parked.iter().all(is_allowed) {
+            // Held work keeps its order, behind the work that may proceed.
+            self.parked.make_contiguous().sort_by_key(|work| !is_allowed(work));
         }
-        self.check_lost_failover(key);
-        if is_complete && let Some(slot) = self.workflows.get_mut(key) {
-            slot.evict_predecessors();
-        }
-        if let Some(is_waiting) = turn.awaits_writer {
-            self.set_waiting_for_writer(now, key, is_waiting);
-        }
-        if has_new_run && !self.meta.is_active(key.namespace) {
-            self.recheck_reapplications(now, key);
-        }
-        self.handle_turn_stop(now, key, stop);
-        self.workflows.update_size(key);
-        self.evict_some();
-        for inbound in turn.to_quarantine {
-            self.quarantine_inbound(now, inbound, String::new());
-        }
-    }
-
-    /// Starts the read or fetch that the turn stopped for, and requeues the work that needs it.
-    fn handle_turn_stop(&mut self, now: Timestamp, key: &WorkflowKey, stop: Option<StopReason>) {
-        let Some(slot) = self.workflows.get_mut(key) else { return };
-        match stop {
-            None | Some(StopReason::Rejected(..)) => {}
-            Some(StopReason::NeedsWrite(work)) => slot.parked.push_front(work),
-            Some(StopReason::NeedsRead(work, need)) => {
-                slot.parked.push_front(work);
-                // If a write is in flight, the work is decided again after it, and repeats its request.
-                if slot.phase == Phase::Ready {
-                    match need {
-                        Need::Run(run) => slot.needed_run = Some(run),
-                        Need::Events(range) => {
-                            let load = slot.begin_range_read(key, range);
-                            self.load_slot(key, load);
-                        }
-                    }
-                }
-            }
-            Some(StopReason::MissingEvents(inbound, gap)) => self.fetch_missing_events(now, key, *inbound, gap),
-            Some(StopReason::MissingRunEnd(inbound, run, last_event)) => {
-                self.fetch_run_end(key, *inbound, run, last_event)
-            }
-        }
-    }
-
-    /// Builds the transaction of a closed draft, with the outputs to emit once it is durable. Returns `None` if there
-    /// is nothing to write.
-    fn build_transaction(
-        &mut self,
-        now: Timestamp,
-        key: &WorkflowKey,
-        mut closed: ClosedDraft,
-        turn: &mut Turn,
-    ) -> Option<(Transaction, Vec<Output>)> {
-        turn.replies.append(&mut closed.replies);
-        turn.reports.append(&mut closed.reports);
-        closed.completed.extend(turn.fired_timers.drain(..).map(|key| (Category::Timer, key)));
-        for deletion in core::mem::take(&mut turn.deletions) {
-            turn.dispatches.retain(|dispatched| dispatched.run.run != deletion.run);
-            self.remove_run(now, key, deletion, &mut closed);
-        }
-        // After the removals, which discard the other tasks of their runs.
-        for (run, branch) in core::mem::take(&mut turn.expired_branches) {
-            closed.tasks.extend(self.expired_branch_tasks(now, &RunKey { workflow: key.clone(), run }, branch));
-        }
-        for task in closed.tasks.iter_mut().filter(|task| task.kind.category() == Category::Tombstone) {
-            *task = self.tombstones.place(task.clone(), self.queues.limits().tasks);
-        }
-        closed.completed.extend(turn.released.drain(..).map(|key| (Category::Quarantine, key)));
-        let is_unchanged = closed.runs.is_empty() && closed.current.is_none();
-        if is_unchanged && closed.completed.is_empty() && closed.tasks.is_empty() && turn.resync_tasks.is_empty() {
+        let next = self.parked.front().filter(|work| is_allowed(work))?;
+        // Requests do not wait for the backoff: their callers get a reply without delay.
+        if self.is_backing_off && !matches!(next, Work::Request(..)) {
             return None;
         }
-        closed.tasks.extend(turn.resync_tasks.iter().map(|row| row.task.clone()));
-        let withdrawn = closed.withdrawn.into_iter().map(|(run, event)| Output::Withdraw(run, event));
-        let after_commit = withdrawn.chain(closed.notifications.into_iter().map(Output::Notify)).collect();
-        if closed.awaits_stability {
-            self.stability.demand(now, key.namespace, closed.hidden.iter().map(|(_, bytes)| *bytes));
-            self.timers.set_for_progress(Timer::StoreAcks, now, &self.meta);
-        }
-        // The shard record piggybacks on a write that happens anyway.
-        let (shard_state, replicated) = match self.take_dirty_record(now) {
-            Some((state, replicated)) => (Some(state), replicated),
-            None => (None, None),
-        };
-        let transaction = Transaction {
-            current: closed.current,
-            runs: closed.runs,
-            history: closed.history,
-            tasks: closed.tasks,
-            completed: closed.completed,
-            replicated,
-            visibility: closed.visibility,
-            hidden: closed.hidden.into_iter().map(|(run, _)| run).collect(),
-            shard_state,
-            ..self.storage.new_transaction().expect("only an owner decides")
-        };
-        Some((transaction, after_commit))
-    }
-
-    /// Adds the removal of a run to the transaction of a closed draft.
-    fn remove_run(&mut self, now: Timestamp, key: &WorkflowKey, deletion: Deletion, closed: &mut ClosedDraft) {
-        let Deletion { run, completed_task, removal, reason } = deletion;
-        let slot = self.workflows.get_mut(key).expect("a run is deleted during its slot's turn");
-        let state = slot.runs.get(&run).map(|run| &run.state);
-        let footprint = state
-            .map(|it| RunFootprint::from_state(it, &self.meta.topology, self.meta.restore.map(|it| it.backup_end)));
-        let expired = state.filter(|_| matches!(reason, RemovalReason::Retention(_)));
-        let unsettled = expired.and_then(|state| unsettled_loss(state, &self.meta, &self.sender));
-        let (removal, has_inbound_tasks) = (removal.or(slot.removal_of(run, reason)), slot.has_inbound_tasks());
-        closed.completed.extend(completed_task);
-        slot.delete_run(key, run, closed);
-        let run = RunKey { workflow: key.clone(), run };
-        if let Some(branch) = unsettled {
-            closed.tasks.extend(self.expired_branch_tasks(now, &run, branch));
-        }
-        if let Some(removal) = removal {
-            closed.tasks.extend(self.tombstone_tasks(
-                now,
-                &run,
-                footprint.as_ref(),
-                removal,
-                reason,
-                has_inbound_tasks,
-            ));
+        match self.phase {
+            Phase::Loading(_) | Phase::Committing(_) => None,
+            Phase::Empty => Some(Step::Read(Load::Current(key.clone()))),
+            Phase::Ready => {
+                self.requested_run = self.missing_run();
+                let load = self.requested_run.map(|run| Load::Run(RunKey { workflow: key.clone(), run }));
+                Some(load.map_or(Step::Decide, Step::Read))
+            }
         }
     }
-}
 
-/// Later work in a turn may have made an earlier dispatch obsolete.
-fn is_still_needed(runs: &BTreeMap<RunId, Box<Run>>, dispatched: &Dispatch) -> bool {
-    runs.get(&dispatched.run.run).is_some_and(|run| dispatch::is_needed(&run.state, dispatched))
-}
+    /// Lends the loaded state to a turn. [`Self::end_turn`] or [`Self::roll_back`] takes it back.
+    pub(crate) fn begin_turn(&mut self) -> WorkingSet {
+        assert_eq!(self.phase, Phase::Ready, "a workflow has at most one read or write in flight");
+        self.needed_run = None;
+        WorkingSet {
+            runs: core::mem::take(&mut self.runs),
+            current: self.current,
+            absent: core::mem::take(&mut self.absent),
+            loaded_ranges: core::mem::take(&mut self.loaded_ranges),
+            fetched: core::mem::take(&mut self.fetched),
+        }
+    }
 
-/// The runs whose calls and requests may be sent. A run with an undecided result waits for the turn that decides it:
-/// after a failed write, nothing else shows that its request has been answered.
-fn may_send<'a>(
-    runs: &'a BTreeMap<RunId, Box<Run>>,
-    parked: &VecDeque<Work>,
-    stop: Option<&StopReason>,
-) -> impl Iterator<Item = &'a MutableState> + Clone + use<'a> {
-    let stopped = match stop {
-        Some(StopReason::NeedsRead(work, _) | StopReason::NeedsWrite(work)) => Some(work),
-        _ => None,
-    };
-    let undecided: BTreeSet<RunId> = parked.iter().chain(stopped).filter_map(Work::outbound_result_for).collect();
-    runs.iter().filter(move |(id, _)| !undecided.contains(id)).map(|(_, run)| &run.state)
+    /// Decides the parked work on a draft of the working set.
+    pub(crate) fn decide(
+        &mut self,
+        mut turn: Turn,
+        draft: &mut Draft<'_>,
+        context: &AdmissionContext<'_>,
+        is_allowed: fn(&Work) -> bool,
+    ) -> Decisions {
+        turn.decide_parked(draft, &mut self.parked, &mut self.fetching, context, is_allowed);
+        let mut decisions = turn.decisions;
+        if !matches!(decisions.stop, Some(StopReason::Rejected(..))) {
+            decisions.replies.extend(decisions.requested.drain(..).map(|(id, _)| (id, Ok(Response::Done))));
+            decisions.resync_tasks.extend(survivor::forward_backfills(draft));
+            decisions.dispatches.extend(misdirected_offers(draft.runs));
+        }
+        decisions
+    }
+
+    /// Discards a partially modified draft. Its work is parked again, in order, and decided from the stored state.
+    pub(crate) fn roll_back(&mut self, set: WorkingSet, decisions: Decisions) {
+        let requested = decisions.requested.into_iter().map(|(_, inbound)| inbound);
+        let inbound = requested.chain(decisions.to_quarantine.into_iter().map(Box::new)).map(Work::Incoming);
+        decisions.work_to_retry.into_iter().chain(inbound).rev().for_each(|work| self.parked.push_front(work));
+        self.fetched = set.fetched;
+        self.unload();
+    }
+
+    /// Takes back the working set, with as much of what was read as the stopped work will need again.
+    pub(crate) fn end_turn(&mut self, set: WorkingSet, stop: Option<&StopReason>) {
+        (self.runs, self.current, self.fetched) = (set.runs, set.current, set.fetched);
+        if matches!(stop, Some(StopReason::NeedsRead(..))) {
+            self.absent = set.absent;
+        }
+        if matches!(stop, Some(StopReason::NeedsRead(..) | StopReason::NeedsWrite(_))) {
+            self.loaded_ranges = set.loaded_ranges;
+        }
+    }
+
+    /// Waits for the write of a turn.
+    pub(crate) fn begin_write(&mut self, id: TransactionId) {
+        self.phase = Phase::Committing(id);
+    }
+
+    /// Requeues the work at which a turn has stopped.
+    pub(crate) fn on_stop(&mut self, key: &WorkflowKey, stop: StopReason) -> Option<FollowUp> {
+        match stop {
+            StopReason::Rejected(inbound, reason) => return Some(FollowUp::Reject(inbound, reason)),
+            StopReason::NeedsWrite(work) => self.parked.push_front(work),
+            StopReason::NeedsRead(work, need) => {
+                self.parked.push_front(work);
+                match need {
+                    // The work is decided again after the write in flight, and repeats its request.
+                    _ if self.phase != Phase::Ready => {}
+                    Need::Run(run) => self.needed_run = Some(run),
+                    Need::Events(range) => return Some(FollowUp::Read(self.begin_range_read(key, range))),
+                }
+            }
+            StopReason::MissingEvents(inbound, gap) => {
+                let run = inbound.incoming.run.run;
+                return Some(match self.fetched.remove(&run) == Some(gap) {
+                    true => FollowUp::Reject(inbound, EVENTS_MISSING_AT_PEER.into()),
+                    false => FollowUp::Fetch(run, self.begin_fetch(*inbound, run, gap)),
+                });
+            }
+            StopReason::MissingRunEnd(inbound, run, after) => match self.fetching.get_mut(&run) {
+                Some(fetch) => fetch.waiting.push_back(*inbound),
+                None => return Some(FollowUp::Fetch(run, self.begin_fetch(*inbound, run, (after, None)))),
+            },
+        }
+        None
+    }
+
+    /// The state of a loaded run.
+    pub(crate) fn state(&self, run: RunId) -> Option<&MutableState> {
+        self.runs.get(&run).map(|run| &run.state)
+    }
+
+    pub(crate) fn current_state(&self) -> Option<&MutableState> {
+        self.state(self.current?)
+    }
+
+    /// The runs whose calls and requests may be sent. A run with an undecided result waits for the turn that decides it:
+    /// after a failed write, nothing else shows that its request has been answered.
+    pub(crate) fn senders(&self, stop: Option<&StopReason>) -> impl Iterator<Item = &MutableState> + Clone {
+        let stopped = match stop {
+            Some(StopReason::NeedsRead(work, _) | StopReason::NeedsWrite(work)) => Some(work),
+            _ => None,
+        };
+        let undecided: BTreeSet<RunId> =
+            self.parked.iter().chain(stopped).filter_map(Work::outbound_result_for).collect();
+        self.runs.iter().filter(move |(id, _)| !undecided.contains(id)).map(|(_, run)| &run.state)
+    }
 }
 
 /// The offers that matching has dropped, because it gave them to a worker of the wrong version.
@@ -376,19 +177,3 @@ fn misdirected_offers(runs: &BTreeMap<RunId, Box<Run>>) -> impl Iterator<Item = 
     let misdirected = runs.values().filter(|run| run.changes.needs_redispatch);
     misdirected.filter_map(|run| Some(Dispatch::new(run.state.run.clone(), dispatch::workflow_task_offer(&run.state)?)))
 }
-
-fn replication_tasks(transaction: &Transaction, resync_tasks: Vec<BacklogTask>) -> Vec<BacklogTask> {
-    let is_resync_task = |task: &&HistoryTask| resync_tasks.iter().any(|resync_task| resync_task.task.key == task.key);
-    let written = transaction.tasks.iter().filter(|task| matches!(task.kind, TaskKind::Replication(_)));
-    let written =
-        written.filter(|task| !is_resync_task(task)).map(|task| tail::with_events(task.clone(), &transaction.history));
-    let written: Vec<BacklogTask> = written.collect();
-    written.into_iter().chain(resync_tasks).collect()
-}
-
-fn is_update_reply(output: &Output) -> bool {
-    matches!(output, Output::Reply(_, reply) if matches!(**reply, Ok(Response::Updated(_))))
-}
-
-/// The number of consecutive turns without progress after which the shard is considered livelocked.
-const MAX_IDLE_TURNS: u32 = 10_000;

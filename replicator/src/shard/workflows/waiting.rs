@@ -1,6 +1,7 @@
 //! The operations that other components of the shard perform on workflows' parked work and waiting callers.
 
-use alloc::vec::Vec;
+use crate::{ids::RunKey, shard::timers::RETRY_DELAY, workflow::kinds::schedules::temporal};
+use alloc::{collections::BTreeSet, vec::Vec};
 
 use super::{
     Workflows,
@@ -17,7 +18,7 @@ use crate::{
 impl Workflows {
     /// The number of work items that are parked at a workflow.
     pub(crate) fn parked_count(&self, key: &WorkflowKey) -> usize {
-        self.get(key).map_or(0, |slot| slot.parked.len())
+        self.get(key).map_or(0, Slot::parked_count)
     }
 
     /// The workflows that have parked work.
@@ -26,7 +27,7 @@ impl Workflows {
     }
 
     /// The namespace's workflows that have parked work.
-    pub(super) fn with_parked_work_in(&self, namespace: NamespaceId) -> Vec<WorkflowKey> {
+    pub(crate) fn with_parked_work_in(&self, namespace: NamespaceId) -> Vec<WorkflowKey> {
         let parked = self.of_namespace(namespace).filter(|(_, slot)| !slot.parked.is_empty());
         parked.map(|(key, _)| key.clone()).collect()
     }
@@ -111,16 +112,46 @@ impl Workflows {
 
     /// Takes the namespace's parked requests. All other work stays parked.
     pub(crate) fn take_requests_in(&mut self, namespace: NamespaceId) -> Vec<RequestId> {
-        let mut requests = Vec::new();
-        for key in self.with_parked_work_in(namespace) {
-            let slot = self.get_mut(&key).expect("work is parked at its slot");
-            for work in core::mem::take(&mut slot.parked) {
-                match work {
-                    Work::Request(id, _) => requests.push(id),
-                    work => slot.parked.push_back(work),
-                }
-            }
+        let keys = self.with_parked_work_in(namespace);
+        keys.iter().flat_map(|key| self.get_mut(key).expect("work is parked at its slot").take_requests()).collect()
+    }
+
+    /// Parks work at its slot. The caller advances the slot.
+    pub(crate) fn park(&mut self, key: &WorkflowKey, work: Work) {
+        self.touch(key).park(work);
+    }
+
+    /// Schedules a retry of the workflow's parked work. New work does not shorten the backoff.
+    pub(crate) fn schedule_retry(&mut self, now: Timestamp, key: &WorkflowKey) {
+        if let Some(slot) = self.get_mut(key).filter(|slot| !slot.is_backing_off) {
+            slot.is_backing_off = true;
+            self.retries.insert((now + RETRY_DELAY, key.clone()));
         }
-        requests
+    }
+
+    /// Returns a workflow whose backoff is over.
+    pub(crate) fn pop_due(&mut self, now: Timestamp) -> Option<WorkflowKey> {
+        self.next_due().filter(|due| *due <= now)?;
+        let (_, key) = self.retries.pop_first()?;
+        if let Some(slot) = self.get_mut(&key) {
+            slot.is_backing_off = false;
+        }
+        Some(key)
+    }
+
+    /// The namespace's runs that may have buffered events, and its schedules that Temporal could not take over as they are.
+    /// `started` are the runs with a started workflow task, whether or not they are in memory.
+    pub(crate) fn runs_to_flush<'a>(
+        &self,
+        id: NamespaceId,
+        started: impl Iterator<Item = &'a RunKey>,
+    ) -> BTreeSet<RunKey> {
+        let cached = self.of_namespace(id).flat_map(|(_, slot)| slot.runs()).map(|run| &run.state);
+        let cached = cached.filter(|state| !state.local.buffered.is_empty() || temporal::must_be_suspended(state));
+        // While a write is in flight, the cached run shows the state after that write, which may still fail.
+        let is_known = |run: &RunKey| {
+            self.get(&run.workflow).is_some_and(|slot| !slot.is_writing() && slot.runs.contains_key(&run.run))
+        };
+        cached.map(|state| state.run.clone()).chain(started.filter(|run| !is_known(run)).cloned()).collect()
     }
 }

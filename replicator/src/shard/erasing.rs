@@ -28,7 +28,7 @@ impl Shard {
     }
 
     /// Any input may let a barrier pass. They are checked together, shortly after it.
-    pub(in crate::shard) fn schedule_barriers(&mut self, now: Timestamp) {
+    pub(super) fn schedule_barriers(&mut self, now: Timestamp) {
         if self.stability.waiting().next().is_some() || self.barriers.pending().next().is_some() {
             self.timers.set_if_unset(Timer::Barriers, now + CHECK_DELAY);
         }
@@ -54,13 +54,13 @@ impl Shard {
     }
 
     /// Which runs of a namespace may be erased.
-    pub(in crate::shard) fn horizon(&self, now: Timestamp, namespace: &Namespace) -> Horizon {
+    pub(super) fn horizon(&self, now: Timestamp, namespace: &Namespace) -> Horizon {
         let members = Members::new(&self.meta, &self.sender, self.receiver.resyncs(), &self.recoveries);
         if members.are_awaited(namespace) { self.stability.horizon(now, namespace.id) } else { Horizon::Untracked }
     }
 
     /// Sends the requests and responses that are due.
-    pub(in crate::shard) fn advance_barriers(&mut self, now: Timestamp) {
+    pub(super) fn advance_barriers(&mut self, now: Timestamp) {
         let mut frames = BTreeMap::<ShardAddress, StreamExtension>::new();
         for (id, waiting) in Vec::from_iter(self.stability.waiting()) {
             for (to, request) in self.barrier_requests(now, id, waiting) {
@@ -115,7 +115,7 @@ impl Shard {
     }
 
     /// Removes the tombstones that have expired.
-    pub(in crate::shard) fn expire_tombstones(&mut self, now: Timestamp) {
+    pub(super) fn expire_tombstones(&mut self, now: Timestamp) {
         for workflow in self.tombstones.retry_lookups(now, &mut self.storage) {
             self.on_tombstones_known(now, &workflow);
         }
@@ -127,7 +127,7 @@ impl Shard {
         );
     }
 
-    pub(in crate::shard) fn on_tombstone_pass_loaded(&mut self, now: Timestamp, limit: usize, loaded: Loaded) {
+    pub(super) fn on_tombstone_pass_loaded(&mut self, now: Timestamp, limit: usize, loaded: Loaded) {
         self.tombstones.on_pass_loaded(
             now,
             limit,
@@ -138,7 +138,7 @@ impl Shard {
     }
 
     /// Handles a page of a workflow's tombstones.
-    pub(in crate::shard) fn on_tombstones_loaded(&mut self, now: Timestamp, workflow: &WorkflowKey, loaded: Loaded) {
+    pub(super) fn on_tombstones_loaded(&mut self, now: Timestamp, workflow: &WorkflowKey, loaded: Loaded) {
         if self.tombstones.on_lookup_page(now, workflow, loaded, &mut self.storage) {
             self.on_tombstones_known(now, workflow);
         }
@@ -154,7 +154,7 @@ impl Shard {
     }
 
     /// The tasks that record an expired branch.
-    pub(in crate::shard) fn expired_branch_tasks(
+    pub(super) fn expired_branch_tasks(
         &mut self,
         now: Timestamp,
         run: &RunKey,
@@ -170,7 +170,7 @@ impl Shard {
     }
 
     /// The tombstone of an erased run and the tasks that replicate it, if it needs them.
-    pub(in crate::shard) fn tombstone_tasks(
+    pub(super) fn tombstone_tasks(
         &mut self,
         now: Timestamp,
         run: &RunKey,

@@ -23,7 +23,7 @@ use crate::{
 
 impl Shard {
     /// Handles an event of an outbound stream.
-    pub(in crate::shard) fn on_source_event(&mut self, now: Timestamp, key: StreamKey, event: StreamEvent) {
+    pub(super) fn on_source_event(&mut self, now: Timestamp, key: StreamKey, event: StreamEvent) {
         schedule_frontier(&mut self.timers, &self.meta, now);
         match event {
             StreamEvent::Opened => {
@@ -33,7 +33,7 @@ impl Shard {
                     .values()
                     // Includes namespaces that this cluster has left: it may rejoin before the next failover.
                     .filter(|namespace| !namespace.is_active_in(self.meta.topology.current()))
-                    .filter(|namespace| !self.failover.is_quiescing(namespace.id))
+                    .filter(|namespace| !self.gates.is_quiescing(namespace.id))
                     .map(|namespace| (namespace.id, namespace.failover_version))
                     .collect();
                 self.sender.open_source(now, key, active_elsewhere, &self.meta, &mut self.storage);
@@ -47,7 +47,7 @@ impl Shard {
                 if let Some(extension) =
                     self.sender.on_ack(now, key, state, &self.meta, &self.storage, &mut self.timers)
                 {
-                    self.on_peer_versions(&extension.failover_versions);
+                    self.confirmations.on_peer_versions(&extension.failover_versions, &self.meta);
                     self.on_used_task_ids(now, &extension.incarnation_watermarks);
                     self.on_resync_requested(now, key, extension.wanted);
                     self.sender.check_resync_acked(now, key, &self.meta, &mut self.timers);
@@ -61,30 +61,35 @@ impl Shard {
     /// Sends the readable tasks to every peer: immediately after an idle period, otherwise at the next tick of an
     /// interval that all shards share, so that writes are batched. While a failover or handover is waiting for a peer,
     /// tasks are always sent immediately.
-    pub(in crate::shard) fn schedule_send(&mut self, now: Timestamp) {
-        if self.sender.claim_tick(now, self.failover.is_urgent(), &mut self.timers) {
+    pub(super) fn schedule_send(&mut self, now: Timestamp) {
+        if self.sender.claim_tick(now, self.is_urgent(), &mut self.timers) {
             self.send_to_all_peers(now);
         }
     }
 
     /// Sends the readable tasks to every peer.
-    pub(in crate::shard) fn send_to_all_peers(&mut self, now: Timestamp) {
+    pub(super) fn send_to_all_peers(&mut self, now: Timestamp) {
         for key in self.sender.open_streams() {
             self.send_to_peer(now, key);
         }
         self.check_handovers();
     }
 
+    /// Whether a handover or an output waits for a peer's acknowledgement.
+    fn is_urgent(&self) -> bool {
+        self.handovers.is_urgent() || self.confirmations.is_urgent()
+    }
+
     fn send_to_peer(&mut self, now: Timestamp, key: StreamKey) {
         let is_recovering = |id| self.recoveries.may_lack_own_events(id);
-        let flags = FrameFlags::new(self.failover.is_urgent(), &is_recovering);
+        let flags = FrameFlags::new(self.is_urgent(), &is_recovering);
         if self.sender.send(now, key, (&flags, &mut self.tombstones), &self.meta, &mut self.storage, &mut self.timers) {
             self.advance_resync(key);
         }
     }
 
     /// Sends older tasks that were read from the store.
-    pub(in crate::shard) fn send_backlog(&mut self, now: Timestamp, key: StreamKey, id: LoadId, loaded: Loaded) {
+    pub(super) fn send_backlog(&mut self, now: Timestamp, key: StreamKey, id: LoadId, loaded: Loaded) {
         if self.sender.on_backlog_loaded(now, key, (id, loaded), &self.meta, &self.storage, &mut self.timers) {
             self.send_to_peer(now, key);
             self.check_handovers();
@@ -142,13 +147,13 @@ impl Shard {
     }
 
     /// Advances the resyncs to all peers.
-    pub(in crate::shard) fn advance_resyncs(&mut self) {
+    pub(super) fn advance_resyncs(&mut self) {
         for key in self.sender.resync_streams() {
             self.advance_resync(key);
         }
     }
 
-    pub(in crate::shard) fn advance_resync(&mut self, key: StreamKey) {
+    pub(super) fn advance_resync(&mut self, key: StreamKey) {
         if !self.is_ready() {
             return;
         }
@@ -181,13 +186,7 @@ impl Shard {
     /// restored from a backup, it may have lost those events, and its resync did not include them. Then only this
     /// cluster has them, and sends the run to all peers. `is_inherited` means that a previous owner of the shard may
     /// have seen evidence of such a restore.
-    pub(in crate::shard) fn resync_released_run(
-        &mut self,
-        now: Timestamp,
-        run: &RunKey,
-        last: &Quarantined,
-        is_inherited: bool,
-    ) {
+    pub(super) fn resync_released_run(&mut self, now: Timestamp, run: &RunKey, last: &Quarantined, is_inherited: bool) {
         if is_inherited
             || self.sender.has_skipped_quarantined(last.cluster)
             || self.receiver.is_restored_since(last.cluster, last.source)
@@ -206,14 +205,14 @@ impl Shard {
     }
 
     /// Has the removed runs of a loaded page sent.
-    pub(in crate::shard) fn resync_removals(&mut self, now: Timestamp, key: StreamKey, id: LoadId, loaded: Loaded) {
+    pub(super) fn resync_removals(&mut self, now: Timestamp, key: StreamKey, id: LoadId, loaded: Loaded) {
         if self.sender.on_removals_loaded(now, key, (id, loaded), &self.meta, &mut self.storage, &mut self.timers) {
             self.advance_resync(key);
         }
     }
 
     /// Has the runs of a loaded page sent.
-    pub(in crate::shard) fn resync_page(&mut self, now: Timestamp, key: StreamKey, id: LoadId, loaded: Loaded) {
+    pub(super) fn resync_page(&mut self, now: Timestamp, key: StreamKey, id: LoadId, loaded: Loaded) {
         let Some((runs, is_last)) = self.sender.on_runs_loaded(now, key, id, loaded, &self.meta, &mut self.timers)
         else {
             return;
@@ -236,7 +235,7 @@ impl Shard {
     }
 
     /// Records that the resync tasks of these runs were written or were not needed.
-    pub(in crate::shard) fn on_runs_resynced(&mut self, now: Timestamp, resynced: &[(StreamKey, RunKey)]) {
+    pub(super) fn on_runs_resynced(&mut self, now: Timestamp, resynced: &[(StreamKey, RunKey)]) {
         for (key, run) in resynced {
             if self.sender.on_run_resynced(*key, run, &self.storage) && self.finish_resync_page(*key) {
                 self.schedule_send(now);
@@ -255,13 +254,7 @@ impl Shard {
     }
 
     /// Handles a run that cannot be read for a resync.
-    pub(in crate::shard) fn on_resync_run_unreadable(
-        &mut self,
-        now: Timestamp,
-        run: RunKey,
-        key: StreamKey,
-        reason: String,
-    ) {
+    pub(super) fn on_resync_run_unreadable(&mut self, now: Timestamp, run: RunKey, key: StreamKey, reason: String) {
         if self.sender.on_unreadable(now, &run, key, &mut self.timers) {
             if self.finish_resync_page(key) {
                 self.schedule_send(now);
@@ -270,7 +263,7 @@ impl Shard {
         }
     }
 
-    pub(in crate::shard) fn retry_unreadable_runs(&mut self, now: Timestamp) {
+    pub(super) fn retry_unreadable_runs(&mut self, now: Timestamp) {
         for (run, key) in self.sender.take_due_unreadable(now, &mut self.timers) {
             self.park_and_advance(now, run.workflow.clone(), Work::Resync(run, key));
         }

@@ -2,18 +2,19 @@
 
 use alloc::{boxed::Box, collections::BTreeSet, vec::Vec};
 
+use super::failover::{Completeness, InboundStreams};
 use crate::{
-    ids::{ClusterId, NamespaceId, RunKey, TaskId, WorkflowKey},
+    ids::{ClusterId, FailoverVersion, NamespaceId, RunKey, TaskId, WorkflowKey},
     io::{LoadId, Loaded, Output, Report, StreamKey, StreamRole},
     shard::{Shard, sender::MembershipChange, timers::Timer, work::Work},
-    stream::resync::ResyncProgress,
+    stream::{relay::Relay, resync::ResyncProgress},
     time::Timestamp,
-    workflow::transaction::draft::TaskIds,
+    workflow::transaction::draft::{Quiescence, TaskIds},
 };
 
 impl Shard {
     /// Requests the resyncs that a change of a namespace's members makes necessary.
-    pub(in crate::shard) fn update_memberships(&mut self, now: Timestamp, id: NamespaceId) {
+    pub(super) fn update_memberships(&mut self, now: Timestamp, id: NamespaceId) {
         for (cluster, change) in self.sender.record_members(now, id, &self.meta, &self.storage, &mut self.timers) {
             match change {
                 MembershipChange::Joined => self.recoveries.add_source(id, cluster),
@@ -26,21 +27,21 @@ impl Shard {
         }
     }
 
-    pub(in crate::shard) fn on_member_left(&mut self, now: Timestamp, id: NamespaceId, cluster: ClusterId) {
-        if self.meta.namespaces.get(&id).is_some_and(|namespace| !self.has_quiesced(cluster, namespace)) {
+    pub(super) fn on_member_left(&mut self, now: Timestamp, id: NamespaceId, cluster: ClusterId) {
+        if self.meta.namespaces.get(&id).is_some_and(|namespace| !self.inbound().is_quiesced(cluster, namespace)) {
             self.receiver.resync_writes_of_departed(now, id, cluster, &self.meta, &mut self.timers);
         }
     }
 
     /// Requests a resync of each namespace that this shard has never had in full, according to its record.
-    pub(in crate::shard) fn request_resyncs(&mut self, now: Timestamp) {
+    pub(super) fn request_resyncs(&mut self, now: Timestamp) {
         let pending = self.receiver.resyncs().pending().map(|(id, _)| id);
         let ids: BTreeSet<NamespaceId> = self.meta.namespaces.keys().copied().chain(pending).collect();
         self.request_resyncs_of(now, &Vec::from_iter(ids));
     }
 
     /// The same for some namespaces.
-    pub(in crate::shard) fn request_resyncs_of(&mut self, now: Timestamp, ids: &[NamespaceId]) {
+    pub(super) fn request_resyncs_of(&mut self, now: Timestamp, ids: &[NamespaceId]) {
         if !self.meta.is_record_loaded {
             return;
         }
@@ -75,7 +76,7 @@ impl Shard {
         {
             // A restored peer announces a gap when it has recovered. More runs may be waiting for it by then.
             if TaskIds::restore_distance() <= high.0 {
-                self.schedule_recheck(now, namespace);
+                self.lost_targets.schedule(now, namespace, &mut self.timers);
             }
         }
         self.request_resyncs(now);
@@ -97,7 +98,7 @@ impl Shard {
         self.timers.set(Timer::Record, now);
         let shared = self.meta.namespaces.keys().filter(|namespace| self.meta.is_member(peer, **namespace));
         for namespace in shared.copied().collect::<Vec<_>>() {
-            self.schedule_recheck(now, namespace);
+            self.lost_targets.schedule(now, namespace, &mut self.timers);
         }
     }
 
@@ -109,10 +110,10 @@ impl Shard {
                 self.recoveries.on_resynced(key, page, self.stability.vector(namespace), &self.meta);
                 self.on_resync_complete(now, key, namespace);
                 if self.receiver.losses().restored(key.cluster).is_some() {
-                    self.schedule_recheck(now, namespace);
+                    self.lost_targets.schedule(now, namespace, &mut self.timers);
                 }
             }
-            if !self.receiver.resyncs().is_resyncing(namespace) && self.failover.on_resync_complete(namespace) {
+            if !self.receiver.resyncs().is_resyncing(namespace) && self.reapplications.on_resync_complete(namespace) {
                 self.timers.set(Timer::Reapply, now);
             }
         }
@@ -120,7 +121,7 @@ impl Shard {
     }
 
     /// Looks for events that a lost store of this cluster wrote after a failover which the namespace's record lacks.
-    pub(in crate::shard) fn check_lost_failover(&mut self, key: &WorkflowKey) {
+    pub(super) fn check_lost_failover(&mut self, key: &WorkflowKey) {
         let Some(slot) = self.meta.restore.and_then(|_| self.workflows.get(key)) else { return };
         let Some(known) =
             self.meta.namespaces.get(&key.namespace).filter(|it| it.is_global).map(|it| it.failover_version)
@@ -151,7 +152,7 @@ impl Shard {
     }
 
     /// Resumes the namespaces that have recovered.
-    pub(in crate::shard) fn finish_recoveries(&mut self, now: Timestamp) {
+    pub(super) fn finish_recoveries(&mut self, now: Timestamp) {
         if self.recoveries.is_empty() || !self.is_ready() {
             return;
         }
@@ -209,7 +210,7 @@ impl Shard {
     }
 
     /// Handles the result of a sweep's read: of a run, or else of a page.
-    pub(in crate::shard) fn on_sweep_read(
+    pub(super) fn on_sweep_read(
         &mut self,
         now: Timestamp,
         id: NamespaceId,
@@ -226,5 +227,50 @@ impl Shard {
             }
         }
         self.finish_recoveries(now);
+    }
+
+    /// Asks the survivors of recent failovers for the writes of a lost cluster.
+    pub(super) fn check_earlier_writes(&mut self, now: Timestamp) {
+        for (id, version) in self.earlier_writes.take_due(&InboundStreams::new(&self.meta, &self.receiver), &self.meta)
+        {
+            if self.poll_earlier_writes(now, id, None) != Some(version) {
+                self.earlier_writes.retry(now, id, &mut self.timers);
+            }
+        }
+    }
+
+    /// Returns a failover version before which this shard has the writes of third clusters, and requests those that
+    /// no stream will deliver. `in_sync_at`: the version under which this cluster is the synchronous replica.
+    pub fn poll_earlier_writes(
+        &mut self,
+        now: Timestamp,
+        id: NamespaceId,
+        in_sync_at: Option<FailoverVersion>,
+    ) -> Option<FailoverVersion> {
+        let namespace = self.meta.namespaces.get(&id).filter(|_| self.is_ready() && self.is_synced(id))?;
+        let streams = InboundStreams::new(&self.meta, &self.receiver);
+        match self.earlier_writes.check(now, namespace, in_sync_at, &streams, &self.meta.topology) {
+            Completeness::Unchanged(version) => version,
+            Completeness::AfterResyncs(peers) => {
+                for peer in peers {
+                    self.receiver.request_resync_from(now, id, peer, &self.meta, &mut self.timers);
+                }
+                self.timers.set(Timer::Record, now);
+                self.is_synced(id).then_some(namespace.failover_version)
+            }
+        }
+    }
+
+    /// Which of its peers' writes of a namespace this cluster passes on to the other peers.
+    pub(super) fn relay(&self, id: NamespaceId) -> Relay {
+        if self.recoveries.is_recovering(id) {
+            Relay::None
+        } else if self.earlier_writes.is_tracked(id) && self.meta.is_active(id) {
+            Relay::All
+        } else if self.receiver.resyncs().has_completed(id) {
+            Relay::Indirect
+        } else {
+            Relay::None
+        }
     }
 }

@@ -20,7 +20,7 @@ use crate::{
 
 impl Shard {
     /// Handles an event of an inbound stream.
-    pub(in crate::shard) fn on_target_event(&mut self, now: Timestamp, key: StreamKey, event: StreamEvent) {
+    pub(super) fn on_target_event(&mut self, now: Timestamp, key: StreamKey, event: StreamEvent) {
         match event {
             StreamEvent::Opened => {
                 self.receiver.open_target(now, key, &mut self.timers);
@@ -111,7 +111,7 @@ impl Shard {
                 if version > known.failover_version {
                     self.storage.emit(Output::RefreshNamespace { namespace, from });
                 }
-                self.park_work(&workflow, Work::Incoming(Box::new(inbound)));
+                self.workflows.park(&workflow, Work::Incoming(Box::new(inbound)));
                 Some(workflow)
             }
         }
@@ -119,7 +119,7 @@ impl Shard {
 
     /// Drops the parked tasks of closed streams, because another host may have owned the shard. If their sender was
     /// restored, that host has resynced it without them. Any other sender delivers them again.
-    pub(in crate::shard) fn abandon_tasks_of_closed_streams(&mut self) {
+    pub(super) fn abandon_tasks_of_closed_streams(&mut self) {
         self.workflows.retain_parked(|work| {
             let Work::Incoming(inbound) = work else { return true };
             !inbound.task_to_ack().is_some_and(|(key, task)| self.receiver.abandon(key, task))
@@ -127,7 +127,7 @@ impl Shard {
     }
 
     /// Records that peers' tasks are durable or needed no write.
-    pub(in crate::shard) fn on_applied(&mut self, now: Timestamp, applied: &[(StreamKey, TaskId)]) {
+    pub(super) fn on_applied(&mut self, now: Timestamp, applied: &[(StreamKey, TaskId)]) {
         for (key, announcement) in self.receiver.on_durable(now, applied, &mut self.timers) {
             match announcement {
                 Announcement::Quiesced(namespace, version) => self.on_peer_quiesced(now, key, namespace, version),
@@ -139,14 +139,14 @@ impl Shard {
     }
 
     /// Resumes the tasks that were waiting for a namespace to become known.
-    pub(in crate::shard) fn on_namespace_known(&mut self, now: Timestamp, namespace: NamespaceId) {
+    pub(super) fn on_namespace_known(&mut self, now: Timestamp, namespace: NamespaceId) {
         let tasks = self.receiver.take_held(namespace);
         let to_advance: Vec<_> = tasks.into_iter().filter_map(|inbound| self.park_inbound(now, inbound)).collect();
         to_advance.into_iter().for_each(|workflow| self.advance(now, &workflow));
     }
 
     /// Drops the tasks of unknown namespaces that have waited for too long.
-    pub(in crate::shard) fn expire_unknown_namespaces(&mut self, now: Timestamp) {
+    pub(super) fn expire_unknown_namespaces(&mut self, now: Timestamp) {
         for namespace in self.receiver.unknown_namespaces() {
             self.expire_unknown_namespace(now, namespace);
         }
@@ -197,7 +197,7 @@ impl Shard {
     }
 
     /// Repeats the watermark on every open stream with a Temporal cluster.
-    pub(in crate::shard) fn keep_streams_alive(&mut self, now: Timestamp) {
+    pub(super) fn keep_streams_alive(&mut self, now: Timestamp) {
         let outbound = self.sender.repeat_watermarks(&self.meta, &mut self.storage);
         for key in outbound.into_iter().chain(self.receiver.repeat_acks(now, &self.meta, &mut self.timers)) {
             self.schedule_keep_alive(now, key);

@@ -1,0 +1,122 @@
+//! Routes outputs through the wait for a synchronous replica, and reports the state of the replicas to the quorum.
+
+use super::{
+    Shard,
+    failover::{Buffers, Disposition},
+    metadata::Metadata,
+    sender::Sender,
+    status::ConfirmationStatus,
+    work::Work,
+};
+use crate::{
+    ids::{NamespaceId, TaskId, WorkflowKey},
+    io::{Failure, Output},
+    namespace::Namespace,
+    time::Timestamp,
+    version::ClusterName,
+};
+use alloc::{collections::BTreeMap, format};
+use core::time::Duration;
+
+impl Shard {
+    /// Updates the namespace's synchronous replicas from its record.
+    pub(super) fn update_sync_replica(&mut self, previous: Option<&Namespace>, namespace: &Namespace) {
+        let has_new_version = previous.is_none_or(|previous| previous.failover_version < namespace.failover_version);
+        if has_new_version && namespace.sync_replica.is_some() {
+            self.receiver.announce_failover(namespace.id);
+        }
+        let is_active = namespace.is_active_in(self.meta.topology.current());
+        let held = self.confirmations.set_replicas(namespace, is_active, has_new_version, self.storage.next_task_id());
+        if is_active {
+            let buffers = Buffers::new(&self.meta, &self.workflows, &self.queues);
+            self.confirmations.hold_again(held, &buffers, &applied_by(&self.sender, &self.meta));
+        } else {
+            held.into_iter().for_each(|held| self.abandon(held.into_output(), TAKEN_OVER));
+        }
+    }
+
+    /// Returns the output, unless it must wait for the synchronous replica.
+    pub(super) fn hold_unconfirmed(&mut self, output: Output) -> Option<Output> {
+        let buffers = Buffers::new(&self.meta, &self.workflows, &self.queues);
+        let disposition = self.confirmations.on_output(output, &buffers, &applied_by(&self.sender, &self.meta));
+        match disposition {
+            Disposition::Emit(output) => return Some(output),
+            Disposition::TakenOver(output) => self.abandon(output, TAKEN_OVER),
+            Disposition::Held => {}
+        }
+        None
+    }
+
+    /// Checks after a write what is left in the workflow's event buffer.
+    pub(super) fn check_buffer_flushed(&mut self, workflow: &WorkflowKey) {
+        let (buffers, end) = (Buffers::new(&self.meta, &self.workflows, &self.queues), self.storage.next_task_id());
+        self.confirmations.check_buffer(workflow, end, &buffers, &applied_by(&self.sender, &self.meta));
+    }
+
+    /// Emits the held outputs whose writes the synchronous replicas have applied.
+    pub(super) fn release_confirmed_outputs(&mut self) {
+        self.confirmations.release_confirmed(&applied_by(&self.sender, &self.meta));
+    }
+
+    /// Checks the buffer after a turn that wrote nothing. Replies may have been waiting for an earlier write that
+    /// failed.
+    pub(super) fn recheck_buffer_flushed(&mut self, now: Timestamp, workflow: &WorkflowKey) {
+        if self.confirmations.is_awaiting_flush(workflow) {
+            self.check_buffer_flushed(workflow);
+            self.schedule_send(now);
+        }
+    }
+
+    /// Fails the replies that were not confirmed in time with a retryable error. A retried request takes effect only
+    /// once. An activity that no worker has received is offered again, as the same attempt.
+    pub(super) fn expire_held_replies(&mut self, now: Timestamp) {
+        for held in self.confirmations.take_expired(now) {
+            for start in self.confirmations.undelivered_starts(&held) {
+                self.park_and_advance(now, held.workflow().clone(), Work::RevertStart(start));
+            }
+            self.abandon(held.into_output(), "the synchronous replica did not confirm it in time");
+        }
+    }
+
+    /// Gives up on an output. Calls and requests are part of their run's state, so the active cluster sends them.
+    fn abandon(&mut self, output: Output, reason: &str) {
+        match output {
+            Output::Reply(request, _) => self.storage.fail_request(
+                request,
+                Failure::Unavailable(format!("the write is durable in this cluster, but {reason}; try again")),
+            ),
+            Output::Call(call, _) => self.outbound.end_call(&call),
+            Output::Outbound(request, _) => self.outbound.end_request(&request),
+            archival => self.confirmations.release_unconfirmed(archival),
+        }
+    }
+
+    /// Returns the namespace's synchronous replication status, or `None` if it is not known yet.
+    pub fn poll_confirmation(&mut self, now: Timestamp, id: NamespaceId) -> Option<ConfirmationStatus> {
+        if !self.storage.queues_loaded() || !self.queues.knows_started_tasks() {
+            return None;
+        }
+        let (end, record) = (self.storage.next_task_id(), self.meta.namespaces.get(&id));
+        self.confirmations.record_initial_backlog(id, end, &Buffers::new(&self.meta, &self.workflows, &self.queues));
+        let status = self.confirmations.poll_status(now, id, record, end, &applied_by(&self.sender, &self.meta));
+        Some(ConfirmationStatus { is_in_sync: status.is_in_sync && !self.recoveries.is_recovering(id), ..status })
+    }
+
+    /// If the namespace is active here, returns an upper bound on the lag of each peer for which one is known. The
+    /// bound is as tight as the polls are frequent.
+    pub fn poll_lags(&mut self, now: Timestamp, id: NamespaceId) -> BTreeMap<ClusterName, Duration> {
+        let Some(namespace) = self.meta.namespaces.get(&id).filter(|_| self.is_ready() && self.meta.is_active(id))
+        else {
+            return BTreeMap::new();
+        };
+        self.write_times.sample(self.storage.next_task_id(), now);
+        let oldest_buffered = Buffers::new(&self.meta, &self.workflows, &self.queues).oldest_event(namespace);
+        self.write_times.lags(now, namespace, oldest_buffered, &applied_by(&self.sender, &self.meta))
+    }
+}
+
+fn applied_by(sender: &Sender, meta: &Metadata) -> impl Fn(&ClusterName, NamespaceId, TaskId) -> bool {
+    |peer, namespace, watermark| sender.has_applied(peer, namespace, watermark, meta)
+}
+
+const TAKEN_OVER: &str = "another cluster has taken over the namespace";
