@@ -15,11 +15,16 @@ use replicator::{
     history::event::delivered_update_id,
     ids::{RunId, WorkflowKey},
     task::{HistoryTask, TaskKind},
+    workflow::MutableState,
 };
 
 use super::{
     Checker, Fact, Finding, Observation,
+    api_conformance::has_inherited_signal,
+    is_ordinary,
     lost_writes::LostWrites,
+    replay::history,
+    verdict::{Verdict, require},
     workflows::{History, Run, Workflow, Workflows},
 };
 use crate::{
@@ -97,8 +102,14 @@ impl Checker for AcknowledgedExactlyOnce {
         match seen {
             Observation::Removing { cluster, state, store } => self.lost.on_erasing(*cluster, state, store),
             Observation::Restoring { cluster, lost, others } => self.lost.on_restoring(*cluster, lost, others),
-            Observation::Committed { transaction, .. } => {
-                transaction.tasks.iter().for_each(|task| self.note_discarded(task))
+            Observation::Committed { transaction, runs, store, .. } => {
+                transaction.tasks.iter().for_each(|task| self.note_discarded(task));
+                for run in runs.iter().filter(|run| is_ordinary(run) && !run.local.buffered.is_empty()) {
+                    check_written(run, &history(run, store)).map_err(|text| Finding::of(&run.run, text))?;
+                }
+            }
+            Observation::Decided { after, replay, .. } => {
+                check_written(after, &replay.events).map_err(|text| Finding::of(&after.run, text))?;
             }
             Observation::Acknowledged { fact } => self.facts.push((*fact).clone()),
             _ => {}
@@ -154,6 +165,19 @@ fn input_of(event: &HistoryEvent) -> Option<Input<'_>> {
         Attributes::WorkflowExecutionSignaledEventAttributes(it) => Some(Input::Signal(&it.request_id)),
         other => delivered_update_id(other).map(Input::Update),
     }
+}
+
+/// No cluster writes or buffers an input twice, not even on a branch that will lose.
+fn check_written(run: &MutableState, events: &[&HistoryEvent]) -> Verdict {
+    let (mut origins, mut signals) = (BTreeSet::new(), BTreeSet::new());
+    for event in events.iter().copied().chain(&run.local.buffered) {
+        require(Origin::from_links(event).is_none_or(|origin| origins.insert(origin)), "a run gets an input once")?;
+        if let Some(Input::Signal(id)) = input_of(event) {
+            require(signals.insert(id), "a run has a signal once")?;
+            require(!has_inherited_signal(run, id), "a chain has a signal once")?;
+        }
+    }
+    Ok(())
 }
 
 /// Whether the input is an update that the workflow has accepted.

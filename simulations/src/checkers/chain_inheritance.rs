@@ -91,9 +91,10 @@ impl ChainInheritance {
         self.records.insert(state.run.run, state.chain.clone());
         let starts_it =
             |run: &&Arc<MutableState>| run.execution.close().is_some_and(|it| it.next_run == Some(state.run.run));
+        let predecessor = written.iter().find(starts_it);
+        check_lineage(state, predecessor.map(AsRef::as_ref))?;
         let fits = |run: &&Arc<MutableState>| run.signals.requests.len() + run.updates.table.len() <= MAX_INPUTS;
-        let mut signals =
-            written.iter().find(starts_it).filter(fits).into_iter().flat_map(|run| run.signals.requests.keys());
+        let mut signals = predecessor.filter(fits).into_iter().flat_map(|run| run.signals.requests.keys());
         require(signals.all(|id| has_inherited_signal(state, id)), "it knows the signals of its predecessor")
     }
 
@@ -168,6 +169,19 @@ impl ChainInheritance {
             .extend(RunId::parse(next).ok().map(|next| (next, Successor { last: replay.began.1, delay, start })));
         Ok(())
     }
+}
+
+/// A new run's first event names the run, its chain and its predecessor. A reset shares that event with its base.
+fn check_lineage(run: &MutableState, predecessor: Option<&MutableState>) -> Verdict {
+    let (start, id) = (&run.execution.start.attributes, run.run.run.to_string());
+    if run.lineage.resets().is_empty() {
+        same("its original run id", &start.original_execution_run_id, &id)?;
+        same("its workflow id", &*start.workflow_id, run.run.workflow.workflow.as_str())?;
+        let is_first = start.continued_execution_run_id.is_empty();
+        same("whether it is the first of its chain", start.first_execution_run_id == id, is_first)?;
+    }
+    let Some(predecessor) = predecessor else { return Ok(()) };
+    same("its previous run", &start.continued_execution_run_id, &predecessor.run.run.to_string())
 }
 
 impl Successor {

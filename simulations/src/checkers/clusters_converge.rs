@@ -10,10 +10,7 @@ use replicator::{
 };
 
 use super::{
-    Checker, Finding, Observation, QuiescentWorld,
-    run_log::Replica,
-    verdict::{Verdict, same},
-    workflows::Workflows,
+    Checker, Finding, Observation, QuiescentWorld, run_log::Replica, summary_matches_state, workflows::Workflows,
 };
 use crate::{
     exemption::{Exemption, Exemptions},
@@ -181,7 +178,7 @@ fn snapshot_of(store: &Store, run: &RunKey) -> Result<RunSnapshot, Finding> {
     let stored = store.run(run).ok_or_else(|| broken("it is not on every cluster"))?;
     let summary = Summary::from_record(stored.state.clone()).map_err(|_| broken("it has no summary"))?;
     let state = MutableState::decode(stored).map_err(|_| broken("it cannot be decoded"))?;
-    check_summary(&summary, &state).map_err(|text| broken(&text))?;
+    summary_matches_state::check(&summary, &state).map_err(|text| broken(&text))?;
     let branches = state.histories.all().iter().map(|history| {
         let end = history.versions.last().event_id.next();
         (history.versions.to_string(), store.history(&history.branch, EventId::FIRST, end))
@@ -198,16 +195,6 @@ fn snapshot_of(store: &Store, run: &RunKey) -> Result<RunSnapshot, Finding> {
         summary,
         is_current: store.current(&run.workflow) == Some(run.run),
     })
-}
-
-/// A summary matches its run and distinguishes its branches.
-fn check_summary(summary: &Summary, state: &MutableState) -> Verdict {
-    let current = summary.branches.get(summary.current).map(|(versions, _)| versions.clone());
-    same("its summary's current branch", current, Some(state.histories.current().versions.to_string()))?;
-    same("its summary's digest", summary.state_digest, state.digest())?;
-    same("its summary's status", summary.status, state.execution.status().into())?;
-    let contents = BTreeSet::from_iter(summary.branches.iter().map(|(_, contents)| contents));
-    same("the number of distinct branches in its summary", contents.len(), state.histories.all().len())
 }
 
 /// Whether a task is quarantined only because a fault delays something that it needs. No such task remains at

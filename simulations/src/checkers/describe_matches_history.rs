@@ -1,8 +1,11 @@
 //! The description of a run matches its history.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use proto::temporal::api::{
+    common::v1::Callback,
     enums::v1::{EventType, PendingActivityState as State, PendingNexusOperationState},
-    history::v1::history_event::Attributes as E,
+    history::v1::{HistoryEvent, history_event::Attributes as E},
     workflow::v1::{PendingActivityInfo, pending_activity_info::pause_info::PausedBy},
     workflowservice::v1::DescribeWorkflowExecutionResponse,
 };
@@ -55,7 +58,7 @@ impl Checker for DescribeMatchesHistory {
 }
 
 /// `now`: the time of the description, if known.
-pub(super) fn check(
+fn check(
     description: &DescribeWorkflowExecutionResponse,
     state: &MutableState,
     replay: &Replay<'_>,
@@ -306,4 +309,109 @@ fn check_attempt(description: &PendingActivityInfo, stored: &Activity) -> Verdic
         times.map(|time| time.map(Timestamp::from)),
         [Some(stored.scheduled_time), started, beat.map(|beat| beat.time), stored.last_attempt_complete_time],
     )
+}
+
+/// Checks the reply to a describe call. Beyond [`check`], that covers the run's reset, request ids, pause and workflow
+/// task.
+pub(super) fn check_reply(
+    description: &DescribeWorkflowExecutionResponse,
+    run: &MutableState,
+    replay: &Replay<'_>,
+) -> Verdict {
+    check(description, run, replay, None)?;
+    let more = description.workflow_extended_info.clone().unwrap_or_default();
+    same("its reset", more.reset_run_id, run.local.reset_run.map(|run| run.to_string()).unwrap_or_default())?;
+    let (mut requests, mut pause) = (BTreeMap::new(), None);
+    for event in replay.events.iter().copied().chain(&run.local.buffered) {
+        let is_written = 0 < event.event_id && event.event_id < run.next_event_id().0;
+        match &event.attributes {
+            Some(E::WorkflowExecutionOptionsUpdatedEventAttributes(it)) if !it.attached_request_id.is_empty() => {
+                requests.insert(&it.attached_request_id, (if is_written { event.event_id } else { 0 }, !is_written));
+            }
+            Some(E::WorkflowExecutionSignaledEventAttributes(it))
+                if !it.request_id.is_empty() && it.request_id != run.execution.start.public_request_id() =>
+            {
+                let place = (if is_written { event.event_id } else { 0 }, !is_written);
+                requests.entry(&it.request_id).or_insert(place);
+            }
+            Some(E::WorkflowExecutionPausedEventAttributes(it)) => pause = Some((&it.identity, &it.reason)),
+            _ => {}
+        }
+    }
+    for (id, event) in update_requests(replay.events.iter().copied()) {
+        // An entry describes one request. If callers use an ID twice, a start or a buffered attachment comes first.
+        let attaches = |event: &HistoryEvent| {
+            matches!(&event.attributes, Some(E::WorkflowExecutionOptionsUpdatedEventAttributes(it))
+                if it.attached_request_id == *id)
+        };
+        if *id != run.execution.start.public_request_id() && !run.local.buffered.iter().any(attaches) {
+            requests.insert(id, (event, false));
+        }
+    }
+    let joined = more.request_id_infos.iter().filter(|(_, it)| it.event_type() != EventType::WorkflowExecutionStarted);
+    same(
+        "the requests that attached to it",
+        joined.map(|(id, it)| (id, (it.event_id, it.buffered))).collect(),
+        requests,
+    )?;
+    let shown = more.pause_info.as_ref().map(|it| (&it.identity, &it.reason));
+    same("who paused it", shown, pause.filter(|_| shown.is_some()))?;
+    // A speculative task exists only in memory.
+    let Some(task) = run.workflow_task.pending.as_ref().filter(|task| !task.is_speculative()) else { return Ok(()) };
+    let times =
+        [Some(task.scheduled_time), Some(task.original_scheduled_time), task.started.as_ref().map(|it| it.time)];
+    same(
+        "its task",
+        description
+            .pending_workflow_task
+            .map(|it| (it.attempt, [it.scheduled_time, it.original_scheduled_time, it.started_time])),
+        Some((task.attempt, times.map(|time| time.map(Into::into)))),
+    )
+}
+
+/// The requests that added a callback to an update, each with the event that accepted the update or attached the callback.
+fn update_requests<'a>(events: impl Iterator<Item = &'a HistoryEvent>) -> impl Iterator<Item = (&'a String, i64)> {
+    let (mut added, mut open, mut accepted) = (Vec::new(), BTreeSet::new(), BTreeMap::new());
+    let mut add = |update: &'a String, callbacks: &'a [Callback], request: &'a String, attached_at: Option<i64>| {
+        for callback in callbacks {
+            if added.iter().all(|(known, _, _)| *known != (update, callback)) {
+                added.push(((update, callback), request, attached_at));
+            }
+        }
+    };
+    for event in events {
+        let request = match &event.attributes {
+            Some(E::WorkflowExecutionUpdateAdmittedEventAttributes(it)) => it.request.as_ref(),
+            Some(E::WorkflowExecutionUpdateAcceptedEventAttributes(it)) => {
+                open.insert(&it.protocol_instance_id);
+                accepted.insert(&it.protocol_instance_id, event.event_id);
+                it.accepted_request.as_ref()
+            }
+            Some(E::WorkflowExecutionOptionsUpdatedEventAttributes(it)) => {
+                for it in it.workflow_update_options.iter().filter(|it| open.contains(&it.update_id)) {
+                    add(
+                        &it.update_id,
+                        &it.attached_completion_callbacks,
+                        &it.attached_request_id,
+                        Some(event.event_id),
+                    );
+                }
+                None
+            }
+            Some(E::WorkflowExecutionUpdateCompletedEventAttributes(it)) => {
+                open.retain(|id| it.meta.as_ref().is_none_or(|meta| meta.update_id != **id));
+                None
+            }
+            _ => None,
+        };
+        if let Some(request) = request
+            && let Some(meta) = &request.meta
+        {
+            open.insert(&meta.update_id);
+            add(&meta.update_id, &request.completion_callbacks, &request.request_id, None);
+        }
+    }
+    added.into_iter().filter_map(move |((update, _), request, attached_at)| {
+        Some((request, attached_at.or_else(|| accepted.get(update).copied())?))
+    })
 }

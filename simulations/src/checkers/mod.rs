@@ -19,7 +19,7 @@ mod history_is_contiguous;
 mod inputs_reapplied_in_order;
 mod latest_setting_wins;
 mod lost_writes;
-pub(crate) mod namespaces_converge;
+pub mod namespaces_converge;
 mod newest_option_wins;
 mod nexus_operation_ends_once;
 mod no_conflict_when_connected;
@@ -42,6 +42,7 @@ mod side_effects_match_history;
 mod signals_stay_ordered;
 mod standalone_activity_outcome;
 mod state_matches_history;
+mod summary_matches_state;
 mod sync_replica_has_writes;
 pub mod verdict;
 mod versioning_matches_history;
@@ -77,6 +78,7 @@ pub use api_conformance::{
 pub use defaults::priority;
 pub use one_worker_per_attempt::Attempt;
 pub use replay::{Replay, history};
+pub use sync_replica_has_writes::has_write;
 
 /// An event that checkers observe.
 pub enum Observation<'a> {
@@ -470,7 +472,7 @@ impl Checkers {
             Box::new(batch_progress_monotonic::BatchProgressMonotonic::default()),
             Box::new(standalone_activity_outcome::StandaloneActivityOutcome),
             Box::new(archived_before_removal::ArchivedBeforeRemoval::new(plan)),
-            Box::new(nexus_operation_ends_once::NexusOperationEndsOnce::new(plan)),
+            Box::new(nexus_operation_ends_once::NexusOperationEndsOnce::new(plan.has_steady_clocks())),
             Box::new(pinned_run_keeps_version::PinnedRunKeepsVersion::new(plan)),
             Box::new(workflow_rules_enforced::WorkflowRulesEnforced { has_rule: plan.has_rule }),
             Box::new(child_started_once::ChildStartedOnce),
@@ -506,9 +508,9 @@ impl Checkers {
         .with_log(may_conflict)
     }
 
-    /// The remaining checkers that apply to arbitrary workflows.
+    /// The checkers for the decisions and replies of arbitrary workflows and schedules, among this many clusters.
     #[must_use]
-    pub fn of_any_workflow() -> Self {
+    pub fn of_any_workflow(clusters: usize) -> Self {
         Self::of(vec![
             Box::new(branches_diverge::BranchesDiverge),
             Box::new(only_pending_dispatched::OnlyPendingDispatched),
@@ -521,6 +523,11 @@ impl Checkers {
             Box::new(api_conformance::ApiConformance),
             Box::new(chain_inheritance::ChainInheritance::new(true)),
             Box::new(versioning_matches_history::VersioningMatchesHistory),
+            Box::new(summary_matches_state::SummaryMatchesState),
+            Box::new(acknowledged_exactly_once::AcknowledgedExactlyOnce::new(false)),
+            Box::new(sync_replica_has_writes::SyncReplicaHasWrites),
+            Box::new(nexus_operation_ends_once::NexusOperationEndsOnce::new(true)),
+            Box::new(schedule_acts_once::ScheduleFollowsCallers { has_two_clusters: clusters <= 2 }),
         ])
     }
 

@@ -40,7 +40,8 @@ fn agrees(ours: &Namespace, theirs: Option<&Namespace>) -> bool {
 }
 
 /// The replicated part of a namespace record.
-pub(crate) fn replicated_part(namespace: &Namespace) -> Namespace {
+#[must_use]
+pub fn replicated_part(namespace: &Namespace) -> Namespace {
     Namespace {
         resumed_in: None,
         version_floor: Default::default(),

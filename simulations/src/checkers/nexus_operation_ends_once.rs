@@ -12,7 +12,6 @@ use replicator::{
 use super::{Checker, Finding, Observation, QuiescentWorld, state_of, workflows::Workflows};
 use crate::{
     exemption::{Exemption, Exemptions},
-    plan::Plan,
     program::{CANCELLED, NEVER, OPERATION_TIMEOUT, SYNCHRONOUS},
     trace::name,
 };
@@ -25,8 +24,8 @@ pub(super) struct NexusOperationEndsOnce {
 }
 
 impl NexusOperationEndsOnce {
-    pub(super) fn new(plan: &Plan) -> Self {
-        Self { is_used: false, has_steady_clocks: plan.has_steady_clocks() }
+    pub(super) fn new(has_steady_clocks: bool) -> Self {
+        Self { is_used: false, has_steady_clocks }
     }
 }
 

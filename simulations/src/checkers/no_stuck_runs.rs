@@ -1,6 +1,7 @@
 //! A run never depends on luck to make progress. After every decision, a worker will get the events that it has not
 //! seen, and a timer is set for every deadline. Without this check, a later signal would hide a stuck run.
 
+use proto::temporal::api::enums::v1::EventType;
 use replicator::{
     task::TaskKey,
     time::{Timestamp, duration},
@@ -33,8 +34,9 @@ impl Checker for NoStuckRuns {
             return hidden
                 .map_or(Ok(()), |state| Err(Finding::of(&state.run, "operators cannot find its conflict".into())));
         }
-        let Observation::Decided { after, replay, .. } = seen else { return Ok(()) };
-        check(after, replay).map_err(|text| Finding::of(&after.run, text))
+        let Observation::Decided { before, after, replay } = seen else { return Ok(()) };
+        let result = check(after, replay).and_then(|()| before.map_or(Ok(()), |it| check_inputs(it, after, replay)));
+        result.map_err(|text| Finding::of(&after.run, text))
     }
 }
 
@@ -89,6 +91,23 @@ fn check(state: &MutableState, replay: &Replay<'_>) -> Verdict {
         require(activity.task.is_some() == waits, "exactly the activities that wait are offered")?;
     }
     Ok(())
+}
+
+/// A cancellation request ends the backoff of a run's first workflow task. A signal needs a task that peers know of.
+fn check_inputs(before: &MutableState, after: &MutableState, replay: &Replay<'_>) -> Verdict {
+    if !after.is_open() || after.is_paused() || before.histories.current().branch != after.histories.current().branch {
+        return Ok(());
+    }
+    let task = after.workflow_task.pending.as_ref();
+    let is_cancelled = before.execution.cancel_requested.is_none() && after.execution.cancel_requested.is_some();
+    let is_backing_off = task.is_none() && replay.last_seen_event < replay.last_external_event;
+    require(!is_cancelled || !is_backing_off, "a cancellation request gets a workflow task")?;
+    let last = replay.events.last().filter(|event| before.next_event_id().0 <= event.event_id);
+    let is_signaled = last.is_some_and(|event| event.event_type() == EventType::WorkflowExecutionSignaled);
+    require(
+        !is_signaled || after.execution.backoff_pending || task.is_some_and(|task| !task.is_speculative()),
+        "a signal gets a workflow task that is replicated",
+    )
 }
 
 /// The deadlines at which an attempt times out.

@@ -21,7 +21,7 @@ use replicator::{
 };
 
 use super::{
-    Checker, Checkers, Finding, Observation, QuiescentWorld, history, state_of,
+    Checker, Finding, Observation, QuiescentWorld, history, state_of,
     verdict::{Verdict, require, same},
 };
 use crate::{exemption::Exemptions, store::Store};
@@ -30,17 +30,9 @@ use crate::{exemption::Exemptions, store::Store};
 pub(super) struct ScheduleActsOnce;
 
 /// The same without counting the times of the spec, which needs a schedule that starts unpaused and has no jitter.
-struct ScheduleFollowsCallers {
+pub(super) struct ScheduleFollowsCallers {
     /// With a third cluster, a reapplied patch can arrive before the losing events that carried it out.
-    has_two_clusters: bool,
-}
-
-impl Checkers {
-    /// The checkers that apply to arbitrary schedules.
-    #[must_use]
-    pub fn of_any_schedule(clusters: usize) -> Self {
-        Self::of(vec![Box::new(ScheduleFollowsCallers { has_two_clusters: clusters <= 2 })])
-    }
+    pub(super) has_two_clusters: bool,
 }
 
 impl Checker for ScheduleActsOnce {

@@ -30,7 +30,7 @@ impl Checker for SyncReplicaHasWrites {
         let Observation::SyncAcknowledged { fact, stores, is_removed } = seen else { return Ok(()) };
         let (mut holders, mut restored) = (Vec::new(), 0);
         for (cluster, (store, is_restored)) in stores.iter().enumerate() {
-            match has(store, fact)? {
+            match has_write(store, fact)? {
                 true => holders.push(name(cluster)),
                 false => restored += usize::from(*is_restored),
             }
@@ -48,7 +48,12 @@ impl Checker for SyncReplicaHasWrites {
     }
 }
 
-fn has(store: &Store, fact: &Fact) -> Result<bool, Finding> {
+/// Whether a store has the write that an acknowledgement stands for.
+///
+/// # Errors
+///
+/// If a run of the workflow cannot be decoded.
+pub fn has_write(store: &Store, fact: &Fact) -> Result<bool, Finding> {
     let workflow = fact.workflow();
     let records = |event: &HistoryEvent, what: Once<'_>| once_of(workflow, event) == Some(what);
     let is_match = |run: RunId, event: &HistoryEvent| match (fact, event.attributes.as_ref()) {

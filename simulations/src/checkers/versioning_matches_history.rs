@@ -126,6 +126,21 @@ impl Expected {
         }
     }
 
+    /// The override as callers see it, with the deprecated fields that older callers read.
+    fn described_override(&self) -> Option<VersioningOverride> {
+        let (behavior, pinned) = match self.overridden.as_ref()? {
+            Override::Pinned(_) => (Behavior::Pinned, self.override_version()),
+            Override::AutoUpgrade(_) => (Behavior::AutoUpgrade, None),
+            Override::OneTime(_) => (Behavior::Unspecified, None),
+        };
+        Some(VersioningOverride {
+            r#override: self.overridden.clone(),
+            behavior: behavior.into(),
+            pinned_version: pinned.as_ref().map(Version::dotted).unwrap_or_default(),
+            ..VersioningOverride::default()
+        })
+    }
+
     fn affinity(&self) -> Affinity {
         match self.version.clone() {
             _ if self.overridden.is_some() => self.override_version().map_or(Affinity::Target, Affinity::Pinned),
@@ -166,7 +181,7 @@ fn check(state: &MutableState, replay: &Replay<'_>) -> Verdict {
         [&expected.build, &replay.start()?.inherited_build_id],
     )?;
     if state.local.buffered.is_empty() {
-        same("its override", &shown.versioning_override.and_then(|given| given.r#override), &expected.overridden)?;
+        same("its override", shown.versioning_override, expected.described_override())?;
     }
     check_search_attributes(&expected, &info)
 }
@@ -182,6 +197,7 @@ fn check_search_attributes(expected: &Expected, info: &WorkflowExecutionInfo) ->
         "visibility shows it as unversioned",
     )?;
     let Some(version) = expected.override_version().or(expected.version.clone()) else {
+        same("its deployment", &*info.worker_deployment_name, "")?;
         return same("its version in visibility", attribute("TemporalWorkerDeploymentVersion"), String::new());
     };
     let is_pinned = matches!(expected.affinity(), Affinity::Pinned(_));

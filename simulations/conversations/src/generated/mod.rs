@@ -109,7 +109,7 @@ fn run_steps(
     let mut all_steps = || {
         let mut actors = Actors::new();
         actors.testbed.names_clusters = tolerance < FaultTolerance::Restarts;
-        actors.testbed.rules = Some(Rules::new().into());
+        actors.testbed.rules = Some(Rules::new(actors.testbed.clusters.len()).into());
         // After a conflict, the order of reads determines which cluster detects what first.
         let (mut is_comparable, mut has_admitted) = (FaultTolerance::Restarts <= tolerance, false);
         for (number, GeneratedStep { text: step_text, fault }) in generated.iter().enumerate() {

@@ -8,7 +8,7 @@ use replicator::{
     io::{Call, HandoverProgress, Output, Report},
     namespace::Namespace,
     version::ClusterName,
-    workflow::{MutableState, conflicts::buffered_events::request_id},
+    workflow::MutableState,
 };
 use simulations::{
     checkers::verdict::{Verdict, require},
@@ -137,20 +137,16 @@ impl Rule for Handovers {
 
 /// Whether another cluster has all events of a run.
 fn has_all_events(context: Context<'_>, other: &ClusterName, run: &MutableState) -> bool {
+    run.local.buffered.is_empty() && has_history(context, other, run)
+}
+
+/// Like `has_all_events`, without the buffered events.
+fn has_history(context: Context<'_>, other: &ClusterName, run: &MutableState) -> bool {
     let theirs = number(other.as_str()).and_then(|other| context.testbed.clusters.get(other)?.state(&run.run));
     let last = run.histories.current().versions.last();
     let may_be_gone = !run.is_open() && context.past.had(&[Disturbance::ConfigChange])
         || context.past.deleted.contains(&run.run.workflow);
-    run.local.buffered.is_empty() && theirs.map_or(may_be_gone, |theirs| theirs.histories.containing(last).is_some())
-}
-
-/// Whether another cluster has the events of a run, and a signal among them or beside them.
-fn has_signal(context: Context<'_>, other: &ClusterName, run: &MutableState, id: &str) -> bool {
-    let theirs = number(other.as_str()).and_then(|other| context.testbed.clusters.get(other)?.state(&run.run));
-    theirs.is_some_and(|theirs| {
-        theirs.histories.containing(run.histories.current().versions.last()).is_some()
-            && (theirs.has_signal_request(id) || theirs.local.peer_events.iter().any(|it| request_id(it) == Some(id)))
-    })
+    theirs.map_or(may_be_gone, |theirs| theirs.histories.containing(last).is_some())
 }
 
 /// Checks a successful call.
@@ -179,14 +175,9 @@ fn check_response(
     let is_last = *commits <= 1
         && context.past.is_free_of(*requested_at, &[Disturbance::Write], 0)
         && context.past.pending.len() == 1;
+    let is_exempt = !run.local.buffered.is_empty() && !matches!(request.call, Call::Signal(_));
     require(
-        !is_last
-            || has_all_events(context, sync_replica, run)
-            || !run.local.buffered.is_empty()
-                && match &request.call {
-                    Call::Signal(signal) => has_signal(context, sync_replica, run, &signal.request_id),
-                    _ => true,
-                },
-        "the synchronous replica has every acknowledged write",
+        !is_last || is_exempt || has_history(context, sync_replica, run),
+        "the synchronous replica has the history up to an acknowledged write",
     )
 }

@@ -1,4 +1,4 @@
-//! An input takes effect once, however many conflicts and successor runs there are. Operators get a report of how many
+//! An input of a losing branch is reapplied only if no other run has consumed it. Operators get a report of how many
 //! events lost.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,7 +18,7 @@ use replicator::{
 };
 use simulations::{
     checkers::{
-        has_inherited_signal, is_ordinary,
+        is_ordinary,
         verdict::{Verdict, require, same},
     },
     world::is_decided_here,
@@ -121,21 +121,12 @@ fn failure_message(event: &HistoryEvent) -> Option<&str> {
 }
 
 fn check_run(context: Context<'_>, old: Option<&MutableState>, run: &MutableState) -> Verdict {
-    let (mut requests, mut origins) = (BTreeSet::new(), BTreeSet::new());
     for event in all_events(context, run) {
-        require(Origin::from_links(event).is_none_or(|origin| origins.insert(origin)), "a run gets an input once")?;
-        match &event.attributes {
-            Some(E::WorkflowExecutionSignaledEventAttributes(it)) if !it.request_id.is_empty() => {
-                require(requests.insert(&it.request_id), "a run has a signal once")?;
-                require(!has_inherited_signal(run, &it.request_id), "a chain has a signal once")?;
-            }
-            Some(E::WorkflowExecutionOptionsUpdatedEventAttributes(it)) => {
-                require(
-                    *it != Default::default() || !event.links.is_empty(),
-                    "an options-updated event changes something",
-                )?;
-            }
-            _ => {}
+        if let Some(E::WorkflowExecutionOptionsUpdatedEventAttributes(it)) = &event.attributes {
+            require(
+                *it != Default::default() || !event.links.is_empty(),
+                "an options-updated event changes something",
+            )?;
         }
     }
     if old.is_none() {
@@ -146,6 +137,7 @@ fn check_run(context: Context<'_>, old: Option<&MutableState>, run: &MutableStat
     else {
         return Ok(());
     };
+    let mut origins = BTreeSet::from_iter(all_events(context, run).filter_map(Origin::from_links));
     all_events(context, old).filter_map(Origin::from_links).for_each(|origin| _ = origins.remove(&origin));
     origins.into_iter().try_for_each(|origin| check_reapplied(context, run, origin))
 }

@@ -1,4 +1,5 @@
-//! Invariants of every conversation. Each rule has its own file, and observes everything that happens on the testbed.
+//! The invariants that only conversations check. Each rule has its own file, and observes everything that happens on
+//! the testbed. `world_checkers` adds the invariants that conversations share with generated worlds.
 //!
 //! Writes and messages take no time on the testbed, so these rules can be stricter about time than the checkers of
 //! worlds.
@@ -9,7 +10,6 @@ mod awaited_peers;
 mod backlog_retention;
 mod batch_jobs;
 mod child_workflows;
-mod describe_matches_history;
 mod error_reasons;
 mod external_requests;
 mod fields;
@@ -17,6 +17,7 @@ mod frame_packing;
 mod handovers;
 mod idempotent_requests;
 mod inbound_task_reports;
+mod input_outcomes;
 mod inputs_applied_once;
 mod inputs_survive_conflicts;
 mod namespace_changes;
@@ -59,13 +60,14 @@ use proto::temporal::{
 };
 use replicator::{
     ids::{EventId, NamespaceId, RunKey},
-    io::{Call, Delivery, OutboundId, Output, Request, RequestId, Response, StartedWorkflowTask, Transaction},
+    io::{Call, Delivery, OutboundId, Output, Reply, Request, RequestId, Response, StartedWorkflowTask, Transaction},
     namespace::{Namespace, Pause},
     shard::ConfirmationStatus,
+    version::ClusterName,
     workflow::MutableState,
 };
 use simulations::{
-    checkers::{Exchange, verdict::Verdict},
+    checkers::{Exchange, Fact, verdict::Verdict},
     world::is_decided_here,
 };
 
@@ -127,7 +129,7 @@ pub(crate) struct Rules {
 type Group = (Option<Disturbance>, Vec<Box<dyn Rule>>);
 
 impl Rules {
-    pub(crate) fn new() -> Self {
+    pub(crate) fn new(clusters: usize) -> Self {
         let always: Vec<Box<dyn Rule>> = vec![
             Box::new(frame_packing::FramePacking::default()),
             Box::new(inbound_task_reports::InboundTaskReports::default()),
@@ -143,7 +145,7 @@ impl Rules {
             Box::new(batch_jobs::BatchJobs),
             Box::new(external_requests::ExternalRequests::default()),
             Box::new(run_transitions::RunTransitions),
-            Box::new(world_checkers::WorldCheckers::new()),
+            Box::new(world_checkers::WorldCheckers::new(clusters)),
             Box::new(outbound_concurrency::OutboundConcurrency::default()),
             Box::new(removed_namespaces::RemovedNamespaces),
             Box::new(nothing_overdue::NothingOverdue),
@@ -160,7 +162,7 @@ impl Rules {
             Box::new(schedules::Schedules),
             Box::new(sent_matches_stored::SentMatchesStored::default()),
             Box::new(operator_settings::OperatorSettings),
-            Box::new(describe_matches_history::DescribeMatchesHistory),
+            Box::new(input_outcomes::InputOutcomes),
             Box::new(standalone_executions::StandaloneExecutions::default()),
             Box::new(stored_state::StoredState),
             Box::new(updates::Updates::default()),
@@ -254,6 +256,19 @@ impl<'a> Context<'a> {
     fn pause(self, namespace: NamespaceId) -> Option<&'a Pause> {
         let pause = self.here().records.get(&namespace)?.replication_state.pause();
         pause.filter(|pause| self.is_active(namespace) && self.testbed.now < pause.until)
+    }
+
+    /// The synchronous replica of a namespace that is active in the cluster.
+    fn sync_replica(self, namespace: NamespaceId) -> Option<&'a ClusterName> {
+        self.here().records.get(&namespace)?.sync_replica.as_ref().filter(|_| self.is_active(namespace))
+    }
+
+    /// The signal that a reply acknowledges, if it has a request id by which it can be found.
+    fn acknowledged_signal(self, id: RequestId, reply: &Reply) -> Option<Fact> {
+        let Request { workflow, call, .. } = &self.past.pending.get(&id)?.request;
+        let (Call::Signal(signal), Ok(Response::Signaled { run })) = (call, reply) else { return None };
+        let request_id = Some(signal.request_id.clone()).filter(|id| !id.is_empty())?;
+        Some(Fact::Signaled { workflow: workflow.clone(), request_id, run: *run })
     }
 
     /// The runs that a transaction wrote and did not remove: each one's previous state, unless it is new, and its

@@ -22,7 +22,10 @@ use replicator::{
     time::duration,
     version::ClusterName,
 };
-use simulations::checkers::verdict::{Verdict, require, same};
+use simulations::checkers::{
+    namespaces_converge::replicated_part,
+    verdict::{Verdict, require, same},
+};
 
 use super::{ClusterEvent, Context, Disturbance, Rule, fields::Fields, prompt_replication::is_caught_up};
 
@@ -106,18 +109,12 @@ fn check_converged(context: Context<'_>) -> Verdict {
     {
         let others = context.testbed.clusters.iter().filter(|other| ours.is_on(other.federation.topology.current()));
         for theirs in others.filter_map(|other| other.records.get(&ours.id)).filter(is_public) {
-            let replicated_fields = |it: &Namespace| {
-                (
-                    it.failover_version,
-                    it.active.clone(),
-                    it.description.clone(),
-                    it.data.clone(),
-                    it.retention,
-                    it.extra_config.clone(),
-                    it.clusters.clone(),
-                )
-            };
-            same("its record in another cluster", replicated_fields(theirs), replicated_fields(ours))?;
+            // Each cluster gives a removed namespace a name that is free there.
+            let name = if ours.is_removed() && theirs.is_removed() { &ours.name } else { &theirs.name }.clone();
+            // Only the active cluster knows of a handover in progress.
+            let theirs =
+                Namespace { name, replication_state: ours.replication_state.clone(), ..replicated_part(theirs) };
+            same("its record in another cluster", theirs, replicated_part(ours))?;
         }
     }
     Ok(())

@@ -116,6 +116,11 @@ impl Past {
         outage > Some(Duration::from_secs(20))
     }
 
+    /// Whether a restore or a deletion may have erased acknowledged writes.
+    pub(super) fn may_have_erased_writes(&self) -> bool {
+        self.had(&[Disturbance::Restore]) || !self.deleted.is_empty()
+    }
+
     /// Whether a cluster has removed any run.
     pub(super) fn has_removed(&self, cluster: usize) -> bool {
         self.removed.iter().any(|(at, _)| *at == cluster)

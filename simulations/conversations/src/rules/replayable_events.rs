@@ -1,5 +1,4 @@
-//! What SDKs rely on when they replay the events of a write: their order, their flags, and a workflow task for external
-//! events.
+//! What SDKs rely on when they replay the events of a write: their order, their flags and their times.
 
 use proto::temporal::api::{
     enums::v1::{EventType as Kind, TaskQueueKind},
@@ -41,7 +40,7 @@ impl Rule for ReplayableEvents {
             check_flushed(old, &new_events)?;
             if run.is_open() && !run.is_paused() && !run.execution.backoff_pending {
                 let signal = new_events.last().filter(|last| last.event_type() == Kind::WorkflowExecutionSignaled);
-                signal.map_or(Ok(()), |signal| check_signal(context, old, run, signal))?;
+                signal.map_or(Ok(()), |signal| check_signal(context, old, signal))?;
                 check_task(context, old, run, &new_events)?;
             }
         }
@@ -113,9 +112,7 @@ fn is_completion(event: &HistoryEvent) -> bool {
 }
 
 /// Checks a write whose last event is a signal.
-fn check_signal(context: Context<'_>, old: &MutableState, run: &MutableState, signal: &HistoryEvent) -> Verdict {
-    let has_task = run.workflow_task.pending.as_ref().is_some_and(|task| !task.is_speculative());
-    require(has_task, "a signal gets a workflow task that is replicated")?;
+fn check_signal(context: Context<'_>, old: &MutableState, signal: &HistoryEvent) -> Verdict {
     // One external event may exceed the limit. Reapplied inputs arrive together, and count as one.
     let max_event_id = context.testbed.settings.limits.defaults.history_count.max + 1;
     let is_plain = old.local.buffered.is_empty() && old.next_event_id().0 <= max_event_id;

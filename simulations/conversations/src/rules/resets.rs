@@ -6,7 +6,6 @@ use std::collections::BTreeMap;
 use proto::temporal::api::{
     enums::v1::{ResetReapplyExcludeType as Exclude, ResetReapplyType as Reapply},
     history::v1::{HistoryEvent, history_event::Attributes as E},
-    workflow::v1::post_reset_operation::Variant,
     workflowservice::v1::ResetWorkflowExecutionRequest as Reset,
 };
 use replicator::{
@@ -55,7 +54,6 @@ impl Rule for Resets {
                     if !reset.request_id.is_empty() {
                         self.created.insert((context.at, reset.request_id.clone()), new.run.run);
                     }
-                    check_reason(context, reset, base, new)?;
                     if !context.past.had(&[Disturbance::Partition, Disturbance::ChannelFault]) {
                         check_signals(context, reset, base, new)?;
                         check_updates(context, reset, base, new)?;
@@ -66,30 +64,6 @@ impl Rule for Resets {
         }
         Ok(())
     }
-}
-
-/// The workflow task at the reset point fails, and carries the reset's reason.
-fn check_reason(context: Context<'_>, reset: &Reset, base: &MutableState, new: &MutableState) -> Verdict {
-    let finish = EventId(reset.workflow_task_finish_event_id);
-    let failed = context.events(new, finish).find_map(|event| match &event.attributes {
-        Some(E::WorkflowTaskFailedEventAttributes(it)) => Some(it),
-        _ => None,
-    });
-    let failed = failed.ok_or("no workflow task fails")?;
-    let start = context.event(new, failed.started_event_id).and_then(|event| event.attributes.as_ref());
-    require(matches!(start, Some(E::WorkflowTaskStartedEventAttributes(_))), "the task that fails has started")?;
-    let added = reset.post_reset_operations.last().and_then(|last| last.variant.as_ref());
-    let sender = context.events(new, finish).filter_map(|event| match &event.attributes {
-        Some(E::WorkflowExecutionSignaledEventAttributes(it)) => Some(&it.identity),
-        _ => None,
-    });
-    let sender = sender.last().filter(|_| matches!(added, Some(Variant::SignalWorkflow(_))));
-    require(sender.is_none_or(|it| *it == reset.identity), "its own signal is from its caller")?;
-    same(
-        "the failure's identity, reason and runs",
-        (&*failed.identity, failed.failure.as_ref().map(|it| &it.message), &failed.base_run_id, &failed.new_run_id),
-        ("history-service", Some(&reset.reason), &base.run.run.to_string(), &new.run.run.to_string()),
-    )
 }
 
 #[allow(deprecated, reason = "callers still use `reset_reapply_type`")]

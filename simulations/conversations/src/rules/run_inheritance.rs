@@ -1,4 +1,4 @@
-//! A child or successor run references the run that started it, and inherits its worker version as the API specifies.
+//! A child references its parent. A child or successor run inherits its worker version as the API specifies.
 #![allow(deprecated, reason = "workers may still send `inherit_build_id`")]
 
 use proto::temporal::api::{
@@ -55,14 +55,8 @@ impl Rule for RunInheritance {
 }
 
 fn check_started(context: Context<'_>, run: &MutableState) -> Verdict {
-    let (start, id) = (&run.execution.start.attributes, run.run.run.to_string());
-    same(
-        "its ids",
-        [&*start.original_execution_run_id, &start.workflow_id],
-        [&id, run.run.workflow.workflow.as_str()],
-    )?;
+    let start = &run.execution.start.attributes;
     let is_first = start.continued_execution_run_id.is_empty();
-    same("whether it is the first of its chain", start.first_execution_run_id == id, is_first)?;
     let parent = start.parent_workflow_execution.as_ref().and_then(|parent| RunId::parse(&parent.run_id).ok());
     let parent = parent.filter(|_| is_first).and_then(|id| context.here().states().find(|run| run.run.run == id));
     parent.map_or(Ok(()), |parent| check_child(context, parent, run))
@@ -96,7 +90,6 @@ fn check_child(context: Context<'_>, parent: &MutableState, child: &MutableState
 
 fn check_next(context: Context<'_>, run: &MutableState, next: &MutableState) -> Verdict {
     let (old, start) = (&run.execution.start.attributes, &next.execution.start.attributes);
-    same("its previous run", &start.continued_execution_run_id, &run.run.run.to_string())?;
     if !is_ordinary(run) {
         let options = |it: &Started| (it.workflow_type.clone(), it.task_queue.clone(), it.workflow_task_timeout);
         return same("its options", (options(start), start.attempt), (options(old), 1));

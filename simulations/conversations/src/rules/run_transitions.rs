@@ -99,11 +99,6 @@ fn check_buffered(context: Context<'_>, old: &MutableState, run: &MutableState) 
 /// A first attempt goes to the sticky queue. If it fails there, the next task is a first attempt on the normal queue,
 /// unless its worker was only made to evict the run.
 fn check_task(context: Context<'_>, old: &MutableState, run: &MutableState) -> Verdict {
-    let is_cancel_requested = old.execution.cancel_requested.is_none() && run.execution.cancel_requested.is_some();
-    require(
-        !is_cancel_requested || run.workflow_task.pending.is_some() || run.is_paused(),
-        "a cancellation request gets a workflow task",
-    )?;
     let Some(task) = run.workflow_task.pending.as_ref().filter(|task| old.next_event_id() <= task.scheduled) else {
         return Ok(());
     };

@@ -10,7 +10,7 @@ use replicator::{
     workflow::{MutableState, kinds::SchedulerState},
 };
 use simulations::checkers::{
-    Checkers, Exchange, Observation, has_inherited_signal,
+    Exchange, has_inherited_signal,
     verdict::{Verdict, require, same},
 };
 
@@ -26,14 +26,6 @@ impl Rule for Schedules {
     fn observe(&mut self, context: Context<'_>, observed: &ClusterEvent<'_>) -> Verdict {
         match *observed {
             ClusterEvent::Replied(exchange) => check_call(exchange),
-            ClusterEvent::Committed(transaction, _) => {
-                let (cluster, here) = (context.at, context.here());
-                let written = transaction.runs.iter().map(|write| &write.run);
-                let runs = here.states_of(written.filter(|run| run.workflow.workflow.as_str().starts_with(PREFIX)));
-                let seen = Observation::Committed { cluster, transaction, runs: &runs, store: &here.store };
-                let result = Checkers::of_any_schedule(context.testbed.clusters.len()).observe(&seen);
-                result.map_err(|(invariant, finding)| format!("{invariant}: {}", finding.text))
-            }
             ClusterEvent::Idle => {
                 let is_schedule = |run: &&MutableState| run.run.workflow.workflow.as_str().starts_with(PREFIX);
                 context

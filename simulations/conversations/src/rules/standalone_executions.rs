@@ -98,11 +98,7 @@ impl StandaloneExecutions {
                 .pending_nexus_operations
                 .iter()
                 .try_for_each(|it| Fields::of(it).are_in(&Fields::of(&info), "attempt operation_id", Duration::ZERO))?;
-            same(
-                "its end",
-                (info.close_time, description.outcome.is_some()),
-                (close.map(|it| it.time.into()), close.is_some()),
-            )?;
+            same("its end", info.close_time, close.map(|it| it.time.into()))?;
             same(
                 "whether it has a result",
                 matches!(description.outcome, Some(Outcome::Result(_))),

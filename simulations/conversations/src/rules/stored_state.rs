@@ -1,10 +1,10 @@
-//! A write stores nothing unnecessary. The summary of a run that clusters compare describes the run accurately.
+//! A write stores nothing unnecessary.
 
 use replicator::{
     io::Transaction,
-    workflow::{MutableState, comparison::summary::Summary, external::pending::ExternalKind, state::execution::Phase},
+    workflow::{MutableState, external::pending::ExternalKind},
 };
-use simulations::checkers::verdict::{Verdict, require, same};
+use simulations::checkers::verdict::{Verdict, require};
 
 use super::{ClusterEvent, Context, Rule};
 
@@ -18,9 +18,7 @@ impl Rule for StoredState {
     fn observe(&mut self, context: Context<'_>, observed: &ClusterEvent<'_>) -> Verdict {
         let ClusterEvent::Committed(transaction, before) = *observed else { return Ok(()) };
         check_pointer(transaction)?;
-        context
-            .written(transaction, before)
-            .try_for_each(|(_, run)| check_children(run).and(check_summary(context, run)))
+        context.written(transaction, before).try_for_each(|(_, run)| check_children(run))
     }
 }
 
@@ -42,21 +40,3 @@ fn check_children(run: &MutableState) -> Verdict {
     });
     require(!has_input, "a parent drops a child's input once the child has started")
 }
-
-fn check_summary(context: Context<'_>, run: &MutableState) -> Verdict {
-    let stored = context.here().store.run(&run.run).ok_or("a written run is not stored")?;
-    let summary = Summary::from_record(stored.state).map_err(|malformed| malformed.to_string())?;
-    let (phase, status) = match run.execution.phase {
-        Phase::Running => (1, RUNNING),
-        Phase::Zombie => (2, RUNNING),
-        Phase::Closed(_) => (3, run.status().into()),
-    };
-    same("its summary", (summary.state_digest, summary.phase, summary.status), (run.digest(), phase, status))?;
-    let mut branches = Vec::from_iter(run.histories.all().iter().map(|history| history.versions.to_string()));
-    branches.sort();
-    same("its current branch", branches.get(summary.current), Some(&run.histories.current().versions.to_string()))?;
-    same("its branches", Vec::from_iter(summary.branches.into_iter().map(|(versions, _)| versions)), branches)
-}
-
-/// The status of an open run, also while it is paused.
-const RUNNING: i32 = 1;

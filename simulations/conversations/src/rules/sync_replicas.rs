@@ -1,27 +1,30 @@
-//! A synchronous replica has every signal that is acknowledged to a caller. A shard reports correctly whether that also
-//! holds for earlier signals.
+//! A shard reports correctly whether its synchronous replica has every acknowledged signal, and how long replies have
+//! waited for the replica.
 
 use std::{collections::BTreeSet, time::Duration};
 
-use proto::temporal::api::history::v1::history_event::Attributes as E;
 use replicator::{
-    ids::{EventId, NamespaceId, WorkflowKey},
-    io::{Call, Failure, Output},
+    ids::NamespaceId,
+    io::{Failure, Output},
     shard::ConfirmationStatus,
     time::Timestamp,
     version::ClusterName,
 };
 use simulations::{
-    checkers::verdict::{Verdict, require, same},
+    checkers::{
+        Fact, has_write,
+        verdict::{Verdict, require, same},
+    },
     trace::number,
 };
 
-use super::{ClusterEvent, Context, Disturbance, Rule, prompt_replication::is_caught_up};
+use super::{ClusterEvent, Context, Rule, prompt_replication::is_caught_up};
+use crate::testbed::Cluster;
 
 #[derive(Default)]
 pub(super) struct SyncReplicas {
-    /// The signals that were acknowledged to callers, each with its request id.
-    acknowledged: BTreeSet<(WorkflowKey, String)>,
+    /// The signals that were acknowledged to callers.
+    acknowledged: Vec<Fact>,
     /// When a shard's confirmation status was last polled.
     last_poll: Option<(usize, Timestamp)>,
     /// When the requests were made that a replica has not confirmed in time.
@@ -30,19 +33,14 @@ pub(super) struct SyncReplicas {
 
 impl Rule for SyncReplicas {
     fn invariant(&self) -> &'static str {
-        "a synchronous replica has every acknowledged signal"
+        "the status of a synchronous replica is accurate"
     }
 
     fn observe(&mut self, context: Context<'_>, observed: &ClusterEvent<'_>) -> Verdict {
         match *observed {
             ClusterEvent::Emitted(Output::Reply(id, reply)) if reply.is_ok() => {
-                let Some(request) = context.past.pending.get(id).map(|pending| &pending.request) else { return Ok(()) };
-                let Call::Signal(signal) = &request.call else { return Ok(()) };
-                let signal = (request.workflow.clone(), signal.request_id.clone());
-                let has =
-                    sync_replica(context, request.workflow.namespace).is_none_or(|to| has_signal(context, to, &signal));
-                self.acknowledged.insert(signal);
-                require(has, "the synchronous replica has a signal before it is acknowledged")
+                self.acknowledged.extend(context.acknowledged_signal(*id, reply));
+                Ok(())
             }
             ClusterEvent::Emitted(Output::Reply(id, reply)) => {
                 let is_late = matches!(&**reply, Err(Failure::Unavailable(text)) if text.contains("did not confirm"));
@@ -71,7 +69,7 @@ impl SyncReplicas {
         status: &ConfirmationStatus,
         last_poll: Option<Timestamp>,
     ) -> Verdict {
-        let (to, now) = (sync_replica(context, namespace), context.testbed.now);
+        let (to, now) = (context.sync_replica(namespace), context.testbed.now);
         same(
             "its synchronous replica",
             status.sync_replica.as_ref(),
@@ -93,7 +91,7 @@ impl SyncReplicas {
         let Some(to) = to else {
             return require(!status.is_in_sync, "nothing is confirmed without a synchronous replica");
         };
-        let mut acknowledged = self.acknowledged.iter().filter(|(workflow, _)| workflow.namespace == namespace);
+        let mut acknowledged = self.acknowledged.iter().filter(|signal| signal.workflow().namespace == namespace);
         require(
             !status.is_in_sync || acknowledged.all(|signal| has_signal(context, to, signal)),
             "a complete synchronous replica has every earlier signal",
@@ -111,24 +109,9 @@ impl SyncReplicas {
     }
 }
 
-fn sync_replica(context: Context<'_>, namespace: NamespaceId) -> Option<&ClusterName> {
-    context.here().records.get(&namespace)?.sync_replica.as_ref().filter(|_| context.is_active(namespace))
-}
-
 /// Whether another cluster has a signal, provided that this one still has it.
-fn has_signal(context: Context<'_>, to: &ClusterName, (workflow, request): &(WorkflowKey, String)) -> bool {
-    let has = |context: Context<'_>| {
-        let runs = context.here().states().filter(|run| run.run.workflow == *workflow);
-        let mut events = runs.flat_map(|run| {
-            context.events(run, EventId::FIRST).chain(&run.local.buffered).chain(&run.local.peer_events)
-        });
-        events.any(|event| {
-            matches!(&event.attributes, Some(E::WorkflowExecutionSignaledEventAttributes(it)) if it.request_id == *request)
-        })
-    };
-    let other =
-        number(to.as_str()).filter(|at| *at < context.testbed.clusters.len()).map(|at| Context { at, ..context });
-    let may_be_gone =
-        request.is_empty() || context.past.had(&[Disturbance::Restore]) || !context.past.deleted.is_empty();
-    may_be_gone || !has(context) || other.is_some_and(has)
+fn has_signal(context: Context<'_>, to: &ClusterName, signal: &Fact) -> bool {
+    let has = |cluster: &Cluster| matches!(has_write(&cluster.store, signal), Ok(true));
+    let other = number(to.as_str()).and_then(|at| context.testbed.clusters.get(at));
+    context.past.may_have_erased_writes() || !has(context.here()) || other.is_some_and(has)
 }

@@ -7,7 +7,7 @@ use proto::temporal::api::{
     deployment::v1::WorkerDeploymentVersion,
     enums::v1::{TaskQueueType, VersioningBehavior as Behavior},
     history::v1::history_event::Attributes as E,
-    workflow::v1::{VersioningOverride, WorkflowExecutionInfo, versioning_override::Override},
+    workflow::v1::{VersioningOverride, versioning_override::Override},
 };
 use replicator::{
     ids::EventId,
@@ -114,40 +114,12 @@ fn check_call(context: Context<'_>, exchange: &Exchange<'_>, before: &MutableSta
             }
             require(has_unpolled || !is_refused_for(reply, "has polled"), "no worker of a child's version polls")
         }
-        (_, Ok(Response::Described(shown))) => {
-            shown.workflow_execution_info.as_ref().map_or(Ok(()), |info| check_shown(after, info))
-        }
         _ => Ok(()),
     }
 }
 
 fn overridden(run: &MutableState) -> Option<&VersioningOverride> {
     run.execution.versioning.as_ref()?.overridden.as_ref()
-}
-
-/// Older callers read the older fields.
-fn check_shown(run: &MutableState, info: &WorkflowExecutionInfo) -> Verdict {
-    let (has, shown) =
-        (run.execution.versioning.clone().unwrap_or_default(), info.versioning_info.clone().unwrap_or_default());
-    let dotted = |it: Option<&WorkerDeploymentVersion>| {
-        it.map(|it| format!("{}.{}", it.deployment_name, it.build_id)).unwrap_or_default()
-    };
-    same(
-        "its version",
-        (shown.behavior, &shown.deployment_version, &shown.version, &info.assigned_build_id),
-        (has.behavior, &has.version, &dotted(has.version.as_ref()), &has.build_id),
-    )?;
-    let counts = overridden(run).and_then(override_version).or(has.version.as_ref());
-    same("its deployment", &*info.worker_deployment_name, counts.map_or("", |it| &it.deployment_name))?;
-    let expected = overridden(run).map(|given| {
-        let (behavior, pinned) = match given.r#override {
-            Some(Override::Pinned(_)) => (Behavior::Pinned, override_version(given)),
-            Some(Override::AutoUpgrade(_)) => (Behavior::AutoUpgrade, None),
-            _ => (Behavior::Unspecified, None),
-        };
-        VersioningOverride { behavior: behavior.into(), pinned_version: dotted(pinned), ..given.clone() }
-    });
-    same("its override", shown.versioning_override, expected)
 }
 
 fn check_notified(context: Context<'_>, old: Option<&MutableState>, run: &MutableState) -> Verdict {

@@ -1,15 +1,31 @@
 //! Runs the checkers of worlds on the decisions, dispatches and responses of conversations.
 
 use replicator::{io::Output, workflow::MutableState};
-use simulations::checkers::{Checkers, Observation, verdict::Verdict};
+use simulations::{
+    checkers::{Checkers, Fact, Finding, Observation, verdict::Verdict},
+    store::Store,
+    trace::number,
+};
 
-use super::{ClusterEvent, Context, Rule};
+use super::{ClusterEvent, Context, Disturbance, Rule};
 
 pub(super) struct WorldCheckers(Checkers);
 
 impl WorldCheckers {
-    pub(super) fn new() -> Self {
-        Self(Checkers::of_any_workflow())
+    pub(super) fn new(clusters: usize) -> Self {
+        Self(Checkers::of_any_workflow(clusters))
+    }
+
+    /// Checks an acknowledged write against the stores of the active cluster and its synchronous replica. A copy in a
+    /// third cluster does not count.
+    fn on_acknowledged(&mut self, context: Context<'_>, fact: &Fact) -> Result<(), (&'static str, Finding)> {
+        let Some(replica) = context.sync_replica(fact.workflow().namespace) else { return Ok(()) };
+        let (pair, empty) = ([Some(context.at), number(replica.as_str())], Store::default());
+        let clusters = context.testbed.clusters.iter().enumerate();
+        let stores =
+            Vec::from_iter(clusters.map(|(at, it)| (if pair.contains(&Some(at)) { &it.store } else { &empty }, false)));
+        let is_removed = context.past.may_have_erased_writes();
+        self.0.observe(&Observation::SyncAcknowledged { fact, stores: &stores, is_removed })
     }
 }
 
@@ -26,6 +42,9 @@ impl Rule for WorldCheckers {
                 dispatch,
                 state: here.state(&dispatch.run).map(AsRef::as_ref),
             }),
+            ClusterEvent::Emitted(Output::Reply(id, reply)) if !context.past.had(&[Disturbance::Forgery]) => {
+                context.acknowledged_signal(*id, reply).map_or(Ok(()), |fact| self.on_acknowledged(context, &fact))
+            }
             ClusterEvent::Replied(exchange) => self.0.observe(&Observation::Replied { exchange }),
             ClusterEvent::Restored => {
                 let runs = here.states_of(store.runs());

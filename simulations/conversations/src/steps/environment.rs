@@ -25,7 +25,7 @@ impl Actors {
             "clusters" => {
                 let rules = self.testbed.rules.take();
                 self.testbed = Testbed::new(rest.parse()?);
-                self.testbed.rules = rules.map(|_| Rules::new().into());
+                self.testbed.rules = rules.map(|_| Rules::new(self.testbed.clusters.len()).into());
                 (self.testbed.names_clusters, self.testbed.printer.since) = (true, now);
             }
             "set" => {

@@ -144,6 +144,8 @@ pub(super) fn check<'a>(exchange: &Exchange<'a>, before: &'a MutableState, after
             require(!is_taken || !is_duplicate, "a duplicate of a known update gets its result")
         }
         (Call::View | Call::UnconfirmedView, Ok(Response::View(view))) => {
+            let is_idle = after.is_paused() && after.workflow_task.pending.is_none();
+            require(!is_idle || view.transient.is_empty(), "a paused run gets no task")?;
             let close = after.execution.close();
             same(
                 "its end",
@@ -158,7 +160,7 @@ pub(super) fn check<'a>(exchange: &Exchange<'a>, before: &'a MutableState, after
             require(close.is_none_or(|close| view.last_batch == close.batch), "it says where its last batch begins")
         }
         (Call::Describe, Ok(Response::Described(response))) => {
-            describe_matches_history::check(response, after, &Replay::of(after, exchange.store)?, None)
+            describe_matches_history::check_reply(response, after, &Replay::of(after, exchange.store)?)
         }
         (Call::Query { query: query_request, deadline }, reply) if query_request.query.is_some() => {
             let is_rejected = match (before.execution.close(), query_request.query_reject_condition()) {

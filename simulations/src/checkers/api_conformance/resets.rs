@@ -33,6 +33,13 @@ pub(super) fn check<'a>(exchange: &Exchange<'a>, base: &'a MutableState) -> Verd
     {
         return same("the run id returned for a repeated reset", &response.run_id, &before.run.run.to_string());
     }
+    if let (Ok(Response::Reset(response)), Some(new)) = (exchange.reply, exchange.current)
+        && exchange.is_isolated
+        && before.local.reset_run != base.local.reset_run
+        && response.run_id == new.run.run.to_string()
+    {
+        check_reason(exchange, requested, base, new)?;
+    }
     if 1 < base.histories.all().len() {
         return Ok(());
     }
@@ -81,6 +88,34 @@ pub(super) fn check<'a>(exchange: &Exchange<'a>, base: &'a MutableState) -> Verd
     )?;
     check_externals(exchange, requested, base, new)?;
     check_inputs(exchange, requested, base, new)
+}
+
+/// The workflow task at the reset point fails, and carries the reset's reason.
+fn check_reason(exchange: &Exchange<'_>, reset: &Reset, base: &MutableState, new: &MutableState) -> Verdict {
+    let events = history(new, exchange.store);
+    let later = || events.iter().filter(|event| reset.workflow_task_finish_event_id <= event.event_id);
+    let failed = later().find_map(|event| match &event.attributes {
+        Some(E::WorkflowTaskFailedEventAttributes(it)) => Some(it),
+        _ => None,
+    });
+    let failed = failed.ok_or("no workflow task fails")?;
+    let start = events.iter().find(|event| event.event_id == failed.started_event_id);
+    require(
+        start.is_some_and(|it| it.event_type() == EventType::WorkflowTaskStarted),
+        "the task that fails has started",
+    )?;
+    let added = reset.post_reset_operations.last().and_then(|last| last.variant.as_ref());
+    let mut senders = later().filter_map(|event| match &event.attributes {
+        Some(E::WorkflowExecutionSignaledEventAttributes(it)) => Some(&it.identity),
+        _ => None,
+    });
+    let sender = senders.next_back().filter(|_| matches!(added, Some(Variant::SignalWorkflow(_))));
+    require(sender.is_none_or(|it| *it == reset.identity), "its own signal is from its caller")?;
+    same(
+        "the failure's identity, reason and runs",
+        (&*failed.identity, failed.failure.as_ref().map(|it| &it.message), &failed.base_run_id, &failed.new_run_id),
+        ("history-service", Some(&reset.reason), &base.run.run.to_string(), &new.run.run.to_string()),
+    )
 }
 
 /// Results that other workflows reported after the reset point reach the new run immediately and in order.
