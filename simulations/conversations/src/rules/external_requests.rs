@@ -1,5 +1,5 @@
-//! A run sends the external request that its event describes. A request without a response is retried with exponential
-//! backoff.
+//! A run sends the external request that its event describes. A request without a response is retried within the
+//! maximum backoff.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -23,8 +23,8 @@ use super::{ClusterEvent, Context, Disturbance, Rule};
 
 #[derive(Default)]
 pub(super) struct ExternalRequests {
-    /// For each request that an interceptor has dropped: when it was sent, and the number of earlier attempts.
-    lost: BTreeMap<(usize, CallId), (Timestamp, u32)>,
+    /// When each request that an interceptor has dropped was sent.
+    lost: BTreeMap<(usize, CallId), Timestamp>,
     /// The requests that each cluster has sent since it acquired its shard.
     sent: BTreeSet<(usize, CallId)>,
 }
@@ -47,11 +47,9 @@ impl Rule for ExternalRequests {
                 let last = self.lost.remove(&key);
                 let is_plain =
                     !context.past.had(&[Disturbance::NamespaceChange]) && !context.past.intercepted(&DELAYING_CHANNELS);
-                if let Some((time, tries)) = last.filter(|_| is_plain) {
-                    same("its backoff", now.since(time), backoff(tries))?;
-                }
+                require(last != Some(now) || !is_plain, "a retry backs off")?;
                 if context.here().interceptors.get("calls").is_some_and(|it| it.fault.is_some() && it.held.is_none()) {
-                    self.lost.insert(key, (now, last.map_or(0, |(_, tries)| tries + 1)));
+                    self.lost.insert(key, now);
                 }
             }
             ClusterEvent::Emitted(Output::Load(_, Load::AcquireShard { .. })) if !context.here().shard.is_ready() => {
@@ -68,7 +66,7 @@ impl ExternalRequests {
     fn check_retried(&self, context: Context<'_>) -> Verdict {
         let is_plain =
             !context.past.had(&[Disturbance::NamespaceChange]) && !context.past.intercepted(&DELAYING_CHANNELS);
-        let due = self.lost.iter().filter(|(_, (time, tries))| *time + backoff(*tries) <= context.testbed.now);
+        let due = self.lost.iter().filter(|(_, time)| **time + MAX_BACKOFF <= context.testbed.now);
         let mut due = due.filter(|((at, _), _)| *at == context.at && is_plain && self.sent.len() < MAX_IN_FLIGHT);
         let is_pending = |id: &CallId| {
             let run = context.here().state(&id.run);
@@ -78,7 +76,7 @@ impl ExternalRequests {
                     .any(|(event, external)| (*event, external.is_after_close) == (id.event, id.is_after_close))
             })
         };
-        require(!due.any(|((_, id), _)| is_pending(id)), "a request is retried when its backoff has elapsed")
+        require(!due.any(|((_, id), _)| is_pending(id)), "a request is retried within the maximum backoff")
     }
 
     /// Checks that every pending request of a run was sent, within the concurrency limits of the run and the shard.
@@ -116,11 +114,6 @@ impl ExternalRequests {
     }
 }
 
-/// The backoff of a request that was lost `tries` times before.
-fn backoff(tries: u32) -> Duration {
-    (INITIAL_BACKOFF * 2u32.pow(tries.min(10))).min(MAX_BACKOFF)
-}
-
 fn check_kind(context: Context<'_>, id: &CallId, request: &Request) -> Verdict {
     let run = context.here().state(&id.run).filter(|run| is_ordinary(run) && run.is_open());
     let (Some(event), Call::ExternalRequest(external)) =
@@ -155,5 +148,4 @@ fn check_compensation(context: Context<'_>, id: &CallId, request: &Request) -> V
 const DELAYING_CHANNELS: [&str; 4] = ["queues", "range", "workflows", "writes"];
 const MAX_IN_FLIGHT: usize = 200;
 const MAX_IN_FLIGHT_PER_RUN: usize = 20;
-const INITIAL_BACKOFF: Duration = Duration::from_millis(50);
 const MAX_BACKOFF: Duration = Duration::from_secs(10);

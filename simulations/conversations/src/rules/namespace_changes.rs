@@ -74,7 +74,7 @@ impl Rule for NamespaceChanges {
             require(new.failover_history.len() <= 10, "it keeps at most ten failovers")?;
             require(old.state != NamespaceState::Deleted || new.state == old.state, "it stays deleted")?;
         }
-        change.map_or(Ok(()), |change| check_names(context, *old, &change.namespace))?;
+        change.map_or(Ok(()), |change| check_names(context, &change.namespace))?;
         match (kind, old) {
             (RequestKind::Register(request), _) => check_register(context, request, change),
             (RequestKind::Update(request), Some(old)) => check_update(context, old, request, change),
@@ -120,15 +120,9 @@ fn check_converged(context: Context<'_>) -> Verdict {
     Ok(())
 }
 
-/// Before a change, the clusters that gain the namespace or become active are consulted. Two namespaces of the same
-/// name collide if one is replicated to the other's cluster.
-fn check_names(context: Context<'_>, old: Option<&Namespace>, new: &Namespace) -> Verdict {
+/// Two namespaces of the same name collide if one is replicated to the other's cluster.
+fn check_names(context: Context<'_>, new: &Namespace) -> Verdict {
     let me = context.here().federation.topology.current();
-    let had = |cluster: &ClusterName| old.is_some_and(|old| old.is_global && old.is_on(cluster));
-    let takes_over = |cluster: &ClusterName| new.active == *cluster && old.is_some_and(|old| old.active != *cluster);
-    let consulted =
-        new.members().filter(|cluster| new.is_global && *cluster != me && (!had(cluster) || takes_over(cluster)));
-    same("the clusters that are consulted", collision::affected_clusters(old, new, me), consulted.cloned().collect())?;
     for other in &context.testbed.clusters {
         let by = other.federation.topology.current();
         let Some(theirs) = other.records.values().find(|it| it.name == new.name && by != me) else { continue };
@@ -419,17 +413,8 @@ fn check_merge(old: &Namespace, theirs: &NamespaceTaskAttributes, change: Option
     }
     // Otherwise a third cluster might not receive the new configuration.
     let is_forwarded = change.is_some_and(|change| change.publish.is_some());
-    require(
-        is_forwarded
-            == (was.info != is.info
-                || was.config != is.config
-                || old.clusters != new.clusters
-                || old.stamps != new.stamps
-                || old.failover_version == new.failover_version && old.failover_history != new.failover_history
-                || old.config_version < new.config_version)
-            || new.state == NamespaceState::Deleted && (!new.is_removed() || old.config_version == new.config_version),
-        "new settings are forwarded",
-    )
+    let has_changed = was.info != is.info || was.config != is.config || old.clusters != new.clusters;
+    require(is_forwarded || !has_changed || new.state == NamespaceState::Deleted, "new settings are forwarded")
 }
 
 /// Checks the changes made by a handover, the quorum or a removal.

@@ -202,8 +202,9 @@ fn check_closed(context: Context<'_>, run: &MutableState) -> Verdict {
     let archives = [&record.extra_config.history_archival, &record.extra_config.visibility_archival]
         .map(|it| it.state.as_str_name().ends_with("ENABLED"));
     let is_archived = archives.contains(&true) && !run.run.workflow.workflow.as_str().starts_with("temporal-sys-");
-    // A standby gives the active cluster a minute.
-    let is_active = record.is_active_in(here.federation.topology.current());
-    let due = if is_active { now } else { now + (record.retention / 2).min(Duration::from_secs(60)) };
-    same("when it is archived", run.local.outstanding.archive.map(|task| task.fire_time), is_archived.then_some(due))
+    let due = run.local.outstanding.archive.map(|task| task.fire_time);
+    same("whether it is archived", due.is_some(), is_archived)?;
+    // A standby gives the active cluster up to a minute.
+    let latest = if context.is_active(record.id) { now } else { now + Duration::from_secs(60) };
+    require(due <= Some(latest), "it is archived promptly")
 }

@@ -121,11 +121,6 @@ impl Past {
         self.had(&[Disturbance::Restore]) || !self.deleted.is_empty()
     }
 
-    /// Whether a cluster has removed any run.
-    pub(super) fn has_removed(&self, cluster: usize) -> bool {
-        self.removed.iter().any(|(at, _)| *at == cluster)
-    }
-
     /// Records an event. Returns whether it adds anything new.
     pub(super) fn note(&mut self, testbed: &Testbed, at: usize, observed: &ClusterEvent<'_>) -> bool {
         let (here, now) = (&testbed.clusters[at], testbed.now);

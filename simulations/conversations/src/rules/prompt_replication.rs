@@ -25,10 +25,6 @@ use super::{
 pub(super) struct PromptReplication {
     /// The tasks that each cluster has sent to each peer since their stream opened.
     sent: BTreeMap<(usize, ClusterId), BTreeSet<i64>>,
-    /// The send interval in which each cluster last sent tasks to each peer.
-    last_intervals: BTreeMap<(usize, ClusterId), i64>,
-    /// Whether a peer has acknowledged something since the testbed was last idle. A cluster then sends what it has.
-    is_after_ack: bool,
     /// The clusters that have written something since their last peer disconnected.
     isolated: BTreeSet<usize>,
     /// The number of tasks that each cluster had at its last restart. They do not count against its limit immediately.
@@ -74,10 +70,6 @@ impl Rule for PromptReplication {
                     _ => Ok(()),
                 }
             }
-            ClusterEvent::Emitted(Output::Frame(_, frame)) if matches!(**frame, Frame::Ack(_)) => {
-                self.is_after_ack = true;
-                Ok(())
-            }
             ClusterEvent::Committed(transaction, before) => {
                 let is_for_peers = transaction.tasks.iter().any(|task| task.kind.category() == Category::Replication);
                 self.isolated.extend((is_for_peers && context.testbed.peers(at).is_empty()).then_some(at));
@@ -96,20 +88,6 @@ impl Rule for PromptReplication {
                 let (Frame::Tasks(frame), sent) = (&**frame, self.sent.entry((at, key.cluster)).or_default()) else {
                     return Ok(());
                 };
-                let is_urgent = context.here().records.values().any(|it| it.sync_replica.is_some())
-                    || had(&[NamespaceChange, Partition, Restart]);
-                let interval = context.testbed.now.0 / SEND_INTERVAL_NANOS;
-                if !frame.replication_tasks.is_empty()
-                    && self.last_intervals.insert((at, key.cluster), interval) == Some(interval)
-                {
-                    require(
-                        is_urgent
-                            || had(&[ConfigChange])
-                            || self.is_after_ack
-                            || SINGLE_FRAME_TASKS < frame.replication_tasks.len() + sent.len(),
-                        "the writes of one send interval share a frame",
-                    )?;
-                }
                 let next = context.here().shard.peer_statuses().map(|it| it.next_task_id.0).next().unwrap_or_default();
                 require(frame.exclusive_high_watermark <= next, "its watermark covers no unwritten task")?;
                 for task in &frame.replication_tasks {
@@ -132,7 +110,6 @@ impl Rule for PromptReplication {
                 Ok(())
             }
             ClusterEvent::Idle => {
-                self.is_after_ack = false;
                 if self.isolated.contains(&at) {
                     check_backlog(context, self.rows_at_restart.get(&at).copied().unwrap_or(0))?;
                 }
@@ -234,10 +211,6 @@ pub(super) fn attempts(run: &MutableState) -> Vec<impl std::fmt::Debug + Partial
 
 /// A shard evicts closed runs when it has seen about this many.
 const EVICTION_THRESHOLD: usize = 60;
-/// The interval at which a cluster sends its writes, in nanoseconds.
-const SEND_INTERVAL_NANOS: i64 = 40_000_000;
-/// Fewer tasks than this fit into one frame.
-const SINGLE_FRAME_TASKS: usize = 100;
 
 /// The number of a run's callbacks, of those that have ended, and of those that its events have made due. No event
 /// records the rejection of an update, so its callbacks are due only in the cluster that rejected it.

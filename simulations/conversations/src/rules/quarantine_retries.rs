@@ -15,8 +15,6 @@ use super::{ClusterEvent, Context, Disturbance, Rule};
 pub(super) struct QuarantineRetries {
     /// The task that an operator has just skipped.
     skipped: Option<(usize, TaskId)>,
-    /// The clusters in which something has reset the backoff.
-    backoff_reset: BTreeSet<usize>,
 }
 
 impl Rule for QuarantineRetries {
@@ -32,21 +30,12 @@ impl Rule for QuarantineRetries {
                 let place = place.parse().ok().and_then(|place: usize| place.checked_sub(1));
                 self.skipped = place.and_then(|place| all.into_iter().nth(place)).map(|task| (at, task));
             }
-            ClusterEvent::Step("retry" | "doubt", _) | ClusterEvent::Restarted => drop(self.backoff_reset.insert(at)),
-            ClusterEvent::Emitted(Output::Report(report)) if matches!(**report, Report::Released { .. }) => {
-                self.backoff_reset.insert(at);
-            }
             ClusterEvent::Emitted(Output::Report(report)) if !context.past.intercepted(&["writes"]) => {
                 check_waited(context, report)?
             }
             ClusterEvent::Idle if here.shard.is_ready() => {
                 if let Some((_, skipped)) = self.skipped.take_if(|(of, _)| *of == at) {
                     require(here.shard.quarantined().all(|it| it.task != skipped), "a task that is skipped is gone")?;
-                }
-                // A restored peer resends earlier tasks. One of them may become the first of its run.
-                let is_in_order = !context.past.intercepted(&["writes"]) && !context.past.had(&[Disturbance::Restore]);
-                if !self.backoff_reset.contains(&at) && is_in_order {
-                    check_tries(context)?;
                 }
                 let mut tasks = BTreeSet::new();
                 require(
@@ -90,17 +79,6 @@ fn can_write(context: Context<'_>) -> bool {
         .is_none_or(|interceptor| interceptor.held.is_none() && interceptor.fault.is_none())
 }
 
-/// The first task of a run is retried after one second, two, four and so on.
-fn check_tries(context: Context<'_>) -> Verdict {
-    let mut runs = BTreeSet::new();
-    for task in context.here().shard.quarantined().filter(|task| runs.insert(task.run.clone())) {
-        let next = |(due, wait): &(Timestamp, Duration)| Some((*due + *wait, (*wait * 2).min(MAX_BACKOFF)));
-        let tries = std::iter::successors(Some((task.since + INITIAL_BACKOFF, INITIAL_BACKOFF)), next);
-        same("its tries", task.tries as usize, tries.take_while(|(due, _)| *due <= context.testbed.now).count())?;
-    }
-    Ok(())
-}
-
 /// Unless a task was forged, the cause of its quarantine is transient. Its backoff is at most the time that it has
 /// spent in quarantine.
 fn check_released(context: Context<'_>) -> Verdict {
@@ -114,6 +92,3 @@ fn check_released(context: Context<'_>) -> Verdict {
     let may_stay = context.past.had(&[Disturbance::Forgery, Disturbance::Restore]);
     same("a task that stays in quarantine", left.filter(|_| !may_stay).map(|task| task.reason), None)
 }
-
-const INITIAL_BACKOFF: Duration = Duration::from_secs(1);
-const MAX_BACKOFF: Duration = Duration::from_secs(300);

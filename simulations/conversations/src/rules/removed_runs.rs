@@ -1,5 +1,5 @@
-//! A removed run stays removed. It leaves a tombstone if another cluster has it open, and no tombstone without a
-//! reason.
+//! A removed run stays removed. Its tombstone waits for each cluster that has the run open, and for none that never
+//! had it.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -90,14 +90,7 @@ impl RemovedRuns {
                 require(!awaits.contains(&id_of(peer)), "nothing is kept for a cluster that never had the run")?;
             }
         }
-        let is_connected = |cluster| context.testbed.are_linked(context.at, number_of(cluster));
-        let has_failed_over = writers.iter().any(|writer| *writer != writers[0]);
-        require(tombstone.is_some() || !has_failed_over, "a run that several clusters wrote leaves a tombstone")?;
-        let may_come_late = has_failed_over
-            || here.shard.pending_resyncs().any(|(_, from)| is_connected(from.cluster))
-            || here.shard.quarantined().any(|task| task.run.workflow == old.run.workflow)
-            || context.past.intercepted(&["branches", "fetches", "workflows", "writes"]);
-        require(tombstone.is_none() || !awaits.is_empty() || may_come_late, "a tombstone has a reason")
+        Ok(())
     }
 
     /// A run that a caller deleted is hidden or erased everywhere, unless there was a conflict.

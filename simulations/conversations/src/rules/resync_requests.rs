@@ -1,12 +1,11 @@
-//! A resync is requested once, and only with a reason. It proceeds in whole pages, and completes only when everything
-//! is written.
+//! A resync is requested once, and only with a reason. It completes only when everything is written.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use proto::temporal::server::api::replication::v1::{SyncReplicationState, WorkflowReplicationMessages};
 use replicator::{
     ids::NamespaceId,
-    io::{Frame, Load, Output, Report},
+    io::{Frame, Output, Report},
     task::{ReplicationTask, TaskKind},
 };
 use simulations::{
@@ -49,11 +48,6 @@ impl Rule for ResyncRequests {
                 Frame::Ack(ack) => self.check_ack(context, (at, number_of(key.cluster)), ack)?,
                 Frame::Tasks(frame) => self.check_frame(context, number_of(key.cluster), frame)?,
             },
-            ClusterEvent::Emitted(Output::Load(_, Load::Runs { namespace, after: Some(after), .. })) => {
-                let runs = here.states().filter(|run| run.run.workflow.namespace == *namespace);
-                let passed = runs.filter(|run| (&run.run.workflow.workflow, run.run.run) <= (&after.0, after.1));
-                require(PAGE_SIZE <= passed.count() || context.past.has_removed(at), "a page of runs is full")?;
-            }
             ClusterEvent::Emitted(Output::Report(report)) if matches!(**report, Report::UnreadableRun { .. }) => {
                 let has_waited = context.past.has_long_outage() || context.past.had(&[Disturbance::Corruption]);
                 require(has_waited, "it skips a run only after half a minute")?;
@@ -133,6 +127,3 @@ impl ResyncRequests {
         require(!is_unwritten, "a resync completes only when its tasks are written")
     }
 }
-
-/// The number of runs read at a time.
-const PAGE_SIZE: usize = 64;

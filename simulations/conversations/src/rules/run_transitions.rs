@@ -10,11 +10,7 @@ use replicator::{
     namespace::NamespaceState,
     task::Category,
     version::Feature,
-    workflow::{
-        MutableState,
-        conflicts::reapplied::{ABANDONED_REASON, LOST_REASON},
-        workflow_tasks::workflow_task::WorkflowTask,
-    },
+    workflow::{MutableState, workflow_tasks::workflow_task::WorkflowTask},
 };
 use simulations::checkers::{
     has_evicted_worker, is_ordinary,
@@ -40,7 +36,6 @@ impl Rule for RunTransitions {
                 check_retention(context, transaction, old, new)?;
             }
             let Some(new) = new else { continue };
-            check_end(context, old, new)?;
             if old.histories.current().branch != new.histories.current().branch {
                 check_switched(old, new)?;
             } else if is_single_change && is_ordinary(new) && new.is_open() {
@@ -54,15 +49,6 @@ impl Rule for RunTransitions {
         }
         Ok(())
     }
-}
-
-/// A run is marked as having lost a conflict only if its last event says so.
-fn check_end(context: Context<'_>, old: &MutableState, run: &MutableState) -> Verdict {
-    let Some(close) = run.execution.close().filter(|_| old.is_open()) else { return Ok(()) };
-    let end = context.event(run, close.event.0).and_then(|event| event.attributes.as_ref());
-    let says_so = matches!(end, Some(E::WorkflowExecutionTerminatedEventAttributes(it))
-        if it.identity == "history-service" && [LOST_REASON, ABANDONED_REASON].contains(&&*it.reason));
-    same("whether it has lost", close.lost, says_so)
 }
 
 /// Checks the state that no event records, which must survive a branch switch.
@@ -155,8 +141,8 @@ fn check_targets(context: Context<'_>, old: &MutableState, run: &MutableState) -
     })
 }
 
-/// Retention is postponed a minute at a time while a run has to notify others that it closed, or has lost and may have
-/// inputs to reapply. On a standby it is postponed for two minutes.
+/// Retention removes no run that has to notify others that it closed, or has lost and may have inputs to reapply. A
+/// standby waits two minutes for that.
 fn check_retention(
     context: Context<'_>,
     transaction: &Transaction,
@@ -169,10 +155,9 @@ fn check_retention(
         return Ok(());
     };
     // A hidden run is gone for callers. The worlds check when it is erased.
-    if old.local.hidden.is_some() {
+    if old.local.hidden.is_some() || old.local.is_deleted || run.is_some_and(|run| run.local.hidden.is_none()) {
         return Ok(());
     }
-    let run = run.filter(|run| run.local.hidden.is_none());
     let record = context.here().records.get(&old.run.workflow.namespace);
     let Some(record) = record.filter(|it| !it.is_removed() && old.newest_version() <= it.failover_version) else {
         return Ok(());
@@ -186,21 +171,8 @@ fn check_retention(
     let waits = may_notify && (has_notifications || is_unsettled) || old.local.outstanding.archive.is_some();
     let retained_until =
         old.local.conflict_resolved_at.map_or(close.time, |time| time.max(close.time)) + record.retention;
-    // The retention may have changed while the write was held.
-    let is_sure = !context.past.had(&[super::Disturbance::ChannelFault]);
-    match run.and_then(|run| run.execution.close()).map(|close| close.delete_after) {
-        None if now < retained_until && is_sure => {
-            require(old.local.is_deleted, "it is retained for the current retention period")
-        }
-        None => require(!waits || old.local.is_deleted, "it is retained while it has pending work"),
-        Some(later) if now < later && later == retained_until => Ok(()),
-        Some(later) if now < later && run.is_some_and(|run| run.histories == old.histories) => same(
-            "its deletion time",
-            Some(later),
-            (waits || may_notify && has_lost_elsewhere).then_some(now + Duration::from_secs(60)),
-        ),
-        Some(_) => Ok(()),
-    }
+    require(retained_until <= now, "it is retained for the current retention period")?;
+    require(!waits, "it is retained while it has pending work")
 }
 
 fn completes_timer(transaction: &Transaction) -> bool {

@@ -186,11 +186,7 @@ fn check_rows(
     history_tasks.iter().try_for_each(|history_task| check_history_task(context, run, history_task))?;
     let Some(last) = history_tasks.last() else { return Ok(()) };
     let (activities, version) = (&run.activities.table, run.last_write_version());
-    // Attempts have no events, so two clusters with the same events may differ in them.
-    let is_comparable = attempts.is_empty()
-        && (activities.is_empty() || run.histories.all().len() == 1)
-        && activities.iter().all(|(_, activity)| activity.version <= version);
-    same("the digest for peers", last.batch.digest, is_comparable.then(|| run.digest()))?;
+    check_digest(run, last.batch.digest)?;
     let is_taken_over = old.is_some_and(|old| old.last_write_version() < version && old.histories.all().len() == 1);
     let mut begun = activities.iter().filter(|(_, activity)| 1 < activity.attempt || activity.started.is_some());
     require(
@@ -221,15 +217,20 @@ fn check_resync(context: Context<'_>, transaction: &Transaction) -> Verdict {
         // A peer may have requested the resync twice.
         let rounds = batches.iter().filter(|it| it.first == EventId::FIRST && it.branch == batches[0].branch).count();
         same("the events of a resync", (sent.len(), BTreeSet::from_iter(sent)), (rounds * all.len(), all))?;
-        let activities = &run.activities.table;
-        let is_comparable = activities.is_empty()
-            || run.histories.all().len() == 1 && activities.iter().all(|(_, it)| it.changed_at.is_none());
         for batch in batches {
-            let is_last = batch.versions == run.histories.current().versions;
-            same("the digest of a resync", batch.digest, (is_last && is_comparable).then(|| run.digest()))?;
+            match batch.versions == run.histories.current().versions {
+                true => check_digest(run, batch.digest)?,
+                false => same("the digest of an earlier or losing batch", batch.digest, None)?,
+            }
         }
     }
     Ok(())
+}
+
+/// Attempts have no events, so a run with pending activities may be sent without a digest.
+fn check_digest(run: &MutableState, sent: Option<u64>) -> Verdict {
+    let may_be_omitted = !run.activities.table.is_empty();
+    require(sent.map_or(may_be_omitted, |sent| sent == run.digest()), "peers get the digest of the run")
 }
 
 fn check_history_task(context: Context<'_>, run: &MutableState, history_task: &HistoryReplicationTask) -> Verdict {
