@@ -44,8 +44,8 @@ pub struct Plan {
     #[serde(default)]
     pub retention: Option<u64>,
     /// Whether the cluster after the active one is its synchronous replica, which must confirm every write.
-    #[serde(default)]
-    pub is_paired: bool,
+    #[serde(default, rename = "is_paired")]
+    pub has_sync_replica: bool,
     /// Whether workers are versioned, with continuous rollouts.
     #[serde(default)]
     pub has_versions: bool,
@@ -229,7 +229,8 @@ pub enum StepKind {
     /// All messages from one cluster to another are lost.
     Cut(usize, usize, #[serde(with = "written::time")] Duration),
     /// Messages are held back until the link is free.
-    Clog(usize, usize, #[serde(with = "written::time")] Duration),
+    #[serde(rename = "Clog")]
+    Congest(usize, usize, #[serde(with = "written::time")] Duration),
     /// The latency is multiplied by a factor.
     Slow(usize, usize, u32, #[serde(with = "written::time")] Duration),
     /// The streams between two clusters break.
@@ -239,7 +240,8 @@ pub enum StepKind {
     /// A cluster's clock runs fast or slow, by parts per million.
     Drift(usize, i64, #[serde(with = "written::time")] Duration),
     /// A cluster's matching loses all tasks, and asks the shards to offer them again.
-    ForgetOffers(usize),
+    #[serde(rename = "ForgetOffers")]
+    LoseMatchingTasks(usize),
     /// The host of a cluster's shards learns that other hosts declared it dead.
     #[serde(rename = "Doubt")]
     DeclareDead(usize),
@@ -327,11 +329,13 @@ pub enum ClientCall {
     /// Reset the workflow to the first completed workflow task of the first run of its chain.
     ResetFirst,
     /// Update the options of the workflow's activities, or restore the original ones.
-    Retune,
+    #[serde(rename = "Retune")]
+    UpdateActivityOptions,
     /// Change the workflow's priority.
     Prioritize,
     /// Reset the workflow's sticky queue.
-    Unstick,
+    #[serde(rename = "Unstick")]
+    ResetStickyQueue,
 }
 
 impl Plan {
@@ -387,14 +391,14 @@ impl StepKind {
             Self::Pause(..) => "fault: cluster pauses",
             Self::Move(..) => "fault: shard moves",
             Self::Cut(..) => "fault: link cut",
-            Self::Clog(..) => "fault: link clogs",
+            Self::Congest(..) => "fault: link congested",
             Self::Slow(..) => "fault: link slow",
             Self::Break(..) => "fault: streams break",
             Self::Skew(..) => "fault: clock jumps",
             Self::Drift(..) => "fault: clock drifts",
             Self::Disconnect(..) => "fault: clusters disconnected",
-            Self::ForgetOffers(_) => "fault: matching forgets",
-            Self::DeclareDead(_) => "fault: host taken for dead",
+            Self::LoseMatchingTasks(_) => "fault: matching loses its tasks",
+            Self::DeclareDead(_) => "fault: host declared dead",
             Self::Stall(..) => "fault: store stalls",
             Self::Full(..) => "fault: store full",
             // Counted when the fault takes effect.
@@ -445,7 +449,9 @@ impl fmt::Display for StepKind {
                 write!(f, "shard {}/{shard} moves, and its old host keeps running for {time:?}", name(*cluster))
             }
             Self::Cut(from, to, time) => write!(f, "nothing from {} reaches {} for {time:?}", name(*from), name(*to)),
-            Self::Clog(from, to, time) => write!(f, "{} to {} clogs for {time:?}", name(*from), name(*to)),
+            Self::Congest(from, to, time) => {
+                write!(f, "the link from {} to {} is congested for {time:?}", name(*from), name(*to))
+            }
             Self::Slow(from, to, times, time) => {
                 write!(f, "{} to {} takes {times} times as long for {time:?}", name(*from), name(*to))
             }
@@ -454,7 +460,7 @@ impl fmt::Display for StepKind {
             Self::Drift(cluster, ppm, time) => {
                 write!(f, "the clock of {} drifts by {ppm} ppm for {time:?}", name(*cluster))
             }
-            Self::ForgetOffers(cluster) => write!(f, "matching of {} forgets its tasks", name(*cluster)),
+            Self::LoseMatchingTasks(cluster) => write!(f, "matching of {} loses its tasks", name(*cluster)),
             Self::DeclareDead(cluster) => write!(f, "the host of {} was declared dead", name(*cluster)),
             Self::Stall(cluster, time) => write!(f, "the store of {} stalls for {time:?}", name(*cluster)),
             Self::Full(cluster, time) => write!(f, "the store of {} is full for {time:?}", name(*cluster)),
@@ -506,11 +512,13 @@ impl fmt::Display for ClientRequest {
             ClientCall::AwaitUpdate => write!(f, "client of {from} awaits an update of {workflow} in {namespace}"),
             ClientCall::BadUpdate => write!(f, "client of {from} sends a bad update to {workflow} in {namespace}"),
             ClientCall::ResetFirst => write!(f, "client of {from} resets the first run of {workflow} in {namespace}"),
-            ClientCall::Retune => {
+            ClientCall::UpdateActivityOptions => {
                 write!(f, "client of {from} changes options of activities of {workflow} in {namespace}")
             }
             ClientCall::Prioritize => write!(f, "client of {from} changes the priority of {workflow} in {namespace}"),
-            ClientCall::Unstick => write!(f, "client of {from} resets the sticky queue of {workflow} in {namespace}"),
+            ClientCall::ResetStickyQueue => {
+                write!(f, "client of {from} resets the sticky queue of {workflow} in {namespace}")
+            }
             ClientCall::Delete => write!(f, "client of {from} deletes {workflow} in {namespace}"),
         }
     }

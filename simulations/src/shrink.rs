@@ -190,7 +190,7 @@ fn drop_cluster(plan: &mut Plan, gone: usize) {
     plan.shards.remove(gone);
     plan.old_wire.remove(gone);
     plan.temporal = None;
-    plan.is_paired &= 1 < plan.shards.len();
+    plan.has_sync_replica &= 1 < plan.shards.len();
     let renumbered = |cluster: &mut usize| *cluster -= usize::from(*cluster > gone);
     plan.steps.retain(|step| !references(&step.what).0.contains(&gone));
     for active in &mut plan.namespaces {
@@ -221,11 +221,11 @@ fn drop_cluster(plan: &mut Plan, gone: usize) {
             | StepKind::Skew(cluster, _)
             | StepKind::Drift(cluster, ..)
             | StepKind::Stall(cluster, _)
-            | StepKind::ForgetOffers(cluster)
+            | StepKind::LoseMatchingTasks(cluster)
             | StepKind::DeclareDead(cluster)
             | StepKind::Full(cluster, _) => renumbered(cluster),
             StepKind::Cut(from, to, _)
-            | StepKind::Clog(from, to, _)
+            | StepKind::Congest(from, to, _)
             | StepKind::Slow(from, to, ..)
             | StepKind::Break(from, to)
             | StepKind::Disconnect(from, to, _) => {
@@ -277,7 +277,7 @@ fn fault_duration(what: &mut StepKind) -> Option<&mut Duration> {
         | StepKind::Pause(_, time)
         | StepKind::Move(_, _, time)
         | StepKind::Cut(_, _, time)
-        | StepKind::Clog(_, _, time)
+        | StepKind::Congest(_, _, time)
         | StepKind::Slow(_, _, _, time)
         | StepKind::Disconnect(_, _, time)
         | StepKind::Drift(_, _, time)
@@ -294,7 +294,7 @@ fn fault_duration(what: &mut StepKind) -> Option<&mut Duration> {
         | StepKind::Leave(_)
         | StepKind::Remove(_)
         | StepKind::BackUp(_)
-        | StepKind::ForgetOffers(_)
+        | StepKind::LoseMatchingTasks(_)
         | StepKind::DeclareDead(_)
         | StepKind::Break(..)
         | StepKind::Skew(..) => None,
@@ -325,7 +325,7 @@ mod tests {
                 drop_cluster(&mut plan, gone);
                 assert_eq!(written::read(&written::write(&plan)).as_ref(), Ok(&plan), "seed {seed}");
             }
-            assert!(!plan.is_paired, "seed {seed}: a single cluster has no synchronous replica");
+            assert!(!plan.has_sync_replica, "seed {seed}: a single cluster has no synchronous replica");
             while plan.namespaces.len() > 1 {
                 drop_namespace(&mut plan, 0);
                 assert_eq!(written::read(&written::write(&plan)).as_ref(), Ok(&plan), "seed {seed}");

@@ -97,11 +97,11 @@ pub(crate) fn references(what: &StepKind) -> (Vec<usize>, Option<usize>) {
         | StepKind::Skew(cluster, _)
         | StepKind::Drift(cluster, ..)
         | StepKind::Stall(cluster, _)
-        | StepKind::ForgetOffers(cluster)
+        | StepKind::LoseMatchingTasks(cluster)
         | StepKind::DeclareDead(cluster)
         | StepKind::Full(cluster, _) => (vec![*cluster], None),
         StepKind::Cut(from, to, _)
-        | StepKind::Clog(from, to, _)
+        | StepKind::Congest(from, to, _)
         | StepKind::Slow(from, to, ..)
         | StepKind::Break(from, to)
         | StepKind::Disconnect(from, to, _) => (vec![*from, *to], None),

@@ -12,7 +12,7 @@ fn a_few_seeds_violate_no_invariant() {
         "fault: crash",
         "fault: cut",
         "operator: forced",
-        "fault: hosts parted",
+        "fault: hosts partitioned",
         "operator: handed over",
         "client: query answered",
     ] {

@@ -40,7 +40,7 @@ pub fn run_seed(all: &[Conversation], seed: u64, keeps_lines: bool) -> Outcome {
         trace.note(
             testbed.now,
             Place::World,
-            if step.line == 0 { "fate" } else { "step" },
+            if step.line == 0 { "fault" } else { "step" },
             None,
             format_args!("{}", step.text),
         );

@@ -133,14 +133,14 @@ impl Callers {
         call: impl Future<Output = Result<Response<T>, Status>>,
     ) -> Attempt<T> {
         match timeout(CALL_TIMEOUT, call).await {
-            Err(_) => self.ledger.count("people: no answer in time"),
+            Err(_) => self.ledger.count("caller: timed out"),
             Ok(Ok(response)) => return Attempt::Succeeded(response.into_inner()),
             Ok(Err(status)) if tolerance.is_already_applied(&status) => return Attempt::AlreadyApplied,
             Ok(Err(status)) => {
                 if !tolerance.is_retryable(&status) {
                     self.report_unexpected(method, &status);
                 }
-                self.ledger.count("people: told to come again");
+                self.ledger.count("caller: retryable error");
             }
         }
         Attempt::Retry

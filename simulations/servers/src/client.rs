@@ -49,7 +49,7 @@ pub(crate) async fn run(callers: Callers, namespace: NamespaceId, number: usize,
             callers.ledger.acknowledged(&Fact::Started { workflow: key.clone(), request_id, run });
         }
         Some(Err(_)) => callers.report_unexpected("StartWorkflowExecution", &"an invalid run id"),
-        None => callers.ledger.count("client: start was there already"),
+        None => callers.ledger.count("client: duplicate start"),
     }
 
     let begin = Instant::now();
@@ -84,7 +84,7 @@ async fn signal(callers: &Callers, region: usize, workflow: &WorkflowKey, run: R
         async move { client.signal_workflow_execution(request).await }
     });
     if signaled.await.is_none() {
-        return callers.ledger.count("client: signal was there already");
+        return callers.ledger.count("client: duplicate signal");
     }
     callers.ledger.count("client: signal acknowledged");
     callers.ledger.acknowledged(&Fact::Signaled { workflow: workflow.clone(), request_id, run });

@@ -44,7 +44,7 @@ impl Machines {
                 }
             }
             Fault::Partition(cluster, time) => {
-                self.ledger.count("fault: hosts parted");
+                self.ledger.count("fault: hosts partitioned");
                 let sites: Vec<Site> = self.sites(cluster).collect();
                 self.cut(&sites, &sites, time);
             }
@@ -69,7 +69,7 @@ impl Machines {
                 self.between(Network::reset);
             }
             Fault::Unreachable(cluster, time) => {
-                self.ledger.count("fault: people cut off");
+                self.ledger.count("fault: callers cut off");
                 let here: Vec<Site> = self.sites(cluster).collect();
                 let callers: Vec<Site> = (0..CLUSTERS).map(Site::Callers).collect();
                 self.cut(&callers, &here, time);

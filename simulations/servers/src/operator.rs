@@ -178,16 +178,16 @@ async fn hand_over(callers: &Callers, via: usize, to: usize) {
     loop {
         let stage = match timeout(CALL_TIMEOUT, stages.message()).await {
             Ok(Ok(Some(progress))) => progress.stage,
-            Ok(Ok(None) | Err(_)) => return callers.ledger.count("operator: handover broke off"),
+            Ok(Ok(None) | Err(_)) => return callers.ledger.count("operator: handover interrupted"),
             Err(_) => return callers.ledger.count("operator: no answer"),
         };
         let Some(Stage::Ended(ended)) = stage else { continue };
         callers.ledger.note(format!("the handover ended: {ended:?}"));
         return callers.ledger.count(match ended.result() {
             HandoverResult::Moved => "operator: handed over",
-            HandoverResult::Kept => "operator: handover kept",
+            HandoverResult::Kept => "operator: handover abandoned",
             HandoverResult::TakenBack => "operator: handover taken back",
-            HandoverResult::Overtaken => "operator: handover overtaken",
+            HandoverResult::Overtaken => "operator: handover superseded",
             HandoverResult::Unspecified => "operator: handover without a result",
         });
     }

@@ -124,7 +124,7 @@ impl Worker {
 
     async fn do_workflow_task(&mut self, task: PollWorkflowTaskQueueResponse) {
         if self.should_inject_fault() {
-            return self.callers.ledger.count("worker: workflow task forgotten");
+            return self.callers.ledger.count("worker: workflow task dropped");
         }
         let Some(events) = self.history(&task).await else { return };
         let Some(Attributes::WorkflowExecutionStartedEventAttributes(start)) =
@@ -209,7 +209,7 @@ impl Worker {
             events.extend(came);
             return self.pages(task, events, task.next_page_token.clone()).await;
         }
-        self.callers.ledger.count("worker: history fetched anew");
+        self.callers.ledger.count("worker: full history fetched");
         let mut events = self.fetch(task, Vec::new(), Bytes::new()).await?;
         // Events after the task's start belong to the next task.
         if !came.is_empty() {
@@ -254,7 +254,7 @@ impl Worker {
 
     async fn do_activity(&mut self, task: PollActivityTaskQueueResponse) {
         if self.should_inject_fault() {
-            return self.callers.ledger.count("worker: activity forgotten");
+            return self.callers.ledger.count("worker: activity dropped");
         }
         let client = self.callers.client(self.region, self.region);
         let work = self.random.duration(Range::millis(5, 400));

@@ -168,7 +168,8 @@ impl Host {
     pub(super) fn tick(&mut self, now: Timestamp) {
         // A store that stays slow for long fails.
         let is_down = |lasted: Duration| self.has_lost_store || 8 <= lasted.as_secs();
-        let fault_after = |lasted| quorum::ClusterFault { text: "sick".to_owned(), lasted, is_down: is_down(lasted) };
+        let fault_after =
+            |lasted| quorum::ClusterFault { text: "unhealthy".to_owned(), lasted, is_down: is_down(lasted) };
         let (monotonic_now, fault) = (self.clock(now), self.unhealthy_since.map(|since| fault_after(now.since(since))));
         let mut statuses: BTreeMap<NamespaceId, NamespaceStatus> = BTreeMap::new();
         if self.versions.is_some() {
@@ -222,7 +223,7 @@ impl Host {
     }
 
     pub(super) fn submit(&mut self, action: Action, has_stepped_down: bool) {
-        self.with(|member| member.submit("operator".into(), "a wish".into(), action, has_stepped_down));
+        self.with(|member| member.submit("operator".into(), "a proposal".into(), action, has_stepped_down));
     }
 
     /// Sets or clears the synchronous replica for which callers wait.

@@ -203,8 +203,8 @@ impl QuorumWorld {
             }
             Event::SyncReplicaSet(host, incarnation, number, sync_replica) => {
                 if self.hosts[host].incarnation == incarnation && self.hosts[host].can_write() {
-                    self.coverage.hit("path: quorum pairs clusters");
-                    self.note(host, "pairs", &format!("namespace {number} with {sync_replica:?}"));
+                    self.coverage.hit("path: quorum sets a sync replica");
+                    self.note(host, "syncs", &format!("namespace {number} with {sync_replica:?}"));
                     self.hosts[host].set_sync_replica(number, sync_replica);
                     self.drain_outputs(host);
                 }
@@ -215,7 +215,7 @@ impl QuorumWorld {
             Event::LastFault => self.last_fault(),
             Event::StoreDies(host) => {
                 self.coverage.hit("fault: quorum's member loses its store");
-                self.note(host, "breaks", "its store fails");
+                self.note(host, "fault", "its store fails");
                 (self.hosts[host].has_lost_store, self.hosts[host].unhealthy_since) = (true, Some(self.now));
             }
             Event::CheckLiveness(silent) => self.check_liveness(silent),
@@ -279,7 +279,7 @@ impl QuorumWorld {
             }
             let place = |name: &ClusterName| self.hosts.iter().position(|host| host.name == *name);
             let Some((from, to)) = place(&old.active_cluster).zip(place(&new.active_cluster)) else { continue };
-            self.coverage.hit("path: quorum moved a paired namespace");
+            self.coverage.hit("path: quorum failover with sync replica");
             let (acknowledged, has) =
                 (self.hosts[from].writes[number].acknowledged, self.hosts[to].writes[number].received[from]);
             if has < acknowledged {
@@ -305,7 +305,7 @@ impl QuorumWorld {
                 && self.random.chance(200_000)
                 && let Some(peer) = self.hosts[probed].peer().filter(|peer| !is_known(peer.id))
             {
-                self.coverage.hit("path: quorum took a member back");
+                self.coverage.hit("path: quorum re-added a member");
                 self.submit(host, Action::Join(peer));
             }
         }
@@ -324,9 +324,9 @@ impl QuorumWorld {
                 Output::Decided(decisions) => self.decided(host, &decisions),
                 Output::ProposalResult(_, verdict) => {
                     if verdict.is_err() {
-                        self.coverage.hit("path: quorum refused a wish");
+                        self.coverage.hit("path: quorum rejected a proposal");
                     }
-                    self.note(host, "answers", &format!("{verdict:?}"));
+                    self.note(host, "responds", &format!("{verdict:?}"));
                 }
                 Output::SetSyncReplica(id, sync_replica) => {
                     let Some(number) = (0..self.plan.namespaces).find(|number| namespace(*number) == id) else {
@@ -459,7 +459,7 @@ impl QuorumWorld {
     }
 
     fn inject(&mut self, fault: Fault) {
-        self.trace.note(self.now, Place::World, "breaks", None, format_args!("{fault:?}"));
+        self.trace.note(self.now, Place::World, "fault", None, format_args!("{fault:?}"));
         let lasts = match &fault {
             Fault::Crash(host, lasts) => {
                 self.coverage.hit("fault: quorum's member crashes");
@@ -467,7 +467,7 @@ impl QuorumWorld {
                 *lasts
             }
             Fault::Sleep(host, lasts) => {
-                self.coverage.hit("fault: quorum's member sleeps");
+                self.coverage.hit("fault: quorum's member pauses");
                 self.hosts[*host].is_asleep = true;
                 *lasts
             }
@@ -482,13 +482,13 @@ impl QuorumWorld {
                 self.hosts[*host].restore();
                 *lasts
             }
-            Fault::Clog(host, lasts) => {
-                self.coverage.hit("fault: quorum's link clogs");
+            Fault::Congest(host, lasts) => {
+                self.coverage.hit("fault: quorum's link congested");
                 self.hosts[*host].lag = self.link_random.duration(Range::millis(300, 6_000));
                 *lasts
             }
-            Fault::Sick(host, lasts) => {
-                self.coverage.hit("fault: cluster in trouble");
+            Fault::Unhealthy(host, lasts) => {
+                self.coverage.hit("fault: cluster unhealthy");
                 self.hosts[*host].unhealthy_since = Some(self.now);
                 *lasts
             }
@@ -497,7 +497,7 @@ impl QuorumWorld {
     }
 
     fn heal(&mut self, fault: Fault) {
-        self.trace.note(self.now, Place::World, "mends", None, format_args!("{fault:?}"));
+        self.trace.note(self.now, Place::World, "heals", None, format_args!("{fault:?}"));
         match fault {
             Fault::Crash(host, _) | Fault::Restore(host, _) => {
                 // A planned crash may fall into the healthy period, and is not the final one.
@@ -522,8 +522,8 @@ impl QuorumWorld {
                     }
                 }
             }
-            Fault::Clog(host, _) => self.hosts[host].lag = Duration::ZERO,
-            Fault::Sick(host, _) => self.hosts[host].unhealthy_since = None,
+            Fault::Congest(host, _) => self.hosts[host].lag = Duration::ZERO,
+            Fault::Unhealthy(host, _) => self.hosts[host].unhealthy_since = None,
         }
     }
 
@@ -590,7 +590,7 @@ impl QuorumWorld {
     }
 
     fn submit(&mut self, host: usize, action: Action) {
-        self.note(host, "is asked", &format!("{action:?}"));
+        self.note(host, "proposes", &format!("{action:?}"));
         self.hosts[host].submit(action, false);
         self.drain_outputs(host);
     }
@@ -617,7 +617,7 @@ impl QuorumWorld {
             is_complete: has_stepped_down,
             is_automatic: false,
         };
-        self.note(host, "is asked", &format!("{failover:?}"));
+        self.note(host, "proposes", &format!("{failover:?}"));
         self.hosts[host].submit(Action::Failover(failover), has_stepped_down);
         self.drain_outputs(host);
     }
@@ -708,7 +708,7 @@ impl QuorumWorld {
                 self.coverage.exemptions.hit_if(decisions.is_leased(governed), Exemption::QuorumNamespaceMayWait);
                 continue;
             }
-            self.coverage.hit("path: quorum serves after a death");
+            self.coverage.hit("path: quorum survives a lost member");
             let stray = governed.sync_replica.as_ref().filter(|replica| !governed.policy.order.contains(replica));
             let is_served = (0..self.plan.clusters).any(|cluster| {
                 let host = &self.hosts[cluster];
@@ -744,9 +744,9 @@ impl QuorumWorld {
     /// Ends the run and returns its outcome.
     #[must_use]
     pub fn end(mut self) -> Outcome {
-        self.coverage.hit("path: quorum played");
+        self.coverage.hit("path: quorum simulated");
         if self.failovers > 0 {
-            self.coverage.hit("path: quorum moved a namespace");
+            self.coverage.hit("path: quorum failover");
         }
         Outcome {
             violation: self.violation,

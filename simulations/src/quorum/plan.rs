@@ -63,9 +63,11 @@ pub(super) enum Fault {
     /// A member restarts from an old backup.
     Restore(usize, #[serde(with = "time")] Duration),
     /// Packets to a member are delayed.
-    Clog(usize, #[serde(with = "time")] Duration),
+    #[serde(rename = "Clog")]
+    Congest(usize, #[serde(with = "time")] Duration),
     /// A cluster is unhealthy, and reports that.
-    Sick(usize, #[serde(with = "time")] Duration),
+    #[serde(rename = "Sick")]
+    Unhealthy(usize, #[serde(with = "time")] Duration),
 }
 
 #[derive(Deserialize, Serialize)]
@@ -118,9 +120,11 @@ impl Plan {
             return Err("quorum.evacuated: it must be a cluster".into());
         }
         let is_valid = |fault: &Fault| match *fault {
-            Fault::Crash(one, _) | Fault::Sleep(one, _) | Fault::Restore(one, _) | Fault::Clog(one, _) => one < members,
+            Fault::Crash(one, _) | Fault::Sleep(one, _) | Fault::Restore(one, _) | Fault::Congest(one, _) => {
+                one < members
+            }
             Fault::Cut(one, other, _) => one.max(other) < members,
-            Fault::Sick(one, _) => one < clusters,
+            Fault::Unhealthy(one, _) => one < clusters,
         };
         match self.faults.iter().position(|(_, fault)| !is_valid(fault)) {
             Some(number) => Err(format!("quorum.faults: fault {number} names a member that does not exist")),
@@ -160,7 +164,7 @@ impl Plan {
                 8 => faults.push((at, Fault::Restore(one, lasts))),
                 // The member's packets are lost, while old responses still reach it.
                 9 => {
-                    faults.push((at, Fault::Clog(one, lasts)));
+                    faults.push((at, Fault::Congest(one, lasts)));
                     let later = at + random.duration(Range::millis(500, 2_500));
                     faults.extend(
                         (0..members).filter(|other| *other != one).map(|to| (later, Fault::Cut(one, to, lasts))),
@@ -183,7 +187,7 @@ impl Plan {
                         }
                     }
                 }
-                _ if one < clusters => faults.push((at, Fault::Sick(one, lasts))),
+                _ if one < clusters => faults.push((at, Fault::Unhealthy(one, lasts))),
                 _ => {}
             }
         }

@@ -12,7 +12,7 @@ impl QuorumWorld {
             if let Kind::FailedOver { to, .. } = &entry.kind {
                 self.check_target(to);
                 if entry.reason.starts_with("its group") {
-                    self.coverage.hit("path: quorum moves a group");
+                    self.coverage.hit("path: quorum failover of a group");
                 }
             }
         }

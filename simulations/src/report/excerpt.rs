@@ -90,8 +90,8 @@ mod tests {
         };
         let shard = Place::Shard(0, 1);
         let mut lines = vec![
-            line(1, Place::World, "fate", "", "long ago"),
-            line(8, Place::World, "fate", "", "a pauses"),
+            line(1, Place::World, "plan", "", "long ago"),
+            line(8, Place::World, "plan", "", "a pauses"),
             line(10, shard, "writes", "order-1", "1"),
             line(10, shard, "durable", "order-1", "1 Committed"),
             line(10, shard, "writes", "order-2", "of no interest"),

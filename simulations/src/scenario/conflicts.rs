@@ -59,7 +59,7 @@ fn middle_run() -> Script {
         t.at(time).signals(A, 1);
     }
     t.at(5.5).signals(B, 1);
-    t.branches(1, 2).other_run_ends(1, "terminated").exercises("path: input put into the winner");
+    t.branches(1, 2).other_run_ends(1, "terminated").exercises("path: input reapplied");
     t
 }
 

@@ -49,7 +49,11 @@ fn buffered_events() -> Script {
     t.at(1.5).signals(A, 1);
     t.at(1.8).fails_over(B);
     t.at(4.0).signals(B, 1);
-    t.exercises("path: failover, heard").ends(1, "completed").holds(1, "workflow_execution_signaled", 2);
+    t.exercises("path: failover, forced while connected").ends(1, "completed").holds(
+        1,
+        "workflow_execution_signaled",
+        2,
+    );
     t
 }
 

@@ -82,7 +82,7 @@ impl Script {
             },
             backlog: None,
             retention: None,
-            is_paired: false,
+            has_sync_replica: false,
             has_versions: false,
             has_build_ids: false,
             is_eager: false,

@@ -28,7 +28,7 @@ pub(super) fn add_faults(plan: &mut Plan, random: &mut Random) {
             1 => StepKind::Pause(one, time),
             2 => StepKind::Move(one, 1 + random.below(u64::from(plan.shards[one])) as u32, time.min(MAX_LINGER)),
             3 => StepKind::Cut(one, other, time),
-            4 => StepKind::Clog(one, other, time),
+            4 => StepKind::Congest(one, other, time),
             5 => StepKind::Slow(one, other, 2 + random.below(20) as u32, time),
             6 => StepKind::Break(one, other),
             7 => StepKind::Skew(one, random.below(4_000) as i64 - 2_000),

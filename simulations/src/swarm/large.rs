@@ -73,7 +73,7 @@ pub(super) fn plan(seed: u64) -> Plan {
     users::add_versions(&mut plan, &mut Random::of(seed, "versions", 0));
     conflicts::add_pins(&mut plan, &mut Random::of(seed, "pins", 0));
     plan.steps.sort_by_key(|step| step.at);
-    plan.is_paired = may_have_sync_replica(&plan) && Random::of(seed, "partners", 0).chance(300_000);
+    plan.has_sync_replica = may_have_sync_replica(&plan) && Random::of(seed, "partners", 0).chance(300_000);
     plan.archives = Random::of(seed, "archives", 0).chance(120_000);
     plan
 }

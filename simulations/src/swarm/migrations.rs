@@ -25,7 +25,7 @@ pub(super) fn add_temporal(plan: &mut Plan) {
 
 /// Leaves out the calls whose effect Temporal could not take over.
 pub(super) fn drop_refused_calls(plan: &mut Plan) {
-    let is_refused = |step: &Step| matches!(&step.what, StepKind::Client(it) if matches!(it.call, ClientCall::ResetActivities | ClientCall::Retune));
+    let is_refused = |step: &Step| matches!(&step.what, StepKind::Client(it) if matches!(it.call, ClientCall::ResetActivities | ClientCall::UpdateActivityOptions));
     let has_temporal = plan.temporal.is_some();
     plan.steps.retain(|step| !(has_temporal && is_refused(step)));
 }

@@ -71,7 +71,7 @@ fn empty(seed: u64, clusters: &[usize], random: &mut Random) -> Plan {
         workers: shapes::generate_workers(random),
         backlog: (!is_calm && random.chance(150_000)).then(|| pick(random, [32, 64, 200])),
         retention: None,
-        is_paired: false,
+        has_sync_replica: false,
         has_versions: false,
         has_build_ids: false,
         is_eager: false,

@@ -48,7 +48,7 @@ pub(super) fn plan(seed: u64) -> Plan {
     }
     migrations::drop_refused_calls(&mut plan);
     plan.steps.sort_by_key(|step| step.at);
-    plan.is_paired = operators::may_have_sync_replica(&plan) && random.chance(200_000);
+    plan.has_sync_replica = operators::may_have_sync_replica(&plan) && random.chance(200_000);
     migrations::add_import(&mut plan);
     plan
 }
@@ -73,7 +73,7 @@ fn add_disruptions(plan: &mut Plan, random: &mut Random) {
             0..4 if plan.may_conflict() => {
                 others.flat_map(|other| [StepKind::Cut(one, other, time), StepKind::Cut(other, one, time)]).collect()
             }
-            4 => vec![StepKind::ForgetOffers(one)],
+            4 => vec![StepKind::LoseMatchingTasks(one)],
             5 => vec![StepKind::DeclareDead(one)],
             _ => Vec::new(),
         };
@@ -180,11 +180,11 @@ fn generate_start(random: &mut Random) -> ClientCall {
 const CALL_GROUPS: [&[ClientCall]; 12] = [
     &[ClientCall::Signal, ClientCall::Signal],
     &[ClientCall::Signal, ClientCall::Query],
-    &[ClientCall::Query, ClientCall::Unstick],
+    &[ClientCall::Query, ClientCall::ResetStickyQueue],
     &[ClientCall::Update, ClientCall::Update],
     &[ClientCall::AwaitUpdate, ClientCall::BadUpdate],
     &[ClientCall::Pause, ClientCall::Unpause, ClientCall::ResetActivities],
-    &[ClientCall::Retune, ClientCall::Prioritize],
+    &[ClientCall::UpdateActivityOptions, ClientCall::Prioritize],
     &[ClientCall::PauseWorkflow, ClientCall::UnpauseWorkflow],
     &[ClientCall::Reset, ClientCall::ResetFirst],
     &[ClientCall::Cancel],

@@ -90,7 +90,7 @@ impl World {
         let request = Request { workflow: key.clone(), run, call };
         self.note(
             Place::World,
-            "asks",
+            "requests",
             Some(&key.workflow),
             format_args!("{}: {planned}, request {number}, try {tries}", name(to)),
         );
@@ -105,7 +105,7 @@ impl World {
 
     /// With a synchronous replica, has the checkers verify that it has an acknowledged write.
     pub(super) fn show_confirmed(&mut self, fact: &Fact) {
-        if !self.plan.is_paired {
+        if !self.plan.has_sync_replica {
             return;
         }
         self.coverage.hit("path: write confirmed by another cluster");
@@ -127,7 +127,7 @@ impl World {
             Some(Ok(_)) => "done".to_owned(),
             Some(Err(failure)) => format!("{failure:?}"),
         };
-        self.note(Place::World, "hears", Some(&key.workflow), format_args!("of request {number}: {text}"));
+        self.note(Place::World, "receives", Some(&key.workflow), format_args!("of request {number}: {text}"));
         match reply {
             Some(Ok(response)) => {
                 let planned_call = self.clients[number].planned.call.clone();
@@ -136,7 +136,7 @@ impl World {
                 let mut facts = Vec::new();
                 match (planned_call, response) {
                     (ClientCall::Join(_), Response::Started(started)) if !started.started => {
-                        self.coverage.hit("path: request joined a run");
+                        self.coverage.hit("path: start attached to a run");
                         facts.push(Fact::Attached { workflow: key, request_id, run: parse(&started.run_id) });
                     }
                     (ClientCall::Start(_) | ClientCall::Join(_), Response::Started(started)) => {
@@ -166,14 +166,12 @@ impl World {
                     (ClientCall::Pause, _) => self.coverage.hit("path: activities paused"),
                     (ClientCall::PauseWorkflow, _) => self.coverage.hit("path: run paused"),
                     (ClientCall::UnpauseWorkflow, _) => self.coverage.hit("path: run unpaused"),
-                    (ClientCall::ResetActivities, _) => self.coverage.hit("path: activities begun anew"),
+                    (ClientCall::ResetActivities, _) => self.coverage.hit("path: activities reset"),
                     (ClientCall::Reset | ClientCall::ResetFirst, _) => self.coverage.hit("path: run reset"),
-                    (ClientCall::Activity, _) => self.coverage.hit("path: activity started without a workflow"),
-                    (ClientCall::Operation(_), _) => {
-                        self.coverage.hit("path: Nexus operation started without a workflow")
-                    }
-                    (ClientCall::Batch, _) => self.coverage.hit("path: batch job begun"),
-                    (ClientCall::Schedule, _) => self.coverage.hit("path: schedule begun"),
+                    (ClientCall::Activity, _) => self.coverage.hit("path: standalone activity started"),
+                    (ClientCall::Operation(_), _) => self.coverage.hit("path: standalone Nexus operation started"),
+                    (ClientCall::Batch, _) => self.coverage.hit("path: batch job started"),
+                    (ClientCall::Schedule, _) => self.coverage.hit("path: schedule created"),
                     (ClientCall::Delete, _) => self.coverage.hit("path: run deleted"),
                     (ClientCall::Cancel, _) => self.coverage.hit("path: cancelled"),
                     (ClientCall::Terminate, _) => {

@@ -106,7 +106,7 @@ impl World {
             (is_removed, Exemption::CallInRemovedNamespace),
             (!self.is_owner(arrived.node), Exemption::FormerShardOwner),
             // A reply that waits for a synchronous replica may describe an earlier state.
-            (self.plan.is_paired && !is_unchanged, Exemption::CallWithSyncReplica),
+            (self.plan.has_sync_replica && !is_unchanged, Exemption::CallWithSyncReplica),
             (arrived.removed != here.removed.get(&request.workflow).copied(), Exemption::CallDuringRemoval),
         ]);
         if let Some(exemption) = exemption {

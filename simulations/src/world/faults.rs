@@ -13,7 +13,7 @@ impl World {
             return;
         }
         if !matches!(what, StepKind::Client(_)) {
-            self.note(Place::World, "fate", None, format_args!("{what}"));
+            self.note(Place::World, "plan", None, format_args!("{what}"));
         }
         if let Some(fault) = what.fault() {
             self.coverage.hit(fault);
@@ -54,7 +54,7 @@ impl World {
             }
             StepKind::Move(cluster, shard, time) => self.move_shard(cluster, shard, time),
             StepKind::Cut(from, to, time) => self.network.cut(from, to, now + time),
-            StepKind::Clog(from, to, time) => self.network.clog(from, to, now + time),
+            StepKind::Congest(from, to, time) => self.network.clog(from, to, now + time),
             StepKind::Slow(from, to, times, time) => self.network.slow(from, to, times, now + time),
             StepKind::Break(one, other) => self.break_streams(one, other),
             StepKind::Skew(cluster, millis) => {
@@ -65,7 +65,7 @@ impl World {
                 let ticks = (time.as_nanos() / DRIFT_TICK.as_nanos()) as u32;
                 self.on_drift(cluster, ppm, ticks);
             }
-            StepKind::ForgetOffers(cluster) => {
+            StepKind::LoseMatchingTasks(cluster) => {
                 self.clusters[cluster].matching.forget();
                 self.drive_all(cluster, Shard::redispatch_tasks);
             }

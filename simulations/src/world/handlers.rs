@@ -51,7 +51,7 @@ impl World {
                 (request, if operation.operation == SYNCHRONOUS { ended } else { Delivery::Started(token, Vec::new()) })
             }
             Outbound::Cancel { operation, token } => {
-                self.coverage.hit("path: Nexus operation asked to stop");
+                self.coverage.hit("path: Nexus operation cancel requested");
                 (self.at_handler(&operation.endpoint, &token, Call::RequestCancel(Box::default())), Delivery::Accepted)
             }
             Outbound::Callback { to, completion } => {

@@ -190,10 +190,10 @@ impl World {
             self.check_handover(outcome);
         }
         self.coverage.hit(match outcome {
-            Outcome::Completed { .. } => "path: handover, moved",
-            Outcome::Abandoned { .. } => "path: handover, kept",
+            Outcome::Completed { .. } => "path: handover, completed",
+            Outcome::Abandoned { .. } => "path: handover, abandoned",
             Outcome::TakenBack { .. } => "path: handover, taken back",
-            Outcome::Superseded { .. } => "path: handover, overtaken",
+            Outcome::Superseded { .. } => "path: handover, superseded",
         });
     }
 
@@ -236,7 +236,7 @@ impl World {
     fn cut_off(&mut self, number: usize, cluster: usize) {
         let Some(time) = self.cut_at_switch.remove(&number).filter(|_| !self.is_healed) else { return };
         let to = self.namespaces[number].active;
-        self.coverage.hit("fault: link cut at a switch");
+        self.coverage.hit("fault: link cut at a switchover");
         for (one, other) in [(cluster, to), (to, cluster)] {
             self.network.cut(one, other, self.now + time);
         }

@@ -163,7 +163,7 @@ impl World {
     /// Operators add a cluster to every namespace.
     pub(super) fn join(&mut self, cluster: usize) {
         if self.late.remove(&cluster) {
-            self.coverage.hit("path: cluster came late");
+            self.coverage.hit("path: cluster joined late");
             for number in 0..self.namespaces.len() {
                 self.join_one(cluster, number);
                 // The cluster reads every other cluster's namespace queue from the beginning.
@@ -307,7 +307,7 @@ impl World {
         );
         self.announce(decides, id);
         self.coverage.hit(match kind {
-            FailoverKind::ForcedConnected => "path: failover, heard",
+            FailoverKind::ForcedConnected => "path: failover, forced while connected",
             FailoverKind::Forced | FailoverKind::HandedOver => "path: failover, forced",
         });
         let tracked = &mut self.namespaces[number];

@@ -60,7 +60,7 @@ pub(super) fn count(
         coverage.hit("path: run with three branches");
     }
     if before.is_some_and(|before| before.reapplied < now.reapplied) {
-        coverage.hit("path: input put into the winner");
+        coverage.hit("path: input reapplied");
     }
     let is_switched = before.is_some_and(|before| before.current_branch != now.current_branch);
     let phase = |summary: &RunSummary| summary.phase;
@@ -77,7 +77,7 @@ pub(super) fn count(
     if matches!(&state.execution.phase, Phase::Closed(close) if close.lost)
         && before.is_none_or(|b| b.phase != RunPhase::Closed)
     {
-        coverage.hit("path: run ended because it lost");
+        coverage.hit("path: losing run terminated");
     }
     if is_switched {
         coverage.hit(if now.phase == RunPhase::Zombie {

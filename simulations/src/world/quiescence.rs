@@ -87,7 +87,7 @@ impl World {
     pub(super) fn check_quiescence(&mut self) {
         let Some(reason) = self.pending_work() else {
             self.is_quiescent = true;
-            self.note(Place::World, "rests", None, format_args!("everything"));
+            self.note(Place::World, "quiesces", None, format_args!("everything"));
             self.count_final_exemptions();
             let quiescent = QuiescentWorld {
                 stores: self.clusters.iter().map(|cluster| &cluster.store).collect(),

@@ -73,8 +73,8 @@ pub(super) fn request(
         ClientCall::AwaitUpdate => Call::Update(update(execution, request_id, Stage::Completed)),
         ClientCall::BadUpdate => Call::Update(update(execution, request_id + BAD_UPDATE, Stage::Accepted)),
         ClientCall::Describe => Call::Describe,
-        ClientCall::Unstick => Call::ResetSticky,
-        ClientCall::Retune => update_activity_options(number),
+        ClientCall::ResetStickyQueue => Call::ResetSticky,
+        ClientCall::UpdateActivityOptions => update_activity_options(number),
         ClientCall::Prioritize => {
             let mut request = api::UpdateWorkflowExecutionOptionsRequest::default();
             let options = request.workflow_execution_options.get_or_insert_default();

@@ -43,7 +43,7 @@ impl World {
         if self.clusters[cluster].backup.is_none() || !self.clusters[cluster].is_up {
             return;
         }
-        self.coverage.hit("fault: store brought back from a backup");
+        self.coverage.hit("fault: store restored from a backup");
         self.crash_cluster(cluster);
         // The cluster resumes under a new version, like one that takes over by force.
         for namespace in Vec::from_iter(self.namespaces.iter().map(|tracked| tracked.id)) {

@@ -173,7 +173,7 @@ impl World {
 
     /// A namespace record with its synchronous replica, if this world has one.
     fn with_sync_replica(&self, cluster: usize, record: Namespace) -> Namespace {
-        let sync_replica = self.plan.is_paired.then(|| name((cluster + 1) % self.clusters.len()).into());
+        let sync_replica = self.plan.has_sync_replica.then(|| name((cluster + 1) % self.clusters.len()).into());
         Namespace { sync_replica, ..record }
     }
 
@@ -287,7 +287,7 @@ impl World {
         match report {
             Report::Applied { .. } => {}
             Report::GapAnnounced { .. } => {
-                self.coverage.hit("path: peer told anew");
+                self.coverage.hit("path: replication gap announced");
                 self.note(place, "reports", None, format_args!("{report:?}"));
             }
             Report::Ready { range, tasks } => {

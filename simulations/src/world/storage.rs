@@ -294,7 +294,7 @@ impl std::fmt::Display for Summary<'_> {
         write!(f, ", +{added} -{done} tasks")?;
         let replication_tasks = transaction.tasks.iter().filter(|task| task.kind.category() == Category::Replication);
         for (number, task) in replication_tasks.enumerate() {
-            write!(f, "{} {}", if number == 0 { ", tells" } else { "" }, task.key.id.0)?;
+            write!(f, "{} {}", if number == 0 { ", replicates" } else { "" }, task.key.id.0)?;
         }
         Ok(())
     }

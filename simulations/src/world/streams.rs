@@ -165,7 +165,7 @@ impl World {
             self.observe(&Observation::WatermarkAcked { by: cluster, by_shard: shard, source, source_shard, low });
         }
         if self.plan.old_wire[cluster] || self.plan.old_wire[number_of(key.cluster)] {
-            self.coverage.hit("path: wire without our newest fields");
+            self.coverage.hit("path: frame in the older wire format");
             strip_newest_fields(&mut frame);
         }
         let Some(connection) = self.nodes.get(&id).and_then(|node| node.streams.get(&key).copied()) else { return };
@@ -230,7 +230,7 @@ impl World {
                     return;
                 };
                 let place = Place::Shard(node.cluster, node.shard.0);
-                self.note(place, "hears", None, format_args!("{} {}", PeerLabel(key), FrameSummary(&frame)));
+                self.note(place, "receives", None, format_args!("{} {}", PeerLabel(key), FrameSummary(&frame)));
                 let has_features = match &*frame {
                     Frame::Ack(_) => true,
                     Frame::Tasks(messages) => messages.meridian.as_ref().is_some_and(|ours| !ours.features.is_empty()),
@@ -339,7 +339,7 @@ impl std::fmt::Display for FrameSummary<'_> {
                     write!(f, "{} ", task.source_task_id)?;
                 }
                 if messages.meridian.is_some() {
-                    f.write_str("settled ")?;
+                    f.write_str("quiesced ")?;
                 }
                 write!(f, "below {}", messages.exclusive_high_watermark)
             }

@@ -75,7 +75,7 @@ impl World {
         self.note_busy(&run, delay + STICKY_TIMEOUT);
         let offer = Offer { cluster, incarnation, run, scheduled, ticket };
         if self.random.workers.chance(self.plan.workers.repeat) {
-            self.coverage.hit("path: offer repeated");
+            self.coverage.hit("path: task dispatched twice");
             let again = delay + self.random.workers.duration(Range::millis(0, 200));
             self.after(again, Event::Offer(offer.clone()));
         }
@@ -162,7 +162,7 @@ impl World {
     }
 
     fn take_eagerly(&mut self, cluster: usize, run: &RunKey, task: StartedActivity, identity: String) {
-        self.coverage.hit("path: activity taken eagerly");
+        self.coverage.hit("path: activity dispatched eagerly");
         let (scheduled, response) = (task.scheduled, Response::ActivityTask(Box::new(task)));
         self.show_grant(cluster, run, scheduled, "the worker that scheduled it", &response);
         self.deliver_task(cluster, run.clone(), response, Taker::default(), identity);
@@ -209,12 +209,7 @@ impl World {
         let transit = self.network.send(self.now, cluster, region);
         let vanishes = self.random.workers.chance(self.plan.workers.vanish);
         let (SendOutcome::Deliver(transit), false) = (transit, vanishes) else {
-            return self.note(
-                Place::Cluster(cluster),
-                "vanishes",
-                Some(&run.workflow.workflow),
-                format_args!("a task"),
-            );
+            return self.note(Place::Cluster(cluster), "drops", Some(&run.workflow.workflow), format_args!("a task"));
         };
         let pending_signal = match &response {
             Response::ActivityTask(task) => signal_of(&run, task),
@@ -352,10 +347,10 @@ impl World {
         }
         let (receipt, is_new) = self.bank.book(run, &task.poll.activity_id);
         if is_new {
-            self.coverage.hit("path: money moved");
+            self.coverage.hit("path: bank transaction booked");
             self.observe(&Observation::Booked { receipt, workflow: &run.workflow, activity });
         } else {
-            self.coverage.hit("path: bank asked again");
+            self.coverage.hit("path: bank transaction retried");
         }
         Some(program::payloads(receipt.to_string().into_bytes()))
     }
@@ -377,13 +372,13 @@ impl World {
         let pause = match reply {
             Some(Ok(Response::Signaled { run })) => {
                 if let Some((workflow, request_id)) = job.pending_signal.take() {
-                    self.coverage.hit("path: signal passed on");
+                    self.coverage.hit("path: signal sent by an activity");
                     self.show_worker_write(&Fact::Signaled { workflow, request_id, run });
                 }
                 return self.on_work(job);
             }
             Some(Ok(Response::Heartbeat { cancel_requested, .. })) if 0 < job.heartbeats => {
-                self.coverage.hit("path: activity goes on after a heartbeat");
+                self.coverage.hit("path: activity heartbeat recorded");
                 job.heartbeats -= 1;
                 if let Some((activity, identity)) = claim_of(&job.call).filter(|_| cancel_requested) {
                     self.coverage.hit("path: activity cancelled");

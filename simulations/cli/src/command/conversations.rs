@@ -30,7 +30,7 @@ fn run_written(args: &Conversations, out: &mut impl Write) -> anyhow::Result<usi
         seeds_run += 1;
         let outcome = conversations::run_seed(all, seed, true);
         let Some(violation) = outcome.violation.filter(|_| failed.insert(seed % all.len() as u64)) else { continue };
-        let faults: Vec<_> = outcome.lines.iter().filter(|line| line.kind == "fate").map(|line| &line.text).collect();
+        let faults: Vec<_> = outcome.lines.iter().filter(|line| line.kind == "fault").map(|line| &line.text).collect();
         writeln!(out, "seed {seed}: {}\nafter {faults:?}\n", violation.finding.text)?;
         if !args.keep_going {
             break;

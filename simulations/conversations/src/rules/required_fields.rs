@@ -58,7 +58,7 @@ impl Rule for RequiredFields {
                 Frame::Ack(ack) => check(&reflect(ack)),
             },
             ClusterEvent::Emitted(Output::Call(_, request)) => match &**request {
-                Request { call: Call::ExternalRequest(errand), .. } => check(&reflect(&**errand)),
+                Request { call: Call::ExternalRequest(external), .. } => check(&reflect(&**external)),
                 _ => Ok(()),
             },
             ClusterEvent::Emitted(Output::Outbound(_, request)) => match &**request {

@@ -270,7 +270,7 @@ fn describe_output(output: &Output, channel: &str, detail: Detail) -> String {
             printer::words(["writes".into()].into_iter().chain(runs).chain([record]))
         }
         Output::Call(_, request) => match &request.call {
-            Call::ExternalRequest(errand) if Detail::Most <= detail => format!("calls {}", show(&**errand)),
+            Call::ExternalRequest(external) if Detail::Most <= detail => format!("calls {}", show(&**external)),
             _ => format!("calls {}", request.workflow.workflow),
         },
         Output::Archive(_, run) => format!("archives {}", run.run),

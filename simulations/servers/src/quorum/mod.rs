@@ -323,7 +323,7 @@ impl World {
                 *disk.tables() = snapshot;
                 sleep(REBOOT).await;
                 hosts.iter().for_each(Host::start);
-                ("fault: store goes back in time", Ok(()))
+                ("fault: store rolled back", Ok(()))
             }
             Step::Toggle(member) if quorum.members.iter().all(|known| known.name != NAMES[member]) => {
                 ("operator: member added", self.calls.add(0, member).await)

@@ -60,8 +60,8 @@ fn as_start(call: &Call) -> Option<(Cow<'_, Start>, bool)> {
     }
     Some(match call {
         Call::Start(start) | Call::UpdateWithStart(start, _) => (Cow::Borrowed(&**start), true),
-        Call::ExternalRequest(errand) => match &errand.what {
-            Some(What::StartChild(child)) if errand.from.is_some() => (Cow::Borrowed(child.request.as_ref()?), true),
+        Call::ExternalRequest(external) => match &external.what {
+            Some(What::StartChild(child)) if external.from.is_some() => (Cow::Borrowed(child.request.as_ref()?), true),
             _ => return None,
         },
         Call::SignalWithStart(both) => {
@@ -148,8 +148,8 @@ pub(super) fn check(exchange: &Exchange<'_>) -> Verdict {
 
 /// A lost child is not started again if it may have been removed, or if a later run has taken its id.
 fn may_refuse_restart(exchange: &Exchange<'_>, start: &Start) -> bool {
-    let Call::ExternalRequest(errand) = exchange.call else { return false };
-    let (Some(What::StartChild(child)), Some(from)) = (&errand.what, &errand.from) else { return false };
+    let Call::ExternalRequest(external) = exchange.call else { return false };
+    let (Some(What::StartChild(child)), Some(from)) = (&external.what, &external.from) else { return false };
     let is_later = |run: &MutableState| {
         from.version < run.execution.start.version.0 && run.execution.start.request_id != start.request_id
     };
@@ -167,8 +167,8 @@ fn may_refuse_restart(exchange: &Exchange<'_>, start: &Start) -> bool {
 
 /// Whether a parent repeats the start of a child that an older peer has replicated without its request id.
 fn is_child_without_request_id(call: &Call, run: &MutableState) -> bool {
-    let Call::ExternalRequest(errand) = call else { return false };
-    let Some(from) = &errand.from else { return false };
+    let Call::ExternalRequest(external) = call else { return false };
+    let Some(from) = &external.from else { return false };
     let start = &run.execution.start.attributes;
     run.execution.start.request_id.is_empty()
         && start.parent_workflow_execution == from.execution
@@ -177,8 +177,8 @@ fn is_child_without_request_id(call: &Call, run: &MutableState) -> bool {
 
 /// Whether a parent starts a child whose id is in use by a child of one of its own losing branches.
 fn is_orphan(call: &Call, run: &MutableState) -> bool {
-    let Call::ExternalRequest(errand) = call else { return false };
-    let (Some(What::StartChild(child)), Some(from)) = (&errand.what, &errand.from) else { return false };
+    let Call::ExternalRequest(external) = call else { return false };
+    let (Some(What::StartChild(child)), Some(from)) = (&external.what, &external.from) else { return false };
     let (start, branch) = (&run.execution.start.attributes, &child.parent_history);
     let version = start.parent_initiated_event_version;
     let on_branch = branch.iter().find(|item| start.parent_initiated_event_id <= item.event_id);
@@ -190,14 +190,16 @@ fn is_orphan(call: &Call, run: &MutableState) -> bool {
 /// Whether the start of a child is to be retried, because another run of its parent started the holder of the id before
 /// a recent failover.
 fn waits_for_losing_run(exchange: &Exchange<'_>, holder: &MutableState) -> bool {
-    let Call::ExternalRequest(errand) = exchange.call else { return false };
+    let Call::ExternalRequest(external) = exchange.call else { return false };
     let start = &holder.execution.start.attributes;
-    let Some((from, parent)) = errand.from.as_ref().zip(start.parent_workflow_execution.as_ref()) else { return false };
+    let Some((from, parent)) = external.from.as_ref().zip(start.parent_workflow_execution.as_ref()) else {
+        return false;
+    };
     matches!(exchange.reply, Err(Failure::Unavailable(_)))
         && is_running(holder)
         && from.execution.as_ref().is_some_and(|it| it.workflow_id == parent.workflow_id && it.run_id != parent.run_id)
         && start.parent_initiated_event_version < from.version
-        && errand.wait_until.is_some_and(|until| exchange.now < until.into())
+        && external.wait_until.is_some_and(|until| exchange.now < until.into())
 }
 
 /// The parent adopts an orphan that runs and was not asked to stop. Any other orphan makes way for a new run.

@@ -100,20 +100,20 @@ fn arrow(to: &mut String, message: &Message) -> fmt::Result {
 fn is_banner(line: &Line) -> bool {
     line.kind == "VIOLATION"
         || line.kind == "failover"
-        || line.place == Place::World && matches!(line.kind, "fate" | "heals" | "rests")
+        || line.place == Place::World && matches!(line.kind, "plan" | "heals" | "quiesces")
 }
 
 /// The CSS class of a line.
 fn class(line: &Line) -> &'static str {
     match line.kind {
         "failover" => "failover",
-        "fate" if line.text.contains("fails over") || line.text.contains("is registered") => "order",
-        "fate" => "fault",
-        "heals" | "rests" => "rest",
-        "asks" => "asks",
+        "plan" if line.text.contains("fails over") || line.text.contains("is registered") => "order",
+        "plan" => "fault",
+        "heals" | "quiesces" => "rest",
+        "requests" => "requests",
         "writes" => "writes",
-        "sends" | "hears" if line.place != Place::World => "tells",
-        "durable" | "reports" | "loses" | "vanishes" | "ends" => "trouble",
+        "sends" | "receives" if line.place != Place::World => "replicates",
+        "durable" | "reports" | "loses" | "drops" | "ends" => "trouble",
         _ => "plain",
     }
 }
@@ -123,7 +123,7 @@ fn label_of(line: &Line) -> String {
     let text = &line.text;
     match line.kind {
         "writes" => {
-            let written = text.split_once(", tells ").map_or(text.as_str(), |(written, _)| written);
+            let written = text.split_once(", replicates ").map_or(text.as_str(), |(written, _)| written);
             let written = written.split_once(", ").map_or(written, |(_, written)| written);
             let mut short = written.replace("workflow_execution_", "").replace("workflow_task_", "task ");
             for (long, brief) in [("activity_task_", "activity "), ("_", " ")] {
@@ -132,22 +132,22 @@ fn label_of(line: &Line) -> String {
             let mut parts = short.split(", ").filter(|part| !part.ends_with(" tasks")).map(events).peekable();
             if parts.peek().is_none() { "changes only its state".into() } else { parts.collect::<Vec<_>>().join(", ") }
         }
-        "sends" | "hears" if line.place != Place::World => {
+        "sends" | "receives" if line.place != Place::World => {
             let mut words = text.split(' ');
             let (direction, peer) = (words.next().unwrap_or_default(), words.next().unwrap_or_default());
-            let tasks = words.take_while(|word| *word != "below").filter(|word| *word != "settled").count();
+            let tasks = words.take_while(|word| *word != "below").filter(|word| *word != "quiesced").count();
             let verb = if direction == "to" { "sends to" } else { "receives from" };
             format!("{verb} {peer}: {tasks} task{}", if tasks == 1 { "" } else { "s" })
         }
         "VIOLATION" => format!("✕ {text}"),
         "failover" => format!("⇄ failover {text}"),
-        "fate" => text.clone(),
-        "asks" => {
+        "plan" => text.clone(),
+        "requests" => {
             // The client is near the cluster that it tries first, so only the request is of interest.
             let (asked, what) = text.split_once(": client of ").unwrap_or(("", text));
             format!("a client asks {asked}: {}", what.split_once(' ').map_or(what, |(_, what)| what))
         }
-        "hears" => format!("receives {}", without_fields(text)),
+        "receives" => format!("receives {}", without_fields(text)),
         "reports" => format!("reports: {}", without_fields(text)),
         kind => format!("{kind} {text}"),
     }

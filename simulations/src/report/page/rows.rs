@@ -48,16 +48,16 @@ pub(super) fn select<'a>(outcome: &'a Outcome, subject: Option<&WorkflowId>) -> 
                 messages.push(Message { from, to, sent: chosen.len(), received: None });
                 chosen.push(line);
             }
-            ("hears", Some((from, contents))) => {
+            ("receives", Some((from, contents))) => {
                 let sent = in_flight.get_mut(&(from, line.place, contents)).and_then(VecDeque::pop_front);
                 if let Some(message) = sent {
                     messages[message].received = Some(chosen.len());
                     chosen.push(line);
                 }
             }
-            ("hears", None) if line.place != Place::World => {}
+            ("receives", None) if line.place != Place::World => {}
             // A failover step that took effect immediately is not shown twice.
-            ("failover", _) if chosen.last().is_some_and(|last| last.at == line.at && last.kind == "fate") => {
+            ("failover", _) if chosen.last().is_some_and(|last| last.at == line.at && last.kind == "plan") => {
                 chosen.pop();
                 chosen.push(line);
             }
@@ -97,7 +97,7 @@ struct ReplicationTasks(BTreeSet<(Place, String)>);
 impl ReplicationTasks {
     /// The line of a write ends with the ids of its replication tasks.
     fn note(&mut self, place: Place, text: &str) {
-        let ids = text.split_once(", tells ").map_or("", |(_, ids)| ids);
+        let ids = text.split_once(", replicates ").map_or("", |(_, ids)| ids);
         self.0.extend(ids.split(' ').filter(|id| !id.is_empty()).map(|id| (place, id.to_owned())));
     }
 
