@@ -2,6 +2,8 @@
 
 #![allow(clippy::print_stdout, reason = "it is how a build script talks to cargo")]
 
+#[path = "build/services.rs"]
+mod services;
 #[path = "build/shapes.rs"]
 mod shapes;
 
@@ -13,7 +15,6 @@ use std::{
     process::Command,
 };
 
-use prost_build::{Service, ServiceGenerator};
 use protox::{
     Compiler,
     file::{ChainFileResolver, GoogleFileResolver, IncludeFileResolver},
@@ -70,7 +71,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     for field in BOXED {
         config.boxed(format!(".temporal.server.api.replication.v1.{field}"));
     }
-    config.service_generator(Box::new(Services::new())).include_file("packages.rs").compile_fds(files)?;
+    config.service_generator(Box::new(services::Services)).include_file("packages.rs").compile_fds(files)?;
     for (package, name) in TOLERANT {
         let declaration = format!("pub struct {name} {{");
         patch(&out, package, &declaration, &format!("#[prost(prost_path = \"crate::tolerant\")]\n{declaration}"))?;
@@ -78,43 +79,6 @@ fn main() -> Result<(), Box<dyn Error>> {
     // prost calls the functions at the path that a `oneof` names, and has no option to change that path.
     let oneof = |path| format!("oneof = \"{path}\"");
     patch(&out, "temporal.api.history.v1", &oneof("history_event::Attributes"), &oneof("crate::event_attributes"))
-}
-
-/// Generates a client for every service, and a server for all but `WorkflowService`, which the frontend routes itself.
-struct Services {
-    clients: Box<dyn ServiceGenerator>,
-    servers: Box<dyn ServiceGenerator>,
-}
-
-impl Services {
-    fn new() -> Self {
-        let common = || {
-            tonic_prost_build::configure()
-                .build_transport(false)
-                // An unimplemented RPC returns UNIMPLEMENTED; the frontend adds its name.
-                .generate_default_stubs(true)
-                .client_mod_attribute(".", "#[cfg(feature = \"grpc\")]")
-                .server_mod_attribute(".", "#[cfg(feature = \"grpc\")]")
-        };
-        Self {
-            clients: common().build_server(false).service_generator(),
-            servers: common().build_client(false).codec_path("crate::server_codec::ServerCodec").service_generator(),
-        }
-    }
-}
-
-impl ServiceGenerator for Services {
-    fn generate(&mut self, service: Service, code: &mut String) {
-        if service.name != "WorkflowService" {
-            self.servers.generate(service.clone(), code);
-        }
-        self.clients.generate(service, code);
-    }
-
-    fn finalize(&mut self, code: &mut String) {
-        self.clients.finalize(code);
-        self.servers.finalize(code);
-    }
 }
 
 /// Replaces a text that the generated code of a package has exactly once.

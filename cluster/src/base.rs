@@ -11,8 +11,8 @@ use hosts::{Hosts, PartitionCounts, Partitions};
 use membership::{JoinError, Membership};
 use metadata::{LocalCluster, Metadata, OpenError, service::NamespaceFeatures};
 use multi_host::joining;
-use network::heartbeats::Heartbeats;
 use observability::{metrics::Metrics, usage::TopRuns};
+use operations::heartbeats::Heartbeats;
 use persistence::{
     counted_store::{Counted, Counts, Throttle},
     upgrades,

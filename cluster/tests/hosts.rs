@@ -290,7 +290,7 @@ async fn part(host: &Host) -> DescribeTaskQueueResponse {
     let mut grpc = Grpc::new(host.internal_channel());
     grpc.ready().await.expect("it is there");
     let path = PathAndQuery::from_static("/meridian.internal.v1.WorkflowService/DescribeTaskQueue");
-    let response = grpc.unary(request, path, hosts::BytesCodec).await.expect("it answers").into_inner();
+    let response = grpc.unary(request, path, proto::grpc::BytesCodec).await.expect("it answers").into_inner();
     DescribeTaskQueueResponse::decode(response).expect("an answer")
 }
 

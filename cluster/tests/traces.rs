@@ -207,7 +207,7 @@ impl Service<http::Request<Body>> for Collector {
 
     fn call(&mut self, request: http::Request<Body>) -> Self::Future {
         let collector = self.clone();
-        Box::pin(async move { Ok(Grpc::new(hosts::BytesCodec).unary(collector, request).await) })
+        Box::pin(async move { Ok(Grpc::new(proto::grpc::BytesCodec).unary(collector, request).await) })
     }
 }
 

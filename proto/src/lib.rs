@@ -12,9 +12,9 @@
 extern crate alloc;
 
 mod event_attributes;
-pub mod limits;
 #[cfg(feature = "grpc")]
-mod server_codec;
+pub mod grpc;
+pub mod limits;
 mod tolerant;
 
 pub use self::{packages::*, tolerant::causes::MAX_FAILURE_CHAIN};

@@ -87,6 +87,7 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
     ("health", &["proto", "replicator-types", "reports"]),
     ("drills", &["channel", "proto", "replicator-types", "reports"]),
     ("migration", &["channel", "proto", "replicator-types", "reports", "system", "temporal-client"]),
+    ("replacement", &["channel", "policies", "proto", "reports", "system"]),
     ("ports", &["authorization", "config", "frontend", "membership", "replicator", "store", "system", "tls"]),
     ("observability", &["config", "frontend", "history", "hosts", "metadata", "ports", "proto", "replicator", "tls"]),
     (
@@ -95,7 +96,6 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
             "authorization",
             "config",
             "frontend",
-            "health",
             "membership",
             "metadata",
             "observability",
@@ -266,6 +266,7 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
             "migration",
             "policies",
             "proto",
+            "replacement",
             "replicator-types",
             "reports",
             "system",

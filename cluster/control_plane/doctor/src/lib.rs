@@ -18,13 +18,16 @@ use hosts::Hosts;
 use metadata::PeerChannel;
 use operations::status::Lags;
 use ports::Ports;
-use proto::meridian::{
-    doctor::v1::{
-        DiagnoseRequest, Diagnosis, Facts, GetFactsRequest, GetHeartbeatRequest, Heartbeat,
-        doctor_service_client::DoctorServiceClient, doctor_service_server::DoctorService,
+use proto::{
+    grpc::Reply,
+    meridian::{
+        doctor::v1::{
+            DiagnoseRequest, Diagnosis, Facts, GetFactsRequest, GetHeartbeatRequest, Heartbeat,
+            doctor_service_client::DoctorServiceClient, doctor_service_server::DoctorService,
+        },
+        failover::v1::UnmetRequirement,
+        status::v1::{GetReplicationStatusRequest, GetReplicationStatusResponse, status_service_server::StatusService},
     },
-    failover::v1::UnmetRequirement,
-    status::v1::{GetReplicationStatusRequest, GetReplicationStatusResponse, status_service_server::StatusService},
 };
 use quorum_driver::Transport;
 use readiness::Inspector;
@@ -34,7 +37,7 @@ use replicator::{
     version::ClusterName,
 };
 use tokio::time::timeout;
-use tonic::{Request, Response, Status, async_trait};
+use tonic::{Request, Response, Status};
 
 pub use self::{export::SlowFindings, monitor::Monitor, process::WitnessFacts};
 
@@ -173,23 +176,24 @@ impl Doctor {
     }
 }
 
-#[async_trait]
 impl DoctorService for Doctor {
-    async fn diagnose(&self, request: Request<DiagnoseRequest>) -> Result<Response<Diagnosis>, Status> {
-        let (request, mut seen) = (request.into_inner(), self.observe_locally().await);
-        if !request.is_brief {
-            let max_drill_age = request.max_drill_age.map_or(DEFAULT_DRILL_AGE, |age| duration(Some(&age)));
-            self.observe_all(&mut seen, max_drill_age).await?;
-        }
-        Ok(Response::new(health::diagnose(&seen)))
+    fn diagnose(&self, request: Request<DiagnoseRequest>) -> Reply<'_, Diagnosis> {
+        Box::pin(async move {
+            let (request, mut seen) = (request.into_inner(), self.observe_locally().await);
+            if !request.is_brief {
+                let max_drill_age = request.max_drill_age.map_or(DEFAULT_DRILL_AGE, |age| duration(Some(&age)));
+                self.observe_all(&mut seen, max_drill_age).await?;
+            }
+            Ok(Response::new(health::diagnose(&seen)))
+        })
     }
 
-    async fn get_heartbeat(&self, request: Request<GetHeartbeatRequest>) -> Result<Response<Heartbeat>, Status> {
-        Ok(Response::new(self.monitor.heartbeat(request.into_inner())))
+    fn get_heartbeat(&self, request: Request<GetHeartbeatRequest>) -> Reply<'_, Heartbeat> {
+        Box::pin(async move { Ok(Response::new(self.monitor.heartbeat(request.into_inner()))) })
     }
 
-    async fn get_facts(&self, _: Request<GetFactsRequest>) -> Result<Response<Facts>, Status> {
-        self.facts().await.map(Response::new)
+    fn get_facts(&self, _: Request<GetFactsRequest>) -> Reply<'_, Facts> {
+        Box::pin(async move { self.facts().await.map(Response::new) })
     }
 }
 

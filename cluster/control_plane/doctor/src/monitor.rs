@@ -12,7 +12,7 @@ use frontend::{Frontend, NoLease, Outlook, Policy};
 use health::{Contact, Observations, Route};
 use metadata::Metadata;
 use multi_host::missing_service;
-use network::heartbeats::Heartbeats;
+use operations::heartbeats::Heartbeats;
 use persistence::writability::Writability;
 use proto::meridian::doctor::v1::{GetHeartbeatRequest, Heartbeat};
 use quorum_driver::Quorum;

@@ -1,8 +1,11 @@
 //! The facts that every process has, a witness too: its clock and its certificates.
 
 use ports::Ports;
-use proto::meridian::doctor::v1::{Facts, GetFactsRequest, doctor_service_server::DoctorService};
-use tonic::{Request, Response, Status, async_trait};
+use proto::{
+    grpc::Reply,
+    meridian::doctor::v1::{Facts, GetFactsRequest, doctor_service_server::DoctorService},
+};
+use tonic::{Request, Response};
 
 pub(super) fn facts(ports: &Ports) -> Facts {
     Facts {
@@ -15,9 +18,8 @@ pub(super) fn facts(ports: &Ports) -> Facts {
 /// The service of a witness, which makes no diagnosis itself.
 pub struct WitnessFacts(pub Ports);
 
-#[async_trait]
 impl DoctorService for WitnessFacts {
-    async fn get_facts(&self, _: Request<GetFactsRequest>) -> Result<Response<Facts>, Status> {
-        Ok(Response::new(facts(&self.0)))
+    fn get_facts(&self, _: Request<GetFactsRequest>) -> Reply<'_, Facts> {
+        Box::pin(async move { Ok(Response::new(facts(&self.0))) })
     }
 }

@@ -12,15 +12,18 @@ use hosts::Hosts;
 use metadata::{Clusters, Peer};
 use ports::Spawner;
 use prost::Message;
-use proto::meridian::{
-    documents::{
-        v1 as wire,
-        v1::{document_service_client::DocumentServiceClient, document_service_server::DocumentService},
+use proto::{
+    grpc::Reply,
+    meridian::{
+        documents::{
+            v1 as wire,
+            v1::{document_service_client::DocumentServiceClient, document_service_server::DocumentService},
+        },
+        drill::v1::DrillSchedules,
+        evacuation::v1::Evacuations,
+        timeline::v1::FailoverLog,
+        verification::v1::Verifications,
     },
-    drill::v1::DrillSchedules,
-    evacuation::v1::Evacuations,
-    timeline::v1::FailoverLog,
-    verification::v1::Verifications,
 };
 use store::{Store, Unavailable};
 use tokio::{
@@ -28,7 +31,7 @@ use tokio::{
     sync::{Mutex, watch},
     time::{Instant, sleep, timeout},
 };
-use tonic::{Code, Request, Response, Status, async_trait};
+use tonic::{Code, Request, Response, Status};
 
 /// The content of a replicated document.
 pub trait Replicated: Message + Default + Clone + PartialEq + 'static {
@@ -79,18 +82,19 @@ impl Documents {
     }
 }
 
-#[async_trait]
 impl DocumentService for Documents {
-    async fn tell_document(&self, request: Request<wire::Document>) -> Result<Response<wire::Document>, Status> {
-        let wire::Document { name, content } = request.into_inner();
-        let content = match name.as_str() {
-            <Evacuations as Replicated>::NAME => self.evacuations.receive(content).await?,
-            <FailoverLog as Replicated>::NAME => self.failovers.receive(content).await?,
-            <DrillSchedules as Replicated>::NAME => self.drill_schedules.receive(content).await?,
-            <Verifications as Replicated>::NAME => self.verifications.receive(content).await?,
-            _ => return Err(Status::unimplemented(format!("name: there is no document {name:?}"))),
-        };
-        Ok(Response::new(wire::Document { name, content }))
+    fn tell_document(&self, request: Request<wire::Document>) -> Reply<'_, wire::Document> {
+        Box::pin(async move {
+            let wire::Document { name, content } = request.into_inner();
+            let content = match name.as_str() {
+                <Evacuations as Replicated>::NAME => self.evacuations.receive(content).await?,
+                <FailoverLog as Replicated>::NAME => self.failovers.receive(content).await?,
+                <DrillSchedules as Replicated>::NAME => self.drill_schedules.receive(content).await?,
+                <Verifications as Replicated>::NAME => self.verifications.receive(content).await?,
+                _ => return Err(Status::unimplemented(format!("name: there is no document {name:?}"))),
+            };
+            Ok(Response::new(wire::Document { name, content }))
+        })
     }
 }
 

@@ -11,17 +11,20 @@ use metadata::{Clusters, PeerChannel};
 use multi_host::forwarding::{FORWARDED_HEADER, forwarded};
 use notifications::{NotificationEvent, Notifications};
 use prost::Message as _;
-use proto::meridian::drill::v1::{
-    AbortDrillRequest, AbortDrillResponse, DeleteDrillScheduleRequest, DeleteDrillScheduleResponse, Drill,
-    DrillSchedule, DrillSchedules, GetDrillRequest, GetDrillResponse, Kept, ListDrillSchedulesRequest,
-    ListDrillsRequest, ListDrillsResponse, Place, State, TellDrillRequest, TellDrillResponse,
-    drill_service_client::DrillServiceClient, drill_service_server::DrillService,
+use proto::{
+    grpc::Reply,
+    meridian::drill::v1::{
+        AbortDrillRequest, AbortDrillResponse, DeleteDrillScheduleRequest, DeleteDrillScheduleResponse, Drill,
+        DrillSchedule, DrillSchedules, GetDrillRequest, GetDrillResponse, Kept, ListDrillSchedulesRequest,
+        ListDrillsRequest, ListDrillsResponse, Place, State, TellDrillRequest, TellDrillResponse,
+        drill_service_client::DrillServiceClient, drill_service_server::DrillService,
+    },
 };
 use quorum_driver::Author;
 use replicator::time::Timestamp;
 use store::{Store, Unavailable};
 use tokio::{sync::Mutex, time::timeout};
-use tonic::{Request, Response, Status, async_trait};
+use tonic::{Request, Response, Status};
 
 use crate::schedules::Scheduler;
 
@@ -133,87 +136,100 @@ impl Drills {
     }
 }
 
-#[async_trait]
 impl DrillService for Drills {
-    async fn tell_drill(&self, request: Request<TellDrillRequest>) -> Result<Response<TellDrillResponse>, Status> {
-        let is_forwarded = request.metadata().contains_key(FORWARDED_HEADER);
-        let drill = request.into_inner().drill.ok_or_else(|| Status::invalid_argument("drill is missing"))?;
-        if drill.id.is_empty() || MAX_ID_BYTES < drill.id.len() {
-            return Err(Status::invalid_argument(format!("drill.id must have 1 to {MAX_ID_BYTES} bytes")));
-        }
-        if MAX_EVIDENCE_BYTES < drill.evidence.len() {
-            return Err(Status::invalid_argument(format!("drill.evidence is larger than {MAX_EVIDENCE_BYTES} bytes")));
-        }
-        let received = drill.clone();
-        let written = self.write(&drill.id, move |before| {
-            let is_to_abort = received.is_to_abort || before.is_some_and(|before| before.is_to_abort);
-            Some(Drill { is_to_abort, ..received.clone() })
-        });
-        let written = written.await.map_err(unavailable)?;
-        if !is_forwarded {
-            if drill.state() == State::Failed {
-                self.notifications.notify(NotificationEvent::Drill(Box::new(drill.clone())));
+    fn tell_drill(&self, request: Request<TellDrillRequest>) -> Reply<'_, TellDrillResponse> {
+        Box::pin(async move {
+            let is_forwarded = request.metadata().contains_key(FORWARDED_HEADER);
+            let drill = request.into_inner().drill.ok_or_else(|| Status::invalid_argument("drill is missing"))?;
+            if drill.id.is_empty() || MAX_ID_BYTES < drill.id.len() {
+                return Err(Status::invalid_argument(format!("drill.id must have 1 to {MAX_ID_BYTES} bytes")));
             }
-            self.forward_to_peers(|mut peer| {
-                let request = forwarded(TellDrillRequest { drill: Some(drill.clone()) });
-                async move { drop(peer.tell_drill(request).await) }
-            })
-            .await;
-        }
-        Ok(Response::new(TellDrillResponse { is_to_abort: written.is_some_and(|drill| drill.is_to_abort) }))
-    }
-
-    async fn list_drills(&self, _: Request<ListDrillsRequest>) -> Result<Response<ListDrillsResponse>, Status> {
-        let (_, index) = self.load_index().await.map_err(unavailable)?;
-        let mut drills = Vec::new();
-        for place in index.places.iter().rev().take(MAX_LISTED) {
-            if let Some((_, drill)) = self.read(place).await.map_err(unavailable)? {
-                drills.push(Drill { evidence: Bytes::new(), ..drill });
+            if MAX_EVIDENCE_BYTES < drill.evidence.len() {
+                return Err(Status::invalid_argument(format!(
+                    "drill.evidence is larger than {MAX_EVIDENCE_BYTES} bytes"
+                )));
             }
-        }
-        Ok(Response::new(ListDrillsResponse { drills }))
+            let received = drill.clone();
+            let written = self.write(&drill.id, move |before| {
+                let is_to_abort = received.is_to_abort || before.is_some_and(|before| before.is_to_abort);
+                Some(Drill { is_to_abort, ..received.clone() })
+            });
+            let written = written.await.map_err(unavailable)?;
+            if !is_forwarded {
+                if drill.state() == State::Failed {
+                    self.notifications.notify(NotificationEvent::Drill(Box::new(drill.clone())));
+                }
+                self.forward_to_peers(|mut peer| {
+                    let request = forwarded(TellDrillRequest { drill: Some(drill.clone()) });
+                    async move { drop(peer.tell_drill(request).await) }
+                })
+                .await;
+            }
+            Ok(Response::new(TellDrillResponse { is_to_abort: written.is_some_and(|drill| drill.is_to_abort) }))
+        })
     }
 
-    async fn get_drill(&self, request: Request<GetDrillRequest>) -> Result<Response<GetDrillResponse>, Status> {
-        let drill = self.find(&request.into_inner().id).await?;
-        Ok(Response::new(GetDrillResponse { drill: Some(drill) }))
+    fn list_drills(&self, _: Request<ListDrillsRequest>) -> Reply<'_, ListDrillsResponse> {
+        Box::pin(async move {
+            let (_, index) = self.load_index().await.map_err(unavailable)?;
+            let mut drills = Vec::new();
+            for place in index.places.iter().rev().take(MAX_LISTED) {
+                if let Some((_, drill)) = self.read(place).await.map_err(unavailable)? {
+                    drills.push(Drill { evidence: Bytes::new(), ..drill });
+                }
+            }
+            Ok(Response::new(ListDrillsResponse { drills }))
+        })
     }
 
-    async fn abort_drill(&self, request: Request<AbortDrillRequest>) -> Result<Response<AbortDrillResponse>, Status> {
-        let is_forwarded = request.metadata().contains_key(FORWARDED_HEADER);
-        let id = request.into_inner().id;
-        if self.find(&id).await?.state() != State::Running {
-            return Err(Status::failed_precondition(format!("drill {id} has already ended")));
-        }
-        let abort = |before: Option<Drill>| before.map(|drill| Drill { is_to_abort: true, ..drill });
-        self.write(&id, abort).await.map_err(unavailable)?;
-        if !is_forwarded {
-            self.forward_to_peers(|mut peer| {
-                let request = forwarded(AbortDrillRequest { id: id.clone() });
-                async move { drop(peer.abort_drill(request).await) }
-            })
-            .await;
-        }
-        Ok(Response::new(AbortDrillResponse {}))
+    fn get_drill(&self, request: Request<GetDrillRequest>) -> Reply<'_, GetDrillResponse> {
+        Box::pin(async move {
+            let drill = self.find(&request.into_inner().id).await?;
+            Ok(Response::new(GetDrillResponse { drill: Some(drill) }))
+        })
     }
 
-    async fn schedule_drill(&self, request: Request<DrillSchedule>) -> Result<Response<DrillSchedule>, Status> {
-        let author = Author::of(&request);
-        self.scheduler.put(request.into_inner(), author.as_str()).await.map(Response::new)
+    fn abort_drill(&self, request: Request<AbortDrillRequest>) -> Reply<'_, AbortDrillResponse> {
+        Box::pin(async move {
+            let is_forwarded = request.metadata().contains_key(FORWARDED_HEADER);
+            let id = request.into_inner().id;
+            if self.find(&id).await?.state() != State::Running {
+                return Err(Status::failed_precondition(format!("drill {id} has already ended")));
+            }
+            let abort = |before: Option<Drill>| before.map(|drill| Drill { is_to_abort: true, ..drill });
+            self.write(&id, abort).await.map_err(unavailable)?;
+            if !is_forwarded {
+                self.forward_to_peers(|mut peer| {
+                    let request = forwarded(AbortDrillRequest { id: id.clone() });
+                    async move { drop(peer.abort_drill(request).await) }
+                })
+                .await;
+            }
+            Ok(Response::new(AbortDrillResponse {}))
+        })
     }
 
-    async fn list_drill_schedules(
-        &self,
-        _: Request<ListDrillSchedulesRequest>,
-    ) -> Result<Response<DrillSchedules>, Status> {
-        Ok(Response::new(self.scheduler.list()))
+    fn schedule_drill(&self, request: Request<DrillSchedule>) -> Reply<'_, DrillSchedule> {
+        Box::pin(async move {
+            let author = Author::of(&request);
+            self.scheduler.put(request.into_inner(), author.as_str()).await.map(Response::new)
+        })
     }
 
-    async fn delete_drill_schedule(
+    fn list_drill_schedules(&self, _: Request<ListDrillSchedulesRequest>) -> Reply<'_, DrillSchedules> {
+        Box::pin(async move { Ok(Response::new(self.scheduler.list())) })
+    }
+
+    fn delete_drill_schedule(
         &self,
         request: Request<DeleteDrillScheduleRequest>,
-    ) -> Result<Response<DeleteDrillScheduleResponse>, Status> {
-        self.scheduler.delete(&request.into_inner().name).await.map(|()| Response::new(DeleteDrillScheduleResponse {}))
+    ) -> Reply<'_, DeleteDrillScheduleResponse> {
+        Box::pin(async move {
+            self.scheduler
+                .delete(&request.into_inner().name)
+                .await
+                .map(|()| Response::new(DeleteDrillScheduleResponse {}))
+        })
     }
 }
 

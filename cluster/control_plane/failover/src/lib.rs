@@ -17,12 +17,14 @@ use doctor::Monitor;
 use hosts::{Hosts, Owner};
 use metadata::PeerChannel;
 use multi_host::forwarding::{Hops, forwarded, is_misrouted, misrouted};
-use network::heartbeats::is_unreachable;
-use operations::{Operations, migration::Source};
-use proto::meridian::failover::v1::{
-    AbortHandoverRequest, AbortHandoverResponse, FailoverPlan, GetReadinessRequest, HandOverRequest, HandoverProgress,
-    PlanFailoverRequest, Readiness, failover_service_client::FailoverServiceClient,
-    failover_service_server::FailoverService,
+use operations::{Operations, heartbeats::is_unreachable, migration::Source};
+use proto::{
+    grpc::Reply,
+    meridian::failover::v1::{
+        AbortHandoverRequest, AbortHandoverResponse, FailoverPlan, GetReadinessRequest, HandOverRequest,
+        HandoverProgress, PlanFailoverRequest, Readiness, failover_service_client::FailoverServiceClient,
+        failover_service_server::FailoverService,
+    },
 };
 use quorum_driver::Author;
 use readiness::requirements::Waivers;
@@ -36,7 +38,7 @@ use replicator::{
 };
 use tokio::{sync::mpsc, time::timeout};
 use tokio_stream::{StreamExt, wrappers::UnboundedReceiverStream};
-use tonic::{Code, Request, Response, Status, async_trait, codegen::BoxStream, transport::Channel};
+use tonic::{Code, Request, Response, Status, codegen::BoxStream, transport::Channel};
 
 use self::handovers::Driver;
 
@@ -284,39 +286,40 @@ impl Failovers {
     }
 }
 
-#[async_trait]
 impl FailoverService for Failovers {
-    async fn hand_over(
-        &self,
-        request: Request<HandOverRequest>,
-    ) -> Result<Response<BoxStream<HandoverProgress>>, Status> {
-        let (author, hops) = (Author::of(&request), Hops::of(request.metadata()));
-        hops.retry_misrouted(|| self.route_handover(request.get_ref().clone(), author.clone(), hops)).await
+    fn hand_over(&self, request: Request<HandOverRequest>) -> Reply<'_, BoxStream<HandoverProgress>> {
+        Box::pin(async move {
+            let (author, hops) = (Author::of(&request), Hops::of(request.metadata()));
+            hops.retry_misrouted(|| self.route_handover(request.get_ref().clone(), author.clone(), hops)).await
+        })
     }
 
-    async fn abort_handover(
-        &self,
-        request: Request<AbortHandoverRequest>,
-    ) -> Result<Response<AbortHandoverResponse>, Status> {
-        let hops = Hops::of(request.metadata());
-        hops.retry_misrouted(|| self.route_abort(request.get_ref().clone(), hops)).await
+    fn abort_handover(&self, request: Request<AbortHandoverRequest>) -> Reply<'_, AbortHandoverResponse> {
+        Box::pin(async move {
+            let hops = Hops::of(request.metadata());
+            hops.retry_misrouted(|| self.route_abort(request.get_ref().clone(), hops)).await
+        })
     }
 
-    async fn plan_failover(&self, request: Request<PlanFailoverRequest>) -> Result<Response<FailoverPlan>, Status> {
-        let (hops, request) = (Hops::of(request.metadata()), request.into_inner());
-        match hops.retry_misrouted(|| self.route_plan(request.clone(), hops)).await {
-            // No cluster considers itself active, and a forced failover still needs its plan.
-            Err(status) if is_misrouted(&status) && hops.is_first() => {
-                let (namespace, to) = (self.resolve(&request.namespace)?, request.to_cluster.as_str().into());
-                Ok(Response::new(self.plan_without_active(&namespace, &to, request.is_urgent).await))
+    fn plan_failover(&self, request: Request<PlanFailoverRequest>) -> Reply<'_, FailoverPlan> {
+        Box::pin(async move {
+            let (hops, request) = (Hops::of(request.metadata()), request.into_inner());
+            match hops.retry_misrouted(|| self.route_plan(request.clone(), hops)).await {
+                // No cluster considers itself active, and a forced failover still needs its plan.
+                Err(status) if is_misrouted(&status) && hops.is_first() => {
+                    let (namespace, to) = (self.resolve(&request.namespace)?, request.to_cluster.as_str().into());
+                    Ok(Response::new(self.plan_without_active(&namespace, &to, request.is_urgent).await))
+                }
+                result => result,
             }
-            result => result,
-        }
+        })
     }
 
-    async fn get_readiness(&self, request: Request<GetReadinessRequest>) -> Result<Response<Readiness>, Status> {
-        let namespace = self.driver.metadata.namespaces().resolve(&request.into_inner().namespace)?;
-        Ok(Response::new(self.driver.inspector().local(&namespace).await))
+    fn get_readiness(&self, request: Request<GetReadinessRequest>) -> Reply<'_, Readiness> {
+        Box::pin(async move {
+            let namespace = self.driver.metadata.namespaces().resolve(&request.into_inner().namespace)?;
+            Ok(Response::new(self.driver.inspector().local(&namespace).await))
+        })
     }
 }
 

@@ -21,9 +21,12 @@ use observability::{
 use operations::status::{Lags, count};
 use prometheus::{IntCounterVec, core::Collector};
 use prost::Message;
-use proto::meridian::timeline::v1::{
-    FailoverLog, GetUsageRequest, ListFailoversRequest, ListSamplesRequest, Sample, Samples, StoredTimeline, Usage,
-    timeline_service_client::TimelineServiceClient, timeline_service_server::TimelineService,
+use proto::{
+    grpc::Reply,
+    meridian::timeline::v1::{
+        FailoverLog, GetUsageRequest, ListFailoversRequest, ListSamplesRequest, Sample, Samples, StoredTimeline, Usage,
+        timeline_service_client::TimelineServiceClient, timeline_service_server::TimelineService,
+    },
 };
 use replicator::{
     ids::{NamespaceId, shard_of},
@@ -31,7 +34,7 @@ use replicator::{
 };
 use store::{Store, Unavailable};
 use tokio::time::{Instant, sleep, timeout};
-use tonic::{Request, Response, Status, async_trait};
+use tonic::{Request, Response};
 
 use crate::log::FailoverRecorder;
 
@@ -220,28 +223,32 @@ impl Timeline {
     }
 }
 
-#[async_trait]
 impl TimelineService for Timeline {
-    async fn list_samples(&self, request: Request<ListSamplesRequest>) -> Result<Response<Samples>, Status> {
-        let request = request.into_inner();
-        let stored =
-            if self.is_internal { StoredTimeline::default() } else { self.stored().await.unwrap_or_default().1 };
-        Ok(Response::new(self.samples(request, if request.is_day { stored.day } else { stored.hour }).await))
+    fn list_samples(&self, request: Request<ListSamplesRequest>) -> Reply<'_, Samples> {
+        Box::pin(async move {
+            let request = request.into_inner();
+            let stored =
+                if self.is_internal { StoredTimeline::default() } else { self.stored().await.unwrap_or_default().1 };
+            Ok(Response::new(self.samples(request, if request.is_day { stored.day } else { stored.hour }).await))
+        })
     }
 
-    async fn get_usage(&self, _: Request<GetUsageRequest>) -> Result<Response<Usage>, Status> {
-        for (run, _) in self.top_runs.largest() {
-            let shard = shard_of(run.workflow.namespace, &run.workflow.workflow, self.lags.shards.local.shard_count());
-            if let Loaded::Run(None) = self.store.load(shard, Load::Run(run.clone())).await {
-                self.top_runs.forget(&run);
+    fn get_usage(&self, _: Request<GetUsageRequest>) -> Reply<'_, Usage> {
+        Box::pin(async move {
+            for (run, _) in self.top_runs.largest() {
+                let shard =
+                    shard_of(run.workflow.namespace, &run.workflow.workflow, self.lags.shards.local.shard_count());
+                if let Loaded::Run(None) = self.store.load(shard, Load::Run(run.clone())).await {
+                    self.top_runs.forget(&run);
+                }
             }
-        }
-        let database_bytes = if self.is_internal { None } else { self.store.size().await.ok().flatten() };
-        Ok(Response::new(Usage { database_bytes, ..self.usage().await }))
+            let database_bytes = if self.is_internal { None } else { self.store.size().await.ok().flatten() };
+            Ok(Response::new(Usage { database_bytes, ..self.usage().await }))
+        })
     }
 
-    async fn list_failovers(&self, _: Request<ListFailoversRequest>) -> Result<Response<FailoverLog>, Status> {
-        Ok(Response::new(FailoverLog::clone(&self.log.get())))
+    fn list_failovers(&self, _: Request<ListFailoversRequest>) -> Reply<'_, FailoverLog> {
+        Box::pin(async move { Ok(Response::new(FailoverLog::clone(&self.log.get()))) })
     }
 }
 

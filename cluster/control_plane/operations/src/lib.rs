@@ -5,6 +5,7 @@ pub mod anti_entropy;
 mod comparison;
 mod digests;
 mod divergence;
+pub mod heartbeats;
 pub mod members;
 pub mod migration;
 mod quarantine;

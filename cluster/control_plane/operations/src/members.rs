@@ -5,60 +5,66 @@ use std::time::Duration;
 use config::Service;
 use hosts::HostCallError;
 use membership::{Member, Presence, View};
-use proto::meridian::membership::v1::{
-    ListMembersRequest, ListMembersResponse, ListShardsRequest, ListShardsResponse, MemberInfo, SetDrainingRequest,
-    SetDrainingResponse, ShardInfo, membership_service_client::MembershipServiceClient,
-    membership_service_server::MembershipService,
+use proto::{
+    grpc::Reply,
+    meridian::membership::v1::{
+        ListMembersRequest, ListMembersResponse, ListShardsRequest, ListShardsResponse, MemberInfo, SetDrainingRequest,
+        SetDrainingResponse, ShardInfo, membership_service_client::MembershipServiceClient,
+        membership_service_server::MembershipService,
+    },
 };
 use replicator::ids::ShardId;
 use tokio::time::timeout;
-use tonic::{Request, Response, Status, async_trait};
+use tonic::{Request, Response, Status};
 
 use crate::Operations;
 
 /// How long shards may take to stop, or to move to other hosts. They only complete their in-flight writes.
 pub const SHARD_RELEASE_TIMEOUT: Duration = Duration::from_secs(5);
 
-#[async_trait]
 impl MembershipService for Operations {
-    async fn list_members(&self, _: Request<ListMembersRequest>) -> Result<Response<ListMembersResponse>, Status> {
-        let view = self.membership.view();
-        Ok(Response::new(ListMembersResponse { members: view.all().map(|member| info(&view, member)).collect() }))
+    fn list_members(&self, _: Request<ListMembersRequest>) -> Reply<'_, ListMembersResponse> {
+        Box::pin(async move {
+            let view = self.membership.view();
+            Ok(Response::new(ListMembersResponse { members: view.all().map(|member| info(&view, member)).collect() }))
+        })
     }
 
-    async fn list_shards(&self, _: Request<ListShardsRequest>) -> Result<Response<ListShardsResponse>, Status> {
-        let owner = |shard| match &self.shards.hosts {
-            None => Some(self.membership.view().me().clone()),
-            Some(hosts) => hosts.member_of_shard(shard),
-        };
-        let shard = |shard| {
-            let (address, host) = owner(shard).map(|owner| (owner.address, owner.host)).unwrap_or_default();
-            ShardInfo { shard_id: shard.0, address, host }
-        };
-        let shards = (1..=self.history.shard_count()).map(ShardId).map(shard).collect();
-        Ok(Response::new(ListShardsResponse { shards }))
+    fn list_shards(&self, _: Request<ListShardsRequest>) -> Reply<'_, ListShardsResponse> {
+        Box::pin(async move {
+            let owner = |shard| match &self.shards.hosts {
+                None => Some(self.membership.view().me().clone()),
+                Some(hosts) => hosts.member_of_shard(shard),
+            };
+            let shard = |shard| {
+                let (address, host) = owner(shard).map(|owner| (owner.address, owner.host)).unwrap_or_default();
+                ShardInfo { shard_id: shard.0, address, host }
+            };
+            let shards = (1..=self.history.shard_count()).map(ShardId).map(shard).collect();
+            Ok(Response::new(ListShardsResponse { shards }))
+        })
     }
 
-    async fn set_draining(
-        &self,
-        request: Request<SetDrainingRequest>,
-    ) -> Result<Response<SetDrainingResponse>, Status> {
-        let SetDrainingRequest { process, is_draining } = request.into_inner();
-        let view = self.membership.view();
-        let member = find(&view, &process)?;
-        let Some(hosts) = &self.shards.hosts else {
-            let why = if is_draining { "no other could take over its work" } else { "it already does all the work" };
-            return Err(Status::failed_precondition(format!("the cluster has one process, and {why}")));
-        };
-        let Some(host) = hosts.all_others().into_iter().find(|host| host.member().id == member.id) else {
-            return self.set_draining_here(is_draining).await.map(Response::new);
-        };
-        // Name the process by id: if it is restarting, it counts as a different process.
-        let request = SetDrainingRequest { process: member.id.to_string(), is_draining };
-        let mut client = MembershipServiceClient::new(host.channel());
-        host.await_response(client.set_draining(request)).await.map_err(|error| match error {
-            HostCallError::Refused(status) => status,
-            error => Status::unavailable(format!("the process does not respond ({error})")),
+    fn set_draining(&self, request: Request<SetDrainingRequest>) -> Reply<'_, SetDrainingResponse> {
+        Box::pin(async move {
+            let SetDrainingRequest { process, is_draining } = request.into_inner();
+            let view = self.membership.view();
+            let member = find(&view, &process)?;
+            let Some(hosts) = &self.shards.hosts else {
+                let why =
+                    if is_draining { "no other could take over its work" } else { "it already does all the work" };
+                return Err(Status::failed_precondition(format!("the cluster has one process, and {why}")));
+            };
+            let Some(host) = hosts.all_others().into_iter().find(|host| host.member().id == member.id) else {
+                return self.set_draining_here(is_draining).await.map(Response::new);
+            };
+            // Name the process by id: if it is restarting, it counts as a different process.
+            let request = SetDrainingRequest { process: member.id.to_string(), is_draining };
+            let mut client = MembershipServiceClient::new(host.channel());
+            host.await_response(client.set_draining(request)).await.map_err(|error| match error {
+                HostCallError::Refused(status) => status,
+                error => Status::unavailable(format!("the process does not respond ({error})")),
+            })
         })
     }
 }

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use multi_host::AllShards;
 use prost::Message as _;
 use proto::{
+    grpc::Reply,
     meridian::quarantine::v1::{
         Action, ListQuarantinedRequest, ListQuarantinedResponse, Outcome, QuarantinedTask, RetryQuarantinedRequest,
         RetryQuarantinedResponse, SkipQuarantinedRequest, SkipQuarantinedResponse, TaskName, ToldEvent,
@@ -21,7 +22,7 @@ use replicator::{
     ids::{ClusterId, NamespaceId, RunId, RunKey, ShardId, TaskId},
     io::QuarantinedTask as StoredTask,
 };
-use tonic::{Request, Response, Status, async_trait};
+use tonic::{Request, Response, Status};
 
 use crate::{Operations, failure_status, page_size, run_id};
 
@@ -64,56 +65,50 @@ impl QuarantineSnapshot {
     }
 }
 
-#[async_trait]
 impl QuarantineService for Operations {
-    async fn list_quarantined(
-        &self,
-        request: Request<ListQuarantinedRequest>,
-    ) -> Result<Response<ListQuarantinedResponse>, Status> {
-        self.list(request.into_inner()).await.map(Response::new)
+    fn list_quarantined(&self, request: Request<ListQuarantinedRequest>) -> Reply<'_, ListQuarantinedResponse> {
+        Box::pin(async move { self.list(request.into_inner()).await.map(Response::new) })
     }
 
-    async fn retry_quarantined(
-        &self,
-        request: Request<RetryQuarantinedRequest>,
-    ) -> Result<Response<RetryQuarantinedResponse>, Status> {
-        let request = request.into_inner();
-        self.check(&request.tasks)?;
-        let mut outcomes = QuarantineSnapshot::load(&self.shards).await.retry_outcomes(&request.tasks);
-        if !request.dry_run {
-            for outcome in outcomes.iter_mut().filter(|outcome| outcome.action() == Action::Tried) {
-                let (shard, task) = key(&outcome.name.unwrap_or_default());
-                // The task may have been applied in the meantime.
-                if !self.shards.retry_quarantined(shard, task).await.map_err(failure_status)? {
-                    outcome.set_action(Action::NotThere);
+    fn retry_quarantined(&self, request: Request<RetryQuarantinedRequest>) -> Reply<'_, RetryQuarantinedResponse> {
+        Box::pin(async move {
+            let request = request.into_inner();
+            self.check(&request.tasks)?;
+            let mut outcomes = QuarantineSnapshot::load(&self.shards).await.retry_outcomes(&request.tasks);
+            if !request.dry_run {
+                for outcome in outcomes.iter_mut().filter(|outcome| outcome.action() == Action::Tried) {
+                    let (shard, task) = key(&outcome.name.unwrap_or_default());
+                    // The task may have been applied in the meantime.
+                    if !self.shards.retry_quarantined(shard, task).await.map_err(failure_status)? {
+                        outcome.set_action(Action::NotThere);
+                    }
                 }
             }
-        }
-        Ok(Response::new(RetryQuarantinedResponse { outcomes }))
+            Ok(Response::new(RetryQuarantinedResponse { outcomes }))
+        })
     }
 
-    async fn skip_quarantined(
-        &self,
-        request: Request<SkipQuarantinedRequest>,
-    ) -> Result<Response<SkipQuarantinedResponse>, Status> {
-        let request = request.into_inner();
-        self.check(&request.tasks)?;
-        let mut gone: BTreeSet<(ShardId, TaskId)> = BTreeSet::new();
-        if request.dry_run {
-            gone.extend(QuarantineSnapshot::load(&self.shards).await.tasks.into_keys());
-        } else {
-            let mut by_shard: BTreeMap<ShardId, Vec<TaskId>> = BTreeMap::new();
-            for (shard, task) in request.tasks.iter().map(key) {
-                by_shard.entry(shard).or_default().push(task);
+    fn skip_quarantined(&self, request: Request<SkipQuarantinedRequest>) -> Reply<'_, SkipQuarantinedResponse> {
+        Box::pin(async move {
+            let request = request.into_inner();
+            self.check(&request.tasks)?;
+            let mut gone: BTreeSet<(ShardId, TaskId)> = BTreeSet::new();
+            if request.dry_run {
+                gone.extend(QuarantineSnapshot::load(&self.shards).await.tasks.into_keys());
+            } else {
+                let mut by_shard: BTreeMap<ShardId, Vec<TaskId>> = BTreeMap::new();
+                for (shard, task) in request.tasks.iter().map(key) {
+                    by_shard.entry(shard).or_default().push(task);
+                }
+                for (shard, tasks) in by_shard {
+                    let skipped = self.shards.skip_quarantined(shard, tasks).await.map_err(failure_status)?;
+                    gone.extend(skipped.into_iter().map(|task| (shard, task)));
+                }
             }
-            for (shard, tasks) in by_shard {
-                let skipped = self.shards.skip_quarantined(shard, tasks).await.map_err(failure_status)?;
-                gone.extend(skipped.into_iter().map(|task| (shard, task)));
-            }
-        }
-        let action = |name: &TaskName| if gone.contains(&key(name)) { Action::Skipped } else { Action::NotThere };
-        let outcomes = request.tasks.iter().map(|name| outcome(*name, action(name))).collect();
-        Ok(Response::new(SkipQuarantinedResponse { outcomes }))
+            let action = |name: &TaskName| if gone.contains(&key(name)) { Action::Skipped } else { Action::NotThere };
+            let outcomes = request.tasks.iter().map(|name| outcome(*name, action(name))).collect();
+            Ok(Response::new(SkipQuarantinedResponse { outcomes }))
+        })
     }
 }
 

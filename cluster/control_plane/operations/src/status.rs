@@ -1,5 +1,6 @@
 //! `meridian.status.v1.StatusService`: operator calls about the peers of a cluster.
 
+use crate::heartbeats::Heartbeats;
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
@@ -9,12 +10,14 @@ use std::{
 use hosts::Owner;
 use metadata::{Metadata, Peer};
 use multi_host::{AllShards, NAMESPACE_REPLICATION_SINGLETON};
-use network::heartbeats::Heartbeats;
 use persistence::removals::Removals;
 use ports::Clock;
-use proto::meridian::status::v1::{
-    BlockedRun, CatchingUp, GetReplicationStatusRequest, GetReplicationStatusResponse, NameCollision, PeerStatus,
-    Removal, TemporalPeer, status_service_client::StatusServiceClient, status_service_server::StatusService,
+use proto::{
+    grpc::Reply,
+    meridian::status::v1::{
+        BlockedRun, CatchingUp, GetReplicationStatusRequest, GetReplicationStatusResponse, NameCollision, PeerStatus,
+        Removal, TemporalPeer, status_service_client::StatusServiceClient, status_service_server::StatusService,
+    },
 };
 use replicator::{
     ids::{NamespaceId, ShardId},
@@ -26,7 +29,7 @@ use replicator::{
     version::ClusterName,
 };
 use tokio::time::timeout;
-use tonic::{Request, Response, Status, async_trait};
+use tonic::{Request, Response};
 
 /// Measures the replication lag of peers. Clones share all state.
 #[derive(Clone)]
@@ -212,47 +215,48 @@ impl PeerLag {
     }
 }
 
-#[async_trait]
 impl StatusService for Lags {
-    async fn get_replication_status(
+    fn get_replication_status(
         &self,
         _: Request<GetReplicationStatusRequest>,
-    ) -> Result<Response<GetReplicationStatusResponse>, Status> {
-        let by_shard = self.shards.lags(MAX_STORED_TASKS).await;
-        let catching_up = self.recovering_namespaces(&by_shard).into_iter().map(|(namespace, others)| CatchingUp {
-            namespace,
-            waits_for: others.iter().map(ToString::to_string).collect(),
-        });
-        let mut temporal = self.temporal_peers().await;
-        let peers = self.peers(&by_shard).into_iter().map(|(name, lag)| {
-            let total = lag.total();
-            let behind =
-                lag.contact.filter(|contact| contact.is_open).map(|it| proto_duration(self.age(it.behind_since)));
-            PeerStatus {
-                cluster_name: name.to_string(),
-                connected: lag.is_connected,
-                lag_tasks: lag.is_complete.then(|| count(total.tasks)),
-                lag: Some(proto_duration(self.age(total.since))),
-                lag_events: count(total.events),
-                lag_bytes: count(total.bytes),
-                has_gap: lag.has_gap,
-                resynced_runs: if lag.resyncing.is_empty() { 0 } else { lag.resynced_runs.cast_signed() },
-                seeding_namespaces: i64::try_from(lag.resyncing.len()).unwrap_or(i64::MAX),
-                held_back_by: lag.held_back.map(|(limit, _)| limit.as_str().into()).unwrap_or_default(),
-                held_back: lag.held_back.map(|(_, since)| proto_duration(self.age(Some(since)))),
-                last_heard: lag
-                    .heartbeats
-                    .last_answer
-                    .map(|age| proto_duration(if lag.heartbeats.is_answering() { Duration::ZERO } else { age })),
-                temporal: temporal.remove(&*name).map(|peer| TemporalPeer { lag: behind, ..peer }),
-            }
-        });
-        let left = self.removals.left().into_iter().map(|(namespace, runs)| Removal { namespace, runs });
-        let (peers, catching_up, removals) = (peers.collect(), catching_up.collect(), left.collect());
-        let collisions = self.collisions().await;
-        let view = self.metadata.clusters().view();
-        let clusters = view.records.values().cloned().map(metadata::service::listed_cluster).collect();
-        Ok(Response::new(GetReplicationStatusResponse { peers, collisions, catching_up, removals, clusters }))
+    ) -> Reply<'_, GetReplicationStatusResponse> {
+        Box::pin(async move {
+            let by_shard = self.shards.lags(MAX_STORED_TASKS).await;
+            let catching_up = self.recovering_namespaces(&by_shard).into_iter().map(|(namespace, others)| CatchingUp {
+                namespace,
+                waits_for: others.iter().map(ToString::to_string).collect(),
+            });
+            let mut temporal = self.temporal_peers().await;
+            let peers = self.peers(&by_shard).into_iter().map(|(name, lag)| {
+                let total = lag.total();
+                let behind =
+                    lag.contact.filter(|contact| contact.is_open).map(|it| proto_duration(self.age(it.behind_since)));
+                PeerStatus {
+                    cluster_name: name.to_string(),
+                    connected: lag.is_connected,
+                    lag_tasks: lag.is_complete.then(|| count(total.tasks)),
+                    lag: Some(proto_duration(self.age(total.since))),
+                    lag_events: count(total.events),
+                    lag_bytes: count(total.bytes),
+                    has_gap: lag.has_gap,
+                    resynced_runs: if lag.resyncing.is_empty() { 0 } else { lag.resynced_runs.cast_signed() },
+                    seeding_namespaces: i64::try_from(lag.resyncing.len()).unwrap_or(i64::MAX),
+                    held_back_by: lag.held_back.map(|(limit, _)| limit.as_str().into()).unwrap_or_default(),
+                    held_back: lag.held_back.map(|(_, since)| proto_duration(self.age(Some(since)))),
+                    last_heard: lag
+                        .heartbeats
+                        .last_answer
+                        .map(|age| proto_duration(if lag.heartbeats.is_answering() { Duration::ZERO } else { age })),
+                    temporal: temporal.remove(&*name).map(|peer| TemporalPeer { lag: behind, ..peer }),
+                }
+            });
+            let left = self.removals.left().into_iter().map(|(namespace, runs)| Removal { namespace, runs });
+            let (peers, catching_up, removals) = (peers.collect(), catching_up.collect(), left.collect());
+            let collisions = self.collisions().await;
+            let view = self.metadata.clusters().view();
+            let clusters = view.records.values().cloned().map(metadata::service::listed_cluster).collect();
+            Ok(Response::new(GetReplicationStatusResponse { peers, collisions, catching_up, removals, clusters }))
+        })
     }
 }
 

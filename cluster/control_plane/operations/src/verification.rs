@@ -16,16 +16,19 @@ use std::{
 use bytes::Bytes;
 use futures_util::stream;
 use metadata::PeerChannel;
-use proto::meridian::{
-    failover::v1::UnmetRequirement,
-    quarantine::v1::{ListQuarantinedRequest, quarantine_service_client::QuarantineServiceClient},
-    status::v1::{GetReplicationStatusRequest, status_service_client::StatusServiceClient},
-    verification::v1::{
-        CopyBranchRequest, CopyBranchResponse, Difference, Kind, ListBatchDigestsRequest, ListBatchDigestsResponse,
-        ListRunDigestsRequest, ListRunDigestsResponse, Progress, RunDigest, RunName, ShardDigest, SumRunDigestsRequest,
-        SumRunDigestsResponse, Summary, VerifyNamespaceRequest, VerifyNamespaceResponse,
-        verification_service_client::VerificationServiceClient, verification_service_server::VerificationService,
-        verify_namespace_response::Found,
+use proto::{
+    grpc::Reply,
+    meridian::{
+        failover::v1::UnmetRequirement,
+        quarantine::v1::{ListQuarantinedRequest, quarantine_service_client::QuarantineServiceClient},
+        status::v1::{GetReplicationStatusRequest, status_service_client::StatusServiceClient},
+        verification::v1::{
+            CopyBranchRequest, CopyBranchResponse, Difference, Kind, ListBatchDigestsRequest, ListBatchDigestsResponse,
+            ListRunDigestsRequest, ListRunDigestsResponse, Progress, RunDigest, RunName, ShardDigest,
+            SumRunDigestsRequest, SumRunDigestsResponse, Summary, VerifyNamespaceRequest, VerifyNamespaceResponse,
+            verification_service_client::VerificationServiceClient, verification_service_server::VerificationService,
+            verify_namespace_response::Found,
+        },
     },
 };
 use readiness::Inspector;
@@ -35,58 +38,51 @@ use replicator::{
     version::ClusterName,
 };
 use tokio::sync::mpsc;
-use tonic::{Request, Response, Status, async_trait, codegen::BoxStream};
+use tonic::{Request, Response, Status, codegen::BoxStream};
 
 use crate::{Operations, comparison::compare, digests, digests::run_name, migration::verifying, repair};
 
-#[async_trait]
 impl VerificationService for Operations {
-    async fn verify_namespace(
+    fn verify_namespace(
         &self,
         request: Request<VerifyNamespaceRequest>,
-    ) -> Result<Response<BoxStream<VerifyNamespaceResponse>>, Status> {
-        let mut request = request.into_inner();
-        let resume = request.resume.take().unwrap_or_default();
-        let comparison = Comparison::of(self, request)?;
-        let (found, stream) = mpsc::channel(BUFFERED);
-        let failed = found.clone();
-        (self.spawn)(Box::pin(async move {
-            let outcome = match comparison.with_temporal() {
-                Some(comparison) => comparison.run(resume, found).await,
-                None => comparison.run(resume, found).await,
-            };
-            if let Err(status) = outcome {
-                // The caller may have gone.
-                let _ = failed.send(Err(status)).await;
-            }
-        }));
-        let stream = stream::unfold(stream, |mut stream| async { stream.recv().await.map(|found| (found, stream)) });
-        Ok(Response::new(Box::pin(stream)))
+    ) -> Reply<'_, BoxStream<VerifyNamespaceResponse>> {
+        Box::pin(async move {
+            let mut request = request.into_inner();
+            let resume = request.resume.take().unwrap_or_default();
+            let comparison = Comparison::of(self, request)?;
+            let (found, stream) = mpsc::channel(BUFFERED);
+            let failed = found.clone();
+            (self.spawn)(Box::pin(async move {
+                let outcome = match comparison.with_temporal() {
+                    Some(comparison) => comparison.run(resume, found).await,
+                    None => comparison.run(resume, found).await,
+                };
+                if let Err(status) = outcome {
+                    // The caller may have gone.
+                    let _ = failed.send(Err(status)).await;
+                }
+            }));
+            let stream =
+                stream::unfold(stream, |mut stream| async { stream.recv().await.map(|found| (found, stream)) });
+            Ok(Response::new(Box::pin(stream) as BoxStream<_>))
+        })
     }
 
-    async fn copy_branch(&self, request: Request<CopyBranchRequest>) -> Result<Response<CopyBranchResponse>, Status> {
-        repair::copy_branch(self, request.into_inner()).await.map(Response::new)
+    fn copy_branch(&self, request: Request<CopyBranchRequest>) -> Reply<'_, CopyBranchResponse> {
+        Box::pin(async move { repair::copy_branch(self, request.into_inner()).await.map(Response::new) })
     }
 
-    async fn list_run_digests(
-        &self,
-        request: Request<ListRunDigestsRequest>,
-    ) -> Result<Response<ListRunDigestsResponse>, Status> {
-        digests::list(self, request.into_inner()).await.map(Response::new)
+    fn list_run_digests(&self, request: Request<ListRunDigestsRequest>) -> Reply<'_, ListRunDigestsResponse> {
+        Box::pin(async move { digests::list(self, request.into_inner()).await.map(Response::new) })
     }
 
-    async fn sum_run_digests(
-        &self,
-        request: Request<SumRunDigestsRequest>,
-    ) -> Result<Response<SumRunDigestsResponse>, Status> {
-        digests::sum(self, request.into_inner()).await.map(Response::new)
+    fn sum_run_digests(&self, request: Request<SumRunDigestsRequest>) -> Reply<'_, SumRunDigestsResponse> {
+        Box::pin(async move { digests::sum(self, request.into_inner()).await.map(Response::new) })
     }
 
-    async fn list_batch_digests(
-        &self,
-        request: Request<ListBatchDigestsRequest>,
-    ) -> Result<Response<ListBatchDigestsResponse>, Status> {
-        digests::batches(self, request.into_inner()).await.map(Response::new)
+    fn list_batch_digests(&self, request: Request<ListBatchDigestsRequest>) -> Reply<'_, ListBatchDigestsResponse> {
+        Box::pin(async move { digests::batches(self, request.into_inner()).await.map(Response::new) })
     }
 }
 

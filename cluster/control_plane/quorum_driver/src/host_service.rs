@@ -3,15 +3,18 @@
 use std::{sync::Arc, time::Duration};
 
 use history::History;
-use proto::meridian::internal::v1::{
-    GetHealthRequest, GetHealthResponse, ProposeRequest, ProposeResponse, RenewLeaseRequest, RenewLeaseResponse,
-    ReportRemovalRequest, ReportRemovalResponse, member_host_service_server::MemberHostService,
+use proto::{
+    grpc::Reply,
+    meridian::internal::v1::{
+        GetHealthRequest, GetHealthResponse, ProposeRequest, ProposeResponse, RenewLeaseRequest, RenewLeaseResponse,
+        ReportRemovalRequest, ReportRemovalResponse, member_host_service_server::MemberHostService,
+    },
 };
 use quorum::{Command, Confirmation};
 use replicator::ids::NamespaceId;
 use store::Store;
 use tokio::time::timeout;
-use tonic::{Request, Response, Status, async_trait};
+use tonic::{Request, Response, Status};
 use uuid::Uuid;
 
 use crate::{
@@ -47,37 +50,40 @@ pub(super) async fn renew(member: &LocalMember, request: &RenewLeaseRequest) -> 
     renew().await
 }
 
-#[async_trait]
 impl MemberHostService for MemberHost {
-    async fn renew_lease(&self, request: Request<RenewLeaseRequest>) -> Result<Response<RenewLeaseResponse>, Status> {
-        renew(&self.quorum.local_member()?, request.get_ref()).await.map(Response::new)
+    fn renew_lease(&self, request: Request<RenewLeaseRequest>) -> Reply<'_, RenewLeaseResponse> {
+        Box::pin(async move { renew(&self.quorum.local_member()?, request.get_ref()).await.map(Response::new) })
     }
 
-    async fn propose(&self, request: Request<ProposeRequest>) -> Result<Response<ProposeResponse>, Status> {
-        let ProposeRequest { command, has_stepped_down } = request.into_inner();
-        let command = command.ok_or_else(|| Status::invalid_argument("command is missing"))?;
-        let Command { requester, reason, action, .. } =
-            Command::try_from(&command).map_err(|malformed| Status::invalid_argument(malformed.to_string()))?;
-        let index = self.quorum.local_member()?.propose(requester, reason, action, has_stepped_down).await?;
-        Ok(Response::new(ProposeResponse { index }))
+    fn propose(&self, request: Request<ProposeRequest>) -> Reply<'_, ProposeResponse> {
+        Box::pin(async move {
+            let ProposeRequest { command, has_stepped_down } = request.into_inner();
+            let command = command.ok_or_else(|| Status::invalid_argument("command is missing"))?;
+            let Command { requester, reason, action, .. } =
+                Command::try_from(&command).map_err(|malformed| Status::invalid_argument(malformed.to_string()))?;
+            let index = self.quorum.local_member()?.propose(requester, reason, action, has_stepped_down).await?;
+            Ok(Response::new(ProposeResponse { index }))
+        })
     }
 
-    async fn report_removal(
-        &self,
-        _: Request<ReportRemovalRequest>,
-    ) -> Result<Response<ReportRemovalResponse>, Status> {
-        self.quorum.local_member()?.send(Event::Removed);
-        Ok(Response::new(ReportRemovalResponse {}))
+    fn report_removal(&self, _: Request<ReportRemovalRequest>) -> Reply<'_, ReportRemovalResponse> {
+        Box::pin(async move {
+            self.quorum.local_member()?.send(Event::Removed);
+            Ok(Response::new(ReportRemovalResponse {}))
+        })
     }
 
-    async fn get_health(&self, request: Request<GetHealthRequest>) -> Result<Response<GetHealthResponse>, Status> {
-        let GetHealthRequest { namespace_ids, in_sync_versions } = request.into_inner();
-        let in_sync_at = |id| in_sync_versions.get(id).copied().map(replicator::version::FailoverVersion);
-        let namespaces = namespace_ids.iter().map(|id| NamespaceId::parse(id).map(|parsed| (parsed, in_sync_at(id))));
-        let namespaces = namespaces.collect::<Result<Vec<_>, _>>();
-        let namespaces =
-            namespaces.map_err(|_| Status::invalid_argument("namespace_ids has an entry that is not a UUID"))?;
-        Ok(Response::new(health::of_host(&self.history, &*self.store, &namespaces).await))
+    fn get_health(&self, request: Request<GetHealthRequest>) -> Reply<'_, GetHealthResponse> {
+        Box::pin(async move {
+            let GetHealthRequest { namespace_ids, in_sync_versions } = request.into_inner();
+            let in_sync_at = |id| in_sync_versions.get(id).copied().map(replicator::version::FailoverVersion);
+            let namespaces =
+                namespace_ids.iter().map(|id| NamespaceId::parse(id).map(|parsed| (parsed, in_sync_at(id))));
+            let namespaces = namespaces.collect::<Result<Vec<_>, _>>();
+            let namespaces =
+                namespaces.map_err(|_| Status::invalid_argument("namespace_ids has an entry that is not a UUID"))?;
+            Ok(Response::new(health::of_host(&self.history, &*self.store, &namespaces).await))
+        })
     }
 }
 /// How often the claim is rewritten, and how long a renewal waits for a change.

@@ -4,12 +4,16 @@ use std::time::Duration;
 
 use hosts::{Host, Hosts};
 use metadata::Metadata;
-use proto::meridian::quorum::v1::{
-    AddMemberRequest, AddMemberResponse, GetQuorumRequest, GetQuorumResponse, GreetRequest, GreetResponse,
-    MemberStatus, RemoveMemberRequest, RemoveMemberResponse, SetPausedRequest, SetPausedResponse, SetPolicyRequest,
-    SetPolicyResponse, TakeOverRequest, TakeOverResponse, TellCheckpointRequest, TellCheckpointResponse, TellRequest,
-    TellResponse, Unprotected, member_service_client::MemberServiceClient, member_service_server::MemberService,
-    quorum_service_client::QuorumServiceClient, quorum_service_server::QuorumService,
+use proto::{
+    grpc::Reply,
+    meridian::quorum::v1::{
+        AddMemberRequest, AddMemberResponse, GetQuorumRequest, GetQuorumResponse, GreetRequest, GreetResponse,
+        MemberStatus, RemoveMemberRequest, RemoveMemberResponse, SetPausedRequest, SetPausedResponse, SetPolicyRequest,
+        SetPolicyResponse, TakeOverRequest, TakeOverResponse, TellCheckpointRequest, TellCheckpointResponse,
+        TellRequest, TellResponse, Unprotected, member_service_client::MemberServiceClient,
+        member_service_server::MemberService, quorum_service_client::QuorumServiceClient,
+        quorum_service_server::QuorumService,
+    },
 };
 use quorum::{
     Action, Peer, Policy,
@@ -17,7 +21,7 @@ use quorum::{
 };
 use replicator::time::proto_duration;
 use tokio::time::{Instant, sleep, timeout};
-use tonic::{Request, Response, Status, async_trait};
+use tonic::{Request, Response, Status};
 
 use crate::{
     Author, Location, Quorum, health,
@@ -134,209 +138,221 @@ impl Service {
     }
 }
 
-#[async_trait]
 impl MemberService for Service {
-    async fn greet(&self, request: Request<GreetRequest>) -> Result<Response<GreetResponse>, Status> {
-        if let Some(host) = self.member_host().await? {
-            let mut client = MemberServiceClient::new(host.channel());
-            return response_of(&host, client.greet(request.into_inner())).await.map(Response::new);
-        }
-        if request.get_ref().cluster.is_empty() {
-            self.check_releases().await?;
-        }
-        let group_view = self.group_view().await?;
-        let lease_state = self.quorum.local_member()?.lease_state.borrow().clone();
-        let membership = restore::membership(&request.into_inner().cluster, &group_view, &lease_state).into();
-        Ok(Response::new(GreetResponse {
-            member: Some((&group_view.me).into()),
-            group: group_view.group,
-            membership,
-            finalized_rules: group_view.finalized_rules.0,
-        }))
-    }
-
-    async fn tell_checkpoint(
-        &self,
-        request: Request<TellCheckpointRequest>,
-    ) -> Result<Response<TellCheckpointResponse>, Status> {
-        Ok(Response::new(self.rollbacks.respond(request.into_inner()).await))
-    }
-
-    async fn tell(&self, request: Request<TellRequest>) -> Result<Response<TellResponse>, Status> {
-        let location = self.quorum.location.borrow().clone();
-        // Packets may be dropped; the sender retransmits them.
-        match location {
-            Some(Location::Here(member)) => member.send(Event::Packets(request.into_inner().packets)),
-            Some(Location::Elsewhere(host)) if !self.is_internal => {
-                _ = timeout(FORWARD_TIMEOUT, MemberServiceClient::new(host.channel()).tell(request.into_inner())).await;
+    fn greet(&self, request: Request<GreetRequest>) -> Reply<'_, GreetResponse> {
+        Box::pin(async move {
+            if let Some(host) = self.member_host().await? {
+                let mut client = MemberServiceClient::new(host.channel());
+                return response_of(&host, client.greet(request.into_inner())).await.map(Response::new);
             }
-            _ => {}
-        }
-        Ok(Response::new(TellResponse {}))
+            if request.get_ref().cluster.is_empty() {
+                self.check_releases().await?;
+            }
+            let group_view = self.group_view().await?;
+            let lease_state = self.quorum.local_member()?.lease_state.borrow().clone();
+            let membership = restore::membership(&request.into_inner().cluster, &group_view, &lease_state).into();
+            Ok(Response::new(GreetResponse {
+                member: Some((&group_view.me).into()),
+                group: group_view.group,
+                membership,
+                finalized_rules: group_view.finalized_rules.0,
+            }))
+        })
+    }
+
+    fn tell_checkpoint(&self, request: Request<TellCheckpointRequest>) -> Reply<'_, TellCheckpointResponse> {
+        Box::pin(async move { Ok(Response::new(self.rollbacks.respond(request.into_inner()).await)) })
+    }
+
+    fn tell(&self, request: Request<TellRequest>) -> Reply<'_, TellResponse> {
+        Box::pin(async move {
+            let location = self.quorum.location.borrow().clone();
+            // Packets may be dropped; the sender retransmits them.
+            match location {
+                Some(Location::Here(member)) => member.send(Event::Packets(request.into_inner().packets)),
+                Some(Location::Elsewhere(host)) if !self.is_internal => {
+                    _ = timeout(FORWARD_TIMEOUT, MemberServiceClient::new(host.channel()).tell(request.into_inner()))
+                        .await;
+                }
+                _ => {}
+            }
+            Ok(Response::new(TellResponse {}))
+        })
     }
 }
 
-#[async_trait]
 impl QuorumService for Service {
-    async fn get_quorum(&self, _: Request<GetQuorumRequest>) -> Result<Response<GetQuorumResponse>, Status> {
-        match self.is_internal {
-            true => describe(&self.quorum.local_member()?).await.map(Response::new),
-            false => self.quorum.describe().await.map(Response::new),
-        }
+    fn get_quorum(&self, _: Request<GetQuorumRequest>) -> Reply<'_, GetQuorumResponse> {
+        Box::pin(async move {
+            match self.is_internal {
+                true => describe(&self.quorum.local_member()?).await.map(Response::new),
+                false => self.quorum.describe().await.map(Response::new),
+            }
+        })
     }
 
-    async fn add_member(&self, request: Request<AddMemberRequest>) -> Result<Response<AddMemberResponse>, Status> {
-        let author = Author::of(&request);
-        if let Some(host) = self.member_host().await? {
-            let request = author.attach_to(Request::new(request.into_inner()));
-            return response_of(&host, QuorumServiceClient::new(host.channel()).add_member(request))
-                .await
-                .map(Response::new);
-        }
-        let AddMemberRequest { cluster, address } = request.into_inner();
-        self.check_releases().await?;
-        let (greeted, address) = match (cluster.as_str(), address.as_str()) {
-            ("", "") => return Err(Status::invalid_argument("cluster or address is missing")),
-            ("", address) => (self.transport.greet_witness(address).await, address.to_owned()),
-            (name, "") => {
-                let view = self.metadata()?.clusters().view();
-                let peer = view.peers.get(&name.into());
-                let peer = peer.ok_or_else(|| Status::not_found(format!("cluster {name} is not connected here")))?;
-                if peer.temporal.is_some() {
-                    return Err(Status::failed_precondition(format!("cluster {name} is Temporal, which cannot vote")));
+    fn add_member(&self, request: Request<AddMemberRequest>) -> Reply<'_, AddMemberResponse> {
+        Box::pin(async move {
+            let author = Author::of(&request);
+            if let Some(host) = self.member_host().await? {
+                let request = author.attach_to(Request::new(request.into_inner()));
+                return response_of(&host, QuorumServiceClient::new(host.channel()).add_member(request))
+                    .await
+                    .map(Response::new);
+            }
+            let AddMemberRequest { cluster, address } = request.into_inner();
+            self.check_releases().await?;
+            let (greeted, address) = match (cluster.as_str(), address.as_str()) {
+                ("", "") => return Err(Status::invalid_argument("cluster or address is missing")),
+                ("", address) => (self.transport.greet_witness(address).await, address.to_owned()),
+                (name, "") => {
+                    let view = self.metadata()?.clusters().view();
+                    let peer = view.peers.get(&name.into());
+                    let peer =
+                        peer.ok_or_else(|| Status::not_found(format!("cluster {name} is not connected here")))?;
+                    if peer.temporal.is_some() {
+                        return Err(Status::failed_precondition(format!(
+                            "cluster {name} is Temporal, which cannot vote"
+                        )));
+                    }
+                    (self.transport.greet(name, &peer.address).await, peer.address.clone())
                 }
-                (self.transport.greet(name, &peer.address).await, peer.address.clone())
+                _ => return Err(Status::invalid_argument("cluster and address are mutually exclusive")),
+            };
+            let greeting = greeted.map_err(|status| {
+                Status::new(status.code(), format!("{address} cannot become a member: {}", status.message()))
+            })?;
+            let peer = greeting
+                .member
+                .as_ref()
+                .ok_or_else(|| Status::unavailable(format!("{address} did not identify itself")))?;
+            let peer = Peer::try_from(peer).map_err(|malformed| Status::unavailable(malformed.to_string()))?;
+            let group_view = self.group_view().await?;
+            if greeting.group != 0 && greeting.group != group_view.group {
+                return Err(Status::failed_precondition(format!("{} belongs to another quorum", peer.name)));
             }
-            _ => return Err(Status::invalid_argument("cluster and address are mutually exclusive")),
-        };
-        let greeting = greeted.map_err(|status| {
-            Status::new(status.code(), format!("{address} cannot become a member: {}", status.message()))
-        })?;
-        let peer = greeting
-            .member
-            .as_ref()
-            .ok_or_else(|| Status::unavailable(format!("{address} did not identify itself")))?;
-        let peer = Peer::try_from(peer).map_err(|malformed| Status::unavailable(malformed.to_string()))?;
-        let group_view = self.group_view().await?;
-        if greeting.group != 0 && greeting.group != group_view.group {
-            return Err(Status::failed_precondition(format!("{} belongs to another quorum", peer.name)));
-        }
-        if greeting.finalized_rules < self.quorum.decisions().rules.0 {
-            let text = format!("{} cannot follow this quorum: upgrade it, and finalize the upgrade", peer.name);
-            return Err(Status::failed_precondition(text));
-        }
-        if group_view.group == 0 {
-            self.quorum.local_member()?.call(Event::Bootstrap).await?;
-        }
-        // The address that the operator gave overrides the one that the member reports.
-        let peer = Peer { address, ..peer };
-        let encoded = (&peer).into();
-        let is_voter =
-            |view: &GroupView| view.members.iter().find(|(id, ..)| *id == peer.id).map(|(_, votes, ..)| *votes);
-        // An earlier attempt may have left it as a learner.
-        if is_voter(&group_view) != Some(false) {
-            self.quorum.propose(author.as_str(), "", Action::Join(peer.clone()), false).await?;
-        }
-        // The new member becomes a voter once it has caught up with the log. Until then it adds no fault tolerance.
-        let until = Instant::now() + CATCH_UP_TIMEOUT;
-        while is_voter(&self.group_view().await?) != Some(true) {
-            if until <= Instant::now() {
-                return Err(self.explain_learner(&peer).await?);
-            }
-            sleep(TICK).await;
-        }
-        Ok(Response::new(AddMemberResponse { member: Some(encoded) }))
-    }
-
-    async fn remove_member(
-        &self,
-        request: Request<RemoveMemberRequest>,
-    ) -> Result<Response<RemoveMemberResponse>, Status> {
-        let author = Author::of(&request);
-        let name = request.into_inner().name;
-        let member = self.quorum.lease_state.borrow().decisions.named(&name.as_str().into()).map(|peer| peer.id);
-        let member = member.ok_or_else(|| Status::not_found(format!("{name} is not a member of the quorum")))?;
-        self.quorum.propose(author.as_str(), "", Action::Leave(member), false).await?;
-        Ok(Response::new(RemoveMemberResponse {}))
-    }
-
-    async fn set_policy(&self, request: Request<SetPolicyRequest>) -> Result<Response<SetPolicyResponse>, Status> {
-        let author = Author::of(&request);
-        let SetPolicyRequest { namespace, policy, reason, mut keep } = request.into_inner();
-        let namespace = self.metadata()?.namespaces().resolve(&namespace)?;
-        let policy = policy.ok_or_else(|| Status::invalid_argument("policy is missing"))?;
-        let unset = [("replica_timeout", policy.replica_timeout.is_none()), ("max_lag", policy.max_lag.is_none())];
-        let mut policy =
-            Policy::try_from(&policy).map_err(|malformed| Status::invalid_argument(malformed.to_string()))?;
-        if !namespace.is_global {
-            let text = format!("namespace {} is local to its cluster and cannot be failed over", namespace.name);
-            return Err(Status::failed_precondition(text));
-        }
-        let mut notice = String::new();
-        if let Some(before) = self.quorum.decisions().namespaces.get(&namespace.id) {
-            let order = before.policy.order.iter().filter(|cluster| namespace.is_on(cluster)).cloned().collect();
-            let before = Policy { order, ..before.policy.clone() };
-            // A client that does not know an option must not reset it, so only a zero clears a time.
-            keep.extend(unset.into_iter().filter(|(_, is_unset)| *is_unset).map(|(field, _)| field.to_owned()));
-            notice = policy.keep(&keep, &before).map_err(Status::invalid_argument)?.unwrap_or_default().into();
-        }
-        if policy.order.is_empty() {
-            // By default, prefer the current active cluster.
-            policy.order.push(namespace.active.clone());
-            policy.order.extend(namespace.clusters.iter().filter(|cluster| **cluster != namespace.active).cloned());
-        }
-        if let Some(unknown) = policy.order.iter().find(|cluster| !namespace.is_on(cluster)) {
-            let text = format!("policy.order: namespace {} is not in cluster {unknown}", namespace.name);
-            return Err(Status::invalid_argument(text));
-        }
-        let encoded = (&policy).into();
-        self.quorum.set_policy(&namespace, policy, author.as_str(), &reason).await?;
-        let notice = self.quorum.await_policy(&namespace).await?.unwrap_or(notice);
-        let governed = self.quorum.decisions().namespaces.get(&namespace.id).map(Into::into);
-        Ok(Response::new(SetPolicyResponse { policy: Some(encoded), governed, notice }))
-    }
-
-    async fn set_paused(&self, request: Request<SetPausedRequest>) -> Result<Response<SetPausedResponse>, Status> {
-        let author = Author::of(&request);
-        let SetPausedRequest { namespace, is_paused, reason } = request.into_inner();
-        let namespace = match namespace.as_str() {
-            "" => None,
-            name => Some(self.metadata()?.namespaces().resolve(name)?.id),
-        };
-        self.quorum.propose(author.as_str(), &reason, Action::Pause { namespace, is_paused }, false).await?;
-        Ok(Response::new(SetPausedResponse {}))
-    }
-
-    async fn take_over(&self, request: Request<TakeOverRequest>) -> Result<Response<TakeOverResponse>, Status> {
-        if let Some(host) = self.member_host().await? {
-            let mut client = QuorumServiceClient::new(host.channel());
-            return response_of(&host, client.take_over(request.into_inner())).await.map(Response::new);
-        }
-        let metadata = self.metadata()?;
-        let namespace = metadata.namespaces().resolve(&request.into_inner().namespace)?;
-        let here = metadata.clusters().view().current().clone();
-        if !self.quorum.controls_failover(namespace.id) {
-            let text = format!("the quorum does not govern namespace {}: use failover --force", namespace.name);
-            return Err(Status::failed_precondition(text));
-        }
-        if !namespace.is_on(&here) {
-            let text = format!("namespace {} is not in cluster {here}", namespace.name);
-            return Err(Status::failed_precondition(text));
-        }
-        // The active cluster may have just been granted a lease.
-        let until = Instant::now() + LEASE + DRIFT;
-        while Instant::now() < until {
-            if self.group_view().await?.leader.is_some() {
-                let text = format!(
-                    "the quorum has a majority, so it can fail over namespace {}: use failover --force",
-                    namespace.name
-                );
+            if greeting.finalized_rules < self.quorum.decisions().rules.0 {
+                let text = format!("{} cannot follow this quorum: upgrade it, and finalize the upgrade", peer.name);
                 return Err(Status::failed_precondition(text));
             }
-            sleep(TICK).await;
-        }
-        let version = self.quorum.force(metadata.namespaces(), &namespace).await?;
-        Ok(Response::new(TakeOverResponse { failover_version: version.0 }))
+            if group_view.group == 0 {
+                self.quorum.local_member()?.call(Event::Bootstrap).await?;
+            }
+            // The address that the operator gave overrides the one that the member reports.
+            let peer = Peer { address, ..peer };
+            let encoded = (&peer).into();
+            let is_voter =
+                |view: &GroupView| view.members.iter().find(|(id, ..)| *id == peer.id).map(|(_, votes, ..)| *votes);
+            // An earlier attempt may have left it as a learner.
+            if is_voter(&group_view) != Some(false) {
+                self.quorum.propose(author.as_str(), "", Action::Join(peer.clone()), false).await?;
+            }
+            // The new member becomes a voter once it has caught up with the log. Until then it adds no fault tolerance.
+            let until = Instant::now() + CATCH_UP_TIMEOUT;
+            while is_voter(&self.group_view().await?) != Some(true) {
+                if until <= Instant::now() {
+                    return Err(self.explain_learner(&peer).await?);
+                }
+                sleep(TICK).await;
+            }
+            Ok(Response::new(AddMemberResponse { member: Some(encoded) }))
+        })
+    }
+
+    fn remove_member(&self, request: Request<RemoveMemberRequest>) -> Reply<'_, RemoveMemberResponse> {
+        Box::pin(async move {
+            let author = Author::of(&request);
+            let name = request.into_inner().name;
+            let member = self.quorum.lease_state.borrow().decisions.named(&name.as_str().into()).map(|peer| peer.id);
+            let member = member.ok_or_else(|| Status::not_found(format!("{name} is not a member of the quorum")))?;
+            self.quorum.propose(author.as_str(), "", Action::Leave(member), false).await?;
+            Ok(Response::new(RemoveMemberResponse {}))
+        })
+    }
+
+    fn set_policy(&self, request: Request<SetPolicyRequest>) -> Reply<'_, SetPolicyResponse> {
+        Box::pin(async move {
+            let author = Author::of(&request);
+            let SetPolicyRequest { namespace, policy, reason, mut keep } = request.into_inner();
+            let namespace = self.metadata()?.namespaces().resolve(&namespace)?;
+            let policy = policy.ok_or_else(|| Status::invalid_argument("policy is missing"))?;
+            let unset = [("replica_timeout", policy.replica_timeout.is_none()), ("max_lag", policy.max_lag.is_none())];
+            let mut policy =
+                Policy::try_from(&policy).map_err(|malformed| Status::invalid_argument(malformed.to_string()))?;
+            if !namespace.is_global {
+                let text = format!("namespace {} is local to its cluster and cannot be failed over", namespace.name);
+                return Err(Status::failed_precondition(text));
+            }
+            let mut notice = String::new();
+            if let Some(before) = self.quorum.decisions().namespaces.get(&namespace.id) {
+                let order = before.policy.order.iter().filter(|cluster| namespace.is_on(cluster)).cloned().collect();
+                let before = Policy { order, ..before.policy.clone() };
+                // A client that does not know an option must not reset it, so only a zero clears a time.
+                keep.extend(unset.into_iter().filter(|(_, is_unset)| *is_unset).map(|(field, _)| field.to_owned()));
+                notice = policy.keep(&keep, &before).map_err(Status::invalid_argument)?.unwrap_or_default().into();
+            }
+            if policy.order.is_empty() {
+                // By default, prefer the current active cluster.
+                policy.order.push(namespace.active.clone());
+                policy.order.extend(namespace.clusters.iter().filter(|cluster| **cluster != namespace.active).cloned());
+            }
+            if let Some(unknown) = policy.order.iter().find(|cluster| !namespace.is_on(cluster)) {
+                let text = format!("policy.order: namespace {} is not in cluster {unknown}", namespace.name);
+                return Err(Status::invalid_argument(text));
+            }
+            let encoded = (&policy).into();
+            self.quorum.set_policy(&namespace, policy, author.as_str(), &reason).await?;
+            let notice = self.quorum.await_policy(&namespace).await?.unwrap_or(notice);
+            let governed = self.quorum.decisions().namespaces.get(&namespace.id).map(Into::into);
+            Ok(Response::new(SetPolicyResponse { policy: Some(encoded), governed, notice }))
+        })
+    }
+
+    fn set_paused(&self, request: Request<SetPausedRequest>) -> Reply<'_, SetPausedResponse> {
+        Box::pin(async move {
+            let author = Author::of(&request);
+            let SetPausedRequest { namespace, is_paused, reason } = request.into_inner();
+            let namespace = match namespace.as_str() {
+                "" => None,
+                name => Some(self.metadata()?.namespaces().resolve(name)?.id),
+            };
+            self.quorum.propose(author.as_str(), &reason, Action::Pause { namespace, is_paused }, false).await?;
+            Ok(Response::new(SetPausedResponse {}))
+        })
+    }
+
+    fn take_over(&self, request: Request<TakeOverRequest>) -> Reply<'_, TakeOverResponse> {
+        Box::pin(async move {
+            if let Some(host) = self.member_host().await? {
+                let mut client = QuorumServiceClient::new(host.channel());
+                return response_of(&host, client.take_over(request.into_inner())).await.map(Response::new);
+            }
+            let metadata = self.metadata()?;
+            let namespace = metadata.namespaces().resolve(&request.into_inner().namespace)?;
+            let here = metadata.clusters().view().current().clone();
+            if !self.quorum.controls_failover(namespace.id) {
+                let text = format!("the quorum does not govern namespace {}: use failover --force", namespace.name);
+                return Err(Status::failed_precondition(text));
+            }
+            if !namespace.is_on(&here) {
+                let text = format!("namespace {} is not in cluster {here}", namespace.name);
+                return Err(Status::failed_precondition(text));
+            }
+            // The active cluster may have just been granted a lease.
+            let until = Instant::now() + LEASE + DRIFT;
+            while Instant::now() < until {
+                if self.group_view().await?.leader.is_some() {
+                    let text = format!(
+                        "the quorum has a majority, so it can fail over namespace {}: use failover --force",
+                        namespace.name
+                    );
+                    return Err(Status::failed_precondition(text));
+                }
+                sleep(TICK).await;
+            }
+            let version = self.quorum.force(metadata.namespaces(), &namespace).await?;
+            Ok(Response::new(TakeOverResponse { failover_version: version.0 }))
+        })
     }
 }
 

@@ -54,6 +54,7 @@ mod rpcs;
 
 pub mod redirection;
 
+mod batch_request;
 mod batches;
 pub mod capabilities;
 #[cfg(test)]

@@ -189,17 +189,15 @@ mod tests {
 
     struct Open;
 
-    #[tonic::async_trait]
     impl StatusService for Open {
-        async fn get_replication_status(
+        fn get_replication_status(
             &self,
             _: tonic::Request<GetReplicationStatusRequest>,
-        ) -> Result<tonic::Response<GetReplicationStatusResponse>, Status> {
-            Ok(tonic::Response::new(GetReplicationStatusResponse::default()))
+        ) -> proto::grpc::Reply<'_, GetReplicationStatusResponse> {
+            Box::pin(async move { Ok(tonic::Response::new(GetReplicationStatusResponse::default())) })
         }
     }
 
-    #[tonic::async_trait]
     impl OperatorService for Open {}
 
     #[tokio::test]
@@ -209,7 +207,7 @@ mod tests {
             tonic::client::Grpc::new(serve(AuthLayer::new(frontend).wrap(OperatorServiceServer::new(Open))));
         client.ready().await.unwrap();
         let path = "/temporal.api.operatorservice.v1.OperatorService/ListDreams".parse().unwrap();
-        let refused = client.unary(tonic::Request::new(Bytes::new()), path, hosts::BytesCodec).await.unwrap_err();
+        let refused = client.unary(tonic::Request::new(Bytes::new()), path, proto::grpc::BytesCodec).await.unwrap_err();
         assert_eq!((refused.code(), refused.message()), (Code::Unimplemented, "ListDreams is not implemented"));
     }
 

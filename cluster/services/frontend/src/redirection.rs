@@ -8,8 +8,9 @@ use std::{fmt, iter::successors, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use config::Setting;
-use hosts::{BytesCodec, calls};
+use hosts::calls;
 use http::uri::PathAndQuery;
+use proto::grpc::BytesCodec;
 use replicator::{ids::NamespaceId, namespace::Namespace, version::ClusterName};
 use tonic::{
     Code, Request, Status,

@@ -9,9 +9,9 @@ use std::{
 };
 
 use bytes::Bytes;
-use hosts::BytesCodec;
 use http::{Request, Response};
 use http_body_util::{BodyExt as _, Limited};
+use proto::grpc::BytesCodec;
 use tokio::time::timeout;
 use tonic::{
     Code, Status,

@@ -5,11 +5,11 @@ use std::{future::Future, sync::Arc, time::Duration};
 use bytes::Bytes;
 use http::uri::PathAndQuery;
 use membership::{Member, View};
-use proto::meridian::internal::v1::host_service_client::HostServiceClient;
+use proto::{grpc::BytesCodec, meridian::internal::v1::host_service_client::HostServiceClient};
 use tonic::{Request, Status, client::Grpc, metadata::MetadataMap, transport::Channel};
 use tracing::Instrument;
 
-use crate::{calls, codec::BytesCodec, error::HostCallError};
+use crate::{calls, error::HostCallError};
 
 /// Creates a channel to a host. The channel connects on first use.
 pub type Dial = Arc<dyn Fn(&str) -> Channel + Send + Sync>;

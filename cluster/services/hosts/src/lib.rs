@@ -6,7 +6,6 @@
 //! rejects it ([`HostCallError`]), and the caller looks up the owner and retries.
 
 pub mod calls;
-mod codec;
 mod error;
 mod host;
 mod keys;
@@ -18,7 +17,6 @@ pub mod wire;
 pub use membership::Service;
 
 pub use crate::{
-    codec::BytesCodec,
     error::{HostCallError, MOVED, POLL_REDIRECT, is_moved, poll_redirect_target},
     host::{Dial, Host, WORKFLOW_SERVICE},
     partition_counts::{PartitionCounts, Partitions, ROOT},

@@ -11,12 +11,15 @@ use std::{
 
 use futures_util::future::try_join_all;
 use prost::Message;
-use proto::limits::Limits;
-use proto::meridian::routing::v1::{
-    Index, Record, TellRoutingsRequest, TellRoutingsResponse, routing_service_client::RoutingServiceClient,
-    routing_service_server::RoutingService,
+use proto::{
+    grpc::Reply,
+    limits::Limits,
+    meridian::routing::v1::{
+        Index, Record, TellRoutingsRequest, TellRoutingsResponse, routing_service_client::RoutingServiceClient,
+        routing_service_server::RoutingService,
+    },
+    temporal::server::api::replication::v1::TaskQueueUserDataAttributes,
 };
-use proto::temporal::server::api::replication::v1::TaskQueueUserDataAttributes;
 use replicator_types::{
     ids::NamespaceId,
     routing::{self, Overridden, Routing},
@@ -256,25 +259,23 @@ impl Routings {
     }
 }
 
-#[tonic::async_trait]
 impl RoutingService for Routings {
-    async fn tell_routings(
-        &self,
-        request: Request<TellRoutingsRequest>,
-    ) -> Result<Response<TellRoutingsResponse>, Status> {
-        let received = request.into_inner();
-        for (id, theirs) in received.records {
-            self.merge(&id, theirs).await?;
-        }
-        let (mut records, mut bytes) = (BTreeMap::new(), 0);
-        for (id, digest) in received.digests {
-            if let Some(namespace) = self.shared(&id).filter(|id| bytes < MAX_SIZE && self.digest(*id) != digest) {
-                let record = Routing::of(&self.all(), namespace).record().clone();
-                bytes += record.encoded_len();
-                records.insert(id, record);
+    fn tell_routings(&self, request: Request<TellRoutingsRequest>) -> Reply<'_, TellRoutingsResponse> {
+        Box::pin(async move {
+            let received = request.into_inner();
+            for (id, theirs) in received.records {
+                self.merge(&id, theirs).await?;
             }
-        }
-        Ok(Response::new(TellRoutingsResponse { records }))
+            let (mut records, mut bytes) = (BTreeMap::new(), 0);
+            for (id, digest) in received.digests {
+                if let Some(namespace) = self.shared(&id).filter(|id| bytes < MAX_SIZE && self.digest(*id) != digest) {
+                    let record = Routing::of(&self.all(), namespace).record().clone();
+                    bytes += record.encoded_len();
+                    records.insert(id, record);
+                }
+            }
+            Ok(Response::new(TellRoutingsResponse { records }))
+        })
     }
 }
 

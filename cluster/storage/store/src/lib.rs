@@ -18,6 +18,7 @@ pub mod visibility;
 mod forward;
 mod group;
 mod incarnation;
+mod listing;
 mod page;
 mod plan;
 mod reads;

@@ -14,15 +14,12 @@ use tokio::sync::{mpsc, oneshot};
 use crate::{
     HistoryError, HistoryPage, Unavailable,
     group::{Job, Member},
+    listing::{Counting, Listing},
     page::{self, MAX_HISTORY_PAGE_BYTES, PageRequest},
     plan,
     select::{self, Dialect, Purpose, Statement},
     table::{self, Columns, Malformed},
-    visibility::{
-        Count, Page, VisibilityError,
-        filter::Query,
-        listing::{Counting, Listing},
-    },
+    visibility::{Count, Page, VisibilityError, filter::Query},
 };
 
 /// Read access to a database.

@@ -3,11 +3,9 @@
 use std::{
     io,
     io::{IsTerminal, Write},
-    time::Duration,
 };
 
 use reports::{progress::REPORT_INTERVAL, text};
-use system::Failed;
 use tokio::time::Instant;
 
 use crate::output::write_note;
@@ -15,14 +13,6 @@ use crate::output::write_note;
 /// Reports progress.
 pub(crate) fn note(text: &str) {
     write_note(&format!("meridian: {text}"));
-}
-
-/// [`reports::progress::wait_for`], on standard error.
-pub(crate) async fn wait_for(
-    patience: Duration,
-    pending: impl AsyncFnMut() -> Result<Option<String>, Failed>,
-) -> Result<(), Failed> {
-    reports::progress::wait_for(patience, note, pending).await.map_err(Failed)
 }
 
 /// A progress bar. If standard error is no terminal, a line is printed every few seconds instead.

@@ -13,15 +13,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use documents::document::Document;
 use futures_util::future::{join, join_all};
 use metadata::{Peer, service::NamespaceCalls};
-use proto::meridian::evacuation::v1::{
-    AbortEvacuationRequest, Evacuation, EvacuationRequest, Evacuations, GetSurveyRequest, ListEvacuationsRequest,
-    Selector, Survey, evacuation_service_client::EvacuationServiceClient, evacuation_service_server::EvacuationService,
+use proto::{
+    grpc::Reply,
+    meridian::evacuation::v1::{
+        AbortEvacuationRequest, Evacuation, EvacuationRequest, Evacuations, GetSurveyRequest, ListEvacuationsRequest,
+        Selector, Survey, evacuation_service_client::EvacuationServiceClient,
+        evacuation_service_server::EvacuationService,
+    },
 };
 use quorum_driver::Author;
 use replicator::version::ClusterName;
 use reports::evacuation::is_running;
 use tokio::{select, time::timeout};
-use tonic::{Request, Response, Status, async_trait};
+use tonic::{Request, Response, Status};
 
 use self::planning::Planner;
 use crate::{DEFAULT_CATCH_UP, DEFAULT_MAX_PAUSE, Failovers, bounded, log::FailoverRecorder, outage::PLAN_TIMEOUT};
@@ -137,76 +141,84 @@ impl Evacuator {
     }
 }
 
-#[async_trait]
 impl EvacuationService for Evacuator {
-    async fn plan_evacuation(&self, request: Request<EvacuationRequest>) -> Result<Response<Evacuation>, Status> {
-        self.plan(request.get_ref()).await.map(Response::new)
+    fn plan_evacuation(&self, request: Request<EvacuationRequest>) -> Reply<'_, Evacuation> {
+        Box::pin(async move { self.plan(request.get_ref()).await.map(Response::new) })
     }
 
-    async fn start_evacuation(&self, request: Request<EvacuationRequest>) -> Result<Response<Evacuation>, Status> {
-        let (author, request) = (Author::of(&request), request.into_inner());
-        let (cluster, before) =
-            (&request.cluster, self.document.get().by_cluster.get(&request.cluster).map(|it| it.number));
-        let plan = self.plan(&request).await?;
-        if plan.unreachable_clusters.contains(cluster) && (request.is_failback || !request.is_forced) {
-            let replaced = self.failovers.contact(&cluster.as_str().into()).filter(|it| it.has_other_database);
-            if let Some(problem) = replaced.and_then(|it| it.problem(cluster)) {
-                return Err(Status::failed_precondition(format!("{problem}; `meridian status` says what to do")));
-            }
-            let advice = if request.is_failback { "" } else { "; if it is lost, evacuate it by force" };
-            return Err(Status::failed_precondition(format!(
-                "cluster {cluster} does not respond, or runs an earlier release{advice}"
-            )));
-        }
-        let now = (self.failovers.driver.clock)();
-        let start = |all: &mut Evacuations| {
-            let last = all.by_cluster.entry(cluster.clone()).or_default();
-            let is_concurrent = !request.is_failback && before.unwrap_or(0) != last.number;
-            if is_concurrent || is_running(last) && !request.is_forced {
+    fn start_evacuation(&self, request: Request<EvacuationRequest>) -> Reply<'_, Evacuation> {
+        Box::pin(async move {
+            let (author, request) = (Author::of(&request), request.into_inner());
+            let (cluster, before) =
+                (&request.cluster, self.document.get().by_cluster.get(&request.cluster).map(|it| it.number));
+            let plan = self.plan(&request).await?;
+            if plan.unreachable_clusters.contains(cluster) && (request.is_failback || !request.is_forced) {
+                let replaced = self.failovers.contact(&cluster.as_str().into()).filter(|it| it.has_other_database);
+                if let Some(problem) = replaced.and_then(|it| it.problem(cluster)) {
+                    return Err(Status::failed_precondition(format!("{problem}; `meridian status` says what to do")));
+                }
+                let advice = if request.is_failback { "" } else { "; if it is lost, evacuate it by force" };
                 return Err(Status::failed_precondition(format!(
-                    "an evacuation or failback of cluster {cluster} is in progress; watch it, or abort it first"
+                    "cluster {cluster} does not respond, or runs an earlier release{advice}"
                 )));
             }
-            // A cluster that has missed the last one still gives a higher number.
-            let number = last.number.saturating_add(1).max(now.0 / 1_000_000);
-            *last = Evacuation { number, start_time: Some(now.into()), author: author.as_str().into(), ..plan.clone() };
-            Ok(last.clone())
-        };
-        let started = self.document.change(start).await?;
-        let (moves, by) = (started.moves.len(), author.as_str());
-        tracing::info!(
-            cluster,
-            is_failback = request.is_failback,
-            is_forced = request.is_forced,
-            moves,
-            by,
-            "an evacuation or failback has started"
-        );
-        Ok(Response::new(started))
+            let now = (self.failovers.driver.clock)();
+            let start = |all: &mut Evacuations| {
+                let last = all.by_cluster.entry(cluster.clone()).or_default();
+                let is_concurrent = !request.is_failback && before.unwrap_or(0) != last.number;
+                if is_concurrent || is_running(last) && !request.is_forced {
+                    return Err(Status::failed_precondition(format!(
+                        "an evacuation or failback of cluster {cluster} is in progress; watch it, or abort it first"
+                    )));
+                }
+                // A cluster that has missed the last one still gives a higher number.
+                let number = last.number.saturating_add(1).max(now.0 / 1_000_000);
+                *last =
+                    Evacuation { number, start_time: Some(now.into()), author: author.as_str().into(), ..plan.clone() };
+                Ok(last.clone())
+            };
+            let started = self.document.change(start).await?;
+            let (moves, by) = (started.moves.len(), author.as_str());
+            tracing::info!(
+                cluster,
+                is_failback = request.is_failback,
+                is_forced = request.is_forced,
+                moves,
+                by,
+                "an evacuation or failback has started"
+            );
+            Ok(Response::new(started))
+        })
     }
 
-    async fn list_evacuations(&self, _: Request<ListEvacuationsRequest>) -> Result<Response<Evacuations>, Status> {
-        let (mut all, view) =
-            (Evacuations::clone(&self.document.get()), self.failovers.driver.metadata.clusters().view());
-        all.by_cluster.retain(|name, _| view.records.contains_key(&ClusterName::from(name.as_str())));
-        Ok(Response::new(all))
+    fn list_evacuations(&self, _: Request<ListEvacuationsRequest>) -> Reply<'_, Evacuations> {
+        Box::pin(async move {
+            let (mut all, view) =
+                (Evacuations::clone(&self.document.get()), self.failovers.driver.metadata.clusters().view());
+            all.by_cluster.retain(|name, _| view.records.contains_key(&ClusterName::from(name.as_str())));
+            Ok(Response::new(all))
+        })
     }
 
-    async fn abort_evacuation(&self, request: Request<AbortEvacuationRequest>) -> Result<Response<Evacuation>, Status> {
-        let cluster = request.into_inner().cluster;
-        let abort = |all: &mut Evacuations| {
-            let running = all.by_cluster.get_mut(&cluster).filter(|it| is_running(it));
-            let running = running.ok_or_else(|| {
-                Status::failed_precondition(format!("no evacuation or failback of cluster {cluster} is in progress"))
-            })?;
-            running.is_aborted = true;
-            Ok(running.clone())
-        };
-        self.document.change(abort).await.map(Response::new)
+    fn abort_evacuation(&self, request: Request<AbortEvacuationRequest>) -> Reply<'_, Evacuation> {
+        Box::pin(async move {
+            let cluster = request.into_inner().cluster;
+            let abort = |all: &mut Evacuations| {
+                let running = all.by_cluster.get_mut(&cluster).filter(|it| is_running(it));
+                let running = running.ok_or_else(|| {
+                    Status::failed_precondition(format!(
+                        "no evacuation or failback of cluster {cluster} is in progress"
+                    ))
+                })?;
+                running.is_aborted = true;
+                Ok(running.clone())
+            };
+            self.document.change(abort).await.map(Response::new)
+        })
     }
 
-    async fn get_survey(&self, request: Request<GetSurveyRequest>) -> Result<Response<Survey>, Status> {
-        Ok(Response::new(self.failovers.survey(request.get_ref()).await))
+    fn get_survey(&self, request: Request<GetSurveyRequest>) -> Reply<'_, Survey> {
+        Box::pin(async move { Ok(Response::new(self.failovers.survey(request.get_ref()).await)) })
     }
 }
 

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 
 use hosts::is_moved;
 use proto::{
+    grpc::Reply,
     meridian::{
         divergence::v1::{Effect, EffectKind, EffectState},
         internal::v1::{
@@ -26,7 +27,7 @@ use replicator::{
     schedule,
 };
 use tokio::time::{Instant, timeout_at};
-use tonic::{Code, Request, Response, Status, async_trait};
+use tonic::{Code, Request, Response, Status};
 
 use super::{
     effects::{Entry, explanation},
@@ -34,10 +35,9 @@ use super::{
 };
 use crate::{Operations, failure_status, routing::host_response, run_id};
 
-#[async_trait]
 impl LookupService for Operations {
-    async fn look_up(&self, request: Request<LookUpRequest>) -> Result<Response<LookUpResponse>, Status> {
-        self.look_up_here(request.get_ref()).await.map(Response::new)
+    fn look_up(&self, request: Request<LookUpRequest>) -> Reply<'_, LookUpResponse> {
+        Box::pin(async move { self.look_up_here(request.get_ref()).await.map(Response::new) })
     }
 }
 

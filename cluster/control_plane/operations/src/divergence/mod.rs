@@ -26,6 +26,7 @@ use std::time::Duration;
 use hosts::is_moved;
 use prost::Message as _;
 use proto::{
+    grpc::Reply,
     meridian::divergence::v1::{
         Conflict, DescribeDivergenceRequest, DescribeDivergenceResponse, ListDivergencesRequest,
         ListDivergencesResponse, LostRun, RunDivergence, divergence_service_client::DivergenceServiceClient,
@@ -48,7 +49,7 @@ use replicator::{
     workflow::ExecutionKind,
 };
 use tokio::time::Instant;
-use tonic::{Request, Response, Status, async_trait};
+use tonic::{Request, Response, Status};
 
 use self::{
     classes::classify,
@@ -60,33 +61,33 @@ use self::{
 };
 use crate::{Operations, page_size, routing::host_response, run_id};
 
-#[async_trait]
 impl DivergenceService for Operations {
-    async fn describe_divergence(
+    fn describe_divergence(
         &self,
         request: Request<DescribeDivergenceRequest>,
-    ) -> Result<Response<DescribeDivergenceResponse>, Status> {
-        let request = request.into_inner();
-        let namespace = self.namespace(&request.namespace)?.id;
-        if request.workflow_id.is_empty() {
-            return Err(Status::invalid_argument("workflow_id is missing"));
-        }
-        let workflow = WorkflowKey { namespace, workflow: request.workflow_id.as_str().into() };
-        let run = self.divergence(workflow, run_id(&request.run_id)?).await?;
-        Ok(Response::new(DescribeDivergenceResponse { run: Some(run) }))
+    ) -> Reply<'_, DescribeDivergenceResponse> {
+        Box::pin(async move {
+            let request = request.into_inner();
+            let namespace = self.namespace(&request.namespace)?.id;
+            if request.workflow_id.is_empty() {
+                return Err(Status::invalid_argument("workflow_id is missing"));
+            }
+            let workflow = WorkflowKey { namespace, workflow: request.workflow_id.as_str().into() };
+            let run = self.divergence(workflow, run_id(&request.run_id)?).await?;
+            Ok(Response::new(DescribeDivergenceResponse { run: Some(run) }))
+        })
     }
 
-    async fn list_divergences(
-        &self,
-        request: Request<ListDivergencesRequest>,
-    ) -> Result<Response<ListDivergencesResponse>, Status> {
-        let request = request.into_inner();
-        let namespace = self.namespace(&request.namespace)?;
-        let mut page = self.report_page(namespace.id, &request).await?;
-        if page.next_page_token.is_empty() {
-            page.caveats = self.caveats(&namespace).await;
-        }
-        Ok(Response::new(page))
+    fn list_divergences(&self, request: Request<ListDivergencesRequest>) -> Reply<'_, ListDivergencesResponse> {
+        Box::pin(async move {
+            let request = request.into_inner();
+            let namespace = self.namespace(&request.namespace)?;
+            let mut page = self.report_page(namespace.id, &request).await?;
+            if page.next_page_token.is_empty() {
+                page.caveats = self.caveats(&namespace).await;
+            }
+            Ok(Response::new(page))
+        })
     }
 }
 

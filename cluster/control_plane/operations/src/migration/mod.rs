@@ -10,6 +10,7 @@ use hosts::is_moved;
 use metadata::TemporalPeer;
 use prost::Message as _;
 use proto::{
+    grpc::Reply,
     limits::Limits,
     meridian::{
         migration::{
@@ -31,7 +32,7 @@ use replicator::{
     routing::Entry,
 };
 use tokio::time::timeout;
-use tonic::{Code, Request, Response, Status, async_trait, transport::Channel};
+use tonic::{Code, Request, Response, Status, transport::Channel};
 
 use crate::{Operations, failure_status, routing::host_response};
 
@@ -84,147 +85,144 @@ impl Operations {
     }
 }
 
-#[async_trait]
 impl MigrationService for Operations {
-    async fn describe_source(
+    fn describe_source(
         &self,
         request: Request<wire::DescribeSourceRequest>,
-    ) -> Result<Response<wire::DescribeSourceResponse>, Status> {
-        let address = request.into_inner().address;
-        if !metadata::is_address(&address) {
-            return Err(Status::invalid_argument(format!("address {address:?} is not host:port")));
-        }
-        let outcome = match timeout(SOURCE_TIMEOUT, self.metadata.clusters().describe(&address, "")).await {
-            Ok(Ok(source)) => Outcome::ClusterId(source.cluster_id),
-            Ok(Err(status)) if matches!(status.code(), Code::PermissionDenied | Code::Unauthenticated) => {
-                Outcome::Denied(status.message().into())
+    ) -> Reply<'_, wire::DescribeSourceResponse> {
+        Box::pin(async move {
+            let address = request.into_inner().address;
+            if !metadata::is_address(&address) {
+                return Err(Status::invalid_argument(format!("address {address:?} is not host:port")));
             }
-            Ok(Err(status)) => Outcome::Unreachable(status.message().into()),
-            Err(_) => Outcome::Unreachable(format!("no response within {} s", SOURCE_TIMEOUT.as_secs())),
-        };
-        Ok(Response::new(wire::DescribeSourceResponse { outcome: Some(outcome) }))
+            let outcome = match timeout(SOURCE_TIMEOUT, self.metadata.clusters().describe(&address, "")).await {
+                Ok(Ok(source)) => Outcome::ClusterId(source.cluster_id),
+                Ok(Err(status)) if matches!(status.code(), Code::PermissionDenied | Code::Unauthenticated) => {
+                    Outcome::Denied(status.message().into())
+                }
+                Ok(Err(status)) => Outcome::Unreachable(status.message().into()),
+                Err(_) => Outcome::Unreachable(format!("no response within {} s", SOURCE_TIMEOUT.as_secs())),
+            };
+            Ok(Response::new(wire::DescribeSourceResponse { outcome: Some(outcome) }))
+        })
     }
 
-    async fn copy_next_runs(
-        &self,
-        request: Request<wire::CopyNextRunsRequest>,
-    ) -> Result<Response<wire::Migration>, Status> {
-        copying::copy_next_page(self, request.into_inner()).await.map(Response::new)
+    fn copy_next_runs(&self, request: Request<wire::CopyNextRunsRequest>) -> Reply<'_, wire::Migration> {
+        Box::pin(async move { copying::copy_next_page(self, request.into_inner()).await.map(Response::new) })
     }
 
-    async fn copy_runs(
-        &self,
-        request: Request<wire::CopyRunsRequest>,
-    ) -> Result<Response<wire::CopyRunsResponse>, Status> {
-        let request = request.into_inner();
-        check_count(&request.runs)?;
-        let failed = self.copy_all(&self.source(&request.namespace)?, request.runs).await?;
-        Ok(Response::new(wire::CopyRunsResponse { failed }))
+    fn copy_runs(&self, request: Request<wire::CopyRunsRequest>) -> Reply<'_, wire::CopyRunsResponse> {
+        Box::pin(async move {
+            let request = request.into_inner();
+            check_count(&request.runs)?;
+            let failed = self.copy_all(&self.source(&request.namespace)?, request.runs).await?;
+            Ok(Response::new(wire::CopyRunsResponse { failed }))
+        })
     }
 
-    async fn import_namespace(
+    fn import_namespace(
         &self,
         request: Request<wire::ImportNamespaceRequest>,
-    ) -> Result<Response<wire::ImportNamespaceResponse>, Status> {
-        let request = request.into_inner();
-        let id = NamespaceId::parse(&request.id).map_err(|_| Status::invalid_argument("id is not a UUID"))?;
-        let namespace = request.namespace.ok_or_else(|| Status::invalid_argument("namespace is missing"))?;
-        self.metadata.import_namespace(id, namespace).await?;
-        Ok(Response::new(wire::ImportNamespaceResponse {}))
+    ) -> Reply<'_, wire::ImportNamespaceResponse> {
+        Box::pin(async move {
+            let request = request.into_inner();
+            let id = NamespaceId::parse(&request.id).map_err(|_| Status::invalid_argument("id is not a UUID"))?;
+            let namespace = request.namespace.ok_or_else(|| Status::invalid_argument("namespace is missing"))?;
+            self.metadata.import_namespace(id, namespace).await?;
+            Ok(Response::new(wire::ImportNamespaceResponse {}))
+        })
     }
 
-    async fn import_run(
-        &self,
-        request: Request<wire::ImportRunRequest>,
-    ) -> Result<Response<wire::ImportRunResponse>, Status> {
-        importing::import(self, request.into_inner()).await.map(Response::new)
+    fn import_run(&self, request: Request<wire::ImportRunRequest>) -> Reply<'_, wire::ImportRunResponse> {
+        Box::pin(async move { importing::import(self, request.into_inner()).await.map(Response::new) })
     }
 
-    async fn list_imported_runs(
+    fn list_imported_runs(
         &self,
         request: Request<wire::ListImportedRunsRequest>,
-    ) -> Result<Response<wire::ListImportedRunsResponse>, Status> {
-        let request = request.into_inner();
-        check_count(&request.runs)?;
-        let (namespace, mut events) = (self.namespace(&request.namespace)?.id, Vec::new());
-        for run in &request.runs {
-            let state = self.stored_state(&run_key(namespace, run)?).await?;
-            events.push(state.map_or(0, |state| state.next_event_id().0 - 1));
-        }
-        Ok(Response::new(wire::ListImportedRunsResponse { events }))
+    ) -> Reply<'_, wire::ListImportedRunsResponse> {
+        Box::pin(async move {
+            let request = request.into_inner();
+            check_count(&request.runs)?;
+            let (namespace, mut events) = (self.namespace(&request.namespace)?.id, Vec::new());
+            for run in &request.runs {
+                let state = self.stored_state(&run_key(namespace, run)?).await?;
+                events.push(state.map_or(0, |state| state.next_event_id().0 - 1));
+            }
+            Ok(Response::new(wire::ListImportedRunsResponse { events }))
+        })
     }
 
-    async fn list_open_runs(
-        &self,
-        request: Request<wire::ListOpenRunsRequest>,
-    ) -> Result<Response<wire::ListOpenRunsResponse>, Status> {
-        let request = request.into_inner();
-        self.open_runs(self.namespace(&request.namespace)?.id, request.after).await.map(Response::new)
+    fn list_open_runs(&self, request: Request<wire::ListOpenRunsRequest>) -> Reply<'_, wire::ListOpenRunsResponse> {
+        Box::pin(async move {
+            let request = request.into_inner();
+            self.open_runs(self.namespace(&request.namespace)?.id, request.after).await.map(Response::new)
+        })
     }
 
-    async fn remove_imported_run(
+    fn remove_imported_run(
         &self,
         request: Request<wire::RemoveImportedRunRequest>,
-    ) -> Result<Response<wire::RemoveImportedRunResponse>, Status> {
-        importing::remove(self, request.get_ref()).await.map(Response::new)
+    ) -> Reply<'_, wire::RemoveImportedRunResponse> {
+        Box::pin(async move { importing::remove(self, request.get_ref()).await.map(Response::new) })
     }
 
-    async fn import_settings(
+    fn import_settings(
         &self,
         request: Request<wire::ImportSettingsRequest>,
-    ) -> Result<Response<wire::ImportSettingsResponse>, Status> {
-        let mut request = request.into_inner();
-        let (namespace, now) = (self.namespace(&request.namespace)?.id, (self.now)());
-        // What is stored from it must fit into a request of a peer.
-        let checked = Limits::PUBLIC.check::<wire::ImportSettingsRequest>(&request.encode_to_vec());
-        checked.map_err(|violation| Status::invalid_argument(violation.to_string()))?;
-        if request.endpoints.iter().any(|endpoint| endpoint.id.is_empty() || endpoint.spec.is_none()) {
-            return Err(Status::invalid_argument("endpoints has one without an id or a spec"));
-        }
-        self.metadata.nexus_endpoints().import(std::mem::take(&mut request.endpoints)).await?;
-        if !request.deployments.is_empty() || !request.queues.is_empty() {
-            let import = move |record: &mut Record| {
-                for (name, theirs) in request.deployments.clone() {
-                    routing::temporal::apply_deployment(
-                        record.deployments.entry(name).or_default().create(now),
-                        theirs,
-                        now,
-                    );
-                }
-                for (name, theirs) in request.queues.clone() {
-                    routing::temporal::apply_queues(record.queues.entry(name).or_default(), theirs, now);
-                }
+    ) -> Reply<'_, wire::ImportSettingsResponse> {
+        Box::pin(async move {
+            let mut request = request.into_inner();
+            let (namespace, now) = (self.namespace(&request.namespace)?.id, (self.now)());
+            // What is stored from it must fit into a request of a peer.
+            let checked = Limits::PUBLIC.check::<wire::ImportSettingsRequest>(&request.encode_to_vec());
+            checked.map_err(|violation| Status::invalid_argument(violation.to_string()))?;
+            if request.endpoints.iter().any(|endpoint| endpoint.id.is_empty() || endpoint.spec.is_none()) {
+                return Err(Status::invalid_argument("endpoints has one without an id or a spec"));
+            }
+            self.metadata.nexus_endpoints().import(std::mem::take(&mut request.endpoints)).await?;
+            if !request.deployments.is_empty() || !request.queues.is_empty() {
+                let import = move |record: &mut Record| {
+                    for (name, theirs) in request.deployments.clone() {
+                        routing::temporal::apply_deployment(
+                            record.deployments.entry(name).or_default().create(now),
+                            theirs,
+                            now,
+                        );
+                    }
+                    for (name, theirs) in request.queues.clone() {
+                        routing::temporal::apply_queues(record.queues.entry(name).or_default(), theirs, now);
+                    }
+                    Ok(())
+                };
+                self.metadata.routings().import(namespace, Box::new(import)).await?;
+            }
+            Ok(Response::new(wire::ImportSettingsResponse {}))
+        })
+    }
+
+    fn get_migration(&self, request: Request<wire::GetMigrationRequest>) -> Reply<'_, wire::Migration> {
+        Box::pin(async move {
+            self.metadata.migration(self.namespace(&request.get_ref().namespace)?.id).await.map(Response::new)
+        })
+    }
+
+    fn record_step(&self, request: Request<wire::RecordStepRequest>) -> Reply<'_, wire::Migration> {
+        Box::pin(async move {
+            let request = request.into_inner();
+            let mut step = request.step.ok_or_else(|| Status::invalid_argument("step is missing"))?;
+            for text in [&mut step.name, &mut step.outcome] {
+                text.truncate(text.floor_char_boundary(MAX_STEP_BYTES));
+            }
+            let record = |migration: &mut wire::Migration| {
+                // The request may be a retry.
+                migration.steps.retain(|known| *known != step);
+                migration.steps.drain(..migration.steps.len().saturating_sub(MAX_STEPS - 1));
+                migration.steps.push(step.clone());
                 Ok(())
             };
-            self.metadata.routings().import(namespace, Box::new(import)).await?;
-        }
-        Ok(Response::new(wire::ImportSettingsResponse {}))
-    }
-
-    async fn get_migration(
-        &self,
-        request: Request<wire::GetMigrationRequest>,
-    ) -> Result<Response<wire::Migration>, Status> {
-        self.metadata.migration(self.namespace(&request.get_ref().namespace)?.id).await.map(Response::new)
-    }
-
-    async fn record_step(
-        &self,
-        request: Request<wire::RecordStepRequest>,
-    ) -> Result<Response<wire::Migration>, Status> {
-        let request = request.into_inner();
-        let mut step = request.step.ok_or_else(|| Status::invalid_argument("step is missing"))?;
-        for text in [&mut step.name, &mut step.outcome] {
-            text.truncate(text.floor_char_boundary(MAX_STEP_BYTES));
-        }
-        let record = |migration: &mut wire::Migration| {
-            // The request may be a retry.
-            migration.steps.retain(|known| *known != step);
-            migration.steps.drain(..migration.steps.len().saturating_sub(MAX_STEPS - 1));
-            migration.steps.push(step.clone());
-            Ok(())
-        };
-        self.metadata.change_migration(self.namespace(&request.namespace)?.id, record).await.map(Response::new)
+            self.metadata.change_migration(self.namespace(&request.namespace)?.id, record).await.map(Response::new)
+        })
     }
 }
 

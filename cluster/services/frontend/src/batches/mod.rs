@@ -2,7 +2,6 @@
 //! job's progress is stored in its run, so after a crash or a failover another host resumes it.
 
 mod operations;
-pub(crate) mod request;
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -31,7 +30,7 @@ use tokio::{select, sync::mpsc, time::sleep};
 use tonic::Code;
 
 use crate::{
-    batches::request::{explicit_targets, target_query, target_type},
+    batch_request::{explicit_targets, target_query, target_type},
     errors::Error,
     frontend::Frontend,
 };

@@ -17,8 +17,10 @@ use proto::temporal::api::{
 use replicator::namespace::Namespace;
 use tonic::metadata::MetadataMap;
 
-use super::request::reset_options;
-use crate::{access_control::Origin, caller::Caller, errors::Error, frontend::Frontend, rpcs::WORKFLOW};
+use crate::{
+    access_control::Origin, batch_request::reset_options, caller::Caller, errors::Error, frontend::Frontend,
+    rpcs::WORKFLOW,
+};
 
 impl Frontend {
     pub(super) async fn apply_batch_operation(

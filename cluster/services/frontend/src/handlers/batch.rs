@@ -31,7 +31,7 @@ use super::{
     visibility::{names, visibility_error},
 };
 use crate::{
-    batches::request::{explicit_targets, reset_options, target_query, target_type},
+    batch_request::{explicit_targets, reset_options, target_query, target_type},
     errors::Error,
     frontend::{Frontend, unexpected},
 };

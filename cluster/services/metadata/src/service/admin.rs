@@ -3,24 +3,27 @@
 use std::{collections::BTreeMap, ops::Bound, sync::Arc};
 
 use bytes::Bytes;
-use proto::temporal::server::api::{
-    adminservice::v1::{
-        AddOrUpdateRemoteClusterRequest, AddOrUpdateRemoteClusterResponse, DescribeClusterRequest,
-        DescribeClusterResponse, DescribeMutableStateRequest, DescribeMutableStateResponse,
-        GetNamespaceReplicationMessagesRequest, GetNamespaceReplicationMessagesResponse, GetNamespaceRequest,
-        GetNamespaceResponse, GetWorkflowExecutionRawHistoryRequest, GetWorkflowExecutionRawHistoryResponse,
-        GetWorkflowExecutionRawHistoryV2Request, GetWorkflowExecutionRawHistoryV2Response, ListClustersRequest,
-        ListClustersResponse, ReapplyEventsRequest, ReapplyEventsResponse, RemoveRemoteClusterRequest,
-        RemoveRemoteClusterResponse, StreamWorkflowReplicationMessagesRequest,
-        StreamWorkflowReplicationMessagesResponse, admin_service_server::AdminService,
-        get_namespace_request::Attributes,
+use proto::{
+    grpc::Reply,
+    temporal::server::api::{
+        adminservice::v1::{
+            AddOrUpdateRemoteClusterRequest, AddOrUpdateRemoteClusterResponse, DescribeClusterRequest,
+            DescribeClusterResponse, DescribeMutableStateRequest, DescribeMutableStateResponse,
+            GetNamespaceReplicationMessagesRequest, GetNamespaceReplicationMessagesResponse, GetNamespaceRequest,
+            GetNamespaceResponse, GetWorkflowExecutionRawHistoryRequest, GetWorkflowExecutionRawHistoryResponse,
+            GetWorkflowExecutionRawHistoryV2Request, GetWorkflowExecutionRawHistoryV2Response, ListClustersRequest,
+            ListClustersResponse, ReapplyEventsRequest, ReapplyEventsResponse, RemoveRemoteClusterRequest,
+            RemoveRemoteClusterResponse, StreamWorkflowReplicationMessagesRequest,
+            StreamWorkflowReplicationMessagesResponse, admin_service_server::AdminService,
+            get_namespace_request::Attributes,
+        },
+        cluster::v1::{HostInfo, MembershipInfo, RingInfo},
+        persistence::v1::ClusterMetadata,
     },
-    cluster::v1::{HostInfo, MembershipInfo, RingInfo},
-    persistence::v1::ClusterMetadata,
 };
 use replicator_types::{ids::NamespaceId, namespace::replication, version::ClusterName};
 use tonic::{
-    Extensions, Request, Response, Status, Streaming, async_trait,
+    Extensions, Request, Response, Status, Streaming,
     codegen::BoxStream,
     metadata::{MetadataMap, MetadataValue},
 };
@@ -93,160 +96,165 @@ impl Admin {
     }
 }
 
-#[async_trait]
 impl AdminService for Admin {
-    async fn describe_cluster(
-        &self,
-        request: Request<DescribeClusterRequest>,
-    ) -> Result<Response<DescribeClusterResponse>, Status> {
-        let name = request.into_inner().cluster_name;
-        let view = self.metadata.clusters().view();
-        let name = if name.is_empty() { view.current().clone() } else { ClusterName::from(name) };
-        let Some(record) = view.records.get(&name).cloned() else {
-            return Err(Status::not_found(format!("Cluster {name} is not found.")));
-        };
-        let about = self.about.clone();
-        Ok(Response::new(DescribeClusterResponse {
-            supported_clients: about.supported_clients,
-            server_version: about.server_version,
-            membership_info: Some(self.membership()),
-            cluster_id: record.cluster_id,
-            cluster_name: record.cluster_name,
-            history_shard_count: record.history_shard_count,
-            persistence_store: about.persistence_store,
-            visibility_store: about.visibility_store,
-            version_info: record.version_info,
-            failover_version_increment: record.failover_version_increment,
-            initial_failover_version: record.initial_failover_version,
-            is_global_namespace_enabled: record.is_global_namespace_enabled,
-            tags: record.tags,
-            http_address: record.http_address,
-        }))
+    fn describe_cluster(&self, request: Request<DescribeClusterRequest>) -> Reply<'_, DescribeClusterResponse> {
+        Box::pin(async move {
+            let name = request.into_inner().cluster_name;
+            let view = self.metadata.clusters().view();
+            let name = if name.is_empty() { view.current().clone() } else { ClusterName::from(name) };
+            let Some(record) = view.records.get(&name).cloned() else {
+                return Err(Status::not_found(format!("Cluster {name} is not found.")));
+            };
+            let about = self.about.clone();
+            Ok(Response::new(DescribeClusterResponse {
+                supported_clients: about.supported_clients,
+                server_version: about.server_version,
+                membership_info: Some(self.membership()),
+                cluster_id: record.cluster_id,
+                cluster_name: record.cluster_name,
+                history_shard_count: record.history_shard_count,
+                persistence_store: about.persistence_store,
+                visibility_store: about.visibility_store,
+                version_info: record.version_info,
+                failover_version_increment: record.failover_version_increment,
+                initial_failover_version: record.initial_failover_version,
+                is_global_namespace_enabled: record.is_global_namespace_enabled,
+                tags: record.tags,
+                http_address: record.http_address,
+            }))
+        })
     }
 
-    async fn list_clusters(
-        &self,
-        request: Request<ListClustersRequest>,
-    ) -> Result<Response<ListClustersResponse>, Status> {
-        let request = request.into_inner();
-        let view = self.metadata.clusters().view();
-        let (clusters, next_page_token) = cluster_page(&view, request.page_size, &request.next_page_token)?;
-        Ok(Response::new(ListClustersResponse { clusters, next_page_token }))
+    fn list_clusters(&self, request: Request<ListClustersRequest>) -> Reply<'_, ListClustersResponse> {
+        Box::pin(async move {
+            let request = request.into_inner();
+            let view = self.metadata.clusters().view();
+            let (clusters, next_page_token) = cluster_page(&view, request.page_size, &request.next_page_token)?;
+            Ok(Response::new(ListClustersResponse { clusters, next_page_token }))
+        })
     }
 
-    async fn add_or_update_remote_cluster(
+    fn add_or_update_remote_cluster(
         &self,
         request: Request<AddOrUpdateRemoteClusterRequest>,
-    ) -> Result<Response<AddOrUpdateRemoteClusterResponse>, Status> {
-        let request = request.into_inner();
-        let join = Join {
-            address: request.frontend_address,
-            http_address: request.frontend_http_address,
-            connection: request.enable_remote_cluster_connection,
-            replication: request.enable_replication,
-        };
-        self.metadata.join(join).await?;
-        Ok(Response::new(Default::default()))
+    ) -> Reply<'_, AddOrUpdateRemoteClusterResponse> {
+        Box::pin(async move {
+            let request = request.into_inner();
+            let join = Join {
+                address: request.frontend_address,
+                http_address: request.frontend_http_address,
+                connection: request.enable_remote_cluster_connection,
+                replication: request.enable_replication,
+            };
+            self.metadata.join(join).await?;
+            Ok(Response::new(Default::default()))
+        })
     }
 
-    async fn remove_remote_cluster(
+    fn remove_remote_cluster(
         &self,
         request: Request<RemoveRemoteClusterRequest>,
-    ) -> Result<Response<RemoveRemoteClusterResponse>, Status> {
-        self.metadata.remove_peer(request.into_inner().cluster_name, crate::Parting::MayReturn).await?;
-        Ok(Response::new(Default::default()))
+    ) -> Reply<'_, RemoveRemoteClusterResponse> {
+        Box::pin(async move {
+            self.metadata.remove_peer(request.into_inner().cluster_name, crate::Parting::MayReturn).await?;
+            Ok(Response::new(Default::default()))
+        })
     }
 
-    async fn get_namespace_replication_messages(
+    fn get_namespace_replication_messages(
         &self,
         request: Request<GetNamespaceReplicationMessagesRequest>,
-    ) -> Result<Response<GetNamespaceReplicationMessagesResponse>, Status> {
-        self.check_reader(request.metadata(), request.extensions(), &request.get_ref().cluster_name)?;
-        let header = request.metadata().get(WAIT_HEADER);
-        let reader =
-            Reader { waits: header.is_some(), knows_removals: header.is_some_and(|header| header == KNOWS_REMOVALS) };
-        let mut response = Response::new(self.metadata.feed().messages(request.get_ref(), reader).await?);
-        if reader.waits {
-            response.metadata_mut().insert(WAIT_HEADER, MetadataValue::from_static("true"));
-        }
-        Ok(response)
-    }
-
-    async fn get_namespace(
-        &self,
-        request: Request<GetNamespaceRequest>,
-    ) -> Result<Response<GetNamespaceResponse>, Status> {
-        let namespaces = self.metadata.namespaces();
-        let (metadata, _, request) = request.into_parts();
-        let (found, asked) = match request.attributes {
-            Some(Attributes::Namespace(name)) if !name.is_empty() => (namespaces.get(&name), name),
-            Some(Attributes::Id(id)) if !id.is_empty() => {
-                (NamespaceId::parse(&id).ok().and_then(|id| namespaces.get_by_id(id)), id)
+    ) -> Reply<'_, GetNamespaceReplicationMessagesResponse> {
+        Box::pin(async move {
+            self.check_reader(request.metadata(), request.extensions(), &request.get_ref().cluster_name)?;
+            let header = request.metadata().get(WAIT_HEADER);
+            let reader = Reader {
+                waits: header.is_some(),
+                knows_removals: header.is_some_and(|header| header == KNOWS_REMOVALS),
+            };
+            let mut response = Response::new(self.metadata.feed().messages(request.get_ref(), reader).await?);
+            if reader.waits {
+                response.metadata_mut().insert(WAIT_HEADER, MetadataValue::from_static("true"));
             }
-            _ => return Err(Status::invalid_argument("Request is nil.")),
-        };
-        let id = found.ok_or_else(|| namespace_not_found(&asked))?.id;
-        confirm::wait(namespaces, id, &metadata).await;
-        let namespace = namespaces.get_by_id(id).ok_or_else(|| namespace_not_found(&asked))?;
-        Ok(Response::new(replication::describe(&namespace)))
+            Ok(response)
+        })
     }
 
-    async fn stream_workflow_replication_messages(
+    fn get_namespace(&self, request: Request<GetNamespaceRequest>) -> Reply<'_, GetNamespaceResponse> {
+        Box::pin(async move {
+            let namespaces = self.metadata.namespaces();
+            let (metadata, _, request) = request.into_parts();
+            let (found, asked) = match request.attributes {
+                Some(Attributes::Namespace(name)) if !name.is_empty() => (namespaces.get(&name), name),
+                Some(Attributes::Id(id)) if !id.is_empty() => {
+                    (NamespaceId::parse(&id).ok().and_then(|id| namespaces.get_by_id(id)), id)
+                }
+                _ => return Err(Status::invalid_argument("Request is nil.")),
+            };
+            let id = found.ok_or_else(|| namespace_not_found(&asked))?.id;
+            confirm::wait(namespaces, id, &metadata).await;
+            let namespace = namespaces.get_by_id(id).ok_or_else(|| namespace_not_found(&asked))?;
+            Ok(Response::new(replication::describe(&namespace)))
+        })
+    }
+
+    fn stream_workflow_replication_messages(
         &self,
         request: Request<Streaming<StreamWorkflowReplicationMessagesRequest>>,
-    ) -> Result<Response<BoxStream<StreamWorkflowReplicationMessagesResponse>>, Status> {
-        self.runs.stream_workflow_replication_messages(request.map(|stream| Box::pin(stream) as _)).await
+    ) -> Reply<'_, BoxStream<StreamWorkflowReplicationMessagesResponse>> {
+        Box::pin(async move {
+            self.runs.stream_workflow_replication_messages(request.map(|stream| Box::pin(stream) as _)).await
+        })
     }
 
-    async fn get_workflow_execution_raw_history_v2(
+    fn get_workflow_execution_raw_history_v2(
         &self,
         request: Request<GetWorkflowExecutionRawHistoryV2Request>,
-    ) -> Result<Response<GetWorkflowExecutionRawHistoryV2Response>, Status> {
-        self.runs.get_workflow_execution_raw_history_v2(request).await
+    ) -> Reply<'_, GetWorkflowExecutionRawHistoryV2Response> {
+        Box::pin(async move { self.runs.get_workflow_execution_raw_history_v2(request).await })
     }
 
-    async fn get_workflow_execution_raw_history(
+    fn get_workflow_execution_raw_history(
         &self,
         request: Request<GetWorkflowExecutionRawHistoryRequest>,
-    ) -> Result<Response<GetWorkflowExecutionRawHistoryResponse>, Status> {
-        let first = request.get_ref().start_event_id;
-        // The bounds are inclusive here. The start needs no version, because the end selects the branch.
-        let request = request.map(|request| GetWorkflowExecutionRawHistoryV2Request {
-            namespace_id: request.namespace_id,
-            execution: request.execution,
-            end_event_id: if 0 < request.end_event_id { request.end_event_id.saturating_add(1) } else { 0 },
-            end_event_version: request.end_event_version,
-            maximum_page_size: request.maximum_page_size,
-            next_page_token: request.next_page_token,
-            ..Default::default()
-        });
-        Ok(self.runs.get_workflow_execution_raw_history_v2(request).await?.map(|page| {
-            let batches = page.history_node_ids.into_iter().zip(page.history_batches);
-            let (history_node_ids, history_batches) = batches.filter(|(node, _)| first <= *node).unzip();
-            let (next_page_token, version_history) = (page.next_page_token, page.version_history);
-            GetWorkflowExecutionRawHistoryResponse {
-                next_page_token,
-                history_batches,
-                version_history,
-                history_node_ids,
-            }
-        }))
+    ) -> Reply<'_, GetWorkflowExecutionRawHistoryResponse> {
+        Box::pin(async move {
+            let first = request.get_ref().start_event_id;
+            // The bounds are inclusive here. The start needs no version, because the end selects the branch.
+            let request = request.map(|request| GetWorkflowExecutionRawHistoryV2Request {
+                namespace_id: request.namespace_id,
+                execution: request.execution,
+                end_event_id: if 0 < request.end_event_id { request.end_event_id.saturating_add(1) } else { 0 },
+                end_event_version: request.end_event_version,
+                maximum_page_size: request.maximum_page_size,
+                next_page_token: request.next_page_token,
+                ..Default::default()
+            });
+            Ok(self.runs.get_workflow_execution_raw_history_v2(request).await?.map(|page| {
+                let batches = page.history_node_ids.into_iter().zip(page.history_batches);
+                let (history_node_ids, history_batches) = batches.filter(|(node, _)| first <= *node).unzip();
+                let (next_page_token, version_history) = (page.next_page_token, page.version_history);
+                GetWorkflowExecutionRawHistoryResponse {
+                    next_page_token,
+                    history_batches,
+                    version_history,
+                    history_node_ids,
+                }
+            }))
+        })
     }
 
     /// A Temporal standby offers the inputs of a losing branch. The branch itself is replicated, too, and the active cluster
     /// reapplies them from there: once, and with their origin.
-    async fn reapply_events(
-        &self,
-        _: Request<ReapplyEventsRequest>,
-    ) -> Result<Response<ReapplyEventsResponse>, Status> {
-        Ok(Response::new(ReapplyEventsResponse {}))
+    fn reapply_events(&self, _: Request<ReapplyEventsRequest>) -> Reply<'_, ReapplyEventsResponse> {
+        Box::pin(async move { Ok(Response::new(ReapplyEventsResponse {})) })
     }
 
-    async fn describe_mutable_state(
+    fn describe_mutable_state(
         &self,
         request: Request<DescribeMutableStateRequest>,
-    ) -> Result<Response<DescribeMutableStateResponse>, Status> {
-        self.runs.describe_mutable_state(request).await
+    ) -> Reply<'_, DescribeMutableStateResponse> {
+        Box::pin(async move { self.runs.describe_mutable_state(request).await })
     }
 }
 

@@ -2,19 +2,22 @@
 
 use std::sync::Arc;
 
-use proto::temporal::api::operatorservice::v1::{
-    self as api, AddOrUpdateRemoteClusterRequest, AddOrUpdateRemoteClusterResponse, AddSearchAttributesRequest,
-    AddSearchAttributesResponse, ClusterMetadata, DeleteNamespaceRequest, DeleteNamespaceResponse, ListClustersRequest,
-    ListClustersResponse, ListSearchAttributesRequest, ListSearchAttributesResponse, RemoveRemoteClusterRequest,
-    RemoveRemoteClusterResponse, RemoveSearchAttributesRequest, RemoveSearchAttributesResponse,
-    operator_service_server::OperatorService,
+use proto::{
+    grpc::Reply,
+    temporal::api::operatorservice::v1::{
+        self as api, AddOrUpdateRemoteClusterRequest, AddOrUpdateRemoteClusterResponse, AddSearchAttributesRequest,
+        AddSearchAttributesResponse, ClusterMetadata, DeleteNamespaceRequest, DeleteNamespaceResponse,
+        ListClustersRequest, ListClustersResponse, ListSearchAttributesRequest, ListSearchAttributesResponse,
+        RemoveRemoteClusterRequest, RemoveRemoteClusterResponse, RemoveSearchAttributesRequest,
+        RemoveSearchAttributesResponse, operator_service_server::OperatorService,
+    },
 };
 use replicator_types::{
     ids::NamespaceId,
     namespace::{Change, Federation, Namespace, Refusal, search_attributes},
     time::{Timestamp, duration},
 };
-use tonic::{Request, Response, Status, async_trait};
+use tonic::{Request, Response, Status};
 
 use crate::{
     Metadata,
@@ -97,149 +100,172 @@ pub fn listed_cluster(record: proto::temporal::server::api::persistence::v1::Clu
     }
 }
 
-#[async_trait]
 impl OperatorService for Operator {
-    async fn add_or_update_remote_cluster(
+    fn add_or_update_remote_cluster(
         &self,
         request: Request<AddOrUpdateRemoteClusterRequest>,
-    ) -> Result<Response<AddOrUpdateRemoteClusterResponse>, Status> {
-        let request = request.into_inner();
-        let join = Join {
-            address: request.frontend_address,
-            http_address: request.frontend_http_address,
-            connection: request.enable_remote_cluster_connection,
-            replication: request.enable_replication,
-        };
-        self.metadata.join(join).await?;
-        Ok(Response::new(Default::default()))
+    ) -> Reply<'_, AddOrUpdateRemoteClusterResponse> {
+        Box::pin(async move {
+            let request = request.into_inner();
+            let join = Join {
+                address: request.frontend_address,
+                http_address: request.frontend_http_address,
+                connection: request.enable_remote_cluster_connection,
+                replication: request.enable_replication,
+            };
+            self.metadata.join(join).await?;
+            Ok(Response::new(Default::default()))
+        })
     }
 
-    async fn remove_remote_cluster(
+    fn remove_remote_cluster(
         &self,
         request: Request<RemoveRemoteClusterRequest>,
-    ) -> Result<Response<RemoveRemoteClusterResponse>, Status> {
-        self.metadata.remove_peer(request.into_inner().cluster_name, crate::Parting::MayReturn).await?;
-        Ok(Response::new(Default::default()))
+    ) -> Reply<'_, RemoveRemoteClusterResponse> {
+        Box::pin(async move {
+            self.metadata.remove_peer(request.into_inner().cluster_name, crate::Parting::MayReturn).await?;
+            Ok(Response::new(Default::default()))
+        })
     }
 
-    async fn list_clusters(
-        &self,
-        request: Request<ListClustersRequest>,
-    ) -> Result<Response<ListClustersResponse>, Status> {
-        let request = request.into_inner();
-        let view = self.metadata.clusters().view();
-        let (records, next_page_token) = cluster_page(&view, request.page_size, &request.next_page_token)?;
-        let clusters = records.into_iter().map(listed_cluster);
-        Ok(Response::new(ListClustersResponse { clusters: clusters.collect(), next_page_token }))
+    fn list_clusters(&self, request: Request<ListClustersRequest>) -> Reply<'_, ListClustersResponse> {
+        Box::pin(async move {
+            let request = request.into_inner();
+            let view = self.metadata.clusters().view();
+            let (records, next_page_token) = cluster_page(&view, request.page_size, &request.next_page_token)?;
+            let clusters = records.into_iter().map(listed_cluster);
+            Ok(Response::new(ListClustersResponse { clusters: clusters.collect(), next_page_token }))
+        })
     }
 
-    async fn delete_namespace(
-        &self,
-        request: Request<DeleteNamespaceRequest>,
-    ) -> Result<Response<DeleteNamespaceResponse>, Status> {
-        let DeleteNamespaceRequest { namespace, namespace_id, namespace_delete_delay } = request.into_inner();
-        let namespaces = self.metadata.namespaces();
-        let found = match (namespace.as_str(), namespace_id.as_str()) {
-            (SYSTEM_NAMESPACE, "") => return Err(Status::failed_precondition("unable to delete system namespace")),
-            ("", "") => return Err(Status::invalid_argument("Namespace not set on request.")),
-            (name, "") => namespaces.resolve(name)?,
-            ("", id) => {
-                let found = NamespaceId::parse(id).ok().and_then(|id| namespaces.get_by_id(id));
-                found.ok_or_else(|| namespace_not_found(id))?
+    fn delete_namespace(&self, request: Request<DeleteNamespaceRequest>) -> Reply<'_, DeleteNamespaceResponse> {
+        Box::pin(async move {
+            let DeleteNamespaceRequest { namespace, namespace_id, namespace_delete_delay } = request.into_inner();
+            let namespaces = self.metadata.namespaces();
+            let found = match (namespace.as_str(), namespace_id.as_str()) {
+                (SYSTEM_NAMESPACE, "") => return Err(Status::failed_precondition("unable to delete system namespace")),
+                ("", "") => return Err(Status::invalid_argument("Namespace not set on request.")),
+                (name, "") => namespaces.resolve(name)?,
+                ("", id) => {
+                    let found = NamespaceId::parse(id).ok().and_then(|id| namespaces.get_by_id(id));
+                    found.ok_or_else(|| namespace_not_found(id))?
+                }
+                _ => {
+                    return Err(Status::invalid_argument("Only one of namespace name or Id should be set on request."));
+                }
+            };
+            if (self.is_governed)(found.id) {
+                let text =
+                    format!("the quorum decides where namespace {} is: set its policy to manual first", found.name);
+                return Err(Status::failed_precondition(text));
             }
-            _ => return Err(Status::invalid_argument("Only one of namespace name or Id should be set on request.")),
-        };
-        if (self.is_governed)(found.id) {
-            let text = format!("the quorum decides where namespace {} is: set its policy to manual first", found.name);
-            return Err(Status::failed_precondition(text));
-        }
-        endpoints::check_unused(&self.metadata.nexus_endpoints().table(), &found.name)?;
-        let keep = duration(namespace_delete_delay.as_ref());
-        let removed = namespaces.remove(found.name.clone(), keep).await?;
-        tracing::info!(namespace = found.name, id = %found.id, now_called = removed.name, "namespace removed");
-        Ok(Response::new(DeleteNamespaceResponse { deleted_namespace: removed.name.clone() }))
+            endpoints::check_unused(&self.metadata.nexus_endpoints().table(), &found.name)?;
+            let keep = duration(namespace_delete_delay.as_ref());
+            let removed = namespaces.remove(found.name.clone(), keep).await?;
+            tracing::info!(namespace = found.name, id = %found.id, now_called = removed.name, "namespace removed");
+            Ok(Response::new(DeleteNamespaceResponse { deleted_namespace: removed.name.clone() }))
+        })
     }
 
-    async fn create_nexus_endpoint(
+    fn create_nexus_endpoint(
         &self,
         request: Request<api::CreateNexusEndpointRequest>,
-    ) -> Result<Response<api::CreateNexusEndpointResponse>, Status> {
-        let spec = endpoints::validate_spec(request.into_inner().spec, self.metadata.namespaces())?;
-        let endpoint = self.metadata.nexus_endpoints().put(None, Some(spec)).await?;
-        Ok(Response::new(api::CreateNexusEndpointResponse { endpoint }))
+    ) -> Reply<'_, api::CreateNexusEndpointResponse> {
+        Box::pin(async move {
+            let spec = endpoints::validate_spec(request.into_inner().spec, self.metadata.namespaces())?;
+            let endpoint = self.metadata.nexus_endpoints().put(None, Some(spec)).await?;
+            Ok(Response::new(api::CreateNexusEndpointResponse { endpoint }))
+        })
     }
 
-    async fn update_nexus_endpoint(
+    fn update_nexus_endpoint(
         &self,
         request: Request<api::UpdateNexusEndpointRequest>,
-    ) -> Result<Response<api::UpdateNexusEndpointResponse>, Status> {
-        let api::UpdateNexusEndpointRequest { id, version, spec } = request.into_inner();
-        let (old, spec) = ((endpoints::id(&id)?, version), endpoints::validate_spec(spec, self.metadata.namespaces())?);
-        let endpoint = self.metadata.nexus_endpoints().put(Some(old), Some(spec)).await?;
-        Ok(Response::new(api::UpdateNexusEndpointResponse { endpoint }))
+    ) -> Reply<'_, api::UpdateNexusEndpointResponse> {
+        Box::pin(async move {
+            let api::UpdateNexusEndpointRequest { id, version, spec } = request.into_inner();
+            let (old, spec) =
+                ((endpoints::id(&id)?, version), endpoints::validate_spec(spec, self.metadata.namespaces())?);
+            let endpoint = self.metadata.nexus_endpoints().put(Some(old), Some(spec)).await?;
+            Ok(Response::new(api::UpdateNexusEndpointResponse { endpoint }))
+        })
     }
 
-    async fn delete_nexus_endpoint(
+    fn delete_nexus_endpoint(
         &self,
         request: Request<api::DeleteNexusEndpointRequest>,
-    ) -> Result<Response<api::DeleteNexusEndpointResponse>, Status> {
-        let old = endpoints::id_and_version(&request.get_ref().id, request.get_ref().version)?;
-        self.metadata.nexus_endpoints().put(Some(old), None).await?;
-        Ok(Response::new(Default::default()))
+    ) -> Reply<'_, api::DeleteNexusEndpointResponse> {
+        Box::pin(async move {
+            let old = endpoints::id_and_version(&request.get_ref().id, request.get_ref().version)?;
+            self.metadata.nexus_endpoints().put(Some(old), None).await?;
+            Ok(Response::new(Default::default()))
+        })
     }
 
-    async fn get_nexus_endpoint(
+    fn get_nexus_endpoint(
         &self,
         request: Request<api::GetNexusEndpointRequest>,
-    ) -> Result<Response<api::GetNexusEndpointResponse>, Status> {
-        let id = endpoints::id(&request.get_ref().id)?;
-        let endpoint = self.metadata.nexus_endpoints().table().get(&id).ok_or_else(|| not_found(&id))?;
-        Ok(Response::new(api::GetNexusEndpointResponse { endpoint: Some(endpoint) }))
+    ) -> Reply<'_, api::GetNexusEndpointResponse> {
+        Box::pin(async move {
+            let id = endpoints::id(&request.get_ref().id)?;
+            let endpoint = self.metadata.nexus_endpoints().table().get(&id).ok_or_else(|| not_found(&id))?;
+            Ok(Response::new(api::GetNexusEndpointResponse { endpoint: Some(endpoint) }))
+        })
     }
 
-    async fn list_nexus_endpoints(
+    fn list_nexus_endpoints(
         &self,
         request: Request<api::ListNexusEndpointsRequest>,
-    ) -> Result<Response<api::ListNexusEndpointsResponse>, Status> {
-        endpoints::page(&self.metadata.nexus_endpoints().table(), request.get_ref()).map(Response::new)
+    ) -> Reply<'_, api::ListNexusEndpointsResponse> {
+        Box::pin(async move {
+            endpoints::page(&self.metadata.nexus_endpoints().table(), request.get_ref()).map(Response::new)
+        })
     }
 
-    async fn list_search_attributes(
+    fn list_search_attributes(
         &self,
         request: Request<ListSearchAttributesRequest>,
-    ) -> Result<Response<ListSearchAttributesResponse>, Status> {
-        let namespace = request.into_inner().namespace;
-        check_name(&namespace)?;
-        let namespace = self.metadata.namespaces().resolve(&namespace)?;
-        Ok(Response::new(ListSearchAttributesResponse {
-            custom_attributes: registered(&namespace),
-            system_attributes: system_search_attributes(),
-            ..Default::default()
-        }))
+    ) -> Reply<'_, ListSearchAttributesResponse> {
+        Box::pin(async move {
+            let namespace = request.into_inner().namespace;
+            check_name(&namespace)?;
+            let namespace = self.metadata.namespaces().resolve(&namespace)?;
+            Ok(Response::new(ListSearchAttributesResponse {
+                custom_attributes: registered(&namespace),
+                system_attributes: system_search_attributes(),
+                ..Default::default()
+            }))
+        })
     }
 
-    async fn add_search_attributes(
+    fn add_search_attributes(
         &self,
         request: Request<AddSearchAttributesRequest>,
-    ) -> Result<Response<AddSearchAttributesResponse>, Status> {
-        let AddSearchAttributesRequest { search_attributes: requested, namespace } = request.into_inner();
-        check_any(requested.is_empty())?;
-        check_name(&namespace)?;
-        let decide = move |old: &_, now, federation: &_| search_attributes::register(old, &requested, now, federation);
-        self.change(namespace, decide).await?;
-        Ok(Response::new(AddSearchAttributesResponse::default()))
+    ) -> Reply<'_, AddSearchAttributesResponse> {
+        Box::pin(async move {
+            let AddSearchAttributesRequest { search_attributes: requested, namespace } = request.into_inner();
+            check_any(requested.is_empty())?;
+            check_name(&namespace)?;
+            let decide =
+                move |old: &_, now, federation: &_| search_attributes::register(old, &requested, now, federation);
+            self.change(namespace, decide).await?;
+            Ok(Response::new(AddSearchAttributesResponse::default()))
+        })
     }
 
-    async fn remove_search_attributes(
+    fn remove_search_attributes(
         &self,
         request: Request<RemoveSearchAttributesRequest>,
-    ) -> Result<Response<RemoveSearchAttributesResponse>, Status> {
-        let RemoveSearchAttributesRequest { search_attributes: to_remove, namespace } = request.into_inner();
-        check_any(to_remove.is_empty())?;
-        check_name(&namespace)?;
-        let decide = move |old: &_, now, federation: &_| search_attributes::remove(old, &to_remove, now, federation);
-        self.change(namespace, decide).await?;
-        Ok(Response::new(RemoveSearchAttributesResponse::default()))
+    ) -> Reply<'_, RemoveSearchAttributesResponse> {
+        Box::pin(async move {
+            let RemoveSearchAttributesRequest { search_attributes: to_remove, namespace } = request.into_inner();
+            check_any(to_remove.is_empty())?;
+            check_name(&namespace)?;
+            let decide =
+                move |old: &_, now, federation: &_| search_attributes::remove(old, &to_remove, now, federation);
+            self.change(namespace, decide).await?;
+            Ok(Response::new(RemoveSearchAttributesResponse::default()))
+        })
     }
 }
 

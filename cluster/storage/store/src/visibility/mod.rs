@@ -2,7 +2,6 @@
 
 pub mod filter;
 pub(crate) mod index;
-pub(crate) mod listing;
 mod public;
 pub mod token;
 

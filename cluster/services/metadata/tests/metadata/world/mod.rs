@@ -10,23 +10,26 @@ use metadata::{
     Guard, LocalCluster, MessageStream, Metadata, Ports, ReplicationEndpoint,
     service::{Admin, NamespaceCalls, NamespaceFeatures, Operator, ServerInfo},
 };
-use proto::temporal::{
-    api::{
-        operatorservice::v1::{
-            AddOrUpdateRemoteClusterRequest, operator_service_client::OperatorServiceClient,
-            operator_service_server::OperatorServiceServer,
+use proto::{
+    grpc::Reply,
+    temporal::{
+        api::{
+            operatorservice::v1::{
+                AddOrUpdateRemoteClusterRequest, operator_service_client::OperatorServiceClient,
+                operator_service_server::OperatorServiceServer,
+            },
+            replication::v1::ClusterReplicationConfig,
+            workflowservice::v1::{RegisterNamespaceRequest, UpdateNamespaceRequest, UpdateNamespaceResponse},
         },
-        replication::v1::ClusterReplicationConfig,
-        workflowservice::v1::{RegisterNamespaceRequest, UpdateNamespaceRequest, UpdateNamespaceResponse},
+        server::api::adminservice::v1::{self as admin, admin_service_server::AdminServiceServer},
     },
-    server::api::adminservice::v1::{self as admin, admin_service_server::AdminServiceServer},
 };
 use replicator_types::{namespace::Namespace, time::Timestamp, version::ClusterName};
 use tokio::net::TcpListener;
 use tokio_stream::wrappers::TcpListenerStream;
 use tokio_util::sync::CancellationToken;
 use tonic::{
-    Request, Response, Status, async_trait,
+    Request, Status,
     service::interceptor::InterceptedService,
     transport::{Channel, Endpoint},
 };
@@ -225,28 +228,29 @@ pub fn registration(name: &str, clusters: &[&str]) -> RegisterNamespaceRequest {
 /// A cluster that has no runs.
 struct NoRuns;
 
-#[async_trait]
 impl ReplicationEndpoint for NoRuns {
-    async fn stream_workflow_replication_messages(
+    fn stream_workflow_replication_messages(
         &self,
         request: Request<MessageStream<admin::StreamWorkflowReplicationMessagesRequest>>,
-    ) -> Result<Response<MessageStream<admin::StreamWorkflowReplicationMessagesResponse>>, Status> {
-        let shard = request.metadata().get("temporal-client-shard-id").cloned();
-        Err(Status::aborted(format!("no runs for shard {shard:?}")))
+    ) -> Reply<'_, MessageStream<admin::StreamWorkflowReplicationMessagesResponse>> {
+        Box::pin(async move {
+            let shard = request.metadata().get("temporal-client-shard-id").cloned();
+            Err(Status::aborted(format!("no runs for shard {shard:?}")))
+        })
     }
 
-    async fn get_workflow_execution_raw_history_v2(
+    fn get_workflow_execution_raw_history_v2(
         &self,
         _: Request<admin::GetWorkflowExecutionRawHistoryV2Request>,
-    ) -> Result<Response<admin::GetWorkflowExecutionRawHistoryV2Response>, Status> {
-        Err(Status::not_found("no runs"))
+    ) -> Reply<'_, admin::GetWorkflowExecutionRawHistoryV2Response> {
+        Box::pin(async move { Err(Status::not_found("no runs")) })
     }
 
-    async fn describe_mutable_state(
+    fn describe_mutable_state(
         &self,
         _: Request<admin::DescribeMutableStateRequest>,
-    ) -> Result<Response<admin::DescribeMutableStateResponse>, Status> {
-        Err(Status::not_found("no runs"))
+    ) -> Reply<'_, admin::DescribeMutableStateResponse> {
+        Box::pin(async move { Err(Status::not_found("no runs")) })
     }
 }
 
