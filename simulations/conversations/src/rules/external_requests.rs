@@ -47,7 +47,7 @@ impl Rule for ExternalRequests {
                 let last = self.lost.remove(&key);
                 let is_plain =
                     !context.past.had(&[Disturbance::NamespaceChange]) && !context.past.intercepted(&DELAYING_CHANNELS);
-                require(last != Some(now) || !is_plain, "a retry backs off")?;
+                require(last.is_none_or(|time| time + MIN_BACKOFF <= now) || !is_plain, "a retry backs off")?;
                 if context.here().interceptors.get("calls").is_some_and(|it| it.fault.is_some() && it.held.is_none()) {
                     self.lost.insert(key, now);
                 }
@@ -148,4 +148,5 @@ fn check_compensation(context: Context<'_>, id: &CallId, request: &Request) -> V
 const DELAYING_CHANNELS: [&str; 4] = ["queues", "range", "workflows", "writes"];
 const MAX_IN_FLIGHT: usize = 200;
 const MAX_IN_FLIGHT_PER_RUN: usize = 20;
+const MIN_BACKOFF: Duration = Duration::from_millis(50);
 const MAX_BACKOFF: Duration = Duration::from_secs(10);

@@ -1,10 +1,10 @@
-//! A frame stays within its limits, and has each task once. A peer that has not announced that it counts finished tasks
-//! gets all tasks in id order.
+//! Frames are filled to their limits, and namespaces take turns in them. A peer that has not announced that it counts
+//! finished tasks gets all tasks in id order.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use proto::temporal::server::api::replication::v1::{ReplicationTask, replication_task::Attributes};
-use replicator::io::{Frame, Output};
+use replicator::io::{Frame, Load, Output};
 use simulations::checkers::verdict::{Verdict, require};
 
 use super::{ClusterEvent, Context, Disturbance, Rule};
@@ -12,20 +12,27 @@ use crate::testbed::number_of;
 
 #[derive(Default)]
 pub(super) struct FramePacking {
-    /// The last task on each stream (from, to) whose peer has not yet announced that it counts finished tasks. Other
-    /// streams have `None`.
+    /// The streams (from, to) whose last frame was not full, with no new tasks since.
+    underfilled: BTreeSet<(usize, usize)>,
+    /// Whether anything was written or acknowledged since the testbed was last idle.
+    has_changes: bool,
+    /// The last task on each stream whose peer has not yet announced that it counts finished tasks. Other streams have
+    /// `None`.
     last: BTreeMap<(usize, usize), Option<i64>>,
 }
 
 impl Rule for FramePacking {
     fn invariant(&self) -> &'static str {
-        "tasks are sent in bounded frames, in an order that the peer accepts"
+        "tasks are sent in full frames, in an order that the peer accepts"
     }
 
     fn observe(&mut self, context: Context<'_>, observed: &ClusterEvent<'_>) -> Verdict {
         match *observed {
+            ClusterEvent::Emitted(Output::Commit(_)) => self.has_changes = true,
+            ClusterEvent::Emitted(Output::Load(_, Load::Backlog { .. })) => self.underfilled.clear(),
             ClusterEvent::Emitted(Output::Frame(key, frame)) => match &**frame {
                 Frame::Ack(_) => {
+                    self.has_changes = true;
                     let interceptor =
                         context.here().interceptors.get("acks").and_then(|interceptor| interceptor.fault.as_deref());
                     if interceptor != Some("meridian=-") {
@@ -38,6 +45,7 @@ impl Rule for FramePacking {
                 Frame::Tasks(_) => {}
             },
             ClusterEvent::Idle => {
+                (self.underfilled, self.has_changes) = Default::default();
                 let clusters = 0..context.testbed.clusters.len();
                 for peer in clusters.filter(|peer| !context.testbed.are_linked(context.at, *peer)) {
                     self.last.insert((context.at, peer), Some(0));
@@ -54,17 +62,50 @@ impl FramePacking {
         let bytes: usize = tasks.iter().map(event_bytes).sum();
         let before_last = bytes - tasks.last().map_or(0, event_bytes);
         require(tasks.len() <= MAX_FRAME_TASKS && before_last < MAX_FRAME_BYTES, "a frame is closed when it is full")?;
+        let is_plain = !self.has_changes
+            && !context.past.had(&[Disturbance::NamespaceChange])
+            && !context.past.intercepted(&["acks", "writes"]);
+        require(!self.underfilled.remove(&stream) || !is_plain, "a frame is not closed before it is full")?;
+        self.underfilled.extend((tasks.len() < MAX_FRAME_TASKS && bytes < MAX_FRAME_BYTES).then_some(stream));
         // A reacquired shard resends tasks on the same stream.
         let is_repeated = context.past.had(&[Disturbance::Restart]) || context.past.intercepted(&["writes"]);
         require(
             is_repeated || BTreeSet::from_iter(tasks.iter().map(|it| it.source_task_id)).len() == tasks.len(),
             "a frame has each task once",
         )?;
+        let takes_turns = self.last.get(&stream) == Some(&None);
+        if takes_turns && !context.past.had(&[Disturbance::Restart, Disturbance::Partition, Disturbance::Forgery]) {
+            check_turns(tasks)?;
+        }
         let Some(last) = self.last.get_mut(&stream).and_then(Option::as_mut).filter(|_| !is_repeated) else {
             return Ok(());
         };
         let mut ids = tasks.iter().map(|task| task.source_task_id);
         require(ids.all(|id| std::mem::replace(last, id) < id), "task ids increase")
+    }
+}
+
+/// Namespaces take turns, measured in bytes. The first turn may have started in the previous frame.
+fn check_turns(tasks: &[ReplicationTask]) -> Verdict {
+    let turns = Vec::from_iter(tasks.chunk_by(|one, other| namespace(one) == namespace(other)));
+    for (number, turn) in turns.iter().enumerate().take(turns.len().saturating_sub(1)) {
+        require(
+            turn.iter().rev().skip(1).map(event_bytes).sum::<usize>() < TURN_BYTES,
+            "a turn ends when others wait",
+        )?;
+        let has_more = turns[number + 1..].iter().any(|later| namespace(&later[0]) == namespace(&turn[0]));
+        let bytes: usize =
+            turn.iter().map(|task| prost::Message::encoded_len(task).max(event_bytes(task)) + MAX_TASK_OVERHEAD).sum();
+        require(number == 0 || !has_more || TURN_BYTES <= bytes, "a turn is not cut short")?;
+    }
+    Ok(())
+}
+
+fn namespace(task: &ReplicationTask) -> &str {
+    match &task.attributes {
+        Some(Attributes::HistoryTaskAttributes(it)) => &it.namespace_id,
+        Some(Attributes::SyncActivityTaskAttributes(it)) => &it.namespace_id,
+        _ => task.raw_task_info.as_ref().map_or("", |it| &it.namespace_id),
     }
 }
 
@@ -77,3 +118,6 @@ fn event_bytes(task: &ReplicationTask) -> usize {
 
 const MAX_FRAME_TASKS: usize = 128;
 const MAX_FRAME_BYTES: usize = 1 << 20;
+const TURN_BYTES: usize = 64 << 10;
+/// The maximum number of bytes that a task counts for beyond its size in a frame.
+const MAX_TASK_OVERHEAD: usize = 1_000;

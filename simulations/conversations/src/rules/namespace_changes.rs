@@ -414,7 +414,9 @@ fn check_merge(old: &Namespace, theirs: &NamespaceTaskAttributes, change: Option
     // Otherwise a third cluster might not receive the new configuration.
     let is_forwarded = change.is_some_and(|change| change.publish.is_some());
     let has_changed = was.info != is.info || was.config != is.config || old.clusters != new.clusters;
-    require(is_forwarded || !has_changed || new.state == NamespaceState::Deleted, "new settings are forwarded")
+    let is_deleted = new.state == NamespaceState::Deleted;
+    require(!is_forwarded || old != new || is_deleted, "a record that changes nothing is not forwarded")?;
+    require(is_forwarded || !has_changed || is_deleted, "new settings are forwarded")
 }
 
 /// Checks the changes made by a handover, the quorum or a removal.
