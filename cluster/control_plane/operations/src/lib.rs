@@ -1,4 +1,4 @@
-//! Operator services outside the public API, one per file: quarantined tasks, events that two clusters wrote
+//! Operator services outside the public API: peers' heartbeats and lag, quarantined tasks, events that two clusters wrote
 //! concurrently, and the comparison of two clusters.
 
 pub mod anti_entropy;

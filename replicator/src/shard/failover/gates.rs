@@ -132,7 +132,7 @@ impl Gates {
         self.ownership_proof.take_if(|write| has_committed_since(*write));
     }
 
-    /// Sorts the peers that have not reacted to the failover of a namespace that is active here, and returns whether any is
+    /// Checks the peers that have not reacted to the failover of a namespace that is active here, and returns whether any is
     /// lost. A connected one is not: the results of its tasks may still arrive, and a retry would conflict with them.
     pub(crate) fn check_peers(&mut self, namespace: &Namespace, streams: &InboundStreams<'_>) -> bool {
         let (connected, lost): (Vec<_>, Vec<_>) =
