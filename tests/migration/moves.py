@@ -7,10 +7,12 @@ from temporalio.service import RPCError
 
 from harness import expect, output, until
 
-from .application import Application, result
+from .application import Application, has_event, result
 from .load import Load, check_determinism
 from .pair import MERIDIAN, NAMESPACE, TEMPORAL, expect_equal
 from .temporal import PROGRAMS
+
+OTHER_RUN = "01a2d6cd-fa0b-73be-9c91-7a416b2e9cd5"
 
 
 async def begin(pair):
@@ -143,3 +145,9 @@ async def import_file(pair):
     handle = meridian.get_workflow_handle("first-reset")
     await until("the signal", lambda: handle.signal("go"))
     expect_equal(await result(handle), "released", "the result")
+    # Temporal starts a child without a workflow task, and schedules one in a later transaction.
+    start = events[0]["workflowExecutionStartedEventAttributes"]
+    start |= {"workflowId": "unscheduled", "originalExecutionRunId": OTHER_RUN, "firstExecutionRunId": OTHER_RUN}
+    file.write_text(json.dumps({"events": events[:1]}))
+    await pair.json("import", f"--file={file}")
+    await has_event(meridian.get_workflow_handle("unscheduled"), "workflow_task_completed")

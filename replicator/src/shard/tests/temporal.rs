@@ -7,6 +7,7 @@ use proto::temporal::api::{
     command::v1::{RecordMarkerCommandAttributes, command::Attributes::RecordMarkerCommandAttributes as Marker},
     common::v1::{Payload, Payloads},
     enums::v1::CommandType,
+    history::v1::History,
 };
 use proto::temporal::server::api::{
     adminservice::v1::{
@@ -96,6 +97,28 @@ fn a_quarantined_task_is_acknowledged_to_temporal_only_once_it_is_skipped() {
         world.tick(100);
         assert!(refused < acked(&world));
     }
+}
+
+#[test]
+fn a_run_that_temporal_has_started_without_a_workflow_task_gets_one_after_the_failover() {
+    let mut world = World::new(2);
+    declare_temporal(&mut world, B, A);
+    let run = world.start(A, 0);
+    world.flush();
+    let mut wire = world.wires.remove(0);
+    let Some(Task::HistoryTaskAttributes(start)) = &mut wire.task.attributes else { panic!("no events") };
+    let batch = start.events.iter_mut().chain(&mut start.events_batches).next().unwrap();
+    let mut history = History::decode(batch.data.clone()).unwrap();
+    history.events.truncate(1);
+    batch.data = history.encode_to_vec().into();
+    start.version_history_items[0].event_id = 1;
+    wire.task.meridian = None;
+    world.deliver(&wire);
+    world.tick(5_000);
+    assert_eq!(world.state(B, run).next_event_id().0, 2, "a standby schedules nothing");
+    world.failover(B, &[B]);
+    (0..5).for_each(|_| world.tick(1_000));
+    assert!(world.try_poll(B).is_some());
 }
 
 /// Lets the run continue as new in `a`, which stands for Temporal, and delivers its events alone. Returns the successor, and

@@ -2,7 +2,11 @@
 
 use core::time::Duration;
 
-use crate::{time::Timestamp, workflow::MutableState};
+use crate::{
+    ids::EventId,
+    time::Timestamp,
+    workflow::{ExecutionKind, MutableState},
+};
 
 impl MutableState {
     /// When the run was started, or created by a reset.
@@ -18,6 +22,16 @@ impl MutableState {
         self.lineage
             .reset_that_created(self.run.run)
             .map_or_else(|| self.execution.start.execution_time(), |reset| reset.time)
+    }
+
+    /// Whether the run's first workflow task is yet to be scheduled, at [`Self::execution_time`].
+    ///
+    /// That is so during a backoff, and for a child that Temporal has started: Temporal schedules its task in a later
+    /// transaction, which a failover or an import can cut off.
+    pub(crate) fn awaits_first_workflow_task(&self) -> bool {
+        let tasks = &self.workflow_task;
+        let has_had_none = tasks.pending.is_none() && tasks.last_completed == EventId::NONE && tasks.next_attempt <= 1;
+        self.execution.backoff_pending || has_had_none && self.kind() == ExecutionKind::Workflow
     }
 
     /// When the run times out, if it has a run timeout.

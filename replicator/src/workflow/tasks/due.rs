@@ -96,7 +96,7 @@ pub fn fire(draft: &mut Draft<'_>, task: &HistoryTask) -> TimerOutcome {
             true
         }
         TimerTask::WorkflowBackoff => {
-            let is_pending = transition.run.state.execution.backoff_pending;
+            let is_pending = transition.run.state.awaits_first_workflow_task();
             if is_pending {
                 transition.schedule_workflow_task_ignoring_backoff();
             }

@@ -23,7 +23,7 @@ pub struct OutstandingTasks {
     pub activity_timeout: Option<TaskKey>,
     /// Checks the user timers. Fires no later than the earliest one.
     pub user_timer: Option<TaskKey>,
-    /// Schedules the first workflow task of a delayed run.
+    /// Schedules the first workflow task of a run that was started without it.
     pub backoff: Option<TaskKey>,
     /// Times out the run.
     pub run_timeout: Option<TaskKey>,

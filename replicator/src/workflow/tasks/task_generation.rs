@@ -245,7 +245,7 @@ impl TaskGenerator<'_> {
             time.filter(|_| running).and_then(|time| DesiredTask::timer(time, start.version, timer))
         };
         // A paused run gets no workflow task, and neither does a standalone activity. Their timers would fire again and again.
-        let is_delayed = state.execution.backoff_pending && !state.is_paused() && !state.is_activity();
+        let is_delayed = state.awaits_first_workflow_task() && !state.is_paused() && !state.is_activity();
         let backoff = at(is_delayed.then(|| state.execution_time()), TimerTask::WorkflowBackoff);
         let wake = temporal::wake_time(state);
         let backoff = backoff.or_else(|| DesiredTask::timer(wake?, start.version, TimerTask::WorkflowBackoff));
