@@ -4,7 +4,7 @@ use std::time::Duration;
 
 /// Parses a duration, or returns `None` if `text` is not one. Negative durations are refused: no key has a use for
 /// them.
-pub(crate) fn parse(text: &str) -> Option<Duration> {
+pub fn parse(text: &str) -> Option<Duration> {
     let mut rest = text.strip_prefix('+').unwrap_or(text);
     if rest == "0" {
         return Some(Duration::ZERO);

@@ -54,6 +54,8 @@ mod config;
 mod file;
 mod witness;
 
+pub mod strict;
+
 pub use crate::{
     archival::{Archival, Archive, S3},
     audit::Audit,

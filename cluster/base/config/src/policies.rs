@@ -83,7 +83,7 @@ fn read_all(section: Section<'_>, report: &mut Report) -> Option<Vec<Policy>> {
 }
 
 /// Reads a map from namespaces to policies.
-pub(crate) fn read_each(mut section: Section<'_>, report: &mut Report) -> Option<Vec<Policy>> {
+pub fn read_each(mut section: Section<'_>, report: &mut Report) -> Option<Vec<Policy>> {
     let all = Vec::from_iter(section.names().map(|name| Policy::read(name, section.section(name, report)?, report)));
     all.into_iter().collect()
 }

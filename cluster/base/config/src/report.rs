@@ -26,7 +26,7 @@ pub struct Notice {
 
 /// Collects problems and notices while a file is read.
 #[derive(Debug, Default)]
-pub(crate) struct Report {
+pub struct Report {
     problems: Vec<Problem>,
     notices: Vec<Notice>,
     /// Line numbers, by key path.
@@ -42,7 +42,8 @@ impl Problem {
 }
 
 impl Report {
-    pub(crate) fn problem(&mut self, path: String, text: impl Into<String>) {
+    /// Reports what is wrong with the key at `path`.
+    pub fn problem(&mut self, path: String, text: impl Into<String>) {
         self.problems.push(Problem::new(path, text));
     }
 
@@ -56,7 +57,7 @@ impl Report {
     }
 
     /// The line of a key, or of the section in which it is missing.
-    fn line(&self, mut path: &str) -> Option<u32> {
+    pub fn line(&self, mut path: &str) -> Option<u32> {
         loop {
             if let Some(line) = self.lines.get(path) {
                 return Some(*line);

@@ -13,7 +13,7 @@ use crate::{
 };
 
 /// The keys and values below one path, and which of the keys have been read.
-pub(crate) struct Section<'a> {
+pub struct Section<'a> {
     path: String,
     entries: &'a [(Key, Node)],
     known: BTreeSet<&'a str>,
@@ -52,18 +52,18 @@ impl<'a> Section<'a> {
     }
 
     /// The path of `key` in this section, as spelled in the file.
-    pub(crate) fn path(&self, key: &str) -> String {
+    pub fn path(&self, key: &str) -> String {
         join(&self.path, self.entry(key).map_or(key, |(name, _)| &name.name))
     }
 
     /// Every key, once: for a section whose keys are names that the operator chose.
-    pub(crate) fn names(&self) -> impl Iterator<Item = &'a str> + use<'a> {
+    pub fn names(&self) -> impl Iterator<Item = &'a str> + use<'a> {
         let mut seen = BTreeSet::new();
         self.entries.iter().map(|(key, _)| key.name.as_str()).filter(move |key| seen.insert(*key))
     }
 
     /// The section at `key`. If it is missing, an empty one, so that missing keys are reported with their full path.
-    pub(crate) fn section(&mut self, key: &'a str, report: &mut Report) -> Option<Section<'a>> {
+    pub fn section(&mut self, key: &'a str, report: &mut Report) -> Option<Section<'a>> {
         let node = self.get(key).unwrap_or(&Node::Null);
         Section::new(self.path(key), node, report)
     }
@@ -74,12 +74,25 @@ impl<'a> Section<'a> {
     }
 
     /// Whether `key` has any value, even its zero value.
-    pub(crate) fn has(&mut self, key: &'a str) -> bool {
+    pub fn has(&mut self, key: &'a str) -> bool {
         self.get(key).is_some()
     }
 
+    /// Whether the value at `key` is a list.
+    pub fn is_list(&mut self, key: &'a str) -> bool {
+        matches!(self.get(key), Some(Node::List(_)))
+    }
+
+    /// The single value at `key` as text, with or without quotes in the file; the default is empty.
+    pub fn scalar(&mut self, key: &'a str, report: &mut Report) -> Option<String> {
+        match self.get(key) {
+            Some(Node::Fraction(value)) => Some(value.to_string()),
+            _ => self.text(key, report),
+        }
+    }
+
     /// The boolean at `key`; the default is false.
-    pub(crate) fn boolean(&mut self, key: &'a str, report: &mut Report) -> Option<bool> {
+    pub fn boolean(&mut self, key: &'a str, report: &mut Report) -> Option<bool> {
         let wrong = match self.get(key) {
             None => return Some(false),
             Some(Node::Boolean(value)) => return Some(*value),
@@ -155,7 +168,7 @@ impl<'a> Section<'a> {
     }
 
     /// The sections in the list at `key`; the default is none.
-    pub(crate) fn sections(&mut self, key: &'a str, report: &mut Report) -> Option<Vec<Section<'a>>> {
+    pub fn sections(&mut self, key: &'a str, report: &mut Report) -> Option<Vec<Section<'a>>> {
         let items = match self.get(key) {
             None => return Some(Vec::new()),
             Some(Node::List(items)) => items,
@@ -170,7 +183,7 @@ impl<'a> Section<'a> {
     }
 
     /// The non-empty texts in the list at `key`, with their indexes; the default is none.
-    pub(crate) fn texts(&mut self, key: &'a str, report: &mut Report) -> Option<Vec<(usize, String)>> {
+    pub fn texts(&mut self, key: &'a str, report: &mut Report) -> Option<Vec<(usize, String)>> {
         let items = match self.get(key) {
             None => return Some(Vec::new()),
             Some(Node::List(items)) => items,
@@ -284,7 +297,7 @@ impl<'a> Section<'a> {
     }
 
     /// Like [`Self::finish`], but an unknown key is a problem, because it could change the meaning of the others.
-    pub(crate) fn finish_strictly(self, report: &mut Report) {
+    pub fn finish_strictly(self, report: &mut Report) {
         for name in self.unknown() {
             let text = match nearest(name, self.known.iter().copied()) {
                 Some(known) => format!("is not a known key; is {known} meant?"),

@@ -1,7 +1,7 @@
 //! Suggestions for misspelled keys.
 
 /// The entry of `known` that differs from `name` only by a typo: a letter or two, or case.
-pub(crate) fn nearest<'a>(name: &str, known: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
+pub fn nearest<'a>(name: &str, known: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
     let max_typos = (name.len() / 4).clamp(1, 2);
     let name = name.to_ascii_lowercase();
     let near = known.into_iter().filter(|known| known.len().abs_diff(name.len()) <= max_typos);
