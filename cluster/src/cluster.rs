@@ -82,6 +82,16 @@ impl Cluster {
         self.lags.catching_up().await
     }
 
+    /// Whether a proxy should send applications here: those of one namespace, or all.
+    ///
+    /// # Errors
+    ///
+    /// Why not.
+    pub async fn check_routable(&self, namespace: Option<&str>) -> Result<(), String> {
+        let seen = self.doctor.monitor.observe().await;
+        if self.is_ready() { seen.check_routable(namespace) } else { Err(STOPPING.into()) }
+    }
+
     /// The cluster's name.
     #[must_use]
     pub fn name(&self) -> &str {
@@ -315,3 +325,5 @@ const MAX_QUEUES_IN_METRICS: usize = 200;
 
 /// The retention of a namespace that `ensure_namespace` creates.
 const RETENTION: Duration = Duration::from_secs(3 * 24 * 3600);
+
+pub(crate) const STOPPING: &str = "this cluster is stopping";

@@ -5,13 +5,18 @@ use std::{
     net::{Ipv4Addr, SocketAddr},
     path::{Path, PathBuf},
     sync::Arc,
+    time::Duration,
 };
 
 use config::{
-    Cluster, Config, Dynamic, Format, Frontend, Level, Location, Log, Persistence, Redirection, ReplicationBacklog,
+    Cluster, Config, Durability, Dynamic, Format, Frontend, Level, Location, Log, Mode, Persistence, Policy,
+    Redirection, ReplicationBacklog,
 };
-use ports::Connector;
+use ports::Ports;
 use proto::temporal::api::enums::v1::IndexedValueType;
+use replicator::time::Timestamp;
+use store::Store;
+use testbed::{FaultyStore, Sockets, member::Injected};
 
 /// What development clusters have from the start, besides [`NAMESPACE`].
 #[derive(Clone, Debug, Default)]
@@ -29,12 +34,25 @@ pub struct Overrides {
     pub dynamic: Dynamic,
     /// For the address of a peer or a witness: the proxy that is dialled in its place.
     pub proxies: BTreeMap<String, String>,
+    /// The faults of its database and its clock.
+    pub injected: Option<Injected>,
 }
 
 impl Overrides {
-    pub(crate) fn connector(&self, direct: Connector) -> Connector {
-        let proxies = self.proxies.clone();
-        Arc::new(move |address| direct(proxies.get(address).map_or(address, String::as_str)))
+    pub(crate) fn apply_to(&self, ports: &mut Ports) {
+        let (proxies, direct) = (self.proxies.clone(), ports.connect.clone());
+        ports.connect = Arc::new(move |address| direct(proxies.get(address).map_or(address, String::as_str)));
+        if let Some(injected) = self.injected.clone() {
+            let now = ports.now.clone();
+            ports.now = Arc::new(move || Timestamp(now().0 + injected.get().skew));
+        }
+    }
+
+    pub(crate) fn store(&self, store: Arc<dyn Store>) -> Arc<dyn Store> {
+        match self.injected.clone() {
+            Some(injected) => Arc::new(FaultyStore { store, injected }),
+            None => store,
+        }
     }
 }
 
@@ -124,6 +142,30 @@ impl Plan {
         });
         Ok(Self { clusters: clusters.collect() })
     }
+
+    /// Where each cluster listens.
+    pub(crate) fn sockets(&self) -> BTreeMap<String, Sockets> {
+        let sockets =
+            |it: &Config| Some(Sockets { grpc: it.frontend.grpc, http: it.frontend.http?, metrics: it.metrics? });
+        self.clusters.iter().filter_map(|it| Some((it.cluster.name.clone(), sockets(it)?))).collect()
+    }
+}
+
+/// Makes a cluster listen there.
+pub(crate) fn set_sockets(config: &mut Config, Sockets { grpc, http, metrics }: Sockets) {
+    (config.frontend.grpc, config.frontend.http, config.metrics) = (grpc, Some(http), Some(metrics));
+    (config.cluster.rpc_address, config.cluster.http_address) = (testbed::dialled(grpc), Some(testbed::dialled(http)));
+}
+
+/// The policy of a development namespace that has a quorum: automatic failover, with a synchronous replica.
+pub(crate) fn automatic_policy(namespace: &str) -> Policy {
+    Policy {
+        mode: Mode::Automatic,
+        is_fast: true,
+        minimum_stay: Duration::from_secs(15),
+        durability: Durability::Remote,
+        ..scenario::manual_policy(namespace)
+    }
 }
 
 fn file(folder: &Path, name: &str) -> PathBuf {
@@ -135,6 +177,9 @@ pub const MAX_CLUSTERS: usize = 9;
 
 /// The namespace that exists from the start.
 pub const NAMESPACE: &str = "default";
+
+/// The name of the witness, if there is one.
+pub const WITNESS: &str = "witness";
 
 /// The distance between the ports of consecutive clusters.
 pub const PORT_STEP: u16 = 100;

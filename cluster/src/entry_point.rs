@@ -42,6 +42,10 @@ async fn run(cli: &Cli) -> Result<ExitCode, Failed> {
     match &cli.command {
         Command::Dev(command) => command.run(cli.output).await?,
         Command::Demo(command) => command.run(cli.output).await?,
+        Command::Fault(command) => command.run(cli.output).await?,
+        Command::Simulate(command) => return Err(command.run()),
+        Command::Test(command) => return command.run(cli.output).await,
+        Command::Member(command) => command.run().await?,
         Command::Init(command) => command.run(cli.output)?,
         Command::Server(command) => command.run(cli.output).await?,
         Command::Witness(command) => command.run().await?,

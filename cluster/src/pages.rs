@@ -9,7 +9,7 @@ use percent_encoding::percent_decode_str;
 use replicator::version::ClusterName;
 
 use crate::{
-    cluster::Cluster,
+    cluster::{Cluster, STOPPING},
     http_server::{Page, Pages, TEXT},
 };
 
@@ -79,8 +79,7 @@ fn namespace_page(cluster: &Arc<Cluster>, subpath: &str, is_guarded: bool) -> Op
 
 /// Whether a proxy should send applications here.
 async fn routable_page(cluster: Arc<Cluster>, namespace: Option<String>, is_guarded: bool) -> Page {
-    let seen = cluster.doctor.monitor.observe().await;
-    match if cluster.is_ready() { seen.check_routable(namespace.as_deref()) } else { Err(STOPPING.into()) } {
+    match cluster.check_routable(namespace.as_deref()).await {
         Ok(()) => (StatusCode::OK, TEXT, "ok\n".into()),
         Err(why) => refusal(&format!("not now: {why}"), is_guarded),
     }
@@ -109,5 +108,3 @@ pub(crate) fn metrics_pages(cluster: &Arc<Cluster>) -> Pages {
         (path == "/metrics").then(|| page.boxed())
     })
 }
-
-const STOPPING: &str = "this cluster is stopping";

@@ -206,14 +206,17 @@ impl Member {
         let (settings, certificates) = (dynamic.clone(), security.clone());
         ports.settings = Arc::new(move || settings.portable_settings());
         ports.certificates = Arc::new(move || certificates.expiries());
-        (ports.connect, ports.connect_internal) = (overrides.connector(security.to_peers()), security.to_hosts());
+        (ports.connect, ports.connect_internal) = (security.to_peers(), security.to_hosts());
+        overrides.apply_to(&mut ports);
         let gossip = listeners.gossip.zip(config.host);
         ports.gossip = gossip.map(|(socket, host)| security.gossip(socket, host.gossip_address(), ports.seed));
         ports.access_control = access_control::build(&config, &ports).instrument(span.clone()).await?;
         ports.api_keys = access_control::secrets::load_and_watch(&config.temporal_api_keys, &ports)
             .map_err(|problem| Failed(problem.to_string()))?;
-        let start =
-            async { Cluster::start_on(promotion::open(&config, &ports.spawn).await?, &config, ports.clone()).await };
+        let start = async {
+            Cluster::start_on(overrides.store(promotion::open(&config, &ports.spawn).await?), &config, ports.clone())
+                .await
+        };
         let cluster = start.instrument(span.clone()).await;
         let cluster = Arc::new(
             cluster.map_err(|error| Failed(format!("cannot start cluster {}: {error}", config.cluster.name)))?,

@@ -42,7 +42,8 @@ pub async fn run(witness: Witness, listener: TcpListener, overrides: &Overrides)
         Failed(format!("the certificates of witness {} are invalid{}", witness.name, lines.concat()))
     })?;
     let mut ports = Ports::real(span.clone());
-    ports.connect = overrides.connector(security.to_peers());
+    ports.connect = security.to_peers();
+    overrides.apply_to(&mut ports);
     let certificates = security.clone();
     ports.certificates = Arc::new(move || certificates.expiries());
     let tokens =

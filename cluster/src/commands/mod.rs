@@ -4,10 +4,13 @@
 pub mod completions;
 pub mod demo;
 pub mod dev;
+pub mod fault;
 pub mod manual;
 pub mod schema;
 pub mod server;
+pub mod simulate;
 pub mod stores;
+pub mod test;
 pub mod validate_config;
 pub mod witness;
 
@@ -35,6 +38,13 @@ pub enum Command {
     Dev(Box<dev::Dev>),
     /// Run two regions and a witness with a workload, and break them from the console or the keyboard.
     Demo(demo::Demo),
+    /// Inject a fault into `meridian dev --faults`, repair it, or show those in effect.
+    Fault(fault::Fault),
+    /// Run a scenario file on simulated servers, deterministically. Exits with 1 if it fails, and with 2 if the file is invalid.
+    Simulate(simulate::Simulate),
+    /// Run a scenario file on real local clusters, with your own workers and tests. Exits with 1 if it fails, and with 2 if the
+    /// file is invalid.
+    Test(test::Test),
     /// Write the configuration and certificates of a new deployment: a folder for each place.
     Init(Box<cli::setup::Init>),
     /// Run a cluster, or some of its services, from a configuration file.
@@ -57,6 +67,9 @@ pub enum Command {
     /// Write a manual page for each command.
     #[command(hide = true)]
     Manual(manual::Manual),
+    /// Run one member for `dev --faults`, `demo` or `test`.
+    #[command(hide = true, name = testbed::member::COMMAND)]
+    Member(Box<dev::Member>),
 }
 
 #[cfg(test)]

@@ -34,6 +34,19 @@ pub(crate) enum Command {
     /// Run whole servers: real clusters over a simulated network. Exits with 1 if an invariant is violated.
     #[cfg(feature = "servers")]
     Servers(Servers),
+    /// Run a scenario file on whole servers, as `meridian simulate` does. Exits with 1 if it fails.
+    #[cfg(feature = "servers")]
+    File {
+        #[command(flatten)]
+        options: scenario_runner::options::Simulation,
+        /// Format of standard output.
+        #[arg(short, long, value_enum, default_value_t)]
+        output: Format,
+    },
+    /// Run one seed for `file`, which passes it on standard input.
+    #[cfg(feature = "servers")]
+    #[command(hide = true)]
+    FileSeed,
     /// Mutation testing: mutate a copy of the core, one change at a time, and report what detects each mutant.
     #[cfg(feature = "mutants")]
     Mutants(Mutants),

@@ -30,6 +30,9 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 enum Verdict {
     Passed,
     Failed,
+    /// Its input has mistakes, which it has printed.
+    #[cfg(feature = "servers")]
+    Refused,
 }
 
 fn main() -> ExitCode {
@@ -45,6 +48,8 @@ fn main() -> ExitCode {
     match done {
         Ok(Verdict::Passed) => ExitCode::SUCCESS,
         Ok(Verdict::Failed) => ExitCode::from(1),
+        #[cfg(feature = "servers")]
+        Ok(Verdict::Refused) => ExitCode::from(2),
         Err(error) => {
             // Nothing more can be done if even this cannot be written.
             let _ = writeln!(io::stderr(), "simulate: {error:#}");
@@ -64,6 +69,10 @@ fn execute(args: &Args, out: &mut impl Write) -> anyhow::Result<Verdict> {
         Command::Keep(keep) => command::keep::keep(keep, out),
         #[cfg(feature = "servers")]
         Command::Servers(servers) => command::servers::servers(servers, out),
+        #[cfg(feature = "servers")]
+        Command::File { options, output } => command::file::file(options, *output, out),
+        #[cfg(feature = "servers")]
+        Command::FileSeed => command::file::seed::serve(out).map(|()| Verdict::Passed),
         #[cfg(feature = "mutants")]
         Command::Mutants(mutants) => command::mutants::mutants(mutants, out),
         Command::Scenarios => Ok(command::scenarios::scenarios(out).map(|()| Verdict::Passed)?),

@@ -35,9 +35,19 @@ pub(crate) struct CaseResult {
 pub(crate) fn run(
     jobs: NonZeroUsize,
     cases: impl Iterator<Item = Case> + Send,
-    mut on_result: impl FnMut(CaseResult) -> anyhow::Result<Stop>,
+    on_result: impl FnMut(CaseResult) -> anyhow::Result<Stop>,
 ) -> anyhow::Result<()> {
-    let cases = Mutex::new(cases.enumerate());
+    map(jobs, cases.enumerate(), |(index, case)| run_one(index, case), on_result)
+}
+
+/// Like [`run`], for any work.
+pub(crate) fn map<C, R: Send>(
+    jobs: NonZeroUsize,
+    cases: impl Iterator<Item = C> + Send,
+    work: impl Fn(C) -> R + Sync,
+    mut on_result: impl FnMut(R) -> anyhow::Result<Stop>,
+) -> anyhow::Result<()> {
+    let (cases, work) = (Mutex::new(cases), &work);
     let should_stop = AtomicBool::new(false);
     let (sender, receiver) = mpsc::channel();
     thread::scope(|scope| {
@@ -45,9 +55,9 @@ pub(crate) fn run(
             let (sender, cases, should_stop) = (sender.clone(), &cases, &should_stop);
             scope.spawn(move || {
                 while !should_stop.load(Ordering::Relaxed) {
-                    let Some((index, case)) = cases.lock().expect("the lock is not poisoned").next() else { return };
+                    let Some(case) = cases.lock().expect("the lock is not poisoned").next() else { return };
                     // The receiver is gone if the main thread has failed.
-                    if sender.send(run_one(index, case)).is_err() {
+                    if sender.send(work(case)).is_err() {
                         return;
                     }
                 }

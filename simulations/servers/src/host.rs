@@ -40,6 +40,7 @@ use tonic::service::Routes;
 use crate::{
     callbacks::Callbacks,
     datagrams::Datagrams,
+    gate::Gate,
     ledger::Ledger,
     network::{Network, Site},
     store::{Disk, Storage, Tables},
@@ -53,16 +54,18 @@ pub(crate) struct Background {
     ledger: Ledger,
     /// Until when no task runs.
     frozen_until: Arc<Mutex<Option<Instant>>>,
+    /// Nor does any while this is closed.
+    gate: Gate,
 }
 
 impl Background {
     pub(crate) fn new(ledger: &Ledger) -> Self {
-        Self { tasks: Arc::default(), ledger: ledger.clone(), frozen_until: Arc::default() }
+        Self { tasks: Arc::default(), ledger: ledger.clone(), frozen_until: Arc::default(), gate: Gate::default() }
     }
 
     /// Spawns a task. A panic in it violates an invariant.
     pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
-        let (ledger, frozen_until) = (self.ledger.clone(), self.frozen_until.clone());
+        let (ledger, frozen_until, gate) = (self.ledger.clone(), self.frozen_until.clone(), self.gate.clone());
         let task = tokio::spawn(async move {
             let (mut task, mut thaw) = (pin!(task), None);
             let task = poll_fn(|context| {
@@ -70,6 +73,7 @@ impl Background {
                 if let Some(until) = until.filter(|until| Instant::now() < *until) {
                     ready!(thaw.insert(Box::pin(sleep_until(until))).as_mut().poll(context));
                 }
+                ready!(gate.poll_open(context));
                 task.as_mut().poll(context)
             });
             if let Err(panic) = AssertUnwindSafe(task).catch_unwind().await {
@@ -162,16 +166,22 @@ pub(crate) struct Clock {
     begin: Instant,
     /// The skew, in nanoseconds.
     offset: AtomicI64,
+    /// A further skew that the monotonic clock does not have.
+    wall_skew: AtomicI64,
 }
 
 impl Clock {
     pub(crate) fn new(offset: i64) -> Self {
-        Self { begin: Instant::now(), offset: AtomicI64::new(offset) }
+        Self { begin: Instant::now(), offset: AtomicI64::new(offset), wall_skew: AtomicI64::new(0) }
     }
 
     fn now(&self) -> Timestamp {
         let passed = i64::try_from(self.begin.elapsed().as_nanos()).unwrap_or(i64::MAX);
         Timestamp(BEGIN + passed + self.offset.load(Ordering::Relaxed))
+    }
+
+    pub(crate) fn set_wall_skew(&self, skew: i64) {
+        self.wall_skew.store(skew, Ordering::Relaxed);
     }
 
     /// Adds to the skew.
@@ -294,6 +304,24 @@ impl Host {
         }
     }
 
+    /// Suspends the process until further notice, or resumes it.
+    pub(crate) fn set_frozen(&self, is_frozen: bool) {
+        self.process().iter().for_each(|process| process.background.gate.set_closed(is_frozen));
+    }
+
+    /// The address of the public API of this process alone.
+    pub(crate) fn own_address(&self) -> String {
+        format!("{}.host:7233", self.name)
+    }
+
+    /// What `/routable` answers; `None` if no process does.
+    pub(crate) async fn is_routable(&self) -> Option<bool> {
+        let (process, (sender, answer)) = (self.process().clone()?, tokio::sync::oneshot::channel());
+        let cluster = process.cluster.get()?.clone();
+        process.background.spawn(async move { _ = sender.send(cluster.check_routable(None).await.is_ok()) });
+        answer.await.ok()
+    }
+
     /// Shuts the process down gracefully, as the real server does.
     pub(crate) async fn stop(&self) {
         let process = self.process().clone();
@@ -320,7 +348,7 @@ impl Host {
     /// The main task of the process.
     fn run(&self, process: Process, mut random: Random) -> impl Future<Output = ()> + Send + use<> {
         let (network, site, name) = (self.network.clone(), self.site, self.name.clone());
-        let (config, release) = self.installed().clone();
+        let ((config, release), own_address) = (self.installed().clone(), self.own_address());
         let (storage, clock, ledger) = (self.storage.clone(), self.clock.clone(), self.ledger.clone());
         let (is_witness, callbacks, requested) = (self.is_witness, self.callbacks.clone(), self.restart.clone());
         let restart: Restart = Arc::new(move || requested.notify_one());
@@ -343,11 +371,11 @@ impl Host {
                     if let Ok(routes) =
                         witness::start_on(disk, &cluster.name, &address, Default::default(), &ports).await
                     {
-                        break [Some((address, routes)), None];
+                        break [Some((address, routes)), None, None];
                     }
                 } else if let Ok(cluster) = Cluster::start_on(disk, &config, ports).await {
                     let inside = config.host.map(|host| (host.address(), cluster.internal_routes()));
-                    let sockets = [Some((address, cluster.routes())), inside];
+                    let sockets = [Some((address, cluster.routes())), Some((own_address, cluster.routes())), inside];
                     let _ = process.cluster.set(Arc::new(cluster));
                     break sockets;
                 }
@@ -388,7 +416,7 @@ fn ports(network: &Network, site: Site, clock: &Arc<Clock>, background: &Backgro
     let connect: Connector = Arc::new(move |address| network.channel(site, address, background.clone()));
     let steady = clock.clone();
     Ports {
-        now: Arc::new(move || clock.now()),
+        now: Arc::new(move || Timestamp(clock.now().0 + clock.wall_skew.load(Ordering::Relaxed))),
         monotonic: Arc::new(move || steady.now().since(Timestamp::ZERO)),
         seed,
         spawn: Arc::new(move |task: Pin<Box<dyn Future<Output = ()> + Send>>| spawner.spawn(task)),
@@ -414,7 +442,7 @@ async fn serve(stream: Stream, routes: Routes, background: Background, closing: 
     let mut server = http2::Builder::new(background);
     server.timer(TokioTimer::new()).keep_alive_interval(Some(KEEP_ALIVE));
     server.initial_connection_window_size(CONNECTION_WINDOW_BYTES).initial_stream_window_size(STREAM_WINDOW_BYTES);
-    server.max_header_list_size(MAX_HEADER_BYTES);
+    server.max_header_list_size(MAX_HEADER_BYTES).max_concurrent_streams(None);
     // The date header would be the only use of the wall clock.
     server.auto_date_header(false);
     let mut connection = pin!(server.serve_connection(TokioIo::new(stream), TowerToHyperService::new(routes)));

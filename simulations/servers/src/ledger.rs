@@ -86,6 +86,21 @@ impl Ledger {
         self.observe(&Observation::Resharded { cluster, store: &tables.rows });
     }
 
+    /// Records that a cluster continues on a backup. No workflow is excused from a check for that.
+    pub fn restored(&self, cluster: usize, tables: &Tables) {
+        let store = &tables.rows;
+        let runs =
+            Vec::from_iter(store.runs().filter_map(|run| MutableState::decode(store.run(run)?).ok()).map(Arc::new));
+        self.observe(&Observation::Restored { cluster, runs: &runs, store, lost: &Default::default() });
+    }
+
+    /// How often the checkers have used each exemption.
+    #[must_use]
+    pub fn exemptions(&self) -> BTreeMap<String, u64> {
+        let checkers = lock(&self.0.checkers);
+        checkers.exemptions().used().map(|it| (it.name().into(), checkers.exemptions().of(it))).collect()
+    }
+
     /// Records a fact that was acknowledged to a caller.
     pub fn acknowledged(&self, fact: &Fact) {
         self.observe(&Observation::Acknowledged { fact });

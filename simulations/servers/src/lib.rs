@@ -12,6 +12,7 @@ pub mod ledger;
 
 pub mod store;
 
+mod gate;
 pub mod network;
 mod wire;
 
@@ -31,5 +32,6 @@ mod quiescence;
 mod world;
 
 mod quorum;
+mod testbed;
 
 pub mod run;

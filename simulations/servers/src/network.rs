@@ -24,6 +24,7 @@ use tonic::transport::Channel;
 use tower::service_fn;
 
 use crate::{
+    gate::Gate,
     host::Background,
     wire::{ArrivalFn, Stream, Wire},
 };
@@ -58,6 +59,7 @@ struct State {
     inboxes: BTreeMap<SocketAddr, (Site, Inbox)>,
     /// Until when the link from one site to another is cut.
     cut: BTreeMap<(Site, Site), Instant>,
+    gates: BTreeMap<(Site, Site), Gate>,
     /// Until when the link between two sites is slow, and its extra latency.
     slow: BTreeMap<(Site, Site), (Instant, Duration)>,
     /// Connections that are not known to be closed.
@@ -87,10 +89,22 @@ impl Network {
     /// An empty network.
     #[must_use]
     pub fn new(random: Random, near: Range, far: Range) -> Self {
-        let (listening, inboxes, cut, slow, open) = Default::default();
+        let (listening, inboxes, cut, gates, slow, open) = Default::default();
         let trace = Trace { hash: OFFSET, ..Trace::default() };
         let begin = Instant::now();
-        Self(Arc::new(Mutex::new(State { random, begin, near, far, listening, inboxes, cut, slow, open, trace })))
+        Self(Arc::new(Mutex::new(State {
+            random,
+            begin,
+            near,
+            far,
+            listening,
+            inboxes,
+            cut,
+            gates,
+            slow,
+            open,
+            trace,
+        })))
     }
 
     /// The traffic so far.
@@ -141,6 +155,11 @@ impl Network {
         self.lock().cut.insert((from, to), end);
     }
 
+    /// Cuts the connections from one site to another while it is closed.
+    pub(crate) fn gate(&self, from: Site, to: Site) -> Gate {
+        self.lock().gates.entry((from, to)).or_default().clone()
+    }
+
     /// Adds latency to the link from one site to another for `time`.
     pub fn slow(&self, from: Site, to: Site, time: Duration, by: Duration) {
         let end = Instant::now() + time;
@@ -180,6 +199,8 @@ impl Network {
             };
             let arrives = self.lock().arrival(from, to);
             sleep_until(arrives).await;
+            self.gate(from, to).opened().await;
+            self.gate(to, from).opened().await;
             // The listener may be gone by now.
             let Some(accept) = self.lock().listening.get(&(address, to)).cloned() else {
                 return Err(io::ErrorKind::ConnectionRefused.into());
@@ -200,8 +221,8 @@ impl Network {
             state.trace.connections += 1;
             state.trace.connections
         };
-        let ours = Stream::new(back.clone(), there.clone(), self.arrival_fn(from, to, number));
-        (ours, Stream::new(there, back, self.arrival_fn(to, from, number)))
+        let ours = Stream::new(back.clone(), there.clone(), self.gate(to, from), self.arrival_fn(from, to, number));
+        (ours, Stream::new(there, back, self.gate(from, to), self.arrival_fn(to, from, number)))
     }
 
     fn arrival_fn(&self, from: Site, to: Site, connection: u64) -> ArrivalFn {

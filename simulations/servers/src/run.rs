@@ -53,10 +53,7 @@ impl Outcome {
 /// When the system has no memory for a runtime.
 #[must_use]
 pub fn run(seed: u64, kind: Kind) -> Outcome {
-    chance::pin(seed);
-    let mut builder = tokio::runtime::Builder::new_current_thread();
-    let runtime = builder.enable_time().start_paused(true).build().expect("a runtime");
-    let outcome = runtime.block_on(async {
+    run_to_end(seed, async {
         match kind {
             Kind::Workflows => {
                 let world = World::new(Plan::from_seed(seed));
@@ -69,7 +66,20 @@ pub fn run(seed: u64, kind: Kind) -> Outcome {
                 Outcome::new(&world.ledger, &world.network)
             }
         }
-    });
+    })
+}
+
+/// Runs one seed of a scenario file, under the conditions of [`run`].
+#[must_use]
+pub fn run_scenario(scenario: &scenario::Scenario, seed: u64) -> scenario_runner::Outcome {
+    run_to_end(seed, crate::testbed::simulate(scenario, seed))
+}
+
+fn run_to_end<T>(seed: u64, world: impl Future<Output = T>) -> T {
+    chance::pin(seed);
+    let mut builder = tokio::runtime::Builder::new_current_thread();
+    let runtime = builder.enable_time().start_paused(true).build().expect("a runtime");
+    let outcome = runtime.block_on(world);
     // Tasks that are still running are irrelevant, and end with the process.
     std::mem::forget(runtime);
     outcome

@@ -15,6 +15,8 @@ use tokio::{
     time::{Instant, Sleep, sleep_until},
 };
 
+use crate::gate::Gate;
+
 /// Returns the arrival time of bytes that are written now.
 pub(crate) type ArrivalFn = Arc<dyn Fn(&[u8]) -> Instant + Send + Sync>;
 
@@ -72,20 +74,23 @@ impl State {
 pub(crate) struct Stream {
     incoming: Wire,
     outgoing: Wire,
+    /// Holds up all that comes in, even a reset.
+    gate: Gate,
     arrival_fn: ArrivalFn,
     /// The timer for the next bytes in flight.
     arrival: Option<Pin<Box<Sleep>>>,
 }
 
 impl Stream {
-    pub(crate) fn new(incoming: Wire, outgoing: Wire, arrival_fn: ArrivalFn) -> Self {
-        Self { incoming, outgoing, arrival_fn, arrival: None }
+    pub(crate) fn new(incoming: Wire, outgoing: Wire, gate: Gate, arrival_fn: ArrivalFn) -> Self {
+        Self { incoming, outgoing, gate, arrival_fn, arrival: None }
     }
 }
 
 impl AsyncRead for Stream {
     fn poll_read(mut self: Pin<&mut Self>, context: &mut Context<'_>, into: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let this = &mut *self;
+        std::task::ready!(this.gate.poll_open(context));
         loop {
             let arrives = {
                 let mut state = this.incoming.lock();

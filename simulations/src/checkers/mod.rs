@@ -439,7 +439,8 @@ impl Checkers {
     }
 
     /// How often the checkers have used each exemption.
-    pub(crate) fn exemptions(&self) -> &Exemptions {
+    #[must_use]
+    pub fn exemptions(&self) -> &Exemptions {
         &self.exemptions
     }
 

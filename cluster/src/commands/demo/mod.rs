@@ -1,15 +1,8 @@
 //! `meridian demo`: two regions and a witness, each a process of its own, under a workload that counts its lost writes.
 //!
-//! This process starts the others (`members`), relays all traffic between them so that it can cut a link (`links`), runs the
-//! workload, and serves a console that outlives any region (`stage`).
+//! They run on a testbed. This process runs the workload, and serves a console that outlives any region (`stage`).
+#![allow(clippy::disallowed_methods, reason = "the demo is never simulated")]
 
-#![allow(
-    clippy::disallowed_methods,
-    reason = "the demo is never simulated: it starts processes, and relays their sockets"
-)]
-
-mod links;
-mod members;
 mod stage;
 mod workload;
 
@@ -19,7 +12,7 @@ use cli::{CommandResult, Output, write_all, write_note};
 use system::{Failed, Signals};
 use tokio::{select, sync::mpsc, time::sleep};
 
-use self::{members::Member, stage::Stage};
+use self::stage::Stage;
 
 /// Run two regions and a witness with a workload, and break them from the console or the keyboard. The data is deleted at the end.
 /// Exits with 1 if an acknowledged write was lost.
@@ -28,8 +21,6 @@ pub struct Demo {
     /// gRPC port of region a. Region b adds 100, the witness 200, and the console 210.
     #[arg(short, long, default_value_t = 7233, value_parser = clap::value_parser!(u16).range(1..=65_000))]
     port: u16,
-    #[command(flatten)]
-    member: Member,
 }
 
 impl Demo {
@@ -39,9 +30,6 @@ impl Demo {
     ///
     /// [`Failed`] if startup fails, or a write was lost.
     pub async fn run(&self, output: Output) -> Result<(), Failed> {
-        if self.member.is_set() {
-            return self.member.run(self.port).await;
-        }
         let mut signals = Signals::listen();
         let stage = Arc::new(Stage::new(self.port).await?);
         let ended = select! {

@@ -18,6 +18,7 @@ pub mod quorum;
 pub mod replacement;
 pub mod replication;
 pub mod returned;
+pub mod scenarios;
 pub mod setup;
 pub mod status;
 pub mod upgrade;
@@ -78,6 +79,9 @@ pub enum Remote {
     /// Run disaster recovery drills and record evidence.
     #[command(subcommand)]
     Drill(drill::Drill),
+    /// Write and check scenario files, for `simulate` and `test`.
+    #[command(subcommand)]
+    Scenario(scenarios::Scenarios),
     /// Manage the quorum that decides automatic failovers.
     #[command(subcommand)]
     Quorum(quorum::QuorumCommand),
@@ -124,6 +128,7 @@ impl Remote {
                 Self::Policy(command) => command.run(output).await?,
                 Self::Apply(command) => command.run(output).await?,
                 Self::Drill(command) => command.run(output).await?,
+                Self::Scenario(command) => return command.run(output).await,
                 Self::Quorum(command) => command.run(output).await?,
                 Self::Replication(command) => command.run(output).await?,
                 Self::Migrate(command) => return command.run(output).await,

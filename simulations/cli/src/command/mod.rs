@@ -1,6 +1,8 @@
 //! A file for each command.
 
 pub(crate) mod conversations;
+#[cfg(feature = "servers")]
+pub(crate) mod file;
 pub(crate) mod keep;
 #[cfg(feature = "mutants")]
 pub(crate) mod mutants;

@@ -70,6 +70,7 @@ struct State {
     begins: Instant,
     ends: Instant,
     full_until: Instant,
+    write_delay: Duration,
 }
 
 /// The timing and faults of one operation.
@@ -86,7 +87,14 @@ impl Storage {
     #[must_use]
     pub fn new(random: Random, observer: CommitObserver) -> Self {
         let now = Instant::now();
-        let state = State { profile: DiskProfile::IDEAL, random, begins: now, ends: now, full_until: now };
+        let state = State {
+            profile: DiskProfile::IDEAL,
+            random,
+            begins: now,
+            ends: now,
+            full_until: now,
+            write_delay: Duration::ZERO,
+        };
         Self { tables: Mutex::default(), state: Mutex::new(state), observer: Mutex::new(observer) }
     }
 
@@ -100,6 +108,11 @@ impl Storage {
         let mut state = lock(&self.state);
         let end = Instant::now() + time;
         state.ends = state.ends.max(end);
+    }
+
+    /// Makes each write take this much longer.
+    pub fn delay_writes(&self, by: Duration) {
+        lock(&self.state).write_delay = by;
     }
 
     /// Refuses writes for this time.
@@ -131,7 +144,12 @@ impl State {
             self.ends = self.begins + self.random.duration(self.profile.write);
         }
         let (is_unknown, any) = (self.random.chance(self.profile.unknown_outcome), self.any());
-        Operation { at: self.ends, is_unknown, is_refused: any.is_refused || now < self.full_until, ..any }
+        Operation {
+            at: self.ends + self.write_delay,
+            is_unknown,
+            is_refused: any.is_refused || now < self.full_until,
+            ..any
+        }
     }
 
     fn read(&mut self) -> Operation {

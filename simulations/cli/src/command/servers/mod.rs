@@ -3,16 +3,7 @@
 mod report;
 pub(super) mod result;
 
-use std::{
-    io::Write,
-    sync::{
-        Mutex,
-        atomic::{AtomicBool, Ordering},
-        mpsc,
-    },
-    thread,
-    time::Instant,
-};
+use std::{io::Write, time::Instant};
 
 use self::result::WorldResult;
 use super::run::seed_from_clock;
@@ -64,33 +55,15 @@ fn verdict(failed: usize) -> Verdict {
 fn run_many(args: &Servers, first: u64) -> anyhow::Result<Vec<WorldResult>> {
     let (mut progress, begin) = (Progress::new(args.time.map_or(Goal::Worlds(args.seeds), Goal::Time)), Instant::now());
     let should_run = |number: &u64| args.time.map_or(*number < args.seeds, |time| begin.elapsed() < time);
-    let seeds = Mutex::new((0..).take_while(should_run).map(|number| first.wrapping_add(number)));
-    let should_stop = AtomicBool::new(false);
-    let (sender, receiver) = mpsc::channel();
-    thread::scope(|scope| {
-        for _ in 0..args.jobs.unwrap_or_else(pool::cores).get() {
-            let (sender, seeds, should_stop) = (sender.clone(), &seeds, &should_stop);
-            scope.spawn(move || {
-                while !should_stop.load(Ordering::Relaxed) {
-                    let Some(seed) = seeds.lock().expect("the lock is not poisoned").next() else { return };
-                    // The receiver is gone if the main thread has failed.
-                    if sender.send(WorldResult::run_in_child(seed, args.quorum, planted())).is_err() {
-                        return;
-                    }
-                }
-            });
-        }
-        drop(sender);
-        let mut results = Vec::new();
-        for result in receiver {
-            let is_good = result.as_ref().is_ok_and(|result| result.broken.is_none());
-            if !is_good && !args.keep_going {
-                should_stop.store(true, Ordering::Relaxed);
-            }
-            results.push(result?);
-            progress.advance();
-        }
-        progress.clear();
-        Ok(results)
-    })
+    let (seeds, mut results) = ((0..).take_while(should_run).map(|number| first.wrapping_add(number)), Vec::new());
+    let run = |seed| WorldResult::run_in_child(seed, args.quorum, planted());
+    pool::map(args.jobs.unwrap_or_else(pool::cores), seeds, run, |result| {
+        let result = result?;
+        let stop = if result.broken.is_none() || args.keep_going { pool::Stop::No } else { pool::Stop::Yes };
+        results.push(result);
+        progress.advance();
+        Ok(stop)
+    })?;
+    progress.clear();
+    Ok(results)
 }

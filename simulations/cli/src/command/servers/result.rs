@@ -112,7 +112,7 @@ impl WorldResult {
 }
 
 /// The futures of whole servers are large in unoptimised builds.
-const STACK_SIZE: usize = 64 << 20;
+pub(crate) const STACK_SIZE: usize = 64 << 20;
 
 /// A world that takes longer than this in real time is considered hung.
 const WORLD_TIMEOUT: Duration = Duration::from_secs(300);

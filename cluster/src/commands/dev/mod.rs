@@ -1,5 +1,8 @@
 //! `meridian dev` and `meridian server start-dev`: clusters in one process, for development and for tests of applications.
 
+mod member;
+mod with_faults;
+
 use std::{
     collections::BTreeMap,
     fmt, fs,
@@ -17,8 +20,10 @@ use reports::{table::Table, text::Text};
 use serde::Serialize;
 use serde_json::{Value, json};
 use system::Failed;
+use testbed::dialled;
 use tokio::net::TcpListener;
 
+pub use self::member::Member;
 use crate::{
     dev::{Contents, NAMESPACE, Overrides, PORT_STEP, Plan},
     process,
@@ -33,6 +38,13 @@ pub struct Dev {
     /// Store data in this directory, in one file per cluster. By default, data is kept in memory.
     #[arg(long, value_name = "DIR", conflicts_with = "db_filename")]
     db_dir: Option<PathBuf>,
+    /// Run each cluster as a process of its own, and take faults from `meridian fault` and over HTTP, at --port plus 40. The
+    /// address at --port plus 30 follows failovers.
+    #[arg(long, conflicts_with = "db_filename")]
+    faults: bool,
+    /// Add a witness. Namespaces then fail over automatically, with a synchronous replica. Implies --faults.
+    #[arg(long, conflicts_with = "db_filename")]
+    witness: bool,
     #[command(flatten)]
     options: Options,
 }
@@ -131,6 +143,12 @@ struct Running {
     clusters: Vec<ClusterSummary>,
     namespace: &'static str,
     active: String,
+    /// With `--faults`: the address that follows failovers.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    address: Option<String>,
+    /// With `--faults`: the address of the HTTP endpoint that takes them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    fault_endpoint: Option<String>,
 }
 
 #[derive(Debug, Serialize)]
@@ -152,6 +170,9 @@ impl Dev {
     ///
     /// [`Failed`] if startup fails.
     pub async fn run(&self, output: Output) -> Result<(), Failed> {
+        if self.faults || self.witness {
+            return self.run_with_faults(output).await;
+        }
         self.options.run(self.clusters, self.db_dir.as_deref(), None, output).await
     }
 }
@@ -210,13 +231,17 @@ impl Options {
         config.frontend.http = or_planned("--http-port", self.http_port.or(self.ui_port), config.frontend.http)?;
         config.metrics = or_planned("--metrics-port", self.metrics_port, config.metrics)?;
         config.cluster.rpc_address = dialled(config.frontend.grpc);
-        config.log.format = if self.log_format == "json" { Format::Json } else { Format::Text };
+        config.log.format = self.log_format();
         if let Some(file) = &self.db_filename {
             let mut file = file.clone().into_os_string();
             file.push(if index == 0 { String::new() } else { format!(".{}", config.cluster.name) });
             config.persistence.location = Location::File(file.into());
         }
         Ok(())
+    }
+
+    fn log_format(&self) -> Format {
+        if self.log_format == "json" { Format::Json } else { Format::Text }
     }
 
     /// The dynamic settings. Of two values for a key, the later one counts.
@@ -243,14 +268,6 @@ impl Options {
         let parsed = Dynamic::parse(&json!(file).to_string());
         Ok(parsed.map_err(|problems| Failed(format!("--dynamic-config-value: {}", problems[0].text)))?.0)
     }
-}
-
-/// The address at which this machine reaches a socket.
-fn dialled(mut address: SocketAddr) -> String {
-    if address.ip().is_unspecified() {
-        address.set_ip(Ipv4Addr::LOCALHOST.into());
-    }
-    address.to_string()
 }
 
 /// Creates the directory if necessary, and checks that the database files can be written.
@@ -298,13 +315,19 @@ impl Running {
                 Location::Cassandra(keyspace) => Some(keyspace.name.as_str().into()),
             },
         });
-        Self { clusters: summaries.collect(), namespace: NAMESPACE, active: clusters[0].cluster.name.clone() }
+        Self {
+            clusters: summaries.collect(),
+            namespace: NAMESPACE,
+            active: clusters[0].cluster.name.clone(),
+            address: None,
+            fault_endpoint: None,
+        }
     }
 }
 
 impl fmt::Display for Running {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { clusters, namespace, active } = self;
+        let Self { clusters, namespace, active, address, fault_endpoint } = self;
         let mut table = Table::new(&["CLUSTER", "VERSION", "GRPC", "HEALTH", "METRICS", "STORE"]);
         for summary in clusters {
             table.row([
@@ -327,6 +350,10 @@ impl fmt::Display for Running {
         writeln!(f, "  meridian status --address {first}")?;
         if let Some(other) = clusters.get(1) {
             writeln!(f, "  meridian failover {namespace} --to {} --address {first}", other.name)?;
+        }
+        if let (Some(address), Some(endpoint)) = (address, fault_endpoint) {
+            writeln!(f, "\nThe address {address} follows failovers. To inject a fault:\n")?;
+            writeln!(f, "  meridian fault kill {active} --for 30s --endpoint {endpoint}")?;
         }
         writeln!(f, "\nPress Ctrl-C to stop.")
     }

@@ -1,0 +1,66 @@
+//! `meridian scenario`: writes and checks scenario files.
+
+mod export;
+
+use std::{fmt, path::PathBuf, process::ExitCode};
+
+use reports::text::plural;
+use scenario::{SCHEMA, Scenario};
+use serde::Serialize;
+use system::Failed;
+
+use crate::output::{CommandResult, Output, write_all, write_note};
+
+/// Commands for scenario files.
+#[derive(Debug, clap::Subcommand)]
+pub enum Scenarios {
+    /// Print a running deployment as the beginning of a scenario: clusters, processes, witnesses, round trips and policies.
+    Export(Box<export::Export>),
+    /// Check scenario files without running them. Exits with 2 if one is invalid.
+    Validate {
+        /// Scenario files, in YAML.
+        #[arg(required = true, value_name = "FILE")]
+        files: Vec<PathBuf>,
+    },
+    /// Print the JSON Schema of scenario files, for editors.
+    Schema,
+}
+
+#[derive(Serialize)]
+struct Valid {
+    valid: usize,
+}
+
+impl Scenarios {
+    /// Run the subcommand.
+    ///
+    /// # Errors
+    ///
+    /// [`Failed`].
+    pub async fn run(&self, output: Output) -> Result<ExitCode, Failed> {
+        match self {
+            Self::Export(command) => command.run(output).await?,
+            Self::Schema => write_all(SCHEMA)?,
+            Self::Validate { files } => {
+                match Vec::from_iter(files.iter().filter_map(|file| Scenario::load(file).err())) {
+                    problems if problems.is_empty() => Valid { valid: files.len() }.write(output)?,
+                    problems => return Ok(refuse(&problems.join("\n"))),
+                }
+            }
+        }
+        Ok(ExitCode::SUCCESS)
+    }
+}
+
+/// Prints the problems of a file. The exit code tells them from a scenario that has failed.
+#[must_use]
+pub fn refuse(problems: &str) -> ExitCode {
+    problems.lines().for_each(write_note);
+    ExitCode::from(2)
+}
+
+impl fmt::Display for Valid {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} without a mistake.", plural(self.valid, "file"))
+    }
+}

@@ -1,0 +1,43 @@
+name: "Everything: \"all\" keys"
+clusters:
+  us-east: {processes: 3, shards: 8}
+  b: {processes: 1, shards: 4}
+witnesses: [w]
+rtt: 0.5ms
+links:
+  us-east-b: {rtt: 80ms}
+namespaces:
+  shop: {mode: automatic, order: [b, us-east], detection: fast, durability: remote, minimumStay: 90s, returns: true, allowDataLoss: true, replicaTimeout: 1.5s, maxLag: 1m, retryActivities: true}
+workers: [b]
+load:
+  - {namespace: shop, rate: 0.5/s, steps: [activity, activity pay, activity ship 2s, sleep 1s, signal, update, child, continueAsNew], via: b}
+duration: 2m
+steps:
+  - {at: 5s..8s, kill: us-east/2, for: 30s}
+  - {when: {active: b, namespace: shop}, after: 1s, freeze: w}
+  - {when: {workflowStarts: Order}, isolate: b}
+  - {when: {activityStarts: pay, replicated: true}, cut: [b, w], oneWay: true}
+  - {when: {activityCompletes: pay}, slowLink: [b, w], by: 200ms}
+  - {when: {handover: draining}, slowDatabase: b, by: 1s}
+  - {fullDatabase: b}
+  - {skewClock: w, by: -30s}
+  - {anyFault: 2, for: 10s}
+  - {repair: all}
+  - {backup: b}
+  - {restore: b}
+  - {failover: b, namespace: shop, force: true, withoutQuorum: true}
+  - {evacuate: us-east, to: b, mayFail: true, via: b}
+  - {failback: us-east, force: true}
+  - {start: one, namespace: shop, steps: [], error: AlreadyExists}
+  - {signal: one, namespace: shop}
+  - {update: one, namespace: shop}
+  - {query: one, namespace: shop, result: "2"}
+  - {cancel: one, namespace: shop}
+  - {terminate: one, namespace: shop}
+  - {reset: one, namespace: shop}
+  - {describe: one, namespace: shop}
+  - {await: one, namespace: shop}
+  - {versions: one, namespace: shop, result: b@2}
+expect: {lost: 0, doubled: 0, reapplied: 1.., discarded: 0..5, repeatedActivities: 0, conflicts: 1, zombies: 0, nondeterminism: 0, open: 0, failovers: 2, rpo: 0s, rto: 10s, active: {shop: b}, converged: true}
+seeds: 7
+firstSeed: 3

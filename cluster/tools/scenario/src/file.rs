@@ -1,0 +1,162 @@
+//! A whole scenario file.
+
+use std::{fmt, path::Path, time::Duration};
+
+use config::{LoadError, Problem};
+
+use crate::{
+    deployment::Deployment,
+    expectation::{Check, Expectation},
+    fields::{Fields, choose},
+    notation::{list, text, time},
+    operation::{Call, Operation, Request},
+    step::{Action, Step},
+    workload::{Instruction, Load},
+};
+
+/// A scenario. Every name in it is one of its deployment's.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Scenario {
+    /// A title for reports.
+    pub name: Option<String>,
+    /// What runs.
+    pub deployment: Deployment,
+    /// The clusters that built-in workers poll. If there is none, they use the load balancer.
+    pub workers: Vec<String>,
+    /// The steady load.
+    pub load: Vec<Load>,
+    /// How long the load runs, and steps may fire.
+    pub duration: Duration,
+    /// What happens.
+    pub steps: Vec<Step>,
+    /// What must be true at the end.
+    pub expect: Vec<Expectation>,
+    /// How many seeds a simulation runs.
+    pub seeds: u64,
+    /// The first of them.
+    pub first_seed: u64,
+}
+
+impl Scenario {
+    /// The most seeds of one simulation.
+    pub const MAX_SEEDS: u64 = 100_000;
+
+    /// Reads a file.
+    ///
+    /// # Errors
+    ///
+    /// A line for each problem, which begins with `FILE:LINE:`.
+    pub fn load(file: &Path) -> Result<Self, String> {
+        let describe = |problem: Problem| {
+            let line = problem.line.map(|line| format!(":{line}")).unwrap_or_default();
+            format!("{}{line}: {}", file.display(), Problem { line: None, ..problem })
+        };
+        config::strict::load(file, |text| Self::parse(text, file.parent().unwrap_or(file))).map_err(|error| match error
+        {
+            LoadError::Unreadable { .. } => error.to_string(),
+            LoadError::Refused { problems, .. } => Vec::from_iter(problems.into_iter().map(describe)).join("\n"),
+        })
+    }
+
+    /// Parses the text of a file in `folder`.
+    ///
+    /// # Errors
+    ///
+    /// Every problem in the text.
+    pub fn parse(text: &str, folder: &Path) -> Result<Self, Vec<Problem>> {
+        config::strict::parse(text, |root, report| {
+            Some(Fields::read(root, report, |fields| Self::read(fields, folder)))
+        })
+    }
+
+    /// Whether a step restores a database, which may lose writes under any policy.
+    #[must_use]
+    pub fn has_restore(&self) -> bool {
+        self.steps.iter().any(|step| matches!(step.action, Action::Restore(_)))
+    }
+
+    /// The built-in workflows that it starts: the namespace and the steps of each kind.
+    pub fn workflows(&self) -> impl Iterator<Item = (&str, &[Instruction])> {
+        let single = self.steps.iter().filter_map(|step| match &step.action {
+            Action::Operation(Operation {
+                request: Request::Workflow { namespace, call: Call::Start(steps), .. },
+                ..
+            }) => Some((namespace.as_str(), &steps[..])),
+            _ => None,
+        });
+        self.load.iter().map(|it| (it.namespace.as_str(), &it.steps[..])).chain(single)
+    }
+
+    fn read(fields: &mut Fields<'_, '_>, folder: &Path) -> Self {
+        let deployment = Deployment::read(fields, folder);
+        let duration = fields.duration("duration").unwrap_or(DURATION);
+        let mut backed_up = Vec::new();
+        let steps = fields.maps("steps", |fields| {
+            let step = Step::read(fields, &deployment)?;
+            if step.at.as_ref().is_some_and(|at| duration <= *at.end()) {
+                fields.problem("at", format!("is not before the end, at {}; set a longer `duration`", time(duration)));
+            }
+            match &step.action {
+                Action::Backup(cluster) => backed_up.push(cluster.clone()),
+                Action::Restore(cluster) if !backed_up.contains(cluster) => {
+                    fields.problem("restore", format!("needs an earlier step with `backup: {cluster}`"))
+                }
+                _ => {}
+            }
+            Some(step)
+        });
+        let load = fields.maps("load", |load| Some(Load::read(load, &deployment)));
+        if MAX_WORKFLOWS < load.iter().map(|it| it.rate * duration.as_secs_f64()).sum() {
+            fields.problem("load", format!("starts more than {MAX_WORKFLOWS} workflows; lower `rate` or `duration`"));
+        }
+        let expect = fields.map("expect", |expect| Expectation::read_all(expect, &deployment)).unwrap_or_default();
+        if load.iter().all(|it| it.via.is_some()) && expect.iter().any(|it| matches!(it.check, Check::Rto(_))) {
+            fields.problem("expect.rto", "is measured by the load that has no `via`; add `load: [{rate: 5/s}]`");
+        }
+        Self {
+            name: fields.text("name"),
+            workers: fields.list("workers", |name| choose(name, deployment.cluster_names())).unwrap_or_default(),
+            seeds: fields.number("seeds", 1..=Self::MAX_SEEDS).unwrap_or(SEEDS),
+            first_seed: fields.number("firstSeed", 0..=u64::MAX).unwrap_or(1),
+            deployment,
+            load,
+            duration,
+            steps,
+            expect,
+        }
+    }
+}
+
+impl fmt::Display for Scenario {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.name.iter().try_for_each(|name| writeln!(f, "name: {}", text(name)))?;
+        self.deployment.fmt(f)?;
+        if !self.workers.is_empty() {
+            writeln!(f, "workers: {}", list(&self.workers))?;
+        }
+        write_maps(f, "load", &self.load)?;
+        writeln!(f, "duration: {}", time(self.duration))?;
+        write_maps(f, "steps", &self.steps)?;
+        if !self.expect.is_empty() {
+            writeln!(
+                f,
+                "expect: {{{}}}",
+                Vec::from_iter(self.expect.iter().map(|it| it.check.to_string())).join(", ")
+            )?;
+        }
+        writeln!(f, "seeds: {}\nfirstSeed: {}", self.seeds, self.first_seed)
+    }
+}
+
+fn write_maps(f: &mut fmt::Formatter<'_>, key: &str, maps: &[impl fmt::Display]) -> fmt::Result {
+    if !maps.is_empty() {
+        writeln!(f, "{key}:")?;
+    }
+    maps.iter().try_for_each(|map| writeln!(f, "  - {{{map}}}"))
+}
+
+const DURATION: Duration = Duration::from_secs(60);
+const SEEDS: u64 = 20;
+
+/// A simulation keeps all histories in memory.
+const MAX_WORKFLOWS: f64 = 50_000.0;

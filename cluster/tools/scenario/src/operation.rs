@@ -1,0 +1,199 @@
+//! What operators and clients ask of the clusters, and the answers that they expect.
+
+use std::fmt;
+
+use crate::{
+    deployment::Deployment,
+    fields::Fields,
+    notation::{flag, list, option, text},
+    workload::Instruction,
+};
+
+/// A request with its expected outcome. By default it has to succeed.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Operation {
+    /// What is asked.
+    pub request: Request,
+    /// The cluster that is called.
+    pub via: Option<String>,
+    /// The expected result.
+    pub result: Option<String>,
+    /// The name of the expected gRPC status, or a part of its message.
+    pub error: Option<String>,
+    /// Whether any error is accepted, and success too.
+    pub may_fail: bool,
+}
+
+/// What is asked.
+#[derive(Clone, Debug, PartialEq)]
+#[allow(missing_docs, reason = "the fields are the arguments of the commands")]
+pub enum Request {
+    /// `meridian failover`.
+    Failover { namespace: String, to: String, kind: Failover },
+    /// `meridian evacuate`.
+    Evacuate { cluster: String, to: Option<String>, is_forced: bool },
+    /// `meridian failback`.
+    Failback { cluster: String, is_forced: bool },
+    /// A call about one workflow.
+    Workflow { namespace: String, id: String, call: Call },
+}
+
+/// A kind of failover.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum Failover {
+    /// By a handover.
+    Graceful,
+    /// `--force`.
+    Forced,
+    /// `--force --without-quorum`.
+    WithoutQuorum,
+}
+
+/// A call about one workflow.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Call {
+    /// Starts a built-in workflow.
+    Start(Vec<Instruction>),
+    /// Sends a signal.
+    Signal,
+    /// Sends an update, and waits for its completion.
+    Update,
+    /// Asks how many signals and updates the run has received.
+    Query,
+    /// Requests its cancellation.
+    Cancel,
+    /// Terminates it.
+    Terminate,
+    /// Resets it to its first workflow task.
+    Reset,
+    /// Reads its status.
+    Describe,
+    /// Waits until it has closed, and reads its status.
+    Await,
+    /// Reads the failover versions of its current branch, with their clusters: `a@1 b@2`.
+    Versions,
+}
+
+impl Call {
+    const ALL: [Self; 10] = [
+        Self::Start(Vec::new()),
+        Self::Signal,
+        Self::Update,
+        Self::Query,
+        Self::Cancel,
+        Self::Terminate,
+        Self::Reset,
+        Self::Describe,
+        Self::Await,
+        Self::Versions,
+    ];
+
+    fn key(&self) -> &'static str {
+        match self {
+            Self::Start(_) => "start",
+            Self::Signal => "signal",
+            Self::Update => "update",
+            Self::Query => "query",
+            Self::Cancel => "cancel",
+            Self::Terminate => "terminate",
+            Self::Reset => "reset",
+            Self::Describe => "describe",
+            Self::Await => "await",
+            Self::Versions => "versions",
+        }
+    }
+}
+
+impl Request {
+    /// Whether it may promote a cluster that lacks acknowledged writes.
+    #[must_use]
+    pub fn is_forced(&self) -> bool {
+        match self {
+            Self::Failover { kind, .. } => *kind != Failover::Graceful,
+            Self::Evacuate { is_forced, .. } | Self::Failback { is_forced, .. } => *is_forced,
+            Self::Workflow { .. } => false,
+        }
+    }
+
+    fn read(key: &'static str, fields: &mut Fields<'_, '_>, deployment: &Deployment) -> Option<Self> {
+        Some(match key {
+            "failover" => {
+                let kind = match (fields.flag("force"), fields.flag("withoutQuorum")) {
+                    (false, false) => Some(Failover::Graceful),
+                    (true, false) => Some(Failover::Forced),
+                    (true, true) => Some(Failover::WithoutQuorum),
+                    (false, true) => None,
+                };
+                let kind = kind.ok_or_else(|| fields.problem("withoutQuorum", "needs `force: true`"));
+                Self::Failover {
+                    namespace: deployment.namespace(fields),
+                    to: deployment.cluster(fields, key)?,
+                    kind: kind.ok()?,
+                }
+            }
+            "evacuate" => Self::Evacuate {
+                is_forced: fields.flag("force"),
+                to: deployment.cluster(fields, "to"),
+                cluster: deployment.cluster(fields, key)?,
+            },
+            "failback" => Self::Failback { is_forced: fields.flag("force"), cluster: deployment.cluster(fields, key)? },
+            _ => {
+                let call = match Call::ALL.into_iter().find(|call| call.key() == key)? {
+                    Call::Start(_) => Call::Start(Instruction::read_all(fields)),
+                    call => call,
+                };
+                Self::Workflow { namespace: deployment.namespace(fields), id: fields.text(key)?, call }
+            }
+        })
+    }
+}
+
+impl Operation {
+    pub(crate) fn keys() -> impl Iterator<Item = &'static str> {
+        ["failover", "evacuate", "failback"].into_iter().chain(Call::ALL.map(|call| call.key()))
+    }
+
+    pub(crate) fn read(key: &'static str, fields: &mut Fields<'_, '_>, deployment: &Deployment) -> Option<Self> {
+        let (via, result, error) = (deployment.cluster(fields, "via"), fields.text("result"), fields.text("error"));
+        if result.is_some() && error.is_some() {
+            fields.problem("error", "cannot be combined with result; keep one");
+        }
+        if result.is_some() && !WITH_RESULT.contains(&key) {
+            fields.problem("result", format!("is only for: {}", WITH_RESULT.join(", ")));
+        }
+        Some(Self {
+            may_fail: fields.flag("mayFail"),
+            request: Request::read(key, fields, deployment)?,
+            via,
+            result,
+            error,
+        })
+    }
+}
+
+impl fmt::Display for Operation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let force = flag("force", self.request.is_forced());
+        match &self.request {
+            Request::Failover { namespace, to, kind } => {
+                let without_quorum = flag("withoutQuorum", *kind == Failover::WithoutQuorum);
+                write!(f, "failover: {}, namespace: {}{force}{without_quorum}", text(to), text(namespace))?;
+            }
+            Request::Evacuate { cluster, to, .. } => {
+                write!(f, "evacuate: {}{}{force}", text(cluster), option("to", to.as_deref().map(text)))?
+            }
+            Request::Failback { cluster, .. } => write!(f, "failback: {}{force}", text(cluster))?,
+            Request::Workflow { namespace, id, call } => {
+                write!(f, "{}: {}, namespace: {}", call.key(), text(id), text(namespace))?;
+                if let Call::Start(steps) = call {
+                    write!(f, ", steps: {}", list(steps))?;
+                }
+            }
+        }
+        f.write_str(&flag("mayFail", self.may_fail))?;
+        let options = [("via", &self.via), ("result", &self.result), ("error", &self.error)];
+        options.into_iter().try_for_each(|(key, value)| f.write_str(&option(key, value.as_deref().map(text))))
+    }
+}
+
+const WITH_RESULT: [&str; 4] = ["query", "describe", "await", "versions"];

@@ -1,0 +1,206 @@
+//! The steps of a scenario, and when they fire.
+
+use std::{fmt, ops::RangeInclusive, time::Duration};
+
+use config::Problem;
+
+use crate::{
+    deployment::Deployment,
+    fault::Fault,
+    fields::{Fields, choose, duration},
+    notation::{flag, option, text, time},
+    operation::Operation,
+};
+
+/// A step waits for `at`, or else for the step before it. Then it waits for `when`, and then for `after`.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Step {
+    /// Its line in the file.
+    pub line: u32,
+    /// A time since the scenario began. Each seed draws one from the range.
+    pub at: Option<RangeInclusive<Duration>>,
+    /// A condition.
+    pub when: Option<Condition>,
+    /// A delay. Each seed draws one from the range.
+    pub after: Option<RangeInclusive<Duration>>,
+    /// What it does.
+    pub action: Action,
+}
+
+/// What a step does. A fault without a duration lasts until it is repaired.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Action {
+    /// Injects a fault.
+    Fault(Fault, Option<Duration>),
+    /// Injects this many faults, which the seed draws.
+    AnyFault(u64, Option<Duration>),
+    /// Repairs the faults that name a member, or all.
+    Repair(Option<String>),
+    /// Backs a cluster's database up.
+    Backup(String),
+    /// Kills a cluster, and starts it on its latest backup.
+    Restore(String),
+    /// Calls a cluster.
+    Operation(Operation),
+}
+
+/// What a step can wait for.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Condition {
+    /// A namespace is active in a cluster.
+    Active {
+        /// The namespace.
+        namespace: String,
+        /// The cluster.
+        cluster: String,
+    },
+    /// Something happens.
+    Event {
+        /// What happens.
+        event: Event,
+        /// Whether the step also waits until all clusters have the history of the event's workflow.
+        is_replicated: bool,
+    },
+}
+
+/// Something that happens at one moment.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Event {
+    /// A client or a worker first hears of a run of this workflow type.
+    WorkflowStarts(String),
+    /// A worker is about to get an activity of this type.
+    ActivityStarts(String),
+    /// The completion of an activity of this type is acknowledged.
+    ActivityCompletes(String),
+    /// A graceful `failover` step reports this phase.
+    Handover(String),
+}
+
+/// Parses a step that injects or repairs a fault, or backs up or restores a database, and that waits for nothing.
+///
+/// # Errors
+///
+/// Every problem in the text.
+pub fn parse_fault(text: &str, deployment: &Deployment) -> Result<Action, Vec<Problem>> {
+    let keys = [&Fault::KEYS[..], &MAINTENANCE].concat();
+    config::strict::parse(text, |root, report| {
+        Fields::read(root, report, |fields| Action::read(&keys, fields, deployment))
+    })
+}
+
+impl Step {
+    pub(crate) fn read(fields: &mut Fields<'_, '_>, deployment: &Deployment) -> Option<Self> {
+        Some(Self {
+            line: fields.line(""),
+            at: fields.parsed("at", times),
+            when: fields.map("when", |when| Condition::read(when, deployment)).flatten(),
+            after: fields.parsed("after", times),
+            action: Action::read(&Action::keys(), fields, deployment)?,
+        })
+    }
+}
+
+fn times(text: &str) -> Result<RangeInclusive<Duration>, String> {
+    let (first, last) = text.split_once("..").unwrap_or((text, text));
+    Some(duration(first)?..=duration(last)?)
+        .filter(|it| !it.is_empty())
+        .ok_or_else(|| "the earlier time comes first: 5s..8s".into())
+}
+
+impl Action {
+    pub(crate) fn keys() -> Vec<&'static str> {
+        Fault::KEYS.into_iter().chain(["anyFault"]).chain(MAINTENANCE).chain(Operation::keys()).collect()
+    }
+
+    fn read(keys: &[&'static str], fields: &mut Fields<'_, '_>, deployment: &Deployment) -> Option<Self> {
+        let Some(key) = fields.one_of(keys) else {
+            // They may well be right for the action that was meant.
+            OPTIONS.into_iter().for_each(|option| _ = fields.has(option));
+            return None;
+        };
+        Some(match key {
+            "repair" => {
+                let member = fields.parsed(key, |name| choose(name, deployment.members().chain(["all"])))?;
+                Self::Repair(Some(member).filter(|it| it != "all"))
+            }
+            "backup" => Self::Backup(deployment.cluster(fields, key)?),
+            "restore" => Self::Restore(deployment.cluster(fields, key)?),
+            "anyFault" => Self::AnyFault(fields.number(key, 1..=2).unwrap_or_default(), fields.duration("for")),
+            _ if Fault::KEYS.contains(&key) => {
+                let lasts = fields.duration("for");
+                Self::Fault(Fault::read(key, fields, deployment)?, lasts)
+            }
+            _ => Self::Operation(Operation::read(key, fields, deployment)?),
+        })
+    }
+}
+
+impl Condition {
+    fn read(fields: &mut Fields<'_, '_>, deployment: &Deployment) -> Option<Self> {
+        let key = fields.one_of(&["active", "workflowStarts", "activityStarts", "activityCompletes", "handover"])?;
+        let event = match key {
+            "active" => {
+                return Some(Self::Active {
+                    namespace: deployment.namespace(fields),
+                    cluster: deployment.cluster(fields, key)?,
+                });
+            }
+            "workflowStarts" => Event::WorkflowStarts(fields.text(key)?),
+            "activityStarts" => Event::ActivityStarts(fields.text(key)?),
+            "activityCompletes" => Event::ActivityCompletes(fields.text(key)?),
+            _ => Event::Handover(fields.parsed(key, |phase| choose(phase, ["draining", "switching"]))?),
+        };
+        Some(Self::Event { event, is_replicated: key != "handover" && fields.flag("replicated") })
+    }
+}
+
+impl fmt::Display for Step {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let times = |range: &RangeInclusive<Duration>| match (time(*range.start()), time(*range.end())) {
+            (first, last) if first == last => first,
+            (first, last) => format!("{first}..{last}"),
+        };
+        self.at.iter().try_for_each(|at| write!(f, "at: {}, ", times(at)))?;
+        self.when.iter().try_for_each(|when| write!(f, "when: {{{when}}}, "))?;
+        self.after.iter().try_for_each(|after| write!(f, "after: {}, ", times(after)))?;
+        self.action.fmt(f)
+    }
+}
+
+impl fmt::Display for Action {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Fault(fault, lasts) => write!(f, "{fault}{}", option("for", lasts.map(time))),
+            Self::AnyFault(count, lasts) => write!(f, "anyFault: {count}{}", option("for", lasts.map(time))),
+            Self::Repair(member) => write!(f, "repair: {}", text(member.as_deref().unwrap_or("all"))),
+            Self::Backup(cluster) => write!(f, "backup: {}", text(cluster)),
+            Self::Restore(cluster) => write!(f, "restore: {}", text(cluster)),
+            Self::Operation(operation) => operation.fmt(f),
+        }
+    }
+}
+
+impl fmt::Display for Condition {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Active { namespace, cluster } => {
+                write!(f, "active: {}, namespace: {}", text(cluster), text(namespace))
+            }
+            Self::Event { event, is_replicated } => {
+                let (key, name) = match event {
+                    Event::WorkflowStarts(name) => ("workflowStarts", name),
+                    Event::ActivityStarts(name) => ("activityStarts", name),
+                    Event::ActivityCompletes(name) => ("activityCompletes", name),
+                    Event::Handover(phase) => ("handover", phase),
+                };
+                write!(f, "{key}: {}{}", text(name), flag("replicated", *is_replicated))
+            }
+        }
+    }
+}
+
+const MAINTENANCE: [&str; 3] = ["repair", "backup", "restore"];
+
+/// The keys that some actions take besides their own.
+pub(crate) const OPTIONS: [&str; 12] =
+    ["for", "by", "oneWay", "namespace", "via", "to", "force", "withoutQuorum", "steps", "result", "error", "mayFail"];

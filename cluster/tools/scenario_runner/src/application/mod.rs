@@ -1,0 +1,6 @@
+//! The built-in application: its workflow, its workers and its clients.
+
+pub(crate) mod calls;
+pub(crate) mod load;
+pub(crate) mod worker;
+pub(crate) mod workflow;

@@ -1,0 +1,161 @@
+//! The built-in workflow. Its input is a list of steps, which it takes one after the other.
+
+use std::time::Duration;
+
+use proto::temporal::api::{
+    command::v1::{self as command, Command, command::Attributes as Of},
+    common::v1::{ActivityType, Payload, Payloads, WorkflowType},
+    enums::v1::{CommandType, EventType as E},
+    history::v1::{HistoryEvent, history_event::Attributes},
+    taskqueue::v1::TaskQueue,
+};
+use replicator_types::time::proto_duration;
+use scenario::Instruction;
+
+/// Where a run stands.
+#[derive(Debug, PartialEq)]
+pub(crate) enum Progress {
+    Next(Box<Command>),
+    /// It waits for an activity, a timer or a child.
+    Pending,
+    /// It waits for a signal or an update.
+    NeedsInput,
+}
+
+/// Replays a history. `accepted`: how many updates the current workflow task accepts.
+pub(crate) fn replay(id: &str, events: &[HistoryEvent], accepted: usize) -> Progress {
+    let count = |kinds: &[E]| events.iter().filter(|event| kinds.contains(&event.event_type())).count();
+    let next = |kind, attributes| Progress::Next(Box::new(new_command(kind, attributes)));
+    if 0 < count(&[E::WorkflowExecutionCancelRequested]) {
+        return next(
+            CommandType::CancelWorkflowExecution,
+            Of::CancelWorkflowExecutionCommandAttributes(Default::default()),
+        );
+    }
+    let (mut signals, mut updates) =
+        (count(&[E::WorkflowExecutionSignaled]), count(&[E::WorkflowExecutionUpdateAccepted]) + accepted);
+    let (mut ended, is_pending) = (count(&ENDS), count(&ENDS) < count(&BEGINNINGS));
+    let mut is_done = |step: &Instruction| {
+        let left = match step {
+            Instruction::Signal => &mut signals,
+            Instruction::Update => &mut updates,
+            _ => &mut ended,
+        };
+        std::mem::replace(left, left.saturating_sub(1)) != 0
+    };
+    // Inputs that came early count too, so a new run does not wait for them again.
+    let left = Vec::from_iter(steps(events).into_iter().filter(|step| !is_done(step)));
+    let number = count(&BEGINNINGS).to_string();
+    match left.first() {
+        _ if is_pending => Progress::Pending,
+        Some(Instruction::Signal | Instruction::Update) => Progress::NeedsInput,
+        Some(step @ Instruction::Activity(name, takes)) => next(
+            CommandType::ScheduleActivityTask,
+            Of::ScheduleActivityTaskCommandAttributes(command::ScheduleActivityTaskCommandAttributes {
+                activity_id: number,
+                activity_type: Some(ActivityType { name: name.clone() }),
+                task_queue: task_queue(),
+                input: input(std::slice::from_ref(step)),
+                start_to_close_timeout: Some(proto_duration(*takes + TASK_TIMEOUT)),
+                ..Default::default()
+            }),
+        ),
+        Some(Instruction::Sleep(time)) => next(
+            CommandType::StartTimer,
+            Of::StartTimerCommandAttributes(command::StartTimerCommandAttributes {
+                timer_id: number,
+                start_to_fire_timeout: Some(proto_duration(*time)),
+            }),
+        ),
+        Some(Instruction::Child) => next(
+            CommandType::StartChildWorkflowExecution,
+            Of::StartChildWorkflowExecutionCommandAttributes(command::StartChildWorkflowExecutionCommandAttributes {
+                workflow_id: format!("{id}-child-{}", left.iter().filter(|it| **it == Instruction::Child).count()),
+                workflow_type: workflow_type(),
+                task_queue: task_queue(),
+                input: input(&[Instruction::default()]),
+                ..Default::default()
+            }),
+        ),
+        Some(Instruction::ContinueAsNew) => next(
+            CommandType::ContinueAsNewWorkflowExecution,
+            Of::ContinueAsNewWorkflowExecutionCommandAttributes(
+                command::ContinueAsNewWorkflowExecutionCommandAttributes {
+                    input: input(&left[1..]),
+                    ..Default::default()
+                },
+            ),
+        ),
+        None => next(
+            CommandType::CompleteWorkflowExecution,
+            Of::CompleteWorkflowExecutionCommandAttributes(Default::default()),
+        ),
+    }
+}
+
+/// The answer to a query: how many signals and updates the run has received.
+pub(crate) fn answer(events: &[HistoryEvent]) -> Option<Payloads> {
+    let inputs = events
+        .iter()
+        .filter(|it| matches!(it.event_type(), E::WorkflowExecutionSignaled | E::WorkflowExecutionUpdateAccepted));
+    payloads(inputs.count().to_string())
+}
+
+/// About how long the steps take without faults.
+pub(crate) fn length(steps: &[Instruction]) -> Duration {
+    let length = |step: &Instruction| match step {
+        Instruction::Activity(_, time) | Instruction::Sleep(time) => *time + Duration::from_secs(1),
+        _ => Duration::from_secs(2),
+    };
+    steps.iter().map(length).sum()
+}
+
+fn steps(events: &[HistoryEvent]) -> Vec<Instruction> {
+    let Some(Attributes::WorkflowExecutionStartedEventAttributes(start)) =
+        events.first().and_then(|it| it.attributes.as_ref())
+    else {
+        return Vec::new();
+    };
+    text(start.input.as_ref()).lines().flat_map(str::parse).collect()
+}
+
+pub(crate) fn new_command(kind: CommandType, attributes: Of) -> Command {
+    Command { command_type: kind.into(), attributes: Some(attributes), ..Default::default() }
+}
+
+pub(crate) fn input(steps: &[Instruction]) -> Option<Payloads> {
+    payloads(Vec::from_iter(steps.iter().map(ToString::to_string)).join("\n"))
+}
+
+fn payloads(text: String) -> Option<Payloads> {
+    let metadata = [("encoding".into(), "binary/plain".into())].into();
+    Some(Payloads { payloads: vec![Payload { metadata, data: text.into(), ..Default::default() }] })
+}
+
+pub(crate) fn text(payloads: Option<&Payloads>) -> String {
+    payloads.and_then(|it| it.payloads.first()).map(|it| String::from_utf8_lossy(&it.data).into()).unwrap_or_default()
+}
+
+pub(crate) fn workflow_type() -> Option<WorkflowType> {
+    Some(WorkflowType { name: NAME.into() })
+}
+
+pub(crate) fn task_queue() -> Option<TaskQueue> {
+    Some(TaskQueue { name: NAME.into(), ..Default::default() })
+}
+
+/// The workflow type, the task queue and the identity of the built-in application.
+pub(crate) const NAME: &str = "meridian-scenario";
+
+/// What an activity attempt gets beyond the time that it takes. A workflow task has the same by default.
+const TASK_TIMEOUT: Duration = Duration::from_secs(10);
+
+const BEGINNINGS: [E; 3] = [E::ActivityTaskScheduled, E::TimerStarted, E::StartChildWorkflowExecutionInitiated];
+const ENDS: [E; 6] = [
+    E::ActivityTaskCompleted,
+    E::TimerFired,
+    E::StartChildWorkflowExecutionFailed,
+    E::ChildWorkflowExecutionCompleted,
+    E::ChildWorkflowExecutionCanceled,
+    E::ChildWorkflowExecutionTerminated,
+];

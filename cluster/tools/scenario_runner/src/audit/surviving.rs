@@ -1,0 +1,166 @@
+//! The surviving history of a workflow: the current branches of its runs, without the runs that have lost a conflict.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
+use proto::{
+    meridian::divergence::v1::{
+        DescribeDivergenceRequest, LostRun, divergence_service_client::DivergenceServiceClient,
+    },
+    temporal::api::{
+        enums::v1::{EventType, WorkflowTaskFailedCause},
+        history::v1::{HistoryEvent, history_event::Attributes},
+    },
+};
+use tonic::{Request, Status};
+
+use super::pauses;
+use crate::{
+    application::workflow::{self, Progress},
+    client::{CALL_TIMEOUT, Client, if_found},
+    context::Context,
+    traffic::{Input, Seen, WorkflowKey},
+};
+
+/// A summary. It is empty if the workflow does not exist.
+#[derive(Clone, Default)]
+pub(crate) struct Surviving {
+    /// How often one chain of runs has each input. A reset begins another chain.
+    pub(super) inputs: BTreeMap<Input, u64>,
+    /// The run ID and the ID of each activity.
+    pub(super) activities: BTreeSet<(String, String)>,
+    /// For each result of an activity, its events. A run may use an activity ID again.
+    pub(super) results: BTreeMap<Input, BTreeSet<i64>>,
+    pub(super) is_open: bool,
+    /// Whether it is a built-in workflow that can go on without another input.
+    pub(super) is_busy: bool,
+    /// The started event of a running workflow task. Signals that are buffered behind it are not in the history yet.
+    pub(super) started_task: Option<i64>,
+    pub(super) is_nondeterministic: bool,
+    pub(super) longest_pause: Duration,
+}
+
+/// Reads workflows from their active clusters.
+pub(super) async fn read_all(
+    context: &Context,
+    workflows: &BTreeMap<WorkflowKey, Seen>,
+) -> Result<BTreeMap<WorkflowKey, Surviving>, Status> {
+    let reads =
+        Vec::from_iter(workflows.iter().map(|(key, seen)| {
+            async move { Ok((key.clone(), Box::pin(read(context, key, &seen.runs)).await?)) }.boxed()
+        }));
+    stream::iter(reads).buffer_unordered(CONCURRENT_READS).try_collect().boxed().await
+}
+
+/// Follows the chain of the current run backwards, and then that of each other run that the application has seen.
+async fn read(context: &Context, key: &WorkflowKey, seen_runs: &[String]) -> Result<Surviving, Status> {
+    let cluster = context.namespaces.active(&key.namespace).cluster;
+    let (client, mut surviving) = (Client::observer(&context.gateway, &cluster), Surviving::default());
+    let described = if_found(client.describe(key).await)?;
+    surviving.is_open = described.as_ref().is_some_and(|it| it.close_time.is_none());
+    let current = described.and_then(|it| it.execution).map(|it| it.run_id);
+    for head in current.iter().chain(seen_runs.iter().rev()) {
+        if surviving.inputs.contains_key(&Input::Start(head.clone())) {
+            continue;
+        }
+        if current.as_ref() != Some(head)
+            && let Some(lost) = lost_run(context, &cluster, key, head).await?
+        {
+            surviving.inputs.extend(lost.is_duplicate.then(|| (Input::Start(head.clone()), 1)));
+            continue;
+        }
+        let (mut chain, mut next) = (BTreeMap::new(), Some(head.clone()));
+        while let Some(run) = next
+            && let Some(events) = if_found(client.history(key, &run, Bytes::new()).await)?
+        {
+            if current.as_ref() == Some(&run) && surviving.is_open {
+                surviving.add_open_run(&key.id, &events);
+            }
+            next = surviving.add_run(&run, &events, &mut chain);
+        }
+        for (input, count) in chain {
+            surviving.inputs.entry(input).and_modify(|most| *most = count.max(*most)).or_insert(count);
+        }
+    }
+    Ok(surviving)
+}
+
+async fn lost_run(context: &Context, cluster: &str, key: &WorkflowKey, run: &str) -> Result<Option<LostRun>, Status> {
+    let mut request = Request::new(DescribeDivergenceRequest {
+        namespace: key.namespace.clone(),
+        workflow_id: key.id.clone(),
+        run_id: run.into(),
+    });
+    request.set_timeout(CALL_TIMEOUT);
+    let described = if_found(
+        DivergenceServiceClient::new(context.gateway.balancer.channel(cluster)).describe_divergence(request).await,
+    )?;
+    Ok(described.and_then(|it| it.into_inner().run?.conflicts.into_iter().find_map(|it| it.lost_run)))
+}
+
+impl Surviving {
+    /// The acknowledged inputs that it lacks.
+    pub(super) fn missing(&self, seen: &Seen) -> u64 {
+        seen.inputs.keys().filter(|input| !self.inputs.contains_key(input)).count() as u64
+    }
+
+    /// Whether it has an acknowledged write. One result does not stand for two: the first was lost, and the activity repeated.
+    pub(super) fn has(&self, write: &Input, seen: &Seen) -> bool {
+        let acknowledged = seen.results.iter().filter(|(result, _)| result == write).count();
+        self.inputs.contains_key(write) || self.results.get(write).is_some_and(|events| acknowledged <= events.len())
+    }
+
+    fn add_open_run(&mut self, id: &str, events: &[HistoryEvent]) {
+        let Some((first, last)) = events.first().zip(events.last()) else { return };
+        let is_built_in = matches!(&first.attributes, Some(Attributes::WorkflowExecutionStartedEventAttributes(it)) if it.workflow_type == workflow::workflow_type());
+        let is_idle =
+            matches!(last.event_type(), EventType::WorkflowTaskCompleted | EventType::WorkflowExecutionUpdateCompleted);
+        self.is_busy = is_built_in && !(is_idle && workflow::replay(id, events, 0) == Progress::NeedsInput);
+        self.started_task = (last.event_type() == EventType::WorkflowTaskStarted).then_some(last.event_id);
+    }
+
+    /// Counts a run's inputs in `chain`, and returns the run before it.
+    fn add_run(&mut self, run: &str, events: &[HistoryEvent], chain: &mut BTreeMap<Input, u64>) -> Option<String> {
+        self.longest_pause = self.longest_pause.max(pauses::longest(events));
+        let mut count = |input, times| *chain.entry(input).or_default() += times;
+        let (mut previous, mut activity_ids) = (None, BTreeMap::new());
+        for (event, attributes) in events.iter().filter_map(|event| Some((event.event_id, event.attributes.as_ref()?)))
+        {
+            match attributes {
+                Attributes::WorkflowExecutionStartedEventAttributes(it) => {
+                    count(Input::Start(run.into()), 1);
+                    previous = Some(it.continued_execution_run_id.clone()).filter(|it| !it.is_empty());
+                }
+                Attributes::WorkflowExecutionSignaledEventAttributes(it) if !it.request_id.is_empty() => {
+                    count(Input::Signal(it.request_id.clone()), 1)
+                }
+                // A reapplied update is admitted first, and accepted later.
+                Attributes::WorkflowExecutionUpdateAdmittedEventAttributes(it) => {
+                    count(Input::Update(it.request.clone().and_then(|it| it.meta).unwrap_or_default().update_id), 0)
+                }
+                Attributes::WorkflowExecutionUpdateAcceptedEventAttributes(it) => {
+                    count(Input::Update(it.protocol_instance_id.clone()), 1)
+                }
+                Attributes::ActivityTaskScheduledEventAttributes(it) => {
+                    self.activities.insert((run.into(), it.activity_id.clone()));
+                    activity_ids.insert(event, it.activity_id.clone());
+                }
+                Attributes::ActivityTaskCompletedEventAttributes(it) => {
+                    let id = activity_ids.remove(&it.scheduled_event_id).unwrap_or_default();
+                    self.results.entry(Input::ActivityResult(run.into(), id)).or_default().insert(event);
+                }
+                Attributes::WorkflowTaskFailedEventAttributes(it) => {
+                    self.is_nondeterministic |= it.cause() == WorkflowTaskFailedCause::NonDeterministicError
+                }
+                _ => {}
+            }
+        }
+        previous
+    }
+}
+
+const CONCURRENT_READS: usize = 32;

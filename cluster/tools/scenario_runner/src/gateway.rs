@@ -1,0 +1,99 @@
+//! The way of every call of the application: it is recorded, may trigger a step, and goes to the load balancer.
+
+use std::{
+    collections::BTreeMap,
+    hash::{BuildHasher, BuildHasherDefault, DefaultHasher},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use http::uri::PathAndQuery;
+use tonic::{Request, Response, Status};
+
+use crate::{
+    balancer::Balancer,
+    shared::Shared,
+    timeline::Timeline,
+    traffic::{Timing, Traffic},
+    triggers::Triggers,
+};
+
+/// Takes the application's calls. Clones share all state.
+#[derive(Clone)]
+pub struct Gateway {
+    /// Where the calls go.
+    pub balancer: Balancer,
+    pub(crate) traffic: Shared<Traffic>,
+    pub(crate) triggers: Triggers,
+    timeline: Timeline,
+    calls: Shared<Calls>,
+}
+
+#[derive(Default)]
+struct Calls {
+    count: u64,
+    /// When each request without a success was first sent, by its hash. A retry has the same bytes.
+    unacknowledged: BTreeMap<u64, Duration>,
+}
+
+impl Gateway {
+    pub(crate) fn new(balancer: Balancer, timeline: Timeline) -> Self {
+        Self { balancer, timeline, traffic: Shared::default(), triggers: Triggers::default(), calls: Shared::default() }
+    }
+
+    /// Makes a unary call, to the cluster `via` or to any.
+    ///
+    /// # Errors
+    ///
+    /// Those of [`Balancer::call`].
+    pub async fn call(
+        &self,
+        via: Option<&str>,
+        path: PathAndQuery,
+        request: Request<Bytes>,
+    ) -> Result<Response<Bytes>, Status> {
+        self.triggers.until_resumed().await;
+        let (method, message) =
+            (path.path().strip_prefix(WORKFLOW_SERVICE).unwrap_or_default(), request.get_ref().clone());
+        let (hash, last_sent) =
+            (BuildHasherDefault::<DefaultHasher>::default().hash_one(&message), self.timeline.now());
+        let first_sent = self.calls.lock().begin(hash, last_sent)?;
+        self.traffic.lock().on_request(method, message.clone());
+
+        let response = self.balancer.call(via, path.clone(), request).await?;
+
+        // The step that has paused the application may be followed by one that waits for this very event.
+        self.triggers.until_resumed().await;
+        self.calls.lock().unacknowledged.remove(&hash);
+        self.record(
+            method,
+            message,
+            response.get_ref().clone(),
+            Timing { first_sent, last_sent, acknowledged: self.timeline.now() },
+        );
+        self.triggers.until_resumed().await;
+        Ok(response)
+    }
+
+    fn record(&self, method: &str, request: Bytes, response: Bytes, timing: Timing) {
+        let mut traffic = self.traffic.lock();
+        traffic.on_response(method, request, response, timing);
+        traffic.events.drain(..).for_each(|(event, workflow)| self.triggers.fire(&event, Some(&workflow)));
+    }
+}
+
+impl Calls {
+    /// Returns when the request was first sent.
+    fn begin(&mut self, hash: u64, now: Duration) -> Result<Duration, Status> {
+        self.count += 1;
+        if MAX_CALLS < self.count {
+            return Err(Status::out_of_range(format!("a scenario records at most {MAX_CALLS} calls")));
+        }
+        Ok(*self.unacknowledged.entry(hash).or_insert(now))
+    }
+}
+
+pub(crate) const WORKFLOW_SERVICE: &str = "/temporal.api.workflowservice.v1.WorkflowService/";
+
+/// Bounds the memory of the records.
+const MAX_CALLS: u64 = 10_000_000;

@@ -1,0 +1,42 @@
+//! Runs a scenario on a [`Testbed`], which is simulated or real. Both get the same steps, load and measurements.
+//!
+//! ```text
+//!  built-in clients and workers --+
+//!                                 +--> gateway --> balancer --> clusters <-- injector <-- steps
+//!  the user's SDKs ---------------+       | records what was acknowledged        ^
+//!                                         +--> audit: compares it with ----------+ their histories
+//! ```
+//!
+//! This crate opens no socket and reads only tokio's clock. It knows the clusters only by their gRPC services.
+
+mod application;
+mod audit;
+mod balancer;
+mod client;
+mod context;
+mod gateway;
+mod injector;
+mod namespaces;
+mod operator;
+pub mod options;
+mod outcome;
+mod readiness;
+pub mod report;
+mod run;
+mod shared;
+mod steps;
+mod testbed;
+mod timeline;
+mod traffic;
+mod triggers;
+mod verdict;
+
+pub use crate::{
+    balancer::Balancer,
+    gateway::Gateway,
+    injector::Injector,
+    outcome::{Failure, FailureKind, Outcome},
+    readiness::until_ready,
+    run::Run,
+    testbed::{Endpoint, Health, Testbed},
+};

@@ -1,0 +1,195 @@
+//! Carries out the operations of steps: those of an operator with the calls that `meridian` makes, and single calls of a client.
+
+use std::time::Duration;
+
+use proto::{
+    meridian::{
+        evacuation::v1::{
+            EvacuationRequest, ListEvacuationsRequest, MoveState, evacuation_service_client::EvacuationServiceClient,
+        },
+        failover::v1::{
+            HandOverRequest, HandoverResult, failover_service_client::FailoverServiceClient, handover_progress::Stage,
+        },
+        quorum::v1::{GetQuorumRequest, TakeOverRequest, Unprotected, quorum_service_client::QuorumServiceClient},
+    },
+    temporal::api::{
+        replication::v1::NamespaceReplicationConfig,
+        workflowservice::v1::{UpdateNamespaceRequest, workflow_service_client::WorkflowServiceClient},
+    },
+};
+use scenario::{Call, Event, Failover, Operation, Request};
+use tokio::time::{sleep, timeout};
+use tonic::{Status, transport::Channel};
+
+use crate::{
+    application::calls,
+    client::{Client, is_retryable},
+    context::Context,
+    shared::{RETRY_INTERVAL, ensure, eventually},
+    traffic::WorkflowKey,
+};
+
+/// Returns what the operation got: as an error, if that is not what it expects.
+pub(crate) async fn perform(context: &Context, operation: &Operation, request_id: &str) -> Result<String, String> {
+    let (via, balancer) = (operation.via.as_deref(), &context.gateway.balancer);
+    let outcome = match &operation.request {
+        Request::Workflow { namespace, id, call } => {
+            call_workflow(
+                context,
+                operation,
+                &WorkflowKey { namespace: namespace.clone(), id: id.clone() },
+                call,
+                request_id,
+            )
+            .await
+        }
+        Request::Failover { namespace, to, kind } => {
+            operate(context, via.unwrap_or(to), |channel| fail_over(context, channel, namespace, to, *kind)).await
+        }
+        Request::Evacuate { cluster, to, is_forced } => {
+            let request = EvacuationRequest {
+                cluster: cluster.clone(),
+                to_cluster: to.clone().unwrap_or_default(),
+                is_forced: *is_forced,
+                ..Default::default()
+            };
+            let via = via.or(to.as_deref()).unwrap_or_else(|| balancer.preferred(Some(cluster)));
+            operate(context, via, |channel| evacuate(channel, request)).await
+        }
+        Request::Failback { cluster, is_forced } => {
+            let request = EvacuationRequest {
+                cluster: cluster.clone(),
+                is_failback: true,
+                is_forced: *is_forced,
+                ..Default::default()
+            };
+            operate(context, via.unwrap_or(cluster), |channel| evacuate(channel, request)).await
+        }
+    };
+    let (is_expected, got) = match outcome {
+        Ok(result) => {
+            let is_expected = operation.error.is_none()
+                && operation.result.as_ref().is_none_or(|it| it.eq_ignore_ascii_case(&result));
+            (is_expected, if result.is_empty() { "succeeded".into() } else { format!("returned {result}") })
+        }
+        Err(status) => {
+            let error = format!("{:?}: {}", status.code(), status.message());
+            (
+                operation.may_fail || operation.error.as_ref().is_some_and(|it| error.contains(it)),
+                format!("failed with {error}"),
+            )
+        }
+    };
+    if is_expected { Ok(got) } else { Err(got) }
+}
+
+/// A namespace whose only current copy a restore has erased waits for an operator. Forces the failovers that the quorum
+/// advises, and returns whether there were any.
+pub(crate) async fn accept_erased_copies(context: &Context) -> bool {
+    let balancer = &context.gateway.balancer;
+    let mut client = QuorumServiceClient::new(balancer.channel(balancer.preferred(None)));
+    let Ok(Ok(quorum)) = timeout(OPERATION_TIMEOUT, client.get_quorum(GetQuorumRequest {})).await else { return false };
+    let mut quorum = quorum.into_inner();
+    let governed = quorum.decisions.unwrap_or_default().namespaces;
+    let is_erased = |name: &str| governed.iter().any(|it| it.name == name && it.in_sync.is_empty());
+    quorum.unprotected.retain(|it| !it.force_target.is_empty() && is_erased(&it.namespace));
+    for Unprotected { namespace, force_target: to, reason, .. } in &quorum.unprotected {
+        context
+            .timeline
+            .note(format!("{namespace} waits, because {reason}; it is forced to {to} to check the invariants"));
+        // If it is refused, those checks fail.
+        _ = operate(context, to, |channel| fail_over(context, channel, namespace, to, Failover::Forced)).await;
+    }
+    !quorum.unprotected.is_empty()
+}
+
+/// Retries as an SDK does, until the scenario ends. A call that is expected to fail is made once.
+async fn call_workflow(
+    context: &Context,
+    operation: &Operation,
+    key: &WorkflowKey,
+    call: &Call,
+    request_id: &str,
+) -> Result<String, Status> {
+    let client = match (call, operation.via.as_deref()) {
+        (Call::Describe | Call::Await | Call::Versions, Some(cluster)) => Client::observer(&context.gateway, cluster),
+        (_, via) => Client::application(&context.gateway, via),
+    };
+    loop {
+        match calls::attempt(&client, &context.scenario.deployment, key, call, request_id).await {
+            Err(status) if is_retryable(&status) && operation.error.is_none() && !context.ended.is_cancelled() => {
+                sleep(RETRY_INTERVAL).await
+            }
+            outcome => return outcome,
+        }
+    }
+}
+
+async fn operate<F: Future<Output = Result<(), Status>>>(
+    context: &Context,
+    via: &str,
+    operation: impl FnOnce(Channel) -> F,
+) -> Result<String, Status> {
+    let outcome = timeout(OPERATION_TIMEOUT, operation(context.gateway.balancer.channel(via))).await;
+    outcome.map_err(|_| Status::deadline_exceeded(format!("{via} does not respond")))??;
+    // The next step may move the namespace again before the periodic refresh.
+    _ = context.namespaces.refresh(&context.gateway, via).await;
+    Ok(String::new())
+}
+
+async fn fail_over(
+    context: &Context,
+    channel: Channel,
+    namespace: &str,
+    to: &str,
+    kind: Failover,
+) -> Result<(), Status> {
+    let namespace = namespace.to_owned();
+    match kind {
+        Failover::WithoutQuorum => {
+            QuorumServiceClient::new(channel).take_over(TakeOverRequest { namespace }).await.map(drop)
+        }
+        Failover::Forced => {
+            let replication_config =
+                Some(NamespaceReplicationConfig { active_cluster_name: to.into(), ..Default::default() });
+            WorkflowServiceClient::new(channel)
+                .update_namespace(UpdateNamespaceRequest { namespace, replication_config, ..Default::default() })
+                .await
+                .map(drop)
+        }
+        Failover::Graceful => {
+            let request = HandOverRequest { namespace, to_cluster: to.into(), ..Default::default() };
+            let mut stages = FailoverServiceClient::new(channel).hand_over(request).await?.into_inner();
+            while let Some(progress) = stages.message().await? {
+                let phase = match progress.stage {
+                    Some(Stage::Ended(ended)) => {
+                        return ensure(ended.result() == HandoverResult::Moved, || ended.reason.clone());
+                    }
+                    Some(Stage::Draining(_)) => "draining",
+                    Some(Stage::Switching(_)) => "switching",
+                    _ => continue,
+                };
+                context.gateway.triggers.fire(&Event::Handover(phase.into()), None);
+            }
+            Err(Status::unknown("the outcome of the failover is unknown"))
+        }
+    }
+}
+
+async fn evacuate(channel: Channel, request: EvacuationRequest) -> Result<(), Status> {
+    let (client, cluster) = (EvacuationServiceClient::new(channel), request.cluster.clone());
+    let number = client.clone().start_evacuation(request).await?.into_inner().number;
+    let ended = eventually(OPERATION_TIMEOUT, || async {
+        let latest =
+            client.clone().list_evacuations(ListEvacuationsRequest {}).await?.into_inner().by_cluster.remove(&cluster);
+        latest
+            .filter(|it| number <= it.number && it.moves.iter().all(|it| MoveState::Moving < it.state()))
+            .ok_or_else(|| Status::deadline_exceeded("it has not ended"))
+    });
+    ended.await?.moves.iter().try_for_each(|it| {
+        ensure(it.state() == MoveState::Moved, || format!("{} has not moved: {}", it.namespace, it.reason))
+    })
+}
+
+/// Longer than the phases of a handover together.
+const OPERATION_TIMEOUT: Duration = Duration::from_secs(120);

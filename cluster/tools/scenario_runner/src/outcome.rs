@@ -1,0 +1,147 @@
+//! What one run of a scenario has found. This is also its JSON.
+
+use std::{collections::BTreeMap, fmt};
+
+use serde::{Deserialize, Serialize};
+
+use crate::timeline::Entry;
+
+/// The outcome of one run. What could not be measured is absent, never zero.
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+pub struct Outcome {
+    /// The seed.
+    pub seed: u64,
+    /// Empty if the run has passed.
+    pub failures: Vec<Failure>,
+    pub(crate) rpo_seconds: Option<f64>,
+    pub(crate) missing_after_failover: u64,
+    pub(crate) rto_seconds: Option<f64>,
+    /// Calls of the load that still waited at the end.
+    pub(crate) unanswered: u64,
+    pub(crate) converged_seconds: Option<f64>,
+    pub(crate) active: BTreeMap<String, String>,
+    /// By the keys of `expect`.
+    pub(crate) counts: BTreeMap<String, u64>,
+    /// Why the active clusters could not be read at the end.
+    pub(crate) unreadable: Option<String>,
+    pub(crate) workflow_types: BTreeMap<String, WorkflowType>,
+    pub(crate) activity_types: BTreeMap<String, ActivityType>,
+    pub(crate) acknowledged_per_second: Vec<u64>,
+    pub(crate) timeline: Vec<Entry>,
+    /// What was exercised, and how often.
+    pub coverage: BTreeMap<String, u64>,
+    /// The checks that were skipped or excused, and how often.
+    pub exemptions: BTreeMap<String, u64>,
+    /// In a simulation: a hash of all bytes on the network, with their times.
+    pub trace: Option<String>,
+}
+
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+pub(crate) struct WorkflowType {
+    pub(crate) workflows: u64,
+    pub(crate) longest_pause_seconds: f64,
+    pub(crate) counts: BTreeMap<String, Count>,
+}
+
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+pub(crate) struct ActivityType {
+    pub(crate) executions: u64,
+    pub(crate) repeated: Count,
+}
+
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+pub(crate) struct Count {
+    pub(crate) count: u64,
+    /// The first few workflow IDs.
+    pub(crate) examples: Vec<String>,
+}
+
+/// A reason why a run has failed.
+#[derive(Clone, Debug, Deserialize, Serialize)]
+pub struct Failure {
+    /// What has failed.
+    pub kind: FailureKind,
+    /// The invariant, step, expectation or command.
+    pub subject: String,
+    /// Its line in the file.
+    pub line: Option<u32>,
+    /// What happened.
+    pub found: String,
+}
+
+/// What can fail. A failure of an earlier kind may cause those of later ones.
+#[derive(Clone, Copy, Debug, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum FailureKind {
+    /// The run could not be carried out to its end.
+    Aborted,
+    /// Meridian has a bug.
+    Invariant,
+    /// A step did not have the expected outcome.
+    Step,
+    /// A step's time or condition never came.
+    NeverFired,
+    /// A key of `expect`.
+    Expectation,
+    /// The user's command.
+    Command,
+}
+
+impl Outcome {
+    /// Whether the run has come to its end with clusters that agree, and with no workflow that could go on.
+    #[must_use]
+    pub fn is_quiescent(&self) -> bool {
+        self.failures.iter().all(|it| FailureKind::Invariant < it.kind)
+    }
+
+    /// The outcome of a run that has measured nothing.
+    #[must_use]
+    pub fn of_failure(seed: u64, failure: Failure) -> Self {
+        Self { seed, failures: vec![failure], ..Self::default() }
+    }
+}
+
+impl Count {
+    pub(crate) fn add(&mut self, count: u64, workflow: &str) {
+        self.count += count;
+        self.examples.extend((0 < count && self.examples.len() < MAX_EXAMPLES).then(|| workflow.into()));
+    }
+}
+
+impl Failure {
+    /// A violated invariant.
+    pub fn invariant(invariant: &str, found: impl Into<String>) -> Self {
+        Self { kind: FailureKind::Invariant, subject: invariant.into(), line: None, found: found.into() }
+    }
+
+    /// A run that could not be carried out to its end.
+    pub fn aborted(reason: impl Into<String>) -> Self {
+        Self { kind: FailureKind::Aborted, ..Self::invariant("the run", reason) }
+    }
+
+    /// Whether the same thing has failed, in this scenario or in a shrunk one.
+    #[must_use]
+    pub fn is_like(&self, other: &Self) -> bool {
+        let is_unknown = |it: &Self| it.found.starts_with(UNKNOWN);
+        (self.kind, &self.subject, is_unknown(self)) == (other.kind, &other.subject, is_unknown(other))
+    }
+}
+
+impl fmt::Display for Failure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { kind, subject, line, found } = self;
+        line.iter().try_for_each(|line| write!(f, "line {line}: "))?;
+        match kind {
+            FailureKind::Aborted => write!(f, "{subject} was aborted: {found}"),
+            FailureKind::Invariant => write!(f, "Meridian violated the invariant \"{subject}\": {found}"),
+            FailureKind::Step => write!(f, "{{{subject}}} {found}"),
+            FailureKind::NeverFired => write!(f, "{{{subject}}} never fired: {found}"),
+            FailureKind::Expectation => write!(f, "expected {{{subject}}}, but it is {found}"),
+            FailureKind::Command => write!(f, "`{subject}` {found}"),
+        }
+    }
+}
+
+/// How the text of a value begins that could not be measured.
+pub(crate) const UNKNOWN: &str = "unknown";
+const MAX_EXAMPLES: usize = 3;

@@ -1,0 +1,97 @@
+//! Fires the steps. Each step with `at` begins a sequence, and the sequences run concurrently.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use scenario::{Action, Condition, Step};
+use tokio::time::{sleep, sleep_until};
+use tonic::Status;
+
+use crate::{
+    client::Client,
+    context::Context,
+    injector::Injector,
+    operator,
+    outcome::{Failure, FailureKind},
+    shared::{ensure, eventually},
+    timeline::Kind,
+    traffic::WorkflowKey,
+    triggers::Pause,
+};
+
+/// Returns when all steps are done, or the scenario has ended and those that have fired are done.
+pub(crate) async fn fire_all(context: &Context, injector: &Injector) {
+    let sequences = context.scenario.steps.chunk_by(|_, next| next.at.is_none());
+    join_all(sequences.enumerate().map(|(number, steps)| fire_sequence(context, injector, number, steps))).await;
+}
+
+async fn fire_sequence(context: &Context, injector: &Injector, number: usize, steps: &[Step]) {
+    let mut pause = None;
+    for (index, step) in steps.iter().enumerate() {
+        let fail = |kind, found| {
+            context.fail(Failure { kind, subject: step.action.to_string(), line: Some(step.line), found })
+        };
+        match context.ended.run_until_cancelled(until_due(context, step, &mut pause)).await {
+            Some(Ok(())) => {}
+            Some(Err(status)) => return fail(FailureKind::NeverFired, status.message().into()),
+            None => {
+                let awaited = step.when.as_ref().map_or("its time".into(), |when| format!("{{{when}}}"));
+                return fail(FailureKind::NeverFired, format!("the scenario ended before {awaited}"));
+            }
+        }
+        if !matches!(step.action, Action::Fault(..) | Action::Repair(_)) {
+            context.timeline.record(Kind::Step, &[], step.action.to_string());
+        }
+        let done = match &step.action {
+            Action::Operation(operation) => {
+                pause = None;
+                let outcome = operator::perform(context, operation, &format!("step-{number}-{index}")).await;
+                outcome.map(|got| context.timeline.note(format!("{{{operation}}} {got}")))
+            }
+            action => injector.perform(action).await,
+        };
+        done.unwrap_or_else(|found| fail(FailureKind::Step, found));
+    }
+}
+
+/// An event's pause lasts through the steps that follow it without waiting.
+async fn until_due(context: &Context, step: &Step, pause: &mut Option<Pause>) -> Result<(), Status> {
+    if let Some(at) = step.at.as_ref().filter(|at| !at.start().is_zero()) {
+        sleep_until(context.timeline.begin + *at.start()).await;
+    }
+    match &step.when {
+        Some(Condition::Active { namespace, cluster }) => {
+            *pause = None;
+            context.namespaces.wait_for(namespace, |active| active.cluster == *cluster).await;
+        }
+        Some(Condition::Event { event, is_replicated }) => {
+            let next = context.gateway.triggers.subscribe(event.clone());
+            *pause = None;
+            *pause = next.await.ok();
+            if let Some(workflow) = pause.as_ref().and_then(|it| it.workflow.as_ref()).filter(|_| *is_replicated) {
+                let replicated = eventually(MAX_PAUSE, || check_replicated(context, workflow)).await;
+                replicated.map_err(|status| {
+                    Status::unavailable(format!("{} was not replicated: {}", workflow.id, status.message()))
+                })?;
+            }
+        }
+        None => {}
+    }
+    if let Some(after) = &step.after {
+        *pause = None;
+        sleep(*after.start()).await;
+    }
+    Ok(())
+}
+
+async fn check_replicated(context: &Context, workflow: &WorkflowKey) -> Result<(), Status> {
+    let mut ends = Vec::new();
+    for cluster in context.scenario.deployment.cluster_names() {
+        let run = Client::observer(&context.gateway, cluster).describe(workflow).await?;
+        ends.push((run.execution, run.history_length));
+    }
+    ensure(ends.iter().all(|end| *end == ends[0]), || "the clusters' histories differ".into())
+}
+
+/// Below the timeout of the SDKs' calls.
+const MAX_PAUSE: Duration = Duration::from_secs(8);

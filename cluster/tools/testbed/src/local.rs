@@ -1,0 +1,266 @@
+//! The members of a deployment, and the links between them.
+
+use std::{
+    collections::BTreeMap,
+    env,
+    ffi::OsStr,
+    fs, io,
+    os::unix::fs::DirBuilderExt,
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
+
+use futures_util::future::BoxFuture;
+use http::Method;
+use scenario::{Action, Deployment, Fault, Faults, Target};
+use scenario_runner::{Balancer, Endpoint, Health, Testbed, until_ready};
+use tokio::{
+    net::TcpSocket,
+    process::Command,
+    select,
+    sync::{Mutex, watch},
+    time::sleep,
+};
+
+use crate::{
+    group::Group,
+    links::Link,
+    member::Spec,
+    process::Process,
+    sockets::{Sockets, dialled, request},
+};
+
+/// Where the members run. By default they get free ports, and a temporary folder.
+#[derive(Default)]
+pub struct Layout {
+    /// By member.
+    pub sockets: BTreeMap<String, Sockets>,
+    /// A folder for databases that are kept.
+    pub databases: Option<PathBuf>,
+    /// Further options for the members' command.
+    pub options: Vec<String>,
+    /// Whether the members log to this process's standard error, and not to files.
+    pub shares_log: bool,
+}
+
+/// A running deployment, with one process for each member.
+pub struct Local {
+    /// What runs.
+    pub deployment: Deployment,
+    /// Where each member listens.
+    pub sockets: BTreeMap<String, Sockets>,
+    faults: watch::Sender<Faults>,
+    processes: Mutex<(Group, BTreeMap<String, Process>)>,
+    folder: TemporaryFolder,
+    _reserved: Vec<TcpSocket>,
+}
+
+struct TemporaryFolder(PathBuf);
+
+/// Refuses what local clusters cannot do.
+///
+/// # Errors
+///
+/// A sentence that names the action.
+pub fn check_supported(action: &Action) -> Result<(), String> {
+    match action {
+        Action::Fault(
+            Fault::Kill(Target { process: Some(_), .. }) | Fault::Freeze(Target { process: Some(_), .. }),
+            _,
+        ) => Err(format!("{{{action}}} needs `meridian simulate`: a local cluster is a single process")),
+        _ => Ok(()),
+    }
+}
+
+impl Local {
+    /// Starts the processes, which then set the deployment up.
+    ///
+    /// # Errors
+    ///
+    /// A port, a file or a process is not to be had.
+    pub async fn start(deployment: &Deployment, layout: Layout) -> Result<Arc<Self>, String> {
+        let (mut sockets, mut reserved) = (layout.sockets, Vec::new());
+        for name in deployment.members() {
+            reserved.extend(sockets.entry(name.into()).or_insert(Sockets::FREE).reserve()?);
+        }
+        let (folder, faults, mut processes) = (TemporaryFolder::create()?, watch::Sender::default(), BTreeMap::new());
+        for name in deployment.members() {
+            let mut proxies = BTreeMap::new();
+            for other in deployment.members().filter(|other| *other != name) {
+                let link = Link {
+                    ends: [name.into(), other.into()],
+                    latency: deployment.latency(name, other),
+                    faults: faults.subscribe(),
+                };
+                proxies.insert(other.into(), link.open(dialled(sockets[other].grpc)).await?);
+            }
+            let spec = Spec {
+                name: name.into(),
+                database: layout.databases.as_ref().unwrap_or(&folder.0).join(format!("{name}.db")),
+                sockets: sockets.clone(),
+                proxies,
+                deployment: deployment.to_string(),
+                faults: folder.0.join(format!("{name}.faults")),
+            };
+            let process = Process::prepare(spec, &folder.0, &layout.options, layout.shares_log);
+            processes.insert(name.into(), process.map_err(|error| format!("cannot prepare {name}: {error}"))?);
+        }
+        let group = Group::new().map_err(|error| format!("cannot start /bin/sh: {error}"))?;
+        let local = Self {
+            deployment: deployment.clone(),
+            sockets,
+            faults,
+            processes: Mutex::new((group, processes)),
+            folder,
+            _reserved: reserved,
+        };
+        local.apply(&Faults::default()).await?;
+        Ok(Arc::new(local))
+    }
+
+    /// Starts a load balancer, and waits until the deployment is set up.
+    ///
+    /// # Errors
+    ///
+    /// Why it is not.
+    pub async fn balancer(self: &Arc<Self>) -> Result<Balancer, String> {
+        let balancer = Balancer::start(&(self.clone() as Arc<dyn Testbed>));
+        select! {
+            ready = until_ready(&balancer, &self.deployment) => ready.map(|()| balancer.clone()),
+            exit = self.unexpected_exit() => Err(exit),
+        }
+    }
+
+    /// Waits until a member ends by itself, and says how.
+    pub async fn unexpected_exit(&self) -> String {
+        loop {
+            // Waiting for the lock in a future that is no longer polled would block everybody behind it.
+            if let Some(exit) =
+                self.processes.try_lock().ok().and_then(|mut it| it.1.values_mut().find_map(Process::unexpected_exit))
+            {
+                return exit;
+            }
+            sleep(EXIT_CHECK_INTERVAL).await;
+        }
+    }
+
+    /// Kills the members and deletes the temporary folder. Returns their logs.
+    pub async fn stop(&self) -> String {
+        let ((group, processes), mut logs) = (&mut *self.processes.lock().await, String::new());
+        for mut process in std::mem::take(processes).into_values() {
+            _ = process.kill().await;
+            logs += &process.log();
+        }
+        group.kill().await;
+        _ = fs::remove_dir_all(&self.folder.0);
+        logs
+    }
+
+    /// The files of a cluster's database and of its backup.
+    ///
+    /// # Errors
+    ///
+    /// The deployment has been stopped.
+    pub async fn files(&self, cluster: &str) -> Result<[PathBuf; 2], String> {
+        let database =
+            self.processes.lock().await.1.get(cluster).ok_or("the deployment has been stopped")?.spec.database.clone();
+        Ok([database, self.folder.0.join(format!("{cluster}.backup"))])
+    }
+}
+
+impl Testbed for Local {
+    fn endpoints(&self) -> Vec<Endpoint> {
+        let connect = system::dial::tls_connector(|_| None);
+        self.deployment
+            .cluster_names()
+            .map(|name| Endpoint { cluster: name.into(), channel: connect(&dialled(self.sockets[name].grpc)) })
+            .collect()
+    }
+
+    fn health(&self, endpoint: usize) -> BoxFuture<'_, Health> {
+        let address = dialled(self.sockets[&self.deployment.clusters[endpoint].name].http);
+        Box::pin(async move {
+            match request(&address, Method::GET, "/routable", String::new()).await {
+                Ok((status, _)) if status.is_success() => Health::Routable,
+                Ok(_) => Health::Answering,
+                Err(_) => Health::Down,
+            }
+        })
+    }
+
+    fn apply<'a>(&'a self, faults: &'a Faults) -> BoxFuture<'a, Result<(), String>> {
+        Box::pin(async move {
+            let (group, processes) = &mut *self.processes.lock().await;
+            self.faults.send_replace(faults.clone());
+            for (name, process) in processes {
+                process
+                    .apply(faults, group)
+                    .await
+                    .map_err(|error| format!("cannot control the process of {name}: {error}"))?;
+            }
+            Ok(())
+        })
+    }
+
+    fn back_up<'a>(&'a self, cluster: &'a str) -> BoxFuture<'a, Result<(), String>> {
+        Box::pin(async move {
+            let [database, backup] = self.files(cluster).await?;
+            let new = backup.with_extension("new");
+            meridian(&[
+                "store".as_ref(),
+                "backup".as_ref(),
+                "--from".as_ref(),
+                database.as_ref(),
+                "--to".as_ref(),
+                new.as_ref(),
+            ])
+            .await?;
+            fs::rename(new, backup).map_err(|error| format!("cannot keep the backup: {error}"))
+        })
+    }
+
+    fn restore<'a>(&'a self, cluster: &'a str) -> BoxFuture<'a, Result<(), String>> {
+        Box::pin(async move {
+            let [database, backup] = self.files(cluster).await?;
+            replace(&database, &backup).map_err(|error| format!("cannot replace {}: {error}", database.display()))?;
+            store::sqlite::restored(&database).await.map(drop).map_err(|failed| failed.0)
+        })
+    }
+
+    fn spawn(&self, task: BoxFuture<'static, ()>) {
+        tokio::spawn(task);
+    }
+}
+
+fn replace(database: &Path, backup: &Path) -> io::Result<()> {
+    let journals = ["db-wal", "db-shm"].map(|extension| database.with_extension(extension));
+    journals.iter().filter(|file| file.exists()).try_for_each(fs::remove_file)?;
+    fs::copy(backup, database).map(drop)
+}
+
+/// Runs a command of this program.
+async fn meridian(arguments: &[&OsStr]) -> Result<(), String> {
+    let output = async { Command::new(env::current_exe()?).args(arguments).kill_on_drop(true).output().await };
+    let output = output.await.map_err(|error| format!("cannot start this program again: {error}"))?;
+    if output.status.success() { Ok(()) } else { Err(String::from_utf8_lossy(&output.stderr).trim().into()) }
+}
+
+impl TemporaryFolder {
+    fn create() -> Result<Self, String> {
+        let path = env::temp_dir().join(format!("meridian-testbed-{}-{}", std::process::id(), system::wall_clock().0));
+        fs::DirBuilder::new()
+            .mode(0o700)
+            .create(&path)
+            .map_err(|error| format!("cannot create {}: {error}", path.display()))?;
+        Ok(Self(path))
+    }
+}
+
+impl Drop for TemporaryFolder {
+    fn drop(&mut self) {
+        _ = fs::remove_dir_all(&self.0);
+    }
+}
+
+const EXIT_CHECK_INTERVAL: Duration = Duration::from_millis(200);

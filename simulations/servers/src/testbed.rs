@@ -1,0 +1,187 @@
+//! The deployment of a scenario file, on simulated machines. The checkers of stores watch every commit.
+
+use std::{
+    collections::BTreeMap,
+    future::ready,
+    sync::{Arc, Mutex, PoisonError},
+    time::Duration,
+};
+
+use futures_util::{
+    FutureExt,
+    future::{BoxFuture, select_all},
+};
+use scenario::{Deployment, Faults, Scenario};
+use scenario_runner::{Endpoint, Failure, Health, Outcome, Run, Testbed};
+use simulations::random::{Random, Range};
+
+use crate::{
+    configuration,
+    host::{Background, Clock, Host},
+    ledger::Ledger,
+    network::{Network, Site},
+    store::{DiskProfile, Storage, Tables},
+};
+
+struct Simulated {
+    deployment: Deployment,
+    /// The clusters, and then the witnesses.
+    members: Vec<Member>,
+    network: Network,
+    ledger: Ledger,
+    background: Background,
+    backups: Mutex<BTreeMap<String, Tables>>,
+}
+
+struct Member {
+    name: String,
+    hosts: Vec<Host>,
+    storage: Arc<Storage>,
+}
+
+pub(crate) async fn simulate(scenario: &Scenario, seed: u64) -> Outcome {
+    let world = Arc::new(Simulated::new(&scenario.deployment, seed));
+    world.set_faults(&Faults::default());
+    let mut outcome = match Run::begin(scenario, seed, world.clone()).await {
+        Ok(run) => run.finish(None, world.until_violation().boxed_local()).await,
+        Err(reason) => Outcome::of_failure(seed, world.violation().unwrap_or_else(|| Failure::aborted(reason))),
+    };
+    if outcome.is_quiescent() {
+        let tables = Vec::from_iter(world.clusters().iter().map(|it| it.storage.tables()));
+        world.ledger.check_quiescent(&Vec::from_iter(tables.iter().map(|it| &**it)));
+        outcome.failures.splice(..0, world.violation());
+    }
+    outcome.exemptions.extend(world.ledger.exemptions());
+    outcome.trace = Some(format!("{:016x}", world.network.trace().hash));
+    outcome
+}
+
+impl Simulated {
+    fn new(deployment: &Deployment, seed: u64) -> Self {
+        let (ledger, network) = (Ledger::new(true), Network::new(Random::of(seed, "network", 0), JITTER, JITTER));
+        let member = |(index, name): (usize, &str)| {
+            let checkers = ledger.clone();
+            let observer = Box::new(move |transaction: &_, tables: &_| checkers.committed(index, transaction, tables));
+            let (storage, processes) =
+                (Arc::new(Storage::new(Random::of(seed, "disk", index as u64), observer)), deployment.processes(name));
+            let host = |number| {
+                let new = |config| {
+                    Host::new((index, number), config, storage.clone(), &network, &ledger, Clock::new(0), seed)
+                };
+                let mut config = configuration::process(name, index, 1, (number, processes));
+                if deployment.clusters.len() <= index {
+                    return new(config).into_witness();
+                }
+                deployment.configure(&mut config, index, configuration::address);
+                new(config)
+            };
+            Member { name: name.into(), hosts: (0..processes).map(host).collect(), storage }
+        };
+        let members = deployment.members().enumerate().map(member).collect();
+        Self {
+            deployment: deployment.clone(),
+            members,
+            network,
+            background: Background::new(&ledger),
+            ledger,
+            backups: Mutex::default(),
+        }
+    }
+
+    fn clusters(&self) -> &[Member] {
+        &self.members[..self.deployment.clusters.len()]
+    }
+
+    fn index(&self, cluster: &str) -> usize {
+        self.members.iter().position(|it| it.name == cluster).expect("a scenario names only its own members")
+    }
+
+    fn set_faults(&self, faults: &Faults) {
+        for Member { name, hosts, storage } in &self.members {
+            storage.set_profile(DiskProfile { write: WRITE_LATENCY, ..DiskProfile::IDEAL });
+            storage.delay_writes(faults.write_delay(name));
+            storage.fill(if faults.is_full(name) { FOREVER } else { Duration::ZERO });
+            for (number, host) in hosts.iter().enumerate() {
+                host.clock().set_wall_skew(faults.skew(name));
+                if faults.is_killed(name, number) {
+                    host.crash()
+                } else {
+                    host.start()
+                }
+                host.set_frozen(faults.is_frozen(name, number));
+                for other in self.members.iter().filter(|it| it.name != *name) {
+                    let latency = self.deployment.latency(name, &other.name) + faults.link_delay(name, &other.name);
+                    for peer in &other.hosts {
+                        self.network.slow(host.site, peer.site, FOREVER, latency);
+                        self.network.gate(host.site, peer.site).set_closed(faults.is_cut(name, &other.name));
+                    }
+                }
+            }
+        }
+    }
+
+    /// A restore is marked as one, so no process has a reason to restart itself.
+    async fn until_violation(&self) -> Failure {
+        let restarts = self
+            .members
+            .iter()
+            .flat_map(|it| it.hosts.iter().map(|host| host.serve_restart().map(|()| &it.name).boxed_local()));
+        tokio::select! {
+            biased;
+            () = self.ledger.until_violation() => self.violation().expect("one was reported"),
+            (name, ..) = select_all(restarts) => Failure::invariant("only a store that went back in time is recovered", name),
+        }
+    }
+
+    fn violation(&self) -> Option<Failure> {
+        let violation = self.ledger.violation()?;
+        let workflow = violation.finding.subject.map(|id| format!("{id}: ")).unwrap_or_default();
+        Some(Failure::invariant(violation.invariant, workflow + &violation.finding.text))
+    }
+}
+
+impl Testbed for Simulated {
+    fn endpoints(&self) -> Vec<Endpoint> {
+        let mut endpoints = Vec::new();
+        for (index, Member { name, hosts, .. }) in self.clusters().iter().enumerate() {
+            let channel =
+                |host: &Host| self.network.channel(Site::Callers(index), &host.own_address(), self.background.clone());
+            endpoints.extend(hosts.iter().map(|host| Endpoint { cluster: name.clone(), channel: channel(host) }));
+        }
+        endpoints
+    }
+
+    fn health(&self, endpoint: usize) -> BoxFuture<'_, Health> {
+        let host = self.members.iter().flat_map(|it| &it.hosts).nth(endpoint).expect("an index of an endpoint");
+        host.is_routable()
+            .map(|answer| answer.map_or(Health::Down, |it| if it { Health::Routable } else { Health::Answering }))
+            .boxed()
+    }
+
+    fn apply<'a>(&'a self, faults: &'a Faults) -> BoxFuture<'a, Result<(), String>> {
+        self.set_faults(faults);
+        ready(Ok(())).boxed()
+    }
+
+    fn back_up<'a>(&'a self, cluster: &'a str) -> BoxFuture<'a, Result<(), String>> {
+        let tables = self.members[self.index(cluster)].storage.tables().clone();
+        self.backups.lock().unwrap_or_else(PoisonError::into_inner).insert(cluster.into(), tables);
+        ready(Ok(())).boxed()
+    }
+
+    fn restore<'a>(&'a self, cluster: &'a str) -> BoxFuture<'a, Result<(), String>> {
+        let storage = &self.members[self.index(cluster)].storage;
+        storage.restore(&self.backups.lock().unwrap_or_else(PoisonError::into_inner)[cluster]);
+        self.ledger.restored(self.index(cluster), &storage.tables());
+        ready(Ok(())).boxed()
+    }
+
+    fn spawn(&self, task: BoxFuture<'static, ()>) {
+        self.background.spawn(task);
+    }
+}
+
+/// Added to the latency of every message.
+const JITTER: Range = Range::millis(0, 2);
+const WRITE_LATENCY: Range = Range::millis(1, 5);
+const FOREVER: Duration = Duration::from_secs(365 * 86_400);
