@@ -1,8 +1,7 @@
-# An example of a pipeline that runs the simulator, as GitHub and compatible services read it (.github/workflows/simulate.yml).
+# Failover tests for your own repository, as GitHub and compatible services read them. Copy this file to
+# .github/workflows/simulate.yml, and set the repository variable MERIDIAN_PACKAGE to the URL of your Debian package.
 #
-# On every change: the plans that once failed, then 300 fresh seeds. At night: as many as an hour allows.
-# An invariant violation fails the job, and is annotated with the command that replays it. The job uploads the report of
-# every seed, a minimal plan that violates the same invariant, and its HTML page.
+# Every change runs the same seeds, so one commit has one verdict. The nightly run tries new ones.
 name: simulate
 
 on:
@@ -10,39 +9,40 @@ on:
   schedule:
     - cron: "0 2 * * *"
 
+env:
+  # A folder of scenario files for the simulator.
+  SCENARIOS: scenarios
+  # A scenario for real clusters, and the command that runs your workers and tests. Set up its language in a step before it.
+  TEST_SCENARIO: tests/failover.yaml
+  TEST_COMMAND: python3 -m unittest
+
 jobs:
   simulate:
     runs-on: ubuntu-latest
     timeout-minutes: 90
     steps:
       - uses: actions/checkout@v4
-      - uses: actions/cache@v4
-        with:
-          path: |
-            ~/.cargo/registry
-            target
-          key: simulate-${{ runner.os }}-${{ hashFiles('Cargo.lock') }}
-      - run: cargo build --locked --release -p simulate
-      - name: Run seeds
-        run: >
-          target/release/simulate run
-          ${{ github.event_name == 'schedule' && '--for 1h --keep-going' || '--seeds 300' }}
-          --annotations --junit junit.xml --json result.json
-      - name: Shrink and render the first failure
-        if: failure()
+      - name: Install Meridian
+        env:
+          MERIDIAN_PACKAGE: ${{ vars.MERIDIAN_PACKAGE }}
         run: |
-          first=$(jq -r '.broken[0].name // empty' result.json)
-          test -n "$first" || exit 0
-          target/release/simulate replay $first --html page.html || true
-          target/release/simulate shrink $first --out shrunk.json || true
-          target/release/simulate replay --plan shrunk.json --html shrunk.html || true
+          curl --fail --silent --show-error --location --output "$RUNNER_TEMP/meridian.deb" "${MERIDIAN_PACKAGE:?set this variable}"
+          dpkg-deb --extract "$RUNNER_TEMP/meridian.deb" "$RUNNER_TEMP/meridian"
+          echo "$RUNNER_TEMP/meridian/usr/bin" >>"$GITHUB_PATH"
+      - name: Simulate
+        run: |
+          meridian scenario validate "$SCENARIOS"/*.yaml
+          if [ "$GITHUB_EVENT_NAME" = schedule ]; then set -- --seeds 200 --from "${GITHUB_RUN_NUMBER}000"; fi
+          for file in "$SCENARIOS"/*.yaml; do
+            meridian simulate "$file" "$@" --junit "meridian-results/$(basename "$file" .yaml).xml" || failed=1
+          done
+          exit "${failed:-0}"
+      - name: Test the application
+        if: ${{ !cancelled() && hashFiles(env.TEST_SCENARIO) != '' }}
+        run: meridian test "$TEST_SCENARIO" --junit meridian-results/application.xml -- sh -c "$TEST_COMMAND"
+      # JUnit reports, and for each failure a shrunk scenario and a timeline.
       - uses: actions/upload-artifact@v4
         if: always()
         with:
-          name: simulate
-          path: |
-            junit.xml
-            result.json
-            page.html
-            shrunk.json
-            shrunk.html
+          name: meridian-results
+          path: meridian-results

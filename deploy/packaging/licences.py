@@ -29,7 +29,8 @@ def text(repository, target):
     """What the package has to say of the work of others."""
     command = ["cargo", "metadata", "--locked", "--format-version=1", f"--filter-platform={target}"]
     output = subprocess.run(command, cwd=repository, stdout=subprocess.PIPE, check=True).stdout
-    packages = linked(json.loads(output), "cluster")
+    # The simulator links the whole server.
+    packages = linked(json.loads(output), "simulate")
     lines = ["Meridian is under the Apache License 2.0. It contains the following packages.", ""]
     texts = defaultdict(list)
     for package in packages:

@@ -2,11 +2,13 @@
 
 import os
 import shutil
+import sys
 import tarfile
 import tempfile
 import unittest
 from pathlib import Path
 
+import yaml
 from machine import apart, debian, packages, tool
 
 from harness import REPOSITORY, meridian, run
@@ -47,11 +49,31 @@ class Package(unittest.TestCase):
             names = {Path(*Path(name).parts[1:]) for name in tarball.getnames()}
         for name in [
             "bin/meridian",
+            "bin/meridian-simulate",
             "bin/temporal-failover",
             "share/man/man1/meridian.1",
             "share/doc/meridian/LICENSE",
         ]:
             self.assertIn(Path(name), names)
+
+    def test_the_pipeline_works_in_another_repository(self):
+        examples, repository = self.root / "usr/share/doc/meridian/examples", self.folder / "repository"
+        (repository / "scenarios").mkdir(parents=True)
+        scenario = (examples / "scenarios/conflict.yaml").read_text()
+        (repository / "scenarios/conflict.yaml").write_text(scenario + "seeds: 1\n")
+        pipeline, path = yaml.safe_load((examples / "simulate.yml").read_text()), self.folder / "path"
+        path.write_text("/usr/bin:/bin\n")
+        variables = pipeline["env"] | {
+            "MERIDIAN_PACKAGE": self.debian.as_uri(),
+            "RUNNER_TEMP": self.folder,
+            "GITHUB_PATH": path,
+            "TEST_SCENARIO": examples / "scenarios/payments/payment.yaml",
+            "TEST_COMMAND": f"IDEMPOTENT=1 {sys.executable} -B -m unittest discover {examples}/*/payments/python",
+        }
+        for script in [step["run"] for step in pipeline["jobs"]["simulate"]["steps"] if "run" in step]:
+            variables["PATH"] = ":".join(reversed(path.read_text().split()))
+            run("bash", "-ec", script, cwd=repository, env=variables)
+        self.assertEqual({file.stem for file in repository.glob("meridian-results/*.xml")}, {"application", "conflict"})
 
     def test_manual_pages_are_well_formed(self):
         pages = sorted((self.root / "usr/share/man/man1").iterdir())

@@ -35,7 +35,7 @@ def read_arguments() -> argparse.Namespace:
 
 def ordinary_steps(build: cargo.Build) -> list[Step]:
     steps = [*simulation.fixed(build), *suites.compatibility(build), *suites.rust(build), suites.short_chaos(build)]
-    steps += suites.outages(build)
+    steps += [*suites.python_package(build, "outages"), *suites.python_package(build, "scenarios")]
     steps += [*suites.short_migrations(build), suites.unit_tests("runner"), suites.unit_tests("chaos"), *lint.steps()]
     return sorted(steps, key=suites.longest_first)
 

@@ -28,12 +28,14 @@ READERS = {
     "deploy/tls/": ["config", "cluster", "tests", "compatibility"],
     "simulations/corpus/": ["simulate"],
     "simulations/open-failures/": ["simulate"],
+    "deploy/scenarios/": ["scenarios"],
+    "tests/scenarios/": ["scenarios"],
     "tests/outages/": ["outages"],
     "tests/chaos/": ["chaos", "migration"],
     "tests/compatibility/": ["compatibility"],
     "tests/fuzz/corpus/": ["fuzz-targets"],
     "tests/golden/": ["proto", "replicator-types", "frontend", "metadata", "fuzz-targets"],
-    "tests/harness/": ["chaos", "compatibility", "migration", "outages", "packaging"],
+    "tests/harness/": ["chaos", "compatibility", "migration", "outages", "packaging", "scenarios"],
     "tests/migration/": ["migration", "compatibility"],
     "tests/packaging/": ["packaging"],
     "tests/sdk/": ["tests", "compatibility", "chaos", "migration", "outages"],
@@ -42,7 +44,8 @@ READERS = {
 
 # What runs a package's binary or library without linking it.
 USERS = {
-    "cluster": ["tests", "compatibility", "chaos", "migration", "outages"],
+    "cluster": ["tests", "compatibility", "chaos", "migration", "outages", "scenarios"],
+    "simulate": ["scenarios"],
     "powercut": ["tests deployment crash"],
     "scratch-servers": ["compatibility"],
 }

@@ -42,6 +42,8 @@ def steps() -> Iterator[Step]:
         "eslint", [eslint, "--config", NODE / "browser.config.js", *scripts], subject="javascript", needs=["node"]
     )
     yield Step("go vet", ["go", "vet", "."], subject="go", needs=["go"], folder=ROOT / "tests/sdk/go")
+    example = ROOT / "deploy/scenarios/payments/go"
+    yield Step("go vet of the example", ["go", "vet", "."], subject="go", needs=["go"], folder=example)
     go = [file for file in sources if file.suffix == ".go"]
     yield Step(
         "gofmt",

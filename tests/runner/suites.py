@@ -20,6 +20,7 @@ LONGEST = (
     "tests deployment",
     "compatibility",
     "outages",
+    "scenarios",
     "tests api",
     "tests replication",
     "chaos",
@@ -64,11 +65,12 @@ def compatibility(build: Build) -> Iterator[Step]:
         yield python(file, under_test(build))
 
 
-def outages(build: Build) -> Iterator[Step]:
-    for file in sorted((ROOT / "tests/outages").glob("test_*.py")):
-        command: list[str | Path] = [PYTHON_TOOLS / "python", unittests.__file__, "outages", file.name]
-        name = f"outages {file.stem.removeprefix('test_')}"
-        yield Step(name, command, read_python, "outages", ROOT / "tests", under_test(build))
+def python_package(build: Build, package: str) -> Iterator[Step]:
+    """A step for each file of tests in a Python package in `tests/`."""
+    for file in sorted((ROOT / "tests" / package).glob("test_*.py")):
+        command: list[str | Path] = [PYTHON_TOOLS / "python", unittests.__file__, package, file.name]
+        name = f"{package} {file.stem.removeprefix('test_')}"
+        yield Step(name, command, read_python, package, ROOT / "tests", under_test(build))
 
 
 def chaos(build: Build, name: str, *options: str) -> Step:
