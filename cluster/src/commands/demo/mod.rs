@@ -3,6 +3,7 @@
 //! They run on a testbed. This process runs the workload, and serves a console that outlives any region (`stage`).
 #![allow(clippy::disallowed_methods, reason = "the demo is never simulated")]
 
+mod member;
 mod stage;
 mod workload;
 
@@ -12,7 +13,7 @@ use cli::{CommandResult, Output, write_all, write_note};
 use system::{Failed, Signals};
 use tokio::{select, sync::mpsc, time::sleep};
 
-use self::stage::Stage;
+use self::{member::Member, stage::Stage};
 
 /// Run two regions and a witness with a workload, and break them from the console or the keyboard. The data is deleted at the end.
 /// Exits with 1 if an acknowledged write was lost.
@@ -21,6 +22,8 @@ pub struct Demo {
     /// gRPC port of region a. Region b adds 100, the witness 200, and the console 210.
     #[arg(short, long, default_value_t = 7233, value_parser = clap::value_parser!(u16).range(1..=65_000))]
     port: u16,
+    #[command(flatten)]
+    member: Member,
 }
 
 impl Demo {
@@ -30,6 +33,9 @@ impl Demo {
     ///
     /// [`Failed`] if startup fails, or a write was lost.
     pub async fn run(&self, output: Output) -> Result<(), Failed> {
+        if self.member.is_set() {
+            return self.member.run(self.port).await;
+        }
         let mut signals = Signals::listen();
         let stage = Arc::new(Stage::new(self.port).await?);
         let ended = select! {
