@@ -11,6 +11,7 @@ namespaces:
 workers: [b]
 load:
   - {namespace: shop, rate: 0.5/s, steps: [activity, activity pay, activity ship 2s, sleep 1s, signal, update, child, continueAsNew], via: b}
+  - {namespace: shop, rate: 5/s, steps: [activity]}
 duration: 2m
 steps:
   - {at: 5s..8s, kill: us-east/2, for: 30s}
