@@ -60,6 +60,10 @@ impl Member {
         }
     }
 
+    fn history_bytes(&self) -> usize {
+        self.transaction().iter().flat_map(|it| &it.history).map(|write| write.events.len()).sum()
+    }
+
     /// Send the outcome to the caller.
     pub(crate) fn reply(self, outcome: Outcome) {
         // The caller may have gone.
@@ -118,18 +122,31 @@ pub(crate) struct Queue<C> {
     closing: Vec<oneshot::Sender<()>>,
     /// The size of the last group.
     last_group_size: usize,
+    /// How many more standalone jobs may overtake the next group.
+    overtakes: usize,
 }
 
 impl<C> Queue<C> {
     pub(crate) fn new(jobs: mpsc::Receiver<Job<C>>) -> Self {
-        Self { jobs, waiting: VecDeque::new(), closing: Vec::new(), last_group_size: 0 }
+        Self { jobs, waiting: VecDeque::new(), closing: Vec::new(), last_group_size: 0, overtakes: 0 }
+    }
+
+    /// Takes a standalone job out of turn. Leases and probes must not wait behind the writes of callers.
+    fn take_standalone(&mut self) -> Option<Job<C>> {
+        self.overtakes = self.overtakes.checked_sub(1)?;
+        while self.waiting.len() < QUEUE_CAPACITY
+            && let Ok(job) = self.jobs.try_recv()
+        {
+            self.waiting.push_back(job);
+        }
+        self.waiting.remove(self.waiting.iter().position(|job| matches!(job, Job::Standalone(_)))?)
     }
 
     /// The next job; `None`: the store is closed, or no caller is left.
     pub(crate) async fn next(&mut self) -> Option<Turn<C>> {
         let writers = std::mem::take(&mut self.last_group_size) + self.waiting.len() + self.jobs.len();
         loop {
-            let job = match self.waiting.pop_front() {
+            let job = match self.take_standalone().or_else(|| self.waiting.pop_front()) {
                 Some(job) => job,
                 None => self.jobs.recv().await?,
             };
@@ -139,6 +156,7 @@ impl<C> Queue<C> {
                     self.wait_for(writers).await;
                     let group = self.gather(first);
                     self.last_group_size = group.len();
+                    self.overtakes = if self.waiting.is_empty() && self.jobs.is_empty() { 0 } else { MAX_OVERTAKES };
                     return Some(Turn::Group(group));
                 }
                 Job::Standalone(standalone) => return Some(Turn::Standalone(standalone)),
@@ -209,11 +227,14 @@ impl<C> Queue<C> {
             }
         };
         joins(&first);
-        let mut group = vec![first];
-        while group.len() < MAX_GROUP {
+        let (mut bytes, mut group) = (first.history_bytes(), vec![first]);
+        while group.len() < MAX_GROUP && bytes < MAX_GROUP_BYTES {
             let Some(job) = self.waiting.pop_front().or_else(|| self.jobs.try_recv().ok()) else { break };
             match job {
-                Job::Member(member) if joins(&member) => group.push(member),
+                Job::Member(member) if joins(&member) => {
+                    bytes += member.history_bytes();
+                    group.push(member);
+                }
                 job => {
                     self.waiting.push_front(job);
                     break;
@@ -226,6 +247,12 @@ impl<C> Queue<C> {
 
 /// Maximum number of transactions in a group, which bounds the wait of the first.
 const MAX_GROUP: usize = 256;
+
+/// A group with this much history takes no more members.
+const MAX_GROUP_BYTES: usize = 2 << 20;
+
+/// Maximum number of standalone jobs that go ahead of one group.
+const MAX_OVERTAKES: usize = 4;
 
 /// With fewer writers, a group does not wait. Under moderate load they do not write again soon, so waiting gains
 /// nothing.

@@ -5,13 +5,16 @@
 //! conditions are checked against the view, in group order. Transactions whose conditions hold update the view and add
 //! rows to the [`Plan`], which each store writes in its own way. When a write fails, the view is dropped.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::{
+    collections::{BTreeMap, BTreeSet, HashMap},
+    ops::RangeInclusive,
+};
 
 use bytes::Bytes;
 use replicator_types::{
     ids::{BranchId, RangeId, RecordVersion, RunId, ShardId, TaskId, WorkflowKey},
     io::{CommitOutcome, ItemKind, RunChange, Transaction, VisibilityWrite},
-    task::Category,
+    task::{Category, TaskKey},
     time::Timestamp,
 };
 
@@ -25,6 +28,8 @@ pub(crate) struct View {
     pub(crate) shards: HashMap<ShardId, Option<(RangeId, Bytes)>>,
     /// Workflows that were looked up.
     pub(crate) workflows: HashMap<WorkflowKey, Workflow>,
+    /// For each shard, a task id up to which the replication queue is known to be empty.
+    trimmed: HashMap<ShardId, TaskId>,
 }
 
 /// The cached rows of a workflow.
@@ -81,8 +86,11 @@ pub(crate) struct Plan {
     pub(crate) ranges: BTreeMap<ShardId, RangeId>,
     /// Records of shards.
     pub(crate) states: BTreeMap<ShardId, Bytes>,
-    /// For each shard, the task id up to which replication tasks are deleted.
-    pub(crate) replicated: BTreeMap<ShardId, TaskId>,
+    /// For each shard, the ids of the replication tasks that are deleted. Without the lower bound, each deletion would
+    /// pass over all the rows that the database keeps for an open snapshot.
+    pub(crate) replicated: BTreeMap<ShardId, RangeInclusive<i64>>,
+    /// Workflows that were taken for new without a look-up. The write must fail if one of their entries exists.
+    pub(crate) assumed_new: BTreeSet<WorkflowKey>,
     /// Runs whose items are deleted.
     pub(crate) cleared_items: BTreeSet<i64>,
     /// Trees that are deleted.
@@ -139,6 +147,13 @@ pub(crate) fn validate(transaction: &Transaction) {
     }
 }
 
+/// The run that a transaction creates, if it expects to find none of the entries that it needs, and writes them all.
+pub(crate) fn first_run(transaction: &Transaction) -> Option<RunId> {
+    let ([write], Some(current)) = (&transaction.runs[..], &transaction.current) else { return None };
+    let is_new = write.expected.is_none() && current.expected.is_none() && !deletes(transaction);
+    current.next.filter(|run| is_new && *run == write.run.run && needs(transaction).len() == 2)
+}
+
 /// Whether a transaction deletes a run.
 pub(crate) fn deletes(transaction: &Transaction) -> bool {
     transaction.runs.iter().any(|write| matches!(write.change, RunChange::Delete { .. }))
@@ -186,7 +201,7 @@ impl View {
         }
     }
 
-    fn range(&self, shard: ShardId) -> Option<RangeId> {
+    pub(crate) fn range(&self, shard: ShardId) -> Option<RangeId> {
         self.shards.get(&shard)?.as_ref().map(|(range, _)| *range)
     }
 
@@ -265,20 +280,35 @@ impl Plan {
         }
         for task in &transaction.tasks {
             let key = task::Key { shard, category: task.kind.category(), key: task.key };
+            if key.category == Category::Replication && view.trimmed.get(&shard).is_some_and(|id| task.key.id <= *id) {
+                view.trimmed.remove(&shard);
+            }
             self.tasks.insert(key, Some(task.encode()));
         }
         for &(category, key) in &transaction.completed {
             self.tasks.insert(task::Key { shard, category, key }, None);
         }
         if let Some(done) = transaction.replicated {
-            let known = self.replicated.entry(shard).or_insert(done);
-            *known = done.max(*known);
+            self.trim(view, shard, done);
         }
         if let Some(state) = &transaction.shard_state {
             self.states.insert(shard, state.clone());
             view.shards.insert(shard, Some((transaction.range, state.clone())));
         }
         CommitOutcome::Committed
+    }
+
+    /// Deletes a shard's replication tasks up to and including `last`.
+    fn trim(&mut self, view: &mut View, shard: ShardId, last: TaskId) {
+        let first = view.trimmed.insert(shard, last).map_or(i64::MIN, |id| id.0.saturating_add(1));
+        let ids = self.replicated.entry(shard).or_insert(first..=last.0);
+        *ids = first.min(*ids.start())..=last.0.max(*ids.end());
+        // The deletion does not see the rows that the same write adds.
+        let key =
+            |id| task::Key { shard, category: Category::Replication, key: TaskKey { fire_time: Timestamp::ZERO, id } };
+        if self.tasks.range(key(TaskId(i64::MIN))..=key(last)).next().is_some() {
+            view.trimmed.remove(&shard);
+        }
     }
 
     fn entry(&mut self, workflow: &WorkflowKey, known: &mut Workflow, numbers: &mut Numbers, run: RunId) -> Entry {

@@ -134,3 +134,20 @@ async fn the_pool_outlives_its_sessions_and_its_password() {
     assert_eq!(reads().await, Ok(None));
     store.close().await;
 }
+
+/// Lists that wait for a lock stand in for slow ones. They outnumber the connections.
+#[tokio::test]
+async fn slow_lists_leave_connections_for_leases_and_probes() {
+    use sqlx::{Connection as _, Executor as _};
+
+    let scratch = Scratch::new();
+    let (store, query) = (scratch.open().await, Default::default());
+    let mut locker = sqlx::PgConnection::connect(&scratch_postgres::shared().url("postgres")).await.expect("connects");
+    locker.execute(sqlx::AssertSqlSafe(format!("BEGIN; LOCK TABLE {}.visibility", scratch.1))).await.expect("locks");
+    let lists = (0..30).map(|_| store.count(replicator_types::ids::NamespaceId::from_bytes([1; 16]), &query));
+    tokio::select! {
+        biased;
+        _ = futures_util::future::select_all(lists) => panic!("a list has ended before the probe"),
+        probe = store.put_document("pulse", None, Default::default()) => assert!(matches!(probe, Ok(Some(_)))),
+    }
+}

@@ -318,6 +318,12 @@ pub async fn a_backlog_comes_with_its_events(fixture: &dyn Fixture) {
 
     owner.commits(Transaction { replicated: Some(TaskId(21)), ..empty_transaction() }).await;
     assert_eq!(backlog(0, 100).await.len(), 2);
+    // A write that was in flight may add a task below what was deleted.
+    owner.commits(Transaction { tasks: tasks[..1].to_vec(), ..empty_transaction() }).await;
+    for (last, left) in [(22, 1), (23, 0)] {
+        owner.commits(Transaction { replicated: Some(TaskId(last)), ..empty_transaction() }).await;
+        assert_eq!(backlog(0, 100).await.len(), left);
+    }
     match owner.store.load(SHARD, Load::Tasks { category: Category::Transfer, after: None, limit: 9 }).await {
         Loaded::Tasks(left) => assert_eq!(left.len(), 1),
         other => panic!("{other:?}"),

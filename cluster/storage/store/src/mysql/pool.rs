@@ -15,7 +15,7 @@ use crate::{
     Unavailable,
     group::{WriteError, WriteErrorKind},
     select::{Dialect, Indexes, Statement},
-    server::{Connection, Database, connections::Connections},
+    server::{Connection, Database, connections::Connections, primary::Primary},
     table::{Malformed, Values},
 };
 
@@ -33,8 +33,8 @@ pub(crate) struct PoolTransaction {
 }
 
 impl Pool {
-    pub(crate) fn new(pool: MySqlPool, options: &Options) -> Self {
-        Self { connections: Connections::new(pool, options), response_timeout: options.response_timeout() }
+    pub(crate) fn new(pool: MySqlPool, primary: Primary, options: &Options) -> Self {
+        Self { connections: Connections::new(pool, primary, options), response_timeout: options.response_timeout() }
     }
 
     async fn fetch<T>(
@@ -97,7 +97,7 @@ impl Database for Pool {
     }
 
     async fn close(&self) {
-        let _ = timeout(self.response_timeout, self.connections.pool.close()).await;
+        let _ = timeout(self.response_timeout, self.connections.close()).await;
     }
 }
 

@@ -23,8 +23,8 @@ pub(crate) fn batch(plan: Plan) -> Batch {
     });
     batch.add(&PUT_DROPPED, plan.dropped, |row, values| row.bind(values));
     batch.add(&UPDATE_SHARD_STATE, plan.states, |(shard, state), values| _ = values.add(state).add(i64::from(shard.0)));
-    batch.add(&TRIM_REPLICATION_TASKS, plan.replicated, |(shard, id), values| {
-        values.add(i64::from(shard.0)).add(task::number(Category::Replication)).add(id.0);
+    batch.add(&TRIM_REPLICATION_TASKS, plan.replicated, |(shard, ids), values| {
+        values.add(i64::from(shard.0)).add(task::number(Category::Replication)).add(*ids.start()).add(*ids.end());
     });
     let (names, unnamed) = split(plan.names);
     batch.add(&DELETE_NAME, unnamed, |key, values| key.bind(values));
@@ -77,8 +77,11 @@ const TRUNCATE_BRANCH: Part =
     Part::Delete { table: "node", condition: "tree = ? AND branch = ? AND node >= ?", columns: 3 };
 const PUT_DROPPED: Part = Part::Put { table: "dropped", columns: 2, replace: "branch = VALUES(branch)" };
 const UPDATE_SHARD_STATE: Part = Part::Each { text: "UPDATE shard SET state = ? WHERE id = ?", columns: 2 };
-const TRIM_REPLICATION_TASKS: Part =
-    Part::Delete { table: "task", condition: "shard = ? AND category = ? AND fire_time = 0 AND id <= ?", columns: 3 };
+const TRIM_REPLICATION_TASKS: Part = Part::Delete {
+    table: "task",
+    condition: "shard = ? AND category = ? AND fire_time = 0 AND id BETWEEN ? AND ?",
+    columns: 4,
+};
 const PUT_NAME: Part = Part::Put { table: "name", columns: 4, replace: "`row` = VALUES(`row`)" };
 const DELETE_NAME: Part =
     Part::Delete { table: "name", condition: "namespace = ? AND workflow = ? AND run = ?", columns: 3 };

@@ -50,7 +50,7 @@ pub async fn open(options: &Options, spawner: &Spawner) -> Result<PostgresStore,
     let store_incarnation = shared::store_incarnation(&pool, &primary)
         .await
         .map_err(|cause| Failed(format!("{options} cannot be read: {cause}")))?;
-    Ok(ServerStore::new(writers, pool, store_incarnation))
+    Ok(ServerStore::new(writers, pool, options.pool_size(), store_incarnation))
 }
 
 /// Open a read-only snapshot of a database, unaffected by concurrent writes.
@@ -89,7 +89,7 @@ async fn connections(options: &Options, primary: &Primary) -> Result<Pool, Faile
             })
         })
         .connect_lazy_with(connect);
-    Ok(Pool::new(pool, options))
+    Ok(Pool::new(pool, primary.clone(), options))
 }
 
 /// How long an unused connection is kept.

@@ -14,7 +14,7 @@ use crate::{
     Unavailable,
     group::{WriteError, WriteErrorKind},
     select::{Dialect, Indexes, Statement},
-    server::{Connection, Database, connections::Connections},
+    server::{Connection, Database, connections::Connections, primary::Primary},
     table::{Malformed, Values},
 };
 
@@ -32,15 +32,16 @@ pub(crate) struct PoolTransaction {
 }
 
 impl Pool {
-    pub(crate) fn new(pool: PgPool, options: &Options) -> Self {
-        Self { connections: Connections::new(pool, options), response_timeout: options.response_timeout() }
+    pub(crate) fn new(pool: PgPool, primary: Primary, options: &Options) -> Self {
+        Self { connections: Connections::new(pool, primary, options), response_timeout: options.response_timeout() }
     }
 
     async fn fetch(&self, text: SqlStr, values: Values, is_cached: bool) -> Result<Vec<PgRow>, Unavailable> {
         let query = || sqlx::query_with(text.clone(), arguments(values.clone())).persistent(is_cached);
         let rows = async {
-            let first = query().fetch_all(&mut *self.connections.acquire().await?).await;
-            match first {
+            let mut first = self.connections.check_out().await?;
+            let rows = query().fetch_all(&mut *first.connection).await;
+            match rows.inspect(|_| self.connections.keep(first)) {
                 Err(error) if is_session_over(&error) => {
                     query().fetch_all(&mut *self.connections.acquire_live().await?).await
                 }
@@ -78,10 +79,10 @@ impl Database for Pool {
     }
 
     async fn execute(&self, text: &'static str, values: Values) -> Result<u64, WriteError> {
-        let mut connection = before_commit(self.response_timeout, self.connections.acquire()).await?;
-        let done = sqlx::query_with(text, arguments(values)).execute(&mut *connection);
+        let mut used = before_commit(self.response_timeout, self.connections.check_out()).await?;
+        let done = sqlx::query_with(text, arguments(values)).execute(&mut *used.connection);
         let done = timeout(self.response_timeout, done).await.map_err(|_| timed_out(WriteErrorKind::Unknown))?;
-        Ok(done.map_err(|error| write_failed(&error))?.rows_affected())
+        Ok(done.inspect(|_| self.connections.keep(used)).map_err(|error| write_failed(&error))?.rows_affected())
     }
 
     async fn begin(&self) -> Result<PoolTransaction, WriteError> {
@@ -90,7 +91,7 @@ impl Database for Pool {
     }
 
     async fn close(&self) {
-        let _ = timeout(self.response_timeout, self.connections.pool.close()).await;
+        let _ = timeout(self.response_timeout, self.connections.close()).await;
     }
 }
 

@@ -29,10 +29,13 @@ pub(crate) fn batch(plan: Plan) -> Batch {
     });
     batch.add(&PUT_DROPPED, plan.dropped, |row, values| row.bind(values));
     batch.add(&UPDATE_SHARD_STATE, plan.states, |(shard, state), values| _ = values.add(i64::from(shard.0)).add(state));
-    batch.add(&TRIM_REPLICATION_TASKS, plan.replicated, |(shard, id), values| {
-        values.add(i64::from(shard.0)).add(task::number(Category::Replication)).add(id.0);
+    batch.add(&TRIM_REPLICATION_TASKS, plan.replicated, |(shard, ids), values| {
+        values.add(i64::from(shard.0)).add(task::number(Category::Replication)).add(*ids.start()).add(*ids.end());
     });
     let (names, unnamed) = split(plan.names);
+    let (new, names): (Vec<_>, Vec<_>) =
+        names.into_iter().partition(|(key, _)| plan.assumed_new.contains(&key.workflow));
+    batch.add(&INSERT_NAME, new, |(key, row), values| name::Row { key, row }.bind(values));
     batch.add(&PUT_NAME, names, |(key, row), values| name::Row { key, row }.bind(values));
     batch.add(&DELETE_NAME, unnamed, |key, values| key.bind(values));
     let (runs, gone) = split(plan.runs);
@@ -115,9 +118,10 @@ const UPDATE_SHARD_STATE: Part = Part {
 };
 const TRIM_REPLICATION_TASKS: Part = Part {
     text: "DELETE FROM task AS t USING {rows} \
-           WHERE t.shard = w.shard AND t.category = w.category AND t.fire_time = 0 AND t.id <= w.id AND {owned}",
+           WHERE t.shard = w.shard AND t.category = w.category AND t.fire_time = 0 AND t.id BETWEEN w.first AND w.last \
+           AND {owned}",
     replace: "",
-    columns: &[("shard", Integer), ("category", Integer), ("id", Integer)],
+    columns: &[("shard", Integer), ("category", Integer), ("first", Integer), ("last", Integer)],
 };
 
 const PUT_NAME: Part = Part {
@@ -126,6 +130,7 @@ const PUT_NAME: Part = Part {
     replace: "",
     columns: &[("namespace", Bytes), ("workflow", Bytes), ("run", Bytes), ("row", Integer)],
 };
+const INSERT_NAME: Part = Part { text: "INSERT INTO name SELECT * FROM {rows} WHERE {owned}", ..PUT_NAME };
 const DELETE_NAME: Part = Part {
     text: "DELETE FROM name AS t USING {rows} \
            WHERE t.namespace = w.namespace AND t.workflow = w.workflow AND t.run = w.run AND {owned}",

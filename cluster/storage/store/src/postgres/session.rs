@@ -20,7 +20,7 @@ pub(crate) fn pool_settings(options: &Options) -> String {
 /// Settings of the writer's session.
 pub(crate) fn writer_settings(options: &Options) -> String {
     let silence = options.session_timeout.as_millis().max(1);
-    format!("{}; {PLANS} {}", pool_settings(options), idle_session_timeout(silence))
+    format!("{}; {PLANS} {COMPRESSION} {}", pool_settings(options), idle_session_timeout(silence))
 }
 
 /// PostgreSQL 13 lacks this setting. There, only TCP keepalive ends the session of a writer that has disappeared.
@@ -50,3 +50,7 @@ const PLANS: &str = "SET enable_hashjoin = off; SET enable_mergejoin = off; SET 
 
 /// How long data sent by the server may remain unacknowledged.
 const TCP_USER_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// PostgreSQL's own method takes several times as long for large payloads. LZ4 needs version 14, and a build with it.
+const COMPRESSION: &str = "SELECT set_config(name, 'lz4', false) FROM pg_settings \
+    WHERE name = 'default_toast_compression' AND source = 'default' AND 'lz4' = ANY (enumvals);";

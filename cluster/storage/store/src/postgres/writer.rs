@@ -6,8 +6,8 @@ use std::{
 };
 
 use replicator_types::{
-    ids::{RangeId, ShardId},
-    io::CommitOutcome,
+    ids::{RangeId, ShardId, WorkflowKey},
+    io::{CommitOutcome, Transaction},
 };
 use sqlx::{AssertSqlSafe, Connection as _, Executor as _, PgConnection, postgres::PgArguments};
 use tokio::time::timeout;
@@ -62,13 +62,15 @@ impl Writer {
     }
 
     /// Check a group against the view, and write it if the view is still valid.
-    async fn attempt(&mut self, group: &[Member]) -> Result<Option<Vec<Outcome>>, WriteError> {
-        self.look_up(group).await?;
+    async fn attempt(&mut self, group: &[Member], rows: Rows) -> Result<Option<Vec<Outcome>>, WriteError> {
+        self.look_up_shards(group).await?;
+        let assumed_new = if rows == Rows::New { self.assume_new(group) } else { BTreeSet::new() };
+        self.look_up_entries(group).await?;
         let trees = group.iter().filter_map(Member::transaction).flat_map(|transaction| self.view.trees(transaction));
         let trees = trees.collect::<BTreeSet<_>>();
         let (response_timeout, connection) = self.connection().await?;
         let trees = read_with_timeout(response_timeout, look_up::trees(connection, trees)).await?;
-        let mut plan = Plan::default();
+        let mut plan = Plan { assumed_new, ..Plan::default() };
         let mut owned = BTreeMap::new();
         let mut outcomes = Vec::new();
         for transaction in group.iter().filter_map(Member::transaction) {
@@ -83,24 +85,35 @@ impl Writer {
         if owned.is_empty() {
             return Ok(Some(outcomes));
         }
-        let batch = script::batch(plan);
-        let (text, arguments) = batch.statement(&owned, Rows::New);
-        let rows = match self.execute(text, arguments).await {
-            Err(error) if error.kind == WriteErrorKind::InvalidRow => {
-                let (text, arguments) = batch.statement(&owned, Rows::Any);
-                self.execute(text, arguments).await?
-            }
-            done => done?,
-        };
+        let (text, arguments) = script::batch(plan).statement(&owned, rows);
+        let rows = self.execute(text, arguments).await?;
         let count = rows.first().map(|row| row.integer(0)).transpose().map_err(|error| write_failed(&error))?.flatten();
         let is_owned = count.is_some_and(|count| usize::try_from(count) == Ok(owned.len()));
         Ok(is_owned.then_some(outcomes))
     }
 
-    /// Read the rows that the conditions of a group need and the view does not have.
-    async fn look_up(&mut self, group: &[Member]) -> Result<(), WriteError> {
+    /// Saves the look-up of the workflows that a group creates: the primary key checks that they are new.
+    fn assume_new(&mut self, group: &[Member]) -> BTreeSet<WorkflowKey> {
+        let mut only_write = BTreeMap::new();
+        for transaction in group.iter().filter_map(Member::transaction) {
+            if let Some(workflow) = plan::workflow(transaction).filter(|it| !self.view.workflows.contains_key(it)) {
+                only_write.entry(workflow).and_modify(|write| *write = None).or_insert(Some(transaction));
+            }
+        }
+        let assume = |(workflow, write): (&WorkflowKey, Option<&Transaction>)| {
+            let run = plan::first_run(write.filter(|it| self.view.range(it.shard) == Some(it.range))?)?;
+            self.view
+                .workflows
+                .insert(workflow.clone(), plan::Workflow { pointer: Some(None), entries: [(run, None)].into() });
+            Some(workflow.clone())
+        };
+        only_write.into_iter().filter_map(assume).collect()
+    }
+
+    /// Read the range ids that a group needs and the view does not have.
+    async fn look_up_shards(&mut self, group: &[Member]) -> Result<(), WriteError> {
         let mut shards = BTreeMap::new();
-        let mut needed = 0;
+
         for transaction in group.iter().filter_map(Member::transaction) {
             let known = self.view.shards.get(&transaction.shard);
             let range = known.and_then(|owner| owner.as_ref().map(|(range, _)| *range));
@@ -109,8 +122,13 @@ impl Writer {
             }
         }
         let (response_timeout, connection) = connect(&mut self.connection, &self.options, &self.primary).await?;
-        read_with_timeout(response_timeout, look_up::shards(connection, &mut self.view, shards)).await?;
-        let mut missing = Vec::new();
+        read_with_timeout(response_timeout, look_up::shards(connection, &mut self.view, shards)).await
+    }
+
+    /// Read the entries that the conditions of a group need and the view does not have.
+    async fn look_up_entries(&mut self, group: &[Member]) -> Result<(), WriteError> {
+        let (response_timeout, connection) = connect(&mut self.connection, &self.options, &self.primary).await?;
+        let (mut missing, mut needed) = (Vec::new(), 0);
         for transaction in group.iter().filter_map(Member::transaction) {
             let Some(workflow) = plan::workflow(transaction) else { continue };
             let known = self.view.workflows.entry(workflow.clone()).or_default();
@@ -187,11 +205,15 @@ impl WriteBackend for Writer {
     }
 
     async fn commit(&mut self, group: &[Member]) -> Result<Vec<Outcome>, WriteError> {
+        let mut rows = Rows::New;
         for _ in 0..MAX_ATTEMPTS {
-            if let Some(outcomes) = self.attempt(group).await? {
-                return Ok(outcomes);
+            match self.attempt(group, rows).await {
+                Ok(Some(outcomes)) => return Ok(outcomes),
+                // Another host acquired a shard: read the range ids again.
+                Ok(None) => {}
+                Err(error) if error.kind == WriteErrorKind::InvalidRow && rows == Rows::New => rows = Rows::Any,
+                Err(error) => return Err(error),
             }
-            // Another host acquired a shard: read the range ids again.
             self.view = View::default();
         }
         let text = "shards of the group keep changing owner".into();

@@ -1,11 +1,15 @@
 //! Pooled connections, which outlive a change of the password and sessions that the server has ended.
 
-use std::{fmt, sync::Arc};
+use std::{
+    fmt,
+    sync::{Arc, MutexGuard, PoisonError},
+    time::Duration,
+};
 
 use sqlx::{Connection as _, Database, Transaction, pool::PoolConnection};
-use tokio::sync::Mutex;
+use tokio::{sync::Mutex, time::Instant};
 
-use super::Options;
+use super::{Options, primary::Primary};
 
 /// The connection options of a driver.
 pub trait Login: Clone {
@@ -27,8 +31,20 @@ impl<C: Login> Options<C> {
 
 type DriverOptions<D> = <<D as Database>::Connection as sqlx::Connection>::Options;
 
+/// A connection, and when it left the pool.
+pub(crate) struct CheckedOut<D: Database> {
+    pub(crate) connection: PoolConnection<D>,
+    since: Instant,
+}
+
 pub(crate) struct Connections<D: Database> {
-    pub(crate) pool: sqlx::Pool<D>,
+    pool: sqlx::Pool<D>,
+    primary: Primary,
+    /// The connections that were used last. The pool would ping each after every statement, and use them all in turn, so
+    /// that no session's caches stay warm.
+    recent: std::sync::Mutex<Vec<CheckedOut<D>>>,
+    /// Each caller holds a clone while it acquires a connection.
+    acquiring: Arc<()>,
     /// Locked while the password is renewed.
     options: Mutex<Options<DriverOptions<D>>>,
 }
@@ -37,12 +53,51 @@ impl<D: Database> Connections<D>
 where
     DriverOptions<D>: Login,
 {
-    pub(crate) fn new(pool: sqlx::Pool<D>, options: &Options<DriverOptions<D>>) -> Arc<Self> {
-        Arc::new(Self { pool, options: Mutex::new(options.clone()) })
+    pub(crate) fn new(pool: sqlx::Pool<D>, primary: Primary, options: &Options<DriverOptions<D>>) -> Arc<Self> {
+        Arc::new(Self {
+            pool,
+            primary,
+            recent: Default::default(),
+            acquiring: Arc::default(),
+            options: Mutex::new(options.clone()),
+        })
     }
 
-    /// A connection. If the server rejects the login, the password is renewed.
+    /// A connection that goes back to the pool.
     pub(crate) async fn acquire(&self) -> Result<PoolConnection<D>, sqlx::Error> {
+        Ok(self.check_out().await?.connection)
+    }
+
+    /// A connection that may be given to [`Self::keep`].
+    pub(crate) async fn check_out(&self) -> Result<CheckedOut<D>, sqlx::Error> {
+        let (_acquiring, since) = (self.acquiring.clone(), Instant::now());
+        let kept = {
+            let mut recent = self.recent();
+            recent.retain(|it| it.since.elapsed() < MAX_CHECKOUT && self.primary.trusts(it.since.elapsed()));
+            recent.pop()
+        };
+        match kept {
+            Some(kept) => Ok(kept),
+            None => Ok(CheckedOut { connection: self.acquire_from_pool().await?, since }),
+        }
+    }
+
+    /// Keeps a connection whose statement has succeeded for the next one, unless somebody waits for the pool.
+    pub(crate) fn keep(&self, connection: CheckedOut<D>) {
+        let mut recent = self.recent();
+        if Arc::strong_count(&self.acquiring) == 1 && !self.pool.is_closed() {
+            recent.push(connection);
+        }
+    }
+
+    pub(crate) async fn close(&self) {
+        let _acquiring = self.acquiring.clone();
+        self.recent().clear();
+        self.pool.close().await;
+    }
+
+    /// If the server rejects the login, the password is renewed.
+    async fn acquire_from_pool(&self) -> Result<PoolConnection<D>, sqlx::Error> {
         let used = self.pool.connect_options();
         match self.pool.acquire().await {
             // SQLSTATE class 28. PgBouncer reports a protocol violation instead.
@@ -66,11 +121,13 @@ where
 
     /// A connection for the retry of a read. Whatever has ended one session has probably ended the idle ones, too.
     pub(crate) async fn acquire_live(&self) -> Result<PoolConnection<D>, sqlx::Error> {
-        for _ in 0..self.pool.num_idle() {
+        // Not only the idle ones: a dead connection may be on its way back to the pool.
+        for _ in 0..self.pool.options().get_max_connections() {
             let mut connection = self.acquire().await?;
             if connection.ping().await.is_ok() {
                 return Ok(connection);
             }
+            drop(connection.detach());
         }
         self.acquire().await
     }
@@ -85,3 +142,19 @@ impl<D: Database> fmt::Debug for Connections<D> {
         self.pool.fmt(f)
     }
 }
+
+impl<D: Database> Connections<D> {
+    fn recent(&self) -> MutexGuard<'_, Vec<CheckedOut<D>>> {
+        self.recent.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl<D: Database> Drop for Connections<D> {
+    /// Returning a connection to the pool needs a runtime, which may be gone.
+    fn drop(&mut self) {
+        self.recent().drain(..).for_each(|it| drop(it.connection.detach()));
+    }
+}
+
+/// After this time a connection passes through the pool, which enforces its lifetime.
+const MAX_CHECKOUT: Duration = Duration::from_secs(1);

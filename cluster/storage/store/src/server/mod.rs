@@ -8,9 +8,11 @@
 mod address;
 pub(crate) mod authorities;
 pub(crate) mod connections;
+
 mod options;
 pub(crate) mod primary;
 mod read;
+mod run_reads;
 pub(crate) mod schema;
 pub(crate) mod shared;
 pub(crate) mod snapshot;
@@ -113,12 +115,13 @@ pub(crate) trait Connection: Send {
 pub struct ServerStore<D> {
     writers: Writers,
     database: D,
+    runs: run_reads::RunReads<D>,
     store_incarnation: StoreIncarnation,
 }
 
-impl<D> ServerStore<D> {
-    pub(crate) fn new(writers: Writers, database: D, store_incarnation: StoreIncarnation) -> Self {
-        Self { writers, database, store_incarnation }
+impl<D: Clone> ServerStore<D> {
+    pub(crate) fn new(writers: Writers, database: D, connections: u32, store_incarnation: StoreIncarnation) -> Self {
+        Self { writers, runs: run_reads::RunReads::new(database.clone(), connections), database, store_incarnation }
     }
 }
 
@@ -134,7 +137,7 @@ impl<D: Database> Store for ServerStore<D> {
     }
 
     fn load(&self, shard: ShardId, load: Load) -> StoreFuture<'_, Loaded> {
-        Box::pin(reads::load(&self.database, self.writers.acquiring(), self.store_incarnation, shard, load))
+        Box::pin(reads::load(&self.runs, self.writers.acquiring(), self.store_incarnation, shard, load))
     }
 
     fn read_history<'a>(
@@ -147,7 +150,7 @@ impl<D: Database> Store for ServerStore<D> {
         max_events: usize,
     ) -> StoreFuture<'a, Result<HistoryPage, HistoryError>> {
         let request = PageRequest { first, end, max_events, max_bytes: MAX_HISTORY_PAGE_BYTES };
-        Box::pin(read::history(&self.database, workflow, branch, request))
+        Box::pin(read::history(&self.runs, workflow, branch, request))
     }
 
     fn read_history_reverse<'a>(
@@ -160,7 +163,7 @@ impl<D: Database> Store for ServerStore<D> {
         max_events: usize,
     ) -> StoreFuture<'a, Result<HistoryPage, HistoryError>> {
         let request = PageRequest { first, end, max_events, max_bytes: MAX_HISTORY_PAGE_BYTES };
-        Box::pin(read::history_reverse(&self.database, workflow, branch, request))
+        Box::pin(read::history_reverse(&self.runs, workflow, branch, request))
     }
 
     fn list<'a>(
@@ -170,7 +173,7 @@ impl<D: Database> Store for ServerStore<D> {
         page_size: usize,
         token: &'a [u8],
     ) -> StoreFuture<'a, Result<Page, VisibilityError>> {
-        Box::pin(reads::list(&self.database, namespace, query, page_size, token))
+        Box::pin(reads::list(&self.runs, namespace, query, page_size, token))
     }
 
     fn count<'a>(
@@ -178,7 +181,7 @@ impl<D: Database> Store for ServerStore<D> {
         namespace: NamespaceId,
         query: &'a Query,
     ) -> StoreFuture<'a, Result<Count, VisibilityError>> {
-        Box::pin(reads::count(&self.database, namespace, query))
+        Box::pin(reads::count(&self.runs, namespace, query))
     }
 
     fn scan<'a>(
@@ -187,7 +190,7 @@ impl<D: Database> Store for ServerStore<D> {
         after: Option<(&'a WorkflowId, RunId)>,
         limit: usize,
     ) -> StoreFuture<'a, Result<Vec<ScannedRun>, Unavailable>> {
-        Box::pin(read::scan(&self.database, namespace, after, limit))
+        Box::pin(read::scan(&self.runs, namespace, after, limit))
     }
 
     fn namespaces(&self) -> StoreFuture<'_, Result<NamespaceTable, Unavailable>> {

@@ -57,7 +57,7 @@ pub(crate) async fn snapshot<D: Database>(
         connection.command(text).await?;
     }
     let snapshot = Snapshot { database, connection: Arc::new(Mutex::new(Some(connection))) };
-    Ok(Arc::new(ServerStore::new(Writers::none(), snapshot, store_incarnation)))
+    Ok(Arc::new(ServerStore::new(Writers::none(), snapshot, u16::MAX.into(), store_incarnation)))
 }
 
 /// All reads go through one transaction.

@@ -37,9 +37,9 @@ pub(crate) fn script(plan: Plan) -> Script {
         let bind = |values: &mut Values| _ = values.add(state).add(i64::from(shard.0));
         script.add("UPDATE shard SET state = ? WHERE id = ?", bind);
     }
-    for (shard, id) in plan.replicated {
+    for (shard, ids) in plan.replicated {
         let category = task::number(Category::Replication);
-        script.add(TRIM_REPLICATION_TASKS, |values| _ = values.add(i64::from(shard.0)).add(category).add(id.0));
+        script.add(TRIM_REPLICATION_TASKS, |values| _ = values.add(i64::from(shard.0)).add(category).add(*ids.end()));
     }
     script.apply(plan.names, |key, row| name::Row { key, row });
     script.apply(keyed(plan.runs, run::Key), |_, row| row);
