@@ -112,6 +112,7 @@ pub const EXPECTED: &[&str] = &[
     "path: other branch became current",
     "path: other branch of a zombie became current",
     "path: peer history fetched",
+    "path: request withdrawn",
     "path: replication gap announced",
     "path: quorum asked to hand over",
     "path: quorum failover",

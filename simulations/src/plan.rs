@@ -73,6 +73,9 @@ pub struct Plan {
     /// How many tasks of each kind a shard holds in memory; `None` means enough for all.
     #[serde(default)]
     pub window: Option<usize>,
+    /// Shards batch their work as if their cluster had this many; `None` means as many as it has.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub batching_of: Option<u32>,
     /// How long faults and client requests continue. Afterwards all faults are healed, and the world must become
     /// quiescent.
     #[serde(with = "written::time")]

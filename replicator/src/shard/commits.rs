@@ -50,12 +50,13 @@ impl Shard {
                 _ => self.queues.add(task),
             }
         }
+        let has_tasks = !in_flight.replication_tasks.is_empty();
         for row in in_flight.replication_tasks {
             self.confirmations.add_unconfirmed(&row.task, &self.workflows, &self.meta);
             schedule_frontier(&mut self.timers, &self.meta, now);
             // Persist a new segment, so that the backlog limit holds across restarts.
             if self.sender.add(now, row) {
-                self.timers.set_for_progress(Timer::Record, now, &self.meta);
+                self.timers.set_for_progress(Timer::StoreAcks, now, &self.meta);
             }
         }
         self.storage.on_committed(id);
@@ -91,7 +92,7 @@ impl Shard {
             }
         }
         self.announce_quiesced();
-        self.schedule_send(now);
+        self.schedule_send_of_write(now, has_tasks);
         // The committed state can be evicted.
         self.evict_some();
         if self.storage.needs_new_range() {

@@ -20,7 +20,7 @@ use crate::{
     ids::{ClusterId, NamespaceId, StoreIncarnation, TaskId},
     io::{CommitOutcome, Load, Loaded, Report, Transaction},
     resharding,
-    shard::sender::schedule_frontier,
+    shard::{sender::schedule_frontier, timers::aligned},
     stability::{Barriers, StabilityTracker},
     task::{Category, TaskKey},
     time::Timestamp,
@@ -231,7 +231,7 @@ impl Shard {
     /// Postpones the next ownership check, because a write has just proved ownership.
     pub(super) fn postpone_ownership_check(&mut self, now: Timestamp) {
         if self.is_multi_host {
-            self.timers.set(Timer::OwnershipCheck, now + OWNERSHIP_CHECK_INTERVAL);
+            self.timers.set(Timer::OwnershipCheck, aligned(now + OWNERSHIP_CHECK_INTERVAL, &self.meta));
         }
     }
 

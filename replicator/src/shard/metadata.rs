@@ -23,6 +23,8 @@ pub(super) struct Metadata {
     pub(super) store_incarnation: Option<StoreIncarnation>,
     /// The last restore of the store, if this release has seen one.
     pub(super) restore: Option<Restore>,
+    /// See [`Shard::with_batching_of`](crate::shard::Shard::with_batching_of).
+    pub(super) assumed_shard_count: Option<u32>,
 }
 
 impl Metadata {
@@ -34,6 +36,7 @@ impl Metadata {
             is_record_loaded: false,
             store_incarnation: None,
             restore: None,
+            assumed_shard_count: None,
         }
     }
 
@@ -57,6 +60,11 @@ impl Metadata {
     pub(super) fn intact_since(&self) -> Option<Timestamp> {
         let is_original = self.store_incarnation == Some(StoreIncarnation::FIRST);
         self.restore.map(|restore| restore.time).or(is_original.then_some(Timestamp::ZERO))
+    }
+
+    /// The number of shards across which work is batched.
+    pub(super) fn shard_count(&self) -> u32 {
+        self.assumed_shard_count.or_else(|| self.topology.shards_of(self.topology.current_id())).unwrap_or(1)
     }
 
     pub(super) fn has_several_peers(&self) -> bool {

@@ -11,7 +11,7 @@ use crate::{
         Shard,
         sender::{FrameFlags, next_tick, schedule_frontier},
         status::PeerReplicationStatus,
-        timers::Timer,
+        timers::{Timer, is_wide},
         work::Work,
         workflows::Slot,
     },
@@ -65,6 +65,14 @@ impl Shard {
         if self.sender.claim_tick(now, self.is_urgent(), &mut self.timers) {
             self.send_to_all_peers(now);
         }
+    }
+
+    /// The same after a commit. A shard of a wide cluster is idle before nearly every write, so it always waits for the tick.
+    pub(super) fn schedule_send_of_write(&mut self, now: Timestamp, has_tasks: bool) {
+        if has_tasks && is_wide(&self.meta) {
+            self.sender.skip_tick(now, &self.timers);
+        }
+        self.schedule_send(now);
     }
 
     /// Sends the readable tasks to every peer.

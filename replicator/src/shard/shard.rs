@@ -165,6 +165,14 @@ impl Shard {
         Self { is_multi_host: true, ..self }
     }
 
+    /// Defers work as a shard of a cluster with so many shards does, whatever the topology says. A simulation then
+    /// needs only a few shards to cover that timing.
+    #[must_use]
+    pub fn with_batching_of(mut self, shards: u32) -> Self {
+        self.meta.assumed_shard_count = Some(shards);
+        self
+    }
+
     /// Sets the size limits of runs. They apply from a run's next change, and only to this cluster's own decisions.
     pub fn set_run_limits(&mut self, limits: Arc<Limits>) {
         self.limits = limits;
@@ -276,6 +284,16 @@ impl Shard {
         if self.workflows.detach_caller(key, id) {
             self.evict_some();
         }
+    }
+
+    /// Withdraws a request whose caller has given up, unless the shard has begun to decide it or a worker has sent it.
+    /// Returns whether it did. The request then has no effect, and gets no reply.
+    pub fn withdraw_request(&mut self, key: &WorkflowKey, id: RequestId) -> bool {
+        let is_withdrawn = self.workflows.withdraw(key, id);
+        if is_withdrawn {
+            self.handle_caller_gone(key, id);
+        }
+        is_withdrawn
     }
 
     /// Handles the result of a read.

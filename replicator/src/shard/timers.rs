@@ -60,7 +60,7 @@ timers! {
     Barriers,
     /// Issue a write to check that the shard is still owned.
     OwnershipCheck,
-    /// Persist the watermarks that were acknowledged to peers.
+    /// Persist the progress of the streams. Unlike `Record`, it adds the record to no write before it is due.
     StoreAcks,
     /// Write the shard record.
     Record,
@@ -111,7 +111,10 @@ impl Timers {
 
     /// Sets a timer for the next write of peers' progress.
     pub(super) fn set_for_progress(&mut self, timer: Timer, now: Timestamp, meta: &Metadata) {
-        self.set_if_unset(timer, now + record_write_delay(meta.shard, meta.namespaces.count()));
+        let (namespaces, width) = (meta.namespaces.count(), (meta.shard_count() / WIDE_SHARDS).clamp(1, 8));
+        let delay = record_write_delay(meta.shard, namespaces);
+        let due = if namespaces < LARGE_RECORD_NAMESPACES { aligned(now + delay * width, meta) } else { now + delay };
+        self.set_if_unset(timer, due);
     }
 
     pub(super) fn set_no_later_than(&mut self, timer: Timer, due: Timestamp) {
@@ -127,8 +130,7 @@ pub(super) const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// The delay before deferred reapplications are checked again.
 pub(super) const REAPPLY_RETRY_DELAY: Duration = Duration::from_secs(5);
 
-/// Peers' progress is persisted with the next write, or in a write of its own after this delay. The shard record grows
-/// with the namespaces, and a large one waits for the delay in any case.
+/// The least time for which peers' progress may be unstored. It grows with the shard record.
 pub(super) fn record_write_delay(shard: ShardId, namespaces: usize) -> Duration {
     let delay = Duration::from_secs(2 * (1 + namespaces / LARGE_RECORD_NAMESPACES).min(15) as u64);
     if namespaces < LARGE_RECORD_NAMESPACES { delay } else { staggered(shard, delay) }
@@ -142,6 +144,19 @@ pub(super) fn staggered(shard: ShardId, delay: Duration) -> Duration {
 
 /// With this many namespaces, the shard record is as large as a typical write.
 pub(super) const LARGE_RECORD_NAMESPACES: usize = 50;
+
+/// Moves a deadline in a wide cluster back to a tick that all shards share, so that their writes share a group commit.
+pub(super) fn aligned(due: Timestamp, meta: &Metadata) -> Timestamp {
+    if is_wide(meta) { Timestamp(due.0 - due.0.rem_euclid(SHARED_TICK_NANOS)) } else { due }
+}
+
+/// Whether the cluster has so many shards that each is mostly idle, even under load. Work is then batched across them.
+pub(super) fn is_wide(meta: &Metadata) -> bool {
+    WIDE_SHARDS <= meta.shard_count()
+}
+
+const WIDE_SHARDS: u32 = 64;
+const SHARED_TICK_NANOS: i64 = 1_250_000_000;
 
 #[cfg(test)]
 mod tests {

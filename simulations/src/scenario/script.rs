@@ -90,6 +90,7 @@ impl Script {
             is_varied: false,
             memory: None,
             window: None,
+            batching_of: None,
             archives: false,
             retries_activities: false,
             duration: Duration::from_secs(1),

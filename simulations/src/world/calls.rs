@@ -27,7 +27,11 @@ use super::{
     shards::NodeId,
     workers::{Job, TaskStart},
 };
-use crate::{checkers::Observation, network::SendOutcome, trace::name};
+use crate::{
+    checkers::{Finding, Observation},
+    network::SendOutcome,
+    trace::name,
+};
 
 /// Identifies a call.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
@@ -162,12 +166,7 @@ impl World {
     pub(super) fn on_reply(&mut self, id: CallId, reply: Option<Reply>) {
         let Some(call) = self.calls.remove(&id) else { return };
         if let Some(arrived) = call.arrived.filter(|_| self.plan.is_varied) {
-            self.drive(arrived.node, |core, _| core.handle_caller_gone(&arrived.request.workflow, arrived.id));
-            // The shard need not reply to a read, or to a caller that was waiting for a third party.
-            let needs_no_reply = arrived.waits_for_worker() || !arrived.request.call.acknowledges_write();
-            if let Some(node) = self.nodes.get_mut(&arrived.node).filter(|_| needs_no_reply) {
-                node.callers.remove(&arrived.id);
-            }
+            self.give_up(&arrived);
         }
         match call.purpose {
             Purpose::Client(client) => self.on_client_reply(client, reply),
@@ -190,6 +189,28 @@ impl World {
                 self.drive(node, |core, now| core.handle_call_outcome(now, id, outcome));
             }
         }
+    }
+
+    /// Tells a shard that a caller has left. Every other request is withdrawn, as if its host had noticed in time.
+    fn give_up(&mut self, arrived: &PendingRequest) {
+        let Some(node) = self.nodes.get_mut(&arrived.node) else { return };
+        let (workflow, id) = (&arrived.request.workflow, arrived.id);
+        if id.0.is_multiple_of(2) && node.core.withdraw_request(workflow, id) {
+            node.callers.remove(&id);
+            node.withdrawn.insert(id);
+            self.coverage.hit("path: request withdrawn");
+            return self.drain(arrived.node);
+        }
+        // The shard need not reply to a read, or to a caller that was waiting for a third party.
+        if arrived.waits_for_worker() || !arrived.request.call.acknowledges_write() {
+            node.callers.remove(&id);
+        }
+        self.drive(arrived.node, |core, _| core.handle_caller_gone(workflow, id));
+    }
+
+    /// Reports the reply to a withdrawn request.
+    pub(super) fn report_executed(&mut self, id: RequestId) {
+        self.report_violation("a withdrawn request is not executed", Finding::global(format!("{id:?} has a reply")));
     }
 
     /// A shard fetches events from a peer.

@@ -47,6 +47,8 @@ pub(super) struct Node {
     /// When its timer fires, by its own clock, and the generation of that timer.
     armed: (Option<Timestamp>, u64),
     pub(super) callers: BTreeMap<RequestId, CallId>,
+    /// The requests that it has agreed not to execute.
+    pub(super) withdrawn: BTreeSet<RequestId>,
     pub(super) streams: BTreeMap<StreamKey, ConnectionId>,
     /// The failover version of each namespace that it has received.
     pub(super) namespace_versions: BTreeMap<NamespaceId, FailoverVersion>,
@@ -77,6 +79,9 @@ impl World {
         if let Some(tasks) = self.plan.window {
             core.set_queue_limits(QueueLimits::new(tasks));
         }
+        if let Some(shards) = self.plan.batching_of {
+            core = core.with_batching_of(shards);
+        }
         if self.has_shard_moves {
             core = core.with_multiple_hosts();
         }
@@ -102,6 +107,7 @@ impl World {
             range: None,
             armed,
             callers,
+            withdrawn: BTreeSet::new(),
             streams,
             namespace_versions,
             unreplicated,
@@ -178,13 +184,14 @@ impl World {
     }
 
     /// Executes all outputs of a shard, then sets its timer.
-    fn drain(&mut self, id: NodeId) {
+    pub(super) fn drain(&mut self, id: NodeId) {
         while let Some(node) = self.nodes.get_mut(&id) {
             let (cluster, shard) = (node.cluster, node.shard);
             let Some(output) = node.core.poll_output() else { break };
             match output {
                 Output::Load(load, what) => self.read(id, load, what),
                 Output::Commit(transaction) => self.write(id, transaction),
+                Output::Reply(request, _) if node.withdrawn.contains(&request) => self.report_executed(request),
                 Output::Reply(request, reply) => {
                     if let Some(call) = node.callers.remove(&request) {
                         self.show_exchange(call, cluster, &reply);

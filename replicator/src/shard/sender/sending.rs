@@ -128,7 +128,7 @@ impl Sender {
             && acked < source.acked
             && meta.topology.overlapping_shards(meta.shard, key.cluster).nth(1).is_some()
         {
-            timers.set_for_progress(Timer::Record, now, meta);
+            timers.set_for_progress(Timer::StoreAcks, now, meta);
         }
     }
 
@@ -296,12 +296,19 @@ impl Sender {
         self.learn_features_from_ack(now, key, extension.as_ref(), timers);
         let source = self.sources.get_mut(&key)?;
         if source.on_ack(now, TaskId(state.inclusive_low_watermark), done) {
-            timers.set_for_progress(Timer::Record, now, meta);
+            timers.set_for_progress(Timer::StoreAcks, now, meta);
             if let Some(last_deletable) = self.truncation_point(now, meta, storage) {
                 self.queue.evict_through(last_deletable);
             }
         }
         extension
+    }
+
+    /// Counts the current tick as used, unless tasks are waiting for it.
+    pub(in crate::shard) fn skip_tick(&mut self, now: Timestamp, timers: &Timers) {
+        if timers.get(Timer::Send).is_none() {
+            self.last_send_tick = last_tick(now);
+        }
     }
 
     /// Returns whether to send now. Otherwise the timer is set for the next tick.

@@ -1,6 +1,7 @@
 //! Shards of several clusters that replicate their writes to each other, in any order.
 
 mod archival;
+mod batching;
 mod children;
 mod confirmations;
 mod convergence;

@@ -1,6 +1,6 @@
 //! The operations that other components of the shard perform on workflows' parked work and waiting callers.
 
-use crate::{ids::RunKey, shard::timers::RETRY_DELAY, workflow::kinds::schedules::temporal};
+use crate::{ids::RunKey, io::Call, shard::timers::RETRY_DELAY, workflow::kinds::schedules::temporal};
 use alloc::{collections::BTreeSet, vec::Vec};
 
 use super::{
@@ -79,6 +79,16 @@ impl Workflows {
                 slot.unload();
             }
         }
+    }
+
+    /// Removes a parked request. Returns whether there was one. A reset may be parked between its steps, and stays.
+    pub(crate) fn withdraw(&mut self, key: &WorkflowKey, id: RequestId) -> bool {
+        let Some(slot) = self.get_mut(key) else { return false };
+        let must_stay = |call: &Call| call.is_from_worker() || matches!(call, Call::Reset(_));
+        let before = slot.parked.len();
+        slot.parked
+            .retain(|work| !matches!(work, Work::Request(of, request) if *of == id && !must_stay(&request.call)));
+        slot.parked.len() < before
     }
 
     /// Detaches a caller that has stopped waiting. Returns whether its workflow is in memory.
