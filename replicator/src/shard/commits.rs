@@ -73,6 +73,7 @@ impl Shard {
         if let Some(key) = in_flight.workflow {
             self.workflows.on_committed(&key, id);
             self.offer_tasks();
+            self.drop_obsolete_requests(&key);
             self.check_buffer_flushed(&key);
             let is_active = self.meta.is_active(key.namespace);
             let is_due = |task: &HistoryTask| is_active || is_local(&task.kind);

@@ -53,6 +53,16 @@ impl Shard {
         self.confirmations.check_buffer(workflow, end, &buffers, &applied_by(&self.sender, &self.meta));
     }
 
+    /// Drops the held requests that a write has made obsolete. A handler must not start an operation that has timed out.
+    pub(super) fn drop_obsolete_requests(&mut self, workflow: &WorkflowKey) {
+        let Some(slot) = self.workflows.get(workflow) else { return };
+        for id in self.outbound.obsolete_requests(slot.runs().map(|run| &run.state)) {
+            if self.confirmations.drop_request(&id) {
+                self.outbound.end_request(&id);
+            }
+        }
+    }
+
     /// Emits the held outputs whose writes the synchronous replicas have applied.
     pub(super) fn release_confirmed_outputs(&mut self) {
         self.confirmations.release_confirmed(&applied_by(&self.sender, &self.meta));

@@ -13,7 +13,7 @@ use super::{
 };
 use crate::{
     ids::{NamespaceId, TaskId, WorkflowKey},
-    io::{Output, RequestId, Response, StartedActivity},
+    io::{OutboundId, Output, RequestId, Response, StartedActivity},
     shard::workflows::Slot,
     time::{Timestamp, duration},
     version::{ClusterName, FailoverVersion},
@@ -123,6 +123,11 @@ impl Confirmations {
         }
         self.waiting.values_mut().for_each(|waiting| waiting.overdue = waiting.oldest());
         self.take(|held| held.deadline().is_some_and(|(deadline, _)| deadline <= now))
+    }
+
+    /// Drops a request to a Nexus handler or callback receiver. Returns whether it was still held.
+    pub(crate) fn drop_request(&mut self, id: &OutboundId) -> bool {
+        !self.take(|held| matches!(&held.output, Output::Outbound(other, _) if other == id)).is_empty()
     }
 
     /// Records the time of the shard's latest input, from which the timeout of a held reply is measured.

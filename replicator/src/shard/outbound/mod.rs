@@ -51,6 +51,11 @@ impl Outbound {
         self.nexus.end(id);
     }
 
+    /// The requests to Nexus handlers and callback receivers that have begun, and that these runs no longer need.
+    pub(crate) fn obsolete_requests<'a>(&self, runs: impl Iterator<Item = &'a MutableState>) -> Vec<OutboundId> {
+        runs.flat_map(|run| self.nexus.obsolete(run)).cloned().collect()
+    }
+
     /// Retries a call with backoff, because its response is unknown or could not be handled.
     pub(crate) fn retry_call(&mut self, now: Timestamp, id: CallId) {
         self.calls.retry(now, id);

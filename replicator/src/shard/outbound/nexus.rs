@@ -60,6 +60,12 @@ impl NexusRequests {
         }
     }
 
+    /// The requests without a response that a run no longer needs, such as the start of an operation that has timed out.
+    pub(super) fn obsolete(&self, state: &MutableState) -> impl Iterator<Item = &OutboundId> {
+        let unanswered = self.sent.iter().filter(|(id, destination)| destination.is_some() && id.run == state.run);
+        unanswered.map(|(id, _)| id).filter(|id| nexus::pending_outbound(state).all(|it| it.purpose != id.purpose))
+    }
+
     /// A request got its response. Returns the run that gets the freed capacity.
     pub(super) fn on_response(&mut self, id: &OutboundId) -> Option<RunKey> {
         let destination = self.sent.get_mut(id)?.take()?;
