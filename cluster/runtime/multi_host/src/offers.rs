@@ -89,6 +89,12 @@ impl Offers {
 
 impl TaskSink for Offers {
     fn offer(&self, dispatch: Dispatch) {
+        if self.local.would_match(&dispatch)
+            && let Some(partition) =
+                self.hosts.local_partition(dispatch.run.workflow.namespace, normal_queue(&dispatch))
+        {
+            return self.local.offer(dispatch, partition);
+        }
         let (partition, owner) = self.destination(&dispatch);
         match owner {
             Owner::Local => self.local.offer(dispatch, partition),

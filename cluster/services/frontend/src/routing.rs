@@ -10,6 +10,7 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use hosts::{Host, HostCallError, Hosts, Owner, POLL_REDIRECT, ROOT, calls, is_moved, poll_redirect_target};
+use matching::{QueueKey, QueueKind};
 use replicator::{
     activity, batch,
     ids::{NamespaceId, WorkflowKey},
@@ -60,7 +61,7 @@ impl Frontend {
             return handlers::run(handler_of(caller.rpc), self, caller, Some(namespace)).await;
         };
         let partition = match &key {
-            RoutingKey::Partition(namespace, name) => hosts.read_partition(*namespace, name, self.next_poll()),
+            RoutingKey::Partition(namespace, name) => self.poll_partition(hosts, caller.rpc, *namespace, name),
             RoutingKey::Workflow(_) | RoutingKey::Queue(..) => ROOT,
         };
         let give_up_at = self.now() + ROUTING_TIMEOUT;
@@ -90,6 +91,20 @@ impl Frontend {
                 outcome => return outcome,
             }
         }
+    }
+
+    /// The partition at which a poll waits: one of this host, unless others need pollers.
+    fn poll_partition(&self, hosts: &Hosts, rpc: &Rpc, namespace: NamespaceId, queue: &str) -> u32 {
+        let kind = match rpc.name {
+            "PollWorkflowTaskQueue" => Some(QueueKind::Workflow),
+            "PollActivityTaskQueue" => Some(QueueKind::Activity),
+            _ => None,
+        };
+        let stays = |_: &u32| kind.is_some_and(|kind| self.matching.keeps_poll(&QueueKey::new(namespace, kind, queue)));
+        hosts
+            .local_partition(namespace, queue)
+            .filter(stays)
+            .unwrap_or_else(|| hosts.read_partition(namespace, queue, self.next_poll()))
     }
 
     /// Whether a poll has time to wait on another host.

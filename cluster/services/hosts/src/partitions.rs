@@ -5,8 +5,7 @@
 //! No host has two partitions while another has none. All partitions of a queue on one host are served as a single
 //! local queue.
 
-use membership::Service;
-use membership::{Member, Presence, View, mix64};
+use membership::{Member, Presence, Service, View, mix64};
 use replicator_types::ids::{EventId, NamespaceId, RunKey};
 use uuid::Uuid;
 
@@ -38,6 +37,15 @@ impl Hosts {
         let owners = view.owners(Service::Matching, &keys::queue(namespace, queue));
         let member = owners.get(owner_rank(partition, owners.len()));
         member.map_or(Owner::Unassigned, |member| self.route_to(&view, member))
+    }
+
+    /// A partition of this host that takes both tasks and polls, if it has one.
+    #[must_use]
+    pub fn local_partition(&self, namespace: NamespaceId, queue: &str) -> Option<u32> {
+        let counts = (self.partitions)(namespace, queue);
+        u32::try_from(self.rank(&self.view(), namespace, queue)?)
+            .ok()
+            .filter(|rank| *rank < counts.read.min(counts.write))
     }
 
     /// Whether this host owns a partition.

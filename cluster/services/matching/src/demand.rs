@@ -62,6 +62,11 @@ impl RemoteDemand {
         }
     }
 
+    /// Whether a host needs pollers for some version of this unversioned queue.
+    pub(crate) fn has_any_version(&self, key: &QueueKey) -> bool {
+        self.by_queue.range::<QueueKey, _>(key..).next().is_some_and(|(first, _)| first.for_version(None) == *key)
+    }
+
     /// Picks the least recently served host, and how many of up to `max` pollers it gets.
     pub(crate) fn take(&mut self, now: Timestamp, key: &Arc<QueueKey>, max: usize) -> Option<(HostId, usize)> {
         let demands = self.by_queue.get_mut(key)?;

@@ -177,6 +177,18 @@ impl Matching {
         self.change(Stripe::of_task(&dispatch), |state, now| state.queues.offer(now, dispatch, partition));
     }
 
+    /// See [`TaskQueues::would_match`].
+    #[must_use]
+    pub fn would_match(&self, task: &Dispatch) -> bool {
+        self.lock(Stripe::of_task(task)).queues.would_match(self.now(), task)
+    }
+
+    /// See [`TaskQueues::keeps_poll`].
+    #[must_use]
+    pub fn keeps_poll(&self, queue: &QueueKey) -> bool {
+        self.lock(Stripe::of(queue)).queues.keeps_poll(queue)
+    }
+
     /// Records how many tasks wait in a shard's store behind one that it has offered.
     pub fn set_stored(&self, backlog: StoredBacklog) {
         self.change(Stripe::of_task(&backlog.task), |state, now| state.queues.set_stored(now, backlog));

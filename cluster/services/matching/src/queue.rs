@@ -45,6 +45,8 @@ pub(crate) struct Queue {
     pub(crate) normal: Option<String>,
     /// The poller demand that was last announced to other hosts.
     pub(crate) announced_demand: usize,
+    /// How many of the next polls go to any partition, because another host has lately run out of pollers.
+    pub(crate) polls_to_spread: usize,
     /// The rate limit that pollers requested for the whole queue, if any. `limiter` enforces this host's share of it.
     rate_limit: Option<f64>,
     /// This host's share of rate limits, according to the last poll.
@@ -118,6 +120,7 @@ impl Queue {
             last_used: now,
             normal: None,
             announced_demand: 0,
+            polls_to_spread: 0,
             rate_limit: None,
             share: None,
         }
@@ -162,6 +165,11 @@ impl Queue {
         self.waiting.len().saturating_sub(self.backlog.ready() + self.queries.len())
     }
 
+    /// Whether pollers have asked for a rate that a host could reach. The Go SDK always asks for 100,000.
+    pub(crate) fn is_rate_limited(&self) -> bool {
+        self.rate_limit.is_some_and(|rate| rate < 100_000.0)
+    }
+
     /// How many more pollers would get work here.
     pub(crate) fn poller_demand(&self) -> usize {
         if self.waiting.is_empty() { self.backlog.ready() + self.queries.len() } else { 0 }
@@ -178,6 +186,7 @@ impl Queue {
     /// Removes the longest-waiting polls, to redirect them to another host.
     pub(crate) fn take_polls(&mut self, now: Timestamp, count: usize) -> Vec<PollerId> {
         self.last_used = now;
+        self.polls_to_spread = count * SPREAD_PER_REDIRECT;
         std::iter::from_fn(|| self.waiting.pop_first()).take(count).map(|(id, _)| id).collect()
     }
 
@@ -319,3 +328,6 @@ const QUERY_POLLER_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// For this long after a rate limit has held a task back, more polls would not help.
 const SCALE_UP_COOLDOWN: Duration = Duration::from_secs(1);
+
+/// A redirected poll costs several calls between hosts, and one that is spread at most one.
+const SPREAD_PER_REDIRECT: usize = 4;

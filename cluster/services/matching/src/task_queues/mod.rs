@@ -1,5 +1,6 @@
 //! All task queues of a cluster, and the work and polls that wait in them.
 
+mod locality;
 mod rerouting;
 mod stored;
 

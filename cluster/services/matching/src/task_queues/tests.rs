@@ -712,3 +712,29 @@ fn shutting_down_ends_every_wait() {
     assert_eq!(out, ["nobody", "nothing", "nothing"]);
     assert_eq!(world.queues.pending_polls(), 0);
 }
+
+#[test]
+fn only_a_new_task_with_an_idle_poller_stays_on_its_host() {
+    let mut world = World::new();
+    let (TaskName { run, scheduled }, queue) = (name("a"), DispatchQueue::Activity("q".into()));
+    let task = Dispatch { run, scheduled, attempt: 1, queue, scheduled_time: world.now, directive: Default::default() };
+    assert!(!world.queues.would_match(world.now, &task));
+    world.poll(activity("q"));
+    assert!(world.queues.would_match(world.now, &task));
+    assert!(!world.queues.would_match(world.now + Duration::from_secs(2), &task));
+    world.poll_limited(10.0);
+    assert!(!world.queues.would_match(world.now, &task), "the limit is divided among the partitions");
+    assert!(!world.queues.keeps_poll(&activity("q")));
+}
+
+#[test]
+fn polls_are_spread_while_another_host_needs_them_and_for_a_few_more() {
+    let mut world = World::new();
+    let kept = |world: &mut World| (0..10).filter(|_| world.queues.keeps_poll(&workflow("q"))).count();
+    assert_eq!(kept(&mut world), 10);
+    world.queues.set_remote_demand(world.now, workflow("q"), HostId(7), 1);
+    assert_eq!(kept(&mut world), 0);
+    assert_eq!(world.take(workflow("q")), "wanted at 7");
+    world.queues.set_remote_demand(world.now, workflow("q"), HostId(7), 0);
+    assert_eq!(kept(&mut world), 6);
+}
