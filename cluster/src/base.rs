@@ -1,6 +1,6 @@
 //! The first step of a start: the store, the membership and the metadata.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use authorization::ClusterTokens;
 use config::{Config, Setting};
@@ -22,7 +22,9 @@ use persistence::{
 };
 use ports::Ports;
 use quorum_driver::{Transport, rollback::RollbackDetector};
-use replicator::{entropy::Entropy, ids::ShardId, io::Report, version::ClusterName};
+use replicator::{
+    entropy::Entropy, ids::ShardId, io::Report, namespace::federation::RetentionBounds, version::ClusterName,
+};
 use store::Store;
 use tonic::metadata::MetadataValue;
 use uuid::Uuid;
@@ -126,7 +128,7 @@ impl Base {
             seed: entropy.next_u64(),
             notify_hosts: hosts.clone().map(|hosts| multi_host::change_notifier(hosts, ports.spawn.clone())),
         };
-        let metadata = Metadata::open(metadata_ports, own_cluster(config, cluster_id)).await?;
+        let metadata = Metadata::open(metadata_ports, own_cluster(config, cluster_id, &ports.limits)).await?;
         counts.set_namespaces(metadata.namespaces().clone());
         let hosts = hosts.map(|hosts| hosts.with_partitions(partitions(&ports.limits, &metadata)));
         let archiving = Archiving::new(config, &store, &metadata, &metrics, ports);
@@ -161,8 +163,9 @@ impl Base {
     }
 }
 
-fn own_cluster(config: &Config, cluster_id: Uuid) -> LocalCluster {
-    let cluster = &config.cluster;
+fn own_cluster(config: &Config, cluster_id: Uuid, limits: &Limits) -> LocalCluster {
+    let (cluster, default) = (&config.cluster, RetentionBounds::default());
+    let minimum = |setting| limits(setting, "").map(|millis| Duration::from_millis(millis.max(1).into()));
     LocalCluster {
         name: ClusterName::from(cluster.name.as_str()),
         cluster_id,
@@ -173,6 +176,10 @@ fn own_cluster(config: &Config, cluster_id: Uuid) -> LocalCluster {
         initial_failover_version: cluster.initial_failover_version,
         global_namespaces: cluster.enable_global_namespace,
         is_master: cluster.master == cluster.name,
+        retention: RetentionBounds {
+            local: minimum(Setting::MinLocalRetention).unwrap_or(default.local),
+            global: minimum(Setting::MinGlobalRetention).unwrap_or(default.global),
+        },
         history_archival: archiving::offer(config.archival.history.as_ref()),
         visibility_archival: archiving::offer(config.archival.visibility.as_ref()),
         configured_peers: cluster.peers.iter().map(|(name, address)| (name.as_str().into(), address.clone())).collect(),

@@ -158,6 +158,10 @@ pub enum Setting {
     ConnectionAge,
     /// Milliseconds for which a stopping frontend fails its health checks but still serves requests.
     DrainTime,
+    /// Minimum retention of a global namespace, in milliseconds.
+    MinGlobalRetention,
+    /// Minimum retention of a local namespace, in milliseconds.
+    MinLocalRetention,
 }
 
 impl Setting {
@@ -170,7 +174,7 @@ impl Setting {
             Self::NamespaceRps | Self::VisibilityRps | Self::NamespaceCount => true,
             Self::Forwarding | Self::LongPollTimeout => true,
             Self::ConnectionAge | Self::DrainTime | Self::HistoryTasks | Self::ScanRps => false,
-            Self::ReplicationBandwidth => false,
+            Self::ReplicationBandwidth | Self::MinGlobalRetention | Self::MinLocalRetention => false,
             Self::GlobalNamespaceRps => true,
             Self::GlobalRps | Self::HistoryRps | Self::HistoryQps | Self::FrontendQps | Self::MatchingQps => false,
             Self::TaskTimeout | Self::Signals | Self::InFlightUpdates | Self::Updates => true,
@@ -389,6 +393,8 @@ fn read_value(entry: Section<'_>, setting: Setting, report: &mut Report) -> Opti
         | Setting::TaskTimeout
         | Setting::LongPollTimeout
         | Setting::ConnectionAge
+        | Setting::MinGlobalRetention
+        | Setting::MinLocalRetention
         | Setting::DrainTime => entry.duration("value", report).map(|time| time.as_millis().min(1_000_000_000) as i64),
         setting => entry.integer("value", setting.range(), report),
     };
@@ -431,7 +437,7 @@ fn read_constraints(
 }
 
 /// The keys of the settings. They are case-insensitive.
-const SETTINGS: [(&str, Setting); 50] = [
+const SETTINGS: [(&str, Setting); 52] = [
     ("frontend.rps", Setting::Rps),
     ("frontend.namespaceRPS", Setting::NamespaceRps),
     ("frontend.namespaceRPS.visibility", Setting::VisibilityRps),
@@ -482,6 +488,8 @@ const SETTINGS: [(&str, Setting); 50] = [
     ("matching.longPollExpirationInterval", Setting::LongPollTimeout),
     ("frontend.keepAliveMaxConnectionAge", Setting::ConnectionAge),
     ("frontend.shutdownDrainDuration", Setting::DrainTime),
+    ("system.namespaceMinRetentionGlobal", Setting::MinGlobalRetention),
+    ("system.namespaceMinRetentionLocal", Setting::MinLocalRetention),
 ];
 
 /// The longest id that every database can store, in bytes. The limit is the same for all, because namespaces are

@@ -214,6 +214,7 @@ impl World {
             initial_failover_version: 1,
             global_namespaces: false,
             is_master: true,
+            retention: Default::default(),
         };
         let metadata = Metadata::open(ports, own).await.expect("metadata opens");
         let (clock, offered) = (Arc::new(AtomicI64::new(now().0)), Arc::default());

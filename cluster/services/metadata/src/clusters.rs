@@ -9,14 +9,16 @@ use std::{
 
 use bytes::Bytes;
 use prost::Message;
-use proto::meridian::persistence::v1::{RetiredCluster, RetiredClusters};
-use proto::temporal::server::api::{
-    adminservice::v1::{DescribeClusterRequest, DescribeClusterResponse, admin_service_client::AdminServiceClient},
-    persistence::v1::ClusterMetadata,
+use proto::{
+    meridian::persistence::v1::{RetiredCluster, RetiredClusters},
+    temporal::server::api::{
+        adminservice::v1::{DescribeClusterRequest, DescribeClusterResponse, admin_service_client::AdminServiceClient},
+        persistence::v1::ClusterMetadata,
+    },
 };
 use replicator_types::{
     ids::ClusterId,
-    namespace::{Federation, Namespace, archival::ArchivalSupport},
+    namespace::{Federation, Namespace, archival::ArchivalSupport, federation::RetentionBounds},
     version::{ClusterName, Feature, Topology, failover::TopologyError},
 };
 use store::{ClusterRecord, Unavailable};
@@ -54,6 +56,8 @@ pub struct LocalCluster {
     pub global_namespaces: bool,
     /// Whether global namespaces are registered here.
     pub is_master: bool,
+    /// The minimum retention of namespaces.
+    pub retention: RetentionBounds,
     /// Where namespaces may archive histories.
     pub history_archival: ArchivalSupport,
     /// Where namespaces may archive visibility records.
@@ -577,6 +581,7 @@ fn build(
         federation: Federation {
             global_namespaces: own.global_namespaces,
             is_master: own.is_master,
+            retention: own.retention,
             history_archival: own.history_archival.clone(),
             visibility_archival: own.visibility_archival.clone(),
             ..Federation::standalone(topology)

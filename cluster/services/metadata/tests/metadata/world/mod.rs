@@ -195,6 +195,7 @@ pub fn own(name: &str, id: i64, address: impl ToString) -> LocalCluster {
         initial_failover_version: id,
         global_namespaces: true,
         is_master: true,
+        retention: Default::default(),
     }
 }
 
