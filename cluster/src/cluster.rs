@@ -164,7 +164,7 @@ impl Cluster {
         families.numshards_gauge.set(gauge(self.history.held().len()));
         families.shards_failing.set(gauge(self.history.failing().len()));
         families.shard_panics.inc_by(self.history.panic_count().saturating_sub(families.shard_panics.get()));
-        families.memory(&self.history.memory());
+        families.memory(&self.history.memory(), self.history.admission());
         self.measure_replication().await;
         self.doctor.measure(&self.metrics).await;
         self.visibility.measure();

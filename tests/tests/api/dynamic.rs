@@ -409,3 +409,35 @@ async fn forwarding_is_switched_off_for_one_namespace() {
         .await;
     }
 }
+
+/// The store is the bottleneck. Every start is either stored or shed, and another namespace is served meanwhile.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_flood_of_starts_is_shed_and_spares_other_namespaces() {
+    let (limited, client) = Limited::start("dynamic-flood", "history.persistenceMaxQPS: [{value: 400}]").await;
+    let (mut starts, mut started, mut shed) = (JoinSet::new(), 0, 0);
+    for number in 0..20_000 {
+        if shed < 20 {
+            let (client, start) = (client.clone(), request::start(&format!("w{number}"), "q"));
+            starts.spawn(async move { client.call("StartWorkflowExecution", start).await });
+            if starts.len() < 300 {
+                continue;
+            }
+        }
+        let Some(result) = starts.join_next().await else { break };
+        let Err(refusal) = result.expect("no panic") else {
+            started += 1;
+            continue;
+        };
+        assert_eq!(refusal.code, Code::ResourceExhausted, "{refusal}");
+        assert_eq!(refusal.details[0]["cause"], "RESOURCE_EXHAUSTED_CAUSE_SYSTEM_OVERLOADED");
+        shed += 1;
+        if shed == 1 {
+            let quiet = merged(request::start("quiet", "q"), json!({"namespace": "small"}));
+            client.call("StartWorkflowExecution", quiet).await.expect("served");
+        }
+    }
+    assert!(20 <= shed, "{shed} starts were shed");
+    assert_eq!(limited.metrics().sum("history_requests_refused", &[]), f64::from(shed));
+    let counted = client.call("CountWorkflowExecutions", json!({"namespace": "default"})).await.expect("counted");
+    assert_eq!(counted["count"], started.to_string());
+}

@@ -8,9 +8,8 @@ use std::{
 
 use documents::{document::Document, evacuations::evacuated_clusters};
 use futures_util::future::{join, join_all};
-use history::History;
-use hosts::Service;
-use hosts::{Host, HostCallError, Hosts};
+use history::{CheckedNamespace, History, ShardHealth};
+use hosts::{Host, HostCallError, Hosts, Service};
 use multi_host::{AllShards, missing_service, quarantined_at_least};
 use proto::meridian::{
     evacuation::v1::Evacuations,
@@ -49,7 +48,7 @@ pub(super) fn start(member: LocalMember, parts: &Parts, shards: AllShards, evacu
         while lease_state.has_changed().is_ok()
             && lease_state.wait_for(|state| !state.decisions.namespaces.is_empty()).await.is_ok()
         {
-            let store_fault = probe.check().await;
+            let store_fault = probe.check(|| shards.local.written_slots()).await;
             let decisions = lease_state.borrow().decisions.clone();
             let namespaces = checked_namespaces(&decisions, &me);
             let (local, mut hosts) = join(of_shards(&shards.local, &namespaces), of_others(&shards, &namespaces)).await;
@@ -75,10 +74,7 @@ pub(super) fn start(member: LocalMember, parts: &Parts, shards: AllShards, evacu
     }));
 }
 
-/// A namespace to check, and the failover version under which this cluster is its synchronous replica.
-pub(super) type Checked = (NamespaceId, Option<FailoverVersion>);
-
-fn checked_namespaces(decisions: &Decisions, me: &ClusterName) -> Vec<Checked> {
+fn checked_namespaces(decisions: &Decisions, me: &ClusterName) -> Vec<CheckedNamespace> {
     let all = decisions.namespaces.iter();
     all.map(|(id, it)| (*id, (it.active_cluster != *me && decisions.is_in_sync(it, me)).then_some(it.version)))
         .collect()
@@ -109,7 +105,11 @@ async fn check_entering(
 }
 
 /// The health of a host that does not run the member.
-pub(super) async fn of_host(history: &History, store: &dyn Store, namespaces: &[Checked]) -> GetHealthResponse {
+pub(super) async fn of_host(
+    history: &History,
+    store: &dyn Store,
+    namespaces: &[CheckedNamespace],
+) -> GetHealthResponse {
     let mut health = of_shards(history, namespaces).await;
     if !health.shard_ids.is_empty() && !store_probe::is_reachable(store).await {
         health.fault = "one of its processes cannot reach the store".into();
@@ -129,13 +129,13 @@ pub(super) async fn outdated_host(hosts: &Hosts) -> Option<String> {
 }
 
 /// The health of the other hosts that respond.
-async fn of_others(shards: &AllShards, namespaces: &[Checked]) -> Vec<GetHealthResponse> {
+async fn of_others(shards: &AllShards, namespaces: &[CheckedNamespace]) -> Vec<GetHealthResponse> {
     let others = shards.hosts.as_ref().map(|hosts| hosts.others(Service::History)).unwrap_or_default();
     let responses = join_all(others.iter().map(|host| ask(host, namespaces))).await;
     responses.into_iter().flatten().filter(|health| health.namespaces.len() == namespaces.len()).collect()
 }
 
-async fn ask(host: &Host, namespaces: &[Checked]) -> Result<GetHealthResponse, HostCallError> {
+async fn ask(host: &Host, namespaces: &[CheckedNamespace]) -> Result<GetHealthResponse, HostCallError> {
     let request = GetHealthRequest {
         namespace_ids: namespaces.iter().map(|(id, _)| id.to_string()).collect(),
         in_sync_versions: namespaces.iter().filter_map(|(id, version)| Some((id.to_string(), (*version)?.0))).collect(),
@@ -146,26 +146,39 @@ async fn ask(host: &Host, namespaces: &[Checked]) -> Result<GetHealthResponse, H
 }
 
 /// The health of this host's shards.
-async fn of_shards(history: &History, namespaces: &[Checked]) -> GetHealthResponse {
+async fn of_shards(history: &History, namespaces: &[CheckedNamespace]) -> GetHealthResponse {
     let mut health = GetHealthResponse { fault: history.failure_summary().unwrap_or_default(), ..Default::default() };
-    let quarantined = history.quarantined().await;
-    for (number, (namespace, in_sync_at)) in namespaces.iter().copied().enumerate() {
-        let listed = quarantined.values().flatten().filter(|task| task.run.workflow.namespace == namespace).count();
-        let (status, resynced) = (history.namespace_status(namespace).await, history.resynced(namespace).await);
+    for (number, some) in namespaces.chunks(NAMESPACES_PER_MESSAGE).enumerate() {
+        let shards = history.health(some).await;
         if number == 0 {
-            health.shard_ids = resynced.keys().map(|shard| shard.0).collect();
+            health.shard_ids = shards.keys().map(|shard| shard.0).collect();
         }
-        let confirmations = history.confirmations(namespace, in_sync_at).await;
-        let is_complete = confirmations.keys().map(|shard| &shard.0).eq(&health.shard_ids);
-        let confirmations = confirmations.into_values().filter(|_| is_complete).map(of_shard);
-        health.namespaces.push(NamespaceHealth {
-            quarantined_tasks: quarantined_at_least(status.as_ref(), listed) as u64,
-            // The replica has all that was acknowledged. The source of its resync may be waiting for its takeover.
-            shards_needing_resync: resynced.values().filter(|it| !**it && in_sync_at.is_none()).count() as u64,
-            ..confirmations.reduce(merge).unwrap_or_default()
-        });
+        let has_same_shards = shards.keys().map(|shard| &shard.0).eq(&health.shard_ids);
+        let mut shards = Vec::from_iter(shards.into_values().map(Vec::into_iter));
+        for (_, in_sync_at) in some {
+            let states = shards.iter_mut().filter_map(Iterator::next).collect();
+            health.namespaces.push(of_namespace(states, has_same_shards, in_sync_at.is_some()));
+        }
     }
     health
+}
+
+fn of_namespace(shards: Vec<ShardHealth>, has_all_shards: bool, is_replica: bool) -> NamespaceHealth {
+    let is_complete = has_all_shards && shards.iter().all(|shard| shard.replica.is_some());
+    NamespaceHealth {
+        quarantined_tasks: shards
+            .iter()
+            .map(|it| quarantined_at_least(it.status.as_ref(), it.quarantined) as u64)
+            .sum(),
+        // The replica has all that was acknowledged. The source of its resync may be waiting for its takeover.
+        shards_needing_resync: shards.iter().filter(|it| !it.is_synced && !is_replica).count() as u64,
+        ..shards
+            .into_iter()
+            .filter_map(|it| it.replica.filter(|_| is_complete))
+            .map(of_shard)
+            .reduce(merge)
+            .unwrap_or_default()
+    }
 }
 
 fn of_shard(ReplicaStatus { confirmation: status, lags, complete_version }: ReplicaStatus) -> NamespaceHealth {
@@ -270,6 +283,8 @@ const HOST_TIMEOUT: Duration = Duration::from_millis(1_200);
 /// How long the other hosts have to take over from a lost one before the cluster reports a fault.
 const HOST_GRACE_PERIOD: Duration = Duration::from_secs(5);
 
+/// Bounds the memory of the shards' replies.
+const NAMESPACES_PER_MESSAGE: usize = 8;
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -3,10 +3,11 @@
 use std::{collections::VecDeque, sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use history::BUSY_SLOTS;
 use ports::MonotonicClock;
 use quorum::ClusterFault;
-use store::Store;
-use tokio::time::timeout;
+use store::{Store, StoreFuture};
+use tokio::time::{Instant, timeout};
 
 /// Probes the store with repeated small writes, like those of callers.
 pub(super) struct StoreProbe {
@@ -24,26 +25,33 @@ impl StoreProbe {
     }
 
     /// Probes once. Returns the fault, if any, and how long it has lasted.
-    pub(super) async fn check(&mut self) -> Option<ClusterFault> {
-        let began = (self.monotonic)();
-        let written = timeout(PROBE_TIMEOUT, self.store.put_document(DOCUMENT, self.version, Bytes::new())).await;
-        let took = (self.monotonic)().saturating_sub(began);
-        let is_down = !matches!(written, Ok(Ok(_)));
+    ///
+    /// Load is no fault, and would follow a namespace to its next cluster. So no fault begins with a probe during which the
+    /// store has taken many other writes, by `written_slots`. If the store is the cause, admission control soon allows few.
+    pub(super) async fn check(&mut self, written_slots: impl Fn() -> usize) -> Option<ClusterFault> {
+        let (began, before) = ((self.monotonic)(), written_slots());
+        let (written, took) = timed(self.store.put_document(DOCUMENT, self.version, Bytes::new())).await;
+        let is_busy = BUSY_SLOTS < written_slots().wrapping_sub(before) && !matches!(written, Some(Err(_)));
+        let is_down = !matches!(written, Some(Ok(_)));
         let fault = match written {
-            Ok(Ok(Some(version))) => {
+            Some(Ok(Some(version))) => {
                 self.version = Some(version);
                 self.check_latency(took)
             }
-            Ok(Ok(None)) => {
+            Some(Ok(None)) => {
                 // An earlier process wrote the document, or a write succeeded and its response was lost.
                 let known = timeout(PROBE_TIMEOUT, self.store.document(DOCUMENT)).await;
                 self.version = known.ok().and_then(Result::ok).flatten().map(|(version, _)| version);
                 self.check_latency(took)
             }
-            Ok(Err(cause)) => Some(format!("its store refuses writes: {cause}")),
-            Err(_) => Some("its store does not answer".to_owned()),
+            Some(Err(cause)) => Some(format!("its store refuses writes: {cause}")),
+            None => Some("its store does not answer".to_owned()),
         };
-        match fault {
+        self.judge(fault, began, is_down, is_busy)
+    }
+
+    fn judge(&mut self, fault: Option<String>, began: Duration, is_down: bool, is_busy: bool) -> Option<ClusterFault> {
+        match fault.filter(|_| !is_busy || self.failing_since.is_some()) {
             None => {
                 self.failing_since = None;
                 None
@@ -78,8 +86,26 @@ impl StoreProbe {
 
 /// Whether this host can read from the store. A write would conflict with the probe of the member's host.
 pub(super) async fn is_reachable(store: &dyn Store) -> bool {
-    matches!(timeout(PROBE_TIMEOUT, store.document(DOCUMENT)).await, Ok(Ok(_)))
+    matches!(timed(store.document(DOCUMENT)).await.0, Some(Ok(_)))
 }
+
+/// Awaits a response for at most [`PROBE_TIMEOUT`], and returns how long that took. The time by which timers are late
+/// does not count: the process was then waiting for a core.
+async fn timed<T>(mut response: StoreFuture<'_, T>) -> (Option<T>, Duration) {
+    let mut took = Duration::ZERO;
+    while took < PROBE_TIMEOUT {
+        let began = Instant::now();
+        let result = timeout(TICK, &mut response).await;
+        // Timers round up to the next millisecond.
+        took += began.elapsed().min(TICK + Duration::from_millis(2));
+        if let Ok(response) = result {
+            return (Some(response), took);
+        }
+    }
+    (None, took)
+}
+
+const TICK: Duration = Duration::from_millis(10);
 
 /// The name of the document that the probe writes.
 const DOCUMENT: &str = "pulse";
@@ -118,6 +144,16 @@ mod tests {
         }
         assert_eq!(probe.check_latency(millis(59)), None, "some writes are slow");
         assert_eq!(probe.check_latency(millis(300)).unwrap(), "its store takes 300 ms for a write, and usually 3 ms");
-        assert_eq!(probe.check().await, None);
+        assert_eq!(probe.check(|| 0).await, None);
+        let faults =
+            [true, false, true].map(|is_busy| probe.judge(Some("slow".into()), millis(0), false, is_busy).is_some());
+        assert_eq!(faults, [false, true, true], "load begins no fault, and ends none");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn time_without_a_core_is_not_charged_to_the_store() {
+        let (response, took) = timed(Box::pin(tokio::time::advance(3 * PROBE_TIMEOUT))).await;
+        assert!(response.is_some() && took < SLOW_WRITE_FLOOR);
+        assert_eq!(timed(Box::pin(tokio::time::sleep(3 * PROBE_TIMEOUT))).await.0, None);
     }
 }

@@ -103,8 +103,12 @@ pub struct Families {
     pub cache_evictions: IntGaugeVec,
     /// Bytes of the requests that are waiting for a shard's reply.
     pub history_requests_waiting_bytes: IntGauge,
-    /// Requests that were rejected because too many bytes were waiting.
+    /// Requests that were rejected because the host was overloaded.
     pub history_requests_refused: IntGauge,
+    /// The slots that admission control allows.
+    pub admission_slots: IntGauge,
+    /// The calls that wait for them.
+    pub admission_waiting: IntGauge,
     /// Waiting polls.
     pub pending_polls: IntGauge,
     /// Task queues in memory.
@@ -402,7 +406,7 @@ impl Families {
     }
 
     /// Records the memory use of this host's shards.
-    pub fn memory(&self, memory: &Memory) {
+    pub fn memory(&self, memory: &Memory, admission: history::AdmissionStats) {
         let of_workflows = ["mutablestate"];
         let gauge = |count: usize| i64::try_from(count).unwrap_or(i64::MAX);
         let total = |count: u64| i64::try_from(count).unwrap_or(i64::MAX);
@@ -411,7 +415,9 @@ impl Families {
         self.cache_entries.with_label_values(&of_workflows).set(gauge(memory.workflows));
         self.cache_evictions.with_label_values(&of_workflows).set(total(memory.evicted));
         self.history_requests_waiting_bytes.set(gauge(memory.waiting));
-        self.history_requests_refused.set(total(memory.refused));
+        self.history_requests_refused.set(total(memory.refused + admission.shed));
+        self.admission_slots.set(gauge(admission.limit));
+        self.admission_waiting.set(gauge(admission.waiting));
     }
 
     fn register(registry: &Registry) -> Self {
@@ -544,8 +550,10 @@ impl Families {
             history_requests_refused: unlabelled_gauge(
                 registry,
                 "history_requests_refused",
-                "Requests rejected because too many bytes were waiting",
+                "Requests rejected because the host was overloaded",
             ),
+            admission_slots: unlabelled_gauge(registry, "admission_slots", "Slots that admission control allows"),
+            admission_waiting: unlabelled_gauge(registry, "admission_waiting", "Calls waiting for admission"),
             pending_polls: unlabelled_gauge(registry, "pending_polls", "Waiting polls"),
             loaded_task_queue_count: unlabelled_gauge(registry, "loaded_task_queue_count", "Task queues in memory"),
             approximate_backlog_count: unlabelled_gauge(

@@ -37,6 +37,7 @@ use crate::{
     rates::{Limits, RateLimiter},
     redirection_policy::Policy,
     refused_workers::RefusedWorkers,
+    request_bytes::RequestBytes,
     shards::Shards,
     visibility_reader::VisibilityReader,
     workers::Workers,
@@ -133,6 +134,9 @@ pub struct Frontend {
     pub outlooks: Outlooks,
     pub(crate) long_polls: LongPolls,
     pub(crate) rates: RateLimiter,
+    /// Lists and counts reach no shard, so they have a queue of their own.
+    pub(crate) lists: history::Admission,
+    pub(crate) request_bytes: RequestBytes,
     pub(crate) refused_workers: RefusedWorkers,
     pub(crate) polled_queues: PolledQueues,
     pub(crate) workers: Arc<Workers>,
@@ -158,6 +162,8 @@ impl Frontend {
             outlooks: Outlooks::default(),
             long_polls,
             rates: RateLimiter::default(),
+            lists: history::Admission::with_limit(MAX_CONCURRENT_LISTS),
+            request_bytes: RequestBytes::default(),
             refused_workers: RefusedWorkers::default(),
             polled_queues: PolledQueues::default(),
             workers: Arc::default(),
@@ -295,3 +301,5 @@ impl std::ops::Deref for Frontend {
 pub(crate) fn unexpected(response: &Response) -> Error {
     Error::Internal(format!("unexpected response from a shard: {response:?}"))
 }
+
+const MAX_CONCURRENT_LISTS: usize = 16;

@@ -46,6 +46,7 @@ pub mod metrics;
 mod polled_queues;
 mod rates;
 mod refused_workers;
+mod request_bytes;
 
 mod lease;
 

@@ -6,8 +6,7 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use config::Service;
-use config::Setting;
+use config::{Service, Setting};
 use hosts::poll_redirect_target;
 use proto::temporal::api::enums::v1::NamespaceState as State;
 use replicator::{
@@ -270,6 +269,10 @@ impl Frontend {
 
     async fn handle(&self, caller: &Caller, namespace: Option<&Arc<Namespace>>) -> Result<Bytes, Error> {
         versions::check(caller)?;
+        let _permit = match namespace.filter(|_| LISTING_VERBS.iter().any(|verb| caller.rpc.name.starts_with(verb))) {
+            Some(namespace) => Some(self.lists.admit(namespace.id, history::Priority::Normal, 0).await?),
+            None => None,
+        };
         match (&self.hosts, namespace) {
             (Some(hosts), Some(namespace)) => Box::pin(self.route_to_owner(hosts, caller, namespace)).await,
             _ => self.run_handler(caller, namespace).await,
@@ -357,6 +360,8 @@ impl Frontend {
         response: impl Future<Output = Result<Bytes, Error>>,
     ) -> Result<Bytes, Error> {
         match caller.deadline {
+            // A timeout would poll the call once.
+            Some(deadline) if deadline <= self.now() => Err(Error::DeadlineExceeded),
             Some(deadline) => {
                 timeout(deadline.since(self.now()), response).await.unwrap_or(Err(Error::DeadlineExceeded))
             }

@@ -163,6 +163,18 @@ async fn a_call_ends_with_its_deadline() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_call_whose_deadline_has_passed_reaches_no_shard() {
+    let world = World::standalone(|_, _| panic!("it was executed"));
+    let request = api::TerminateWorkflowExecutionRequest {
+        namespace: "orders".into(),
+        workflow_execution: execution(),
+        ..Default::default()
+    };
+    let outcome = world.call::<Empty>("TerminateWorkflowExecution", &request, &[], Some(Duration::ZERO)).await;
+    assert_eq!(outcome.unwrap_err().code(), Code::DeadlineExceeded);
+}
+
+#[tokio::test(start_paused = true)]
 async fn polls_are_refused_without_time_to_wait() {
     let world = World::standalone(|_, _| Ok(Response::Done));
     let check = async |timeout: Option<u64>, expected: Result<u128, (Code, &str)>| {

@@ -4,6 +4,7 @@ use std::{
     convert::Infallible,
     future::Future,
     pin::Pin,
+    sync::Arc,
     task::{Context, Poll},
     time::Duration,
 };
@@ -25,6 +26,7 @@ use crate::{
     caller::{self, Caller},
     errors::unimplemented,
     frontend::Frontend,
+    request_bytes::Charge,
     rpc::Rpc,
     rpcs::{WORKFLOW, handled},
 };
@@ -63,7 +65,10 @@ impl Service<Request<Body>> for WorkflowService {
         let Some(rpc) = WORKFLOW.find(method(&request)) else {
             return refuse(unimplemented(method(&request)), request);
         };
-        let unary = Unary { frontend: self.frontend.clone(), rpc, is_internal: false };
+        let (head, body) = request.into_parts();
+        let (body, charge) = self.frontend.request_bytes.count(body);
+        let request = Request::from_parts(head, body);
+        let unary = Unary { frontend: self.frontend.clone(), rpc, is_internal: false, charge: Some(charge) };
         Box::pin(async move {
             let mut server = Grpc::new(BytesCodec)
                 .accept_compressed(CompressionEncoding::Gzip)
@@ -105,7 +110,7 @@ impl Service<Request<Body>> for InternalWorkflowService {
         let Some(rpc) = handled(method(&request)) else {
             return refuse(unimplemented(method(&request)), request);
         };
-        let unary = Unary { frontend: self.frontend.clone(), rpc, is_internal: true };
+        let unary = Unary { frontend: self.frontend.clone(), rpc, is_internal: true, charge: None };
         Box::pin(async move {
             let mut server = Grpc::new(BytesCodec).max_decoding_message_size(MAX_REQUEST);
             Ok(server.unary(unary, request).await)
@@ -118,6 +123,8 @@ struct Unary {
     frontend: Frontend,
     rpc: &'static Rpc,
     is_internal: bool,
+    /// `None` if the host that has forwarded the call counts its bytes.
+    charge: Option<Arc<Charge>>,
 }
 
 impl UnaryService<Bytes> for Unary {
@@ -125,10 +132,11 @@ impl UnaryService<Bytes> for Unary {
     type Future = Pin<Box<dyn Future<Output = Result<tonic::Response<Bytes>, Status>> + Send>>;
 
     fn call(&mut self, request: tonic::Request<Bytes>) -> Self::Future {
-        let Self { frontend, rpc, is_internal } = self;
-        let (frontend, rpc, is_internal) = (frontend.clone(), *rpc, *is_internal);
+        let (frontend, rpc, is_internal, charge) =
+            (self.frontend.clone(), self.rpc, self.is_internal, self.charge.take());
         Box::pin(async move {
             let (headers, extensions, request) = request.into_parts();
+            charge.iter().try_for_each(|charge| charge.raise_to(request.len()))?;
             let deadline = caller::timeout(&headers).map(|timeout| frontend.now() + timeout);
             let origin = frontend.origin(&extensions, &headers, is_internal);
             let caller = Caller { rpc, request, headers, origin, deadline, is_internal };

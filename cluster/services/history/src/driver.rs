@@ -3,7 +3,10 @@
 use std::{
     collections::BTreeMap,
     pin::Pin,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{
+        Arc, Mutex, PoisonError,
+        atomic::{AtomicUsize, Ordering::Relaxed},
+    },
 };
 
 use futures_util::{StreamExt as _, future::OptionFuture, stream::FuturesUnordered};
@@ -22,7 +25,9 @@ use tokio::sync::{mpsc, oneshot};
 use tracing::{Instrument, Span, info_span};
 
 use crate::{
+    admission,
     event::{Event, QuarantineRequest},
+    health,
     memory::{MemoryShare, Reservation},
     peer_history::peer_history,
     ports::{AcquireReason, Ports},
@@ -77,6 +82,8 @@ pub(crate) struct Driver {
     share: MemoryShare,
     scans: Arc<Scans>,
     router: ShardRouter,
+    /// See [`crate::History::written_slots`].
+    pub(crate) written: Arc<AtomicUsize>,
     streams: BTreeMap<StreamKey, (u64, FrameSink)>,
     /// The history batches of the writes in flight.
     writing: BTreeMap<TransactionId, Vec<HistoryWrite>>,
@@ -116,6 +123,7 @@ impl Driver {
             share,
             scans,
             router,
+            written: Arc::default(),
             streams: BTreeMap::new(),
             writing: BTreeMap::new(),
             next_request: 0,
@@ -222,6 +230,7 @@ impl Driver {
             Completion::Committed(id, outcome) => {
                 let batches = self.writing.remove(&id).unwrap_or_default();
                 if outcome == CommitOutcome::Committed {
+                    self.written.fetch_add(batches.iter().map(|it| admission::slots(it.events.len())).sum(), Relaxed);
                     let mut recent = self.recent.lock().unwrap_or_else(PoisonError::into_inner);
                     batches.iter().for_each(|batch| recent.add(batch, self.share.batch_limit()));
                 }
@@ -258,6 +267,7 @@ impl Driver {
             Event::Request(_, caller, ..) | Event::Apply(.., caller) if self.ownership == ShardOwnership::Releasing => {
                 drop(caller.send(Err(Failure::ShardMoved)))
             }
+            Event::Request(request, caller, ..) if caller.is_closed() && !request.call.is_from_worker() => {}
             Event::Request(request, caller, reservation, span, gone) => {
                 let id = self.expect_reply(caller, Some(reservation));
                 if let Some(gone) = gone {
@@ -282,10 +292,7 @@ impl Driver {
                 let id = self.expect_reply(caller, None);
                 self.shard.apply_task(now, id, from, &task);
             }
-            Event::Namespaces(snapshot, Some(id)) => self.shard.handle_namespaces(now, &snapshot, &[id]),
-            Event::Namespaces(snapshot, None) => {
-                self.shard.handle_namespaces(now, &snapshot, &Vec::from_iter(snapshot.keys().copied()));
-            }
+            Event::Namespaces(snapshot, changed) => self.shard.handle_namespaces(now, &snapshot, &changed),
             Event::Routings => self.shard.handle_routings(now, (self.ports.routings)()),
             Event::Limits(limits) => self.shard.set_run_limits(limits),
             // The stream may connect shards that the topology of this one does not pair. The peer opens it again.
@@ -313,13 +320,16 @@ impl Driver {
                 let _ = caller.send(self.shard.is_synced(namespace));
             }
             Event::IsResynced(..) => {}
-            Event::Confirmation(namespace, in_sync_at, caller) => {
-                if let Some(confirmation) = self.shard.poll_confirmation(now, namespace) {
-                    let _ = caller.send(replicator::shard::ReplicaStatus {
-                        confirmation,
-                        lags: self.shard.poll_lags(now, namespace),
-                        complete_version: self.shard.poll_earlier_writes(now, namespace, in_sync_at),
-                    });
+            Event::Health(namespaces, caller) if self.shard.is_ready() => {
+                let _ = caller.send(namespaces.iter().map(|it| health::check(&mut self.shard, now, *it)).collect());
+            }
+            Event::Health(..) => {}
+            Event::Cancelled(workflow) => {
+                for (id, _) in self
+                    .callers
+                    .extract_if(.., |id, (caller, _)| caller.is_closed() && self.shard.withdraw_request(&workflow, *id))
+                {
+                    self.traced.remove(&id);
                 }
             }
             Event::NamespaceStatus(namespace, caller) => _ = caller.send(self.shard.namespace_status(namespace)),

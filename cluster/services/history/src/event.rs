@@ -4,19 +4,23 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use proto::temporal::server::api::replication::v1::ReplicationTask;
 use replicator::{
-    ids::{ClusterId, NamespaceId, TaskId},
+    ids::{ClusterId, NamespaceId, TaskId, WorkflowKey},
     io::{Frame, QuarantinedTask, Reply, Request, StreamKey},
     namespace::NamespaceSnapshot,
-    shard::{NamespaceStatus, PeerReplicationStatus, ReplicaStatus},
+    shard::{NamespaceStatus, PeerReplicationStatus},
     stability::Waiting,
     time::Timestamp,
-    version::{ClusterName, FailoverVersion},
+    version::ClusterName,
     workflow::transaction::limits::Limits,
 };
 use tokio::sync::oneshot;
 use tracing::Span;
 
-use crate::{memory::Reservation, stream_wire::FrameSink};
+use crate::{
+    health::{CheckedNamespace, ShardHealth},
+    memory::Reservation,
+    stream_wire::FrameSink,
+};
 
 /// Everything that can wake a shard.
 pub(crate) enum Event {
@@ -25,8 +29,8 @@ pub(crate) enum Event {
     Request(Box<Request>, oneshot::Sender<Reply>, Reservation, Span, Option<oneshot::Receiver<()>>),
     /// A replication task of the named cluster that came on no stream. The reply is sent once it is durable.
     Apply(ClusterId, Box<ReplicationTask>, oneshot::Sender<Reply>),
-    /// A namespace is new or has changed; `None`: all are new.
-    Namespaces(NamespaceSnapshot, Option<NamespaceId>),
+    /// These namespaces are new or have changed.
+    Namespaces(NamespaceSnapshot, Arc<[NamespaceId]>),
     /// The worker deployments have changed.
     Routings,
     /// The run limits have changed.
@@ -44,8 +48,10 @@ pub(crate) enum Event {
     ReplicationLag(oneshot::Sender<Vec<PeerReplicationStatus>>),
     /// Asks whether the shard has completed a resync of a namespace.
     IsResynced(NamespaceId, oneshot::Sender<bool>),
-    /// Asks how the writes of a namespace are confirmed.
-    Confirmation(NamespaceId, Option<FailoverVersion>, oneshot::Sender<ReplicaStatus>),
+    /// Asks for the health of some namespaces. Only a ready shard replies.
+    Health(Arc<[CheckedNamespace]>, oneshot::Sender<Vec<ShardHealth>>),
+    /// A caller of this workflow has stopped waiting.
+    Cancelled(WorkflowKey),
     /// Asks which clusters' writes to a namespace may be missing.
     MissingWriters(NamespaceId, oneshot::Sender<BTreeSet<ClusterName>>),
     /// Asks what the shard knows of a namespace and its clusters.

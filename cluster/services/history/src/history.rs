@@ -2,7 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard, PoisonError, atomic::Ordering::Relaxed},
 };
 
 use proto::temporal::server::api::replication::v1::ReplicationTask;
@@ -11,17 +11,19 @@ use replicator::{
     ids::{ClusterId, EventId, NamespaceId, RunKey, ShardId, WorkflowKey},
     io::{Failure, Load, Loaded, Reply, Request, RunView},
     namespace::Namespace,
-    shard::{NamespaceStatus, PeerReplicationStatus, ReplicaStatus},
+    shard::{NamespaceStatus, PeerReplicationStatus},
     stability::Waiting,
     time::Timestamp,
-    version::{ClusterName, FailoverVersion},
+    version::ClusterName,
     workflow::transaction::limits::Limits,
 };
 use store::HistoryError;
 use tokio::sync::oneshot;
 
 use crate::{
+    admission::AdmissionStats,
     event::Event,
+    health::{CheckedNamespace, ShardHealth},
     memory::Memory,
     page::Events,
     ports::Ports,
@@ -103,7 +105,7 @@ impl History {
     ///
     /// This always returns: [`Failure::ShardMoved`] if the shard is not on this host, [`Failure::Unavailable`] if it has
     /// stopped, and [`Failure::ResourceExhausted`] if too many requests are pending on this host. If the caller stops
-    /// waiting, a query is cancelled; any other request is still executed.
+    /// waiting, a request that the shard has not begun to decide is dropped, unless it is a worker's.
     pub async fn call(&self, request: Request) -> Reply {
         self.shards.call(request).await
     }
@@ -121,6 +123,7 @@ impl History {
     /// [`Failure::FailedPrecondition`] if it cannot be applied, and the failures of [`Self::call`].
     pub async fn apply(&self, workflow: &WorkflowKey, from: ClusterId, task: ReplicationTask) -> Result<(), Failure> {
         let (reply_to, reply) = oneshot::channel();
+        self.shards.publish_if_new(workflow.namespace);
         let handle = self.handle(self.shard_of(workflow)).ok_or(Failure::ShardMoved)?;
         handle.events.send(Event::Apply(from, Box::new(task), reply_to)).map_err(|_| Failure::ShardMoved)?;
         reply.await.unwrap_or_else(|_| Err(Failure::Unavailable("the shard is shutting down".into()))).map(drop)
@@ -204,6 +207,7 @@ impl History {
 
     /// Has every shard report through [`Ports::handover`] when `to` has caught up enough to take over a namespace.
     pub fn watch_handover(&self, namespace: NamespaceId, to: &ClusterName) {
+        self.shards.publish_if_new(namespace);
         // A shard that has stopped reports nothing, and the handover times out.
         self.shards.broadcast(|| Event::WatchHandover(namespace, to.clone()));
     }
@@ -252,14 +256,23 @@ impl History {
         self.query_shards(|reply_to| Event::IsResynced(namespace, reply_to)).await
     }
 
-    /// For every shard that replies: how the writes of a namespace are confirmed.
-    /// `in_sync_at`: the failover version under which this cluster is the synchronous replica.
-    pub async fn confirmations(
-        &self,
-        namespace: NamespaceId,
-        in_sync_at: Option<FailoverVersion>,
-    ) -> BTreeMap<ShardId, ReplicaStatus> {
-        self.query_shards(|reply_to| Event::Confirmation(namespace, in_sync_at, reply_to)).await
+    /// For every ready shard: the health of each of these namespaces.
+    pub async fn health(&self, namespaces: &[CheckedNamespace]) -> BTreeMap<ShardId, Vec<ShardHealth>> {
+        let namespaces = Arc::<[_]>::from(namespaces);
+        namespaces.iter().for_each(|(id, _)| self.shards.publish_if_new(*id));
+        self.query_shards(|reply_to| Event::Health(namespaces.clone(), reply_to)).await
+    }
+
+    /// A wrapping counter of the history that this host has written, in the slots of admission control.
+    #[must_use]
+    pub fn written_slots(&self) -> usize {
+        self.shards.written.load(Relaxed)
+    }
+
+    /// The state of this host's admission control.
+    #[must_use]
+    pub fn admission(&self) -> AdmissionStats {
+        self.shards.admission.stats()
     }
 
     /// Clusters whose writes to a namespace may be missing in some shard. Neither this cluster nor the active one is

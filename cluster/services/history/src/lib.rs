@@ -7,11 +7,13 @@
 //! read again. `watches` wakes callers that wait for a run to change. `router` forwards external requests between
 //! workflows. `memory` shares a host's memory among its shards. `quarantine` has the operators' requests about tasks that
 //! could not be applied. `ports` has what the shards need from the process, and `event` the messages that a shard's
-//! task receives.
+//! task receives. `admission` orders and sheds calls under overload, and `health` answers the quorum's check.
 
+mod admission;
 mod driver;
 mod endpoint;
 mod event;
+mod health;
 mod history;
 mod memory;
 mod page;
@@ -28,7 +30,9 @@ mod streams;
 mod temporal;
 mod watches;
 
+pub use admission::{Admission, AdmissionStats, BUSY_SLOTS, Permit, Priority, overloaded};
 pub use endpoint::{Endpoint, ForTemporal};
+pub use health::{CheckedNamespace, ShardHealth};
 pub use history::History;
 pub use memory::Memory;
 pub use page::Events;

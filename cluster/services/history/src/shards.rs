@@ -3,13 +3,13 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     panic::{AssertUnwindSafe, resume_unwind},
-    sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard, Weak},
+    sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard, Weak, atomic::AtomicUsize},
+    time::Duration,
 };
 
 use futures_util::FutureExt as _;
-use proto::temporal::api::enums::v1::ResourceExhaustedCause;
 use replicator::{
-    ids::{ShardId, shard_of},
+    ids::{NamespaceId, ShardId, WorkflowKey, shard_of},
     io::{Failure, Reply, Request},
     namespace::{Namespace, NamespaceSnapshot},
     shard::Shard,
@@ -17,14 +17,15 @@ use replicator::{
 };
 use tokio::{
     sync::{mpsc, oneshot},
-    time::{Instant, sleep_until},
+    time::{Instant, sleep, sleep_until},
 };
 use tracing::{Level, Span};
 
 use crate::{
+    admission::{self, Admission},
     driver::{CALLS, Driver, Ending},
     event::Event,
-    memory::{MemoryBudget, MemoryShare},
+    memory::{MemoryBudget, MemoryShare, Reservation},
     ports::Ports,
     recent::RecentBatches,
     restarts::Panics,
@@ -42,6 +43,8 @@ pub(crate) struct Shards {
     watches: Arc<Watches>,
     budget: Arc<MemoryBudget>,
     scans: Arc<Scans>,
+    pub(crate) admission: Admission,
+    pub(crate) written: Arc<AtomicUsize>,
     state: RwLock<State>,
     /// Shards call each other on behalf of their workflows.
     myself: Weak<Self>,
@@ -55,6 +58,8 @@ struct State {
     leaving: BTreeMap<ShardId, watch::Receiver<()>>,
     /// Kept for shards that start later.
     namespaces: NamespaceSnapshot,
+    /// The new namespaces among them that running shards have not been given.
+    unpublished: BTreeSet<NamespaceId>,
     /// Also kept for shards that start later.
     limits: Arc<Limits>,
     /// How often each shard has started on this host. No two starts may generate the same ids.
@@ -75,31 +80,94 @@ pub(crate) struct Handle {
     ended: watch::Receiver<()>,
 }
 
+/// A request that a shard has. Dropping it before the reply cancels it.
+struct Pending<'a> {
+    reply: oneshot::Receiver<Reply>,
+    events: &'a mpsc::UnboundedSender<Event>,
+    workflow: Option<WorkflowKey>,
+}
+
+impl Drop for Pending<'_> {
+    fn drop(&mut self) {
+        if let Some(workflow) = self.workflow.take() {
+            self.reply.close();
+            // The shard may have stopped.
+            let _ = self.events.send(Event::Cancelled(workflow));
+        }
+    }
+}
+
+impl State {
+    /// Gives every shard the namespaces that it does not have yet.
+    fn publish(&mut self) {
+        let changed = Arc::<[_]>::from_iter(std::mem::take(&mut self.unpublished));
+        for handle in self.held.values().filter(|_| !changed.is_empty()) {
+            // The shard may have stopped.
+            let _ = handle.events.send(Event::Namespaces(self.namespaces.clone(), changed.clone()));
+        }
+    }
+}
+
 impl Shards {
     pub(crate) fn new(count: u32, ports: Ports, watches: Arc<Watches>) -> Arc<Self> {
         let state = State { limits: Arc::new(ports.run_limits.clone()), ..State::default() };
         let (budget, state) = (Arc::new(MemoryBudget::new()), RwLock::new(state));
         let scans = Arc::new(Scans::new(Arc::clone(&ports.store), (!ports.lists_runs_by_shard).then_some(count)));
         let (ports, calls) = (Arc::new(ports), Arc::default());
-        Arc::new_cyclic(|myself| Self { count, ports, calls, watches, budget, scans, state, myself: myself.clone() })
+        Arc::new_cyclic(|myself| Self {
+            count,
+            ports,
+            calls,
+            watches,
+            budget,
+            scans,
+            admission: Admission::with_limit(admission::MAX_SLOTS),
+            written: Arc::default(),
+            state,
+            myself: myself.clone(),
+        })
     }
 
     /// Sends a request to the workflow's shard and waits for the reply ([`crate::History::call`]).
     pub(crate) async fn call(&self, request: Request) -> Reply {
-        let (reply_to, reply) = oneshot::channel();
-        let (namespace, workflow) = (request.workflow.namespace, &request.workflow.workflow);
-        let handle = self.get(shard_of(namespace, workflow, self.count)).ok_or(Failure::ShardMoved)?;
-        let Some(reservation) = self.budget.admit(request.estimated_size()) else {
-            let message = "too many requests are pending on this host".into();
-            return Err(Failure::ResourceExhausted { message, cause: ResourceExhaustedCause::SystemOverloaded.into() });
+        let (namespace, bytes) = (request.workflow.namespace, request.estimated_size());
+        let shard = shard_of(namespace, &request.workflow.workflow, self.count);
+        self.get(shard).ok_or(Failure::ShardMoved)?;
+        let reservation = self.budget.admit(bytes).ok_or_else(admission::overloaded)?;
+        let permit = match admission::priority(&request.call) {
+            Some(priority) => Some(self.admission.admit(namespace, priority, bytes).await?),
+            None => None,
         };
+        // Waiting for a worker is no load.
+        let permit = permit.filter(|_| !request.call.may_wait());
+        let began = admission::is_plain_write(&request.call).then(Instant::now);
+        let response = self.send(shard, request, reservation).await?;
+        if let Some(waited) = admission::task_wait(&response) {
+            self.admission.record_task(namespace, waited);
+        }
+        if let Some(began) = began {
+            let replica = self.read().namespaces.get(&namespace).and_then(|it| it.sync_replica.clone());
+            let hold = self.admission.record_write(began, replica);
+            if !hold.is_zero() {
+                (self.ports.spawn)(Box::pin(sleep(hold).map(|()| drop(permit))));
+            }
+        }
+        Ok(response)
+    }
+
+    async fn send(&self, shard: ShardId, request: Request, reservation: Reservation) -> Reply {
+        self.publish_if_new(request.workflow.namespace);
+        let ((reply_to, reply), handle) = (oneshot::channel(), self.get(shard).ok_or(Failure::ShardMoved)?);
+        let mut pending = Pending { reply, events: &handle.events, workflow: Some(request.workflow.clone()) };
         let span = if tracing::enabled!(target: CALLS, Level::INFO) { Span::current() } else { Span::none() };
         // The channel closes when this call returns or is dropped.
         let (_waits, gone) = oneshot::channel();
         let gone = request.call.may_wait().then_some(gone);
         let sent = handle.events.send(Event::Request(Box::new(request), reply_to, reservation, span, gone));
         sent.map_err(|_| Failure::ShardMoved)?;
-        reply.await.unwrap_or_else(|_| Err(Failure::Unavailable("the shard is shutting down".into())))
+        let reply = (&mut pending.reply).await;
+        pending.workflow = None;
+        reply.unwrap_or_else(|_| Err(Failure::Unavailable("the shard is shutting down".into())))
     }
 
     /// [`Self::call`] for the shards themselves. It does not keep them alive.
@@ -216,7 +284,7 @@ impl Shards {
         let (watches, share) = (Arc::clone(&self.watches), MemoryShare::new(Arc::clone(&self.budget)));
         let router = ShardRouter { local: self.local_call(), remote: self.ports.remote_call.clone() };
         // A future would have room for the driver at each place that it is moved to.
-        let driver = Box::new(Driver::new(
+        let mut driver = Box::new(Driver::new(
             shard,
             Arc::clone(&self.ports),
             Arc::clone(&recent),
@@ -225,8 +293,9 @@ impl Shards {
             Arc::clone(&self.scans),
             router,
         ));
+        driver.written = Arc::clone(&self.written);
         // The shard's task has not started, so this cannot fail.
-        let _ = events.send(Event::Namespaces(state.namespaces.clone(), None));
+        let _ = events.send(Event::Namespaces(state.namespaces.clone(), state.namespaces.keys().copied().collect()));
         let _ = events.send(Event::Limits(Arc::clone(&state.limits)));
         let (before, myself) = (state.leaving.remove(&id), self.myself.clone());
         (self.ports.spawn)(Box::pin(async move {
@@ -280,13 +349,41 @@ impl Shards {
         }
     }
 
-    /// Gives the current record of a namespace to every shard, including those that start later.
+    /// Gives the current record of a namespace to every shard, including those that start later. With many shards, new
+    /// namespaces are collected first, because each shard resyncs them and rewrites its record.
     pub(crate) fn put_namespace(&self, namespace: &Namespace) {
         let mut state = self.write();
+        let is_new = !state.namespaces.contains_key(&namespace.id);
+        if state.unpublished.contains(&namespace.id) {
+            state.publish();
+        }
         state.namespaces = state.namespaces.with(namespace.clone());
-        for handle in state.held.values() {
-            // The shard may have stopped.
-            let _ = handle.events.send(Event::Namespaces(state.namespaces.clone(), Some(namespace.id)));
+        state.unpublished.insert(namespace.id);
+        if !is_new || state.held.len() < MANY_SHARDS {
+            state.publish();
+        } else if state.unpublished.len() == 1 {
+            (self.ports.spawn)(Box::pin(Self::publish_later(self.myself.clone())));
+        }
+    }
+
+    /// Publishes the new namespaces when no more arrive, or after a few seconds.
+    async fn publish_later(myself: Weak<Self>) {
+        let mut seen = 1;
+        for rounds_left in (0..MAX_PUBLISH_DELAYS).rev() {
+            sleep(PUBLISH_DELAY).await;
+            let Some(shards) = myself.upgrade() else { return };
+            let mut state = shards.write();
+            if state.unpublished.len() <= seen || rounds_left == 0 {
+                return state.publish();
+            }
+            seen = state.unpublished.len();
+        }
+    }
+
+    /// A namespace that is used does not wait for others.
+    pub(crate) fn publish_if_new(&self, id: NamespaceId) {
+        if self.read().unpublished.contains(&id) {
+            self.write().publish();
         }
     }
 
@@ -312,3 +409,7 @@ impl Shards {
 
 /// Makes the random seed of one start of a shard differ from that of the next.
 const SEED_MULTIPLIER: u64 = 0x9e37_79b9_7f4a_7c15;
+
+const MANY_SHARDS: usize = 64;
+const PUBLISH_DELAY: Duration = Duration::from_millis(250);
+const MAX_PUBLISH_DELAYS: u32 = 20;

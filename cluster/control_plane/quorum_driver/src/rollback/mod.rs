@@ -60,6 +60,7 @@ impl RollbackDetector {
             store,
             shared: shared.clone(),
             version: None,
+            is_contended: false,
             entropy: Entropy::new(seed),
             restart: ports.restart.clone(),
         };

@@ -42,6 +42,8 @@ pub(super) struct Writer {
     pub(super) incarnation: StoreIncarnation,
     /// The version of the document that the shared record is a copy of.
     pub(super) version: Option<i64>,
+    /// Whether the last read found another host's write.
+    pub(super) is_contended: bool,
     pub(super) entropy: Entropy,
     pub(super) restart: Restart,
 }
@@ -64,6 +66,9 @@ impl Writer {
     pub(super) async fn run(mut self, mut inbox: mpsc::Receiver<Request>) {
         let mut requests = Vec::new();
         while inbox.recv_many(&mut requests, usize::MAX).await != 0 {
+            // The calls to several hosts of a peer get their frames from the same group commit.
+            tokio::task::yield_now().await;
+            requests.extend(std::iter::from_fn(|| inbox.try_recv().ok()));
             let (mut contacts, mut must_write) = (None, false);
             for (job, _) in &requests {
                 match job {
@@ -88,7 +93,12 @@ impl Writer {
     /// Makes sure that a checkpoint is written after this call began. A second conflict proves that another host has
     /// written one, so hosts never compete for long.
     async fn checkpoint(&mut self, contacts: Option<&BTreeMap<String, String>>) -> Result<(), Unavailable> {
-        for _ in 0..2 {
+        // If another host has probably written since, the first attempt would only reveal that.
+        let reads_first = self.is_contended;
+        if reads_first {
+            self.reload().await?;
+        }
+        for _ in usize::from(reads_first)..2 {
             let state = self.shared.lock().clone();
             let (seen, number) = (state.seen(), state.record.number + 1);
             let contacts = contacts.cloned().unwrap_or(state.record.contacts);
@@ -107,6 +117,7 @@ impl Writer {
         if !record::contains(&record, &self.shared.newest()) {
             self.restart_as_restored("it lacks a checkpoint that this process has read from it").await;
         }
+        self.is_contended = self.version != version;
         (self.version, self.shared.lock().record) = (version, record);
         Ok(())
     }

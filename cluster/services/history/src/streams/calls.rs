@@ -38,8 +38,8 @@ use crate::{
     temporal::Edge,
 };
 
-/// The calls of a host. A peer's shards are divided into groups that share calls: about as many as each has shards, so
-/// that neither the flow-control window of a call nor the task that reads it limits a large cluster.
+/// The calls of a host. A peer's shards are divided into a few groups that share calls, so that the flow-control window
+/// of one call does not limit them. With more calls, each message would carry fewer frames.
 #[derive(Default)]
 pub(crate) struct Calls(Mutex<BTreeMap<GroupKey, Weak<Group>>>);
 
@@ -47,8 +47,10 @@ pub(crate) struct Calls(Mutex<BTreeMap<GroupKey, Weak<Group>>>);
 type GroupKey = (ClusterId, String, u32);
 
 impl Calls {
-    pub(super) fn group(&self, peer: &Peer, shard: ShardId) -> Arc<Group> {
-        let key = (peer.id, peer.address.clone(), shard.0 % peer.shard_count.max(1).isqrt());
+    pub(super) fn group(&self, peer: &Peer, shard: ShardId, is_multi_host: bool) -> Arc<Group> {
+        // Each pair of hosts has calls of its own.
+        let count = if is_multi_host { 1 } else { peer.shard_count.isqrt().clamp(1, MAX_GROUPS) };
+        let key = (peer.id, peer.address.clone(), shard.0 % count);
         let mut groups = lock(&self.0);
         groups.get(&key).and_then(Weak::upgrade).unwrap_or_else(|| {
             groups.retain(|_, group| 0 < group.strong_count());
@@ -288,3 +290,6 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 /// How long a stream waits for the call of another. That one's shard may be on a host that does not respond, and a peer
 /// that does not multiplex needs a call for each.
 const DIAL_WAIT: Duration = Duration::from_millis(500);
+
+/// This many calls fill the window of their connection.
+const MAX_GROUPS: u32 = 4;

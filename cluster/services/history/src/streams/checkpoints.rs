@@ -8,7 +8,7 @@ use std::{
 };
 
 use futures_util::{
-    Stream, StreamExt,
+    FutureExt as _, Stream, StreamExt,
     stream::{self, BoxStream},
 };
 use proto::meridian::replication::v1::Multiplexing;
@@ -34,7 +34,7 @@ pub(super) fn attach<M: Send + 'static>(
     extension: fn(&mut M) -> &mut Option<Multiplexing>,
 ) -> Outgoing<M> {
     let Some(checkpoints) = checkpoints else { return Outgoing(messages.boxed()) };
-    let groups = messages.ready_chunks(MAX_RESPONSES).then(move |mut group| {
+    let groups = bursts(messages.boxed()).then(move |mut group| {
         let checkpoints = Arc::clone(&checkpoints);
         async move {
             if let Some((checkpoint, first)) = checkpoints.take().await.zip(group.first_mut()) {
@@ -51,4 +51,20 @@ pub(super) fn observe(ports: &Ports, extension: Option<&Multiplexing>) {
     if let Some((checkpoints, checkpoint)) = ports.checkpoints.as_ref().zip(extension.and_then(|it| it.checkpoint)) {
         checkpoints.observe(checkpoint);
     }
+}
+
+/// Groups messages. The shards of one group commit wake one after the other, so the first message waits for the tasks
+/// that are ready.
+fn bursts<M: Send>(messages: BoxStream<'static, M>) -> impl Stream<Item = Vec<M>> + Send {
+    stream::unfold(messages.fuse(), async |mut messages| {
+        let mut burst = vec![messages.next().await?];
+        tokio::task::yield_now().await;
+        while burst.len() < MAX_RESPONSES
+            && let Some(Some(message)) = messages.next().now_or_never()
+        {
+            burst.push(message);
+        }
+        Some((burst, messages))
+    })
+    .fuse()
 }

@@ -36,7 +36,7 @@ pub(crate) async fn follow_clusters(
             let ((alive, gone), peer) = (watch::channel(true), Arc::new(peer.clone()));
             for theirs in paired_with(shard, count, peer.shard_count) {
                 let (ports, peer, events) = (Arc::clone(&ports), Arc::clone(&peer), events.clone());
-                let (group, spawn) = (calls.group(&peer, theirs), Arc::clone(&ports.spawn));
+                let (group, spawn) = (calls.group(&peer, theirs, ports.claim.is_some()), Arc::clone(&ports.spawn));
                 spawn(Box::pin(follow(Pair { ports, peer, ours: shard, theirs, events }, group, gone.clone())));
             }
             followed.push((peer, alive));
