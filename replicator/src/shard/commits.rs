@@ -24,32 +24,7 @@ impl Shard {
         for (category, key) in &in_flight.completed {
             self.queues.remove(*category, *key, in_flight.workflow.as_ref());
         }
-        let mut immediate = Vec::new();
-        for task in in_flight.tasks {
-            match &task.kind {
-                TaskKind::Quarantined(_) => self.quarantine.on_written(task, &mut self.storage),
-                TaskKind::Tombstone(_) => {
-                    self.tombstones.add(&task);
-                    self.sender.send_late_removal(&task.run, &self.tombstones, &self.meta, &mut self.storage);
-                }
-                TaskKind::Overflow(overflow) => {
-                    let removed = matches!(overflow.kind, TaskKind::Tombstone(_)).then(|| task.run.clone());
-                    self.tombstones.add_overflow(task);
-                    removed.iter().for_each(|run| {
-                        self.sender.send_late_removal(run, &self.tombstones, &self.meta, &mut self.storage)
-                    });
-                }
-                TaskKind::ExpiredBranch(_) => self.tombstones.add(&task),
-                TaskKind::Transfer(_) if task.offer().is_none() => {
-                    // The namespace may have become active here while the write was in flight.
-                    if is_local(&task.kind) || in_flight.is_undispatched {
-                        immediate.push(task.clone());
-                    }
-                    self.queues.add(task);
-                }
-                _ => self.queues.add(task),
-            }
-        }
+        let immediate = self.add_written_tasks(in_flight.tasks, in_flight.is_undispatched);
         let has_tasks = !in_flight.replication_tasks.is_empty();
         for row in in_flight.replication_tasks {
             self.confirmations.add_unconfirmed(&row.task, &self.workflows, &self.meta);
@@ -100,6 +75,37 @@ impl Shard {
             // A new range provides new task ids. No write is in flight that renewing the range could fence.
             self.renew_range(now);
         }
+    }
+
+    /// Gives durable tasks to the components that hold them. Returns those that may be executed at once.
+    fn add_written_tasks(&mut self, tasks: Vec<HistoryTask>, is_undispatched: bool) -> Vec<HistoryTask> {
+        let mut immediate = Vec::new();
+        for task in tasks {
+            match &task.kind {
+                TaskKind::Quarantined(_) => self.quarantine.on_written(task, &mut self.storage),
+                TaskKind::Tombstone(_) => {
+                    self.tombstones.add(&task);
+                    self.sender.send_late_removal(&task.run, &self.tombstones, &self.meta, &mut self.storage);
+                }
+                TaskKind::Overflow(overflow) => {
+                    let removed = matches!(overflow.kind, TaskKind::Tombstone(_)).then(|| task.run.clone());
+                    self.tombstones.add_overflow(task);
+                    removed.iter().for_each(|run| {
+                        self.sender.send_late_removal(run, &self.tombstones, &self.meta, &mut self.storage)
+                    });
+                }
+                TaskKind::ExpiredBranch(_) => self.tombstones.add(&task),
+                TaskKind::Transfer(_) if task.offer().is_none() => {
+                    // The namespace may have become active here while the write was in flight.
+                    if is_local(&task.kind) || is_undispatched {
+                        immediate.push(task.clone());
+                    }
+                    self.queues.add(task);
+                }
+                _ => self.queues.add(task),
+            }
+        }
+        immediate
     }
 
     /// Handles a failed write condition: the cached state is stale, so it is reloaded and the work is decided again.
