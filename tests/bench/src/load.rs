@@ -100,8 +100,8 @@ async fn drive(mut client: Client, load: Load, next: Arc<AtomicUsize>) -> anyhow
     }
 }
 
-pub(crate) async fn start(client: &mut Client, place: &Target, id: &str, input: Payloads) -> anyhow::Result<String> {
-    let request = StartWorkflowExecutionRequest {
+pub(crate) fn start_request(place: &Target, id: &str, input: Payloads) -> StartWorkflowExecutionRequest {
+    StartWorkflowExecutionRequest {
         namespace: place.namespace.clone(),
         workflow_id: id.to_owned(),
         workflow_type: Some(WorkflowType { name: "bench".to_owned() }),
@@ -110,7 +110,11 @@ pub(crate) async fn start(client: &mut Client, place: &Target, id: &str, input: 
         identity: "bench".to_owned(),
         request_id: id.to_owned(),
         ..Default::default()
-    };
+    }
+}
+
+pub(crate) async fn start(client: &mut Client, place: &Target, id: &str, input: Payloads) -> anyhow::Result<String> {
+    let request = start_request(place, id, input);
     loop {
         match client.start_workflow_execution(request.clone()).await {
             Ok(response) => return Ok(response.into_inner().run_id),

@@ -14,6 +14,7 @@ mod conflict;
 mod distance;
 mod drills;
 mod fairness;
+mod goals;
 mod handover;
 mod hosts;
 mod isolation;
@@ -24,6 +25,7 @@ mod open_workflows;
 mod operations;
 mod outages;
 mod postgres;
+mod production;
 mod regions;
 mod removed;
 mod replication;
@@ -81,6 +83,14 @@ pub(crate) struct Options {
 /// Benchmarks other than the default comparison.
 #[derive(Debug, Subcommand)]
 enum Benchmark {
+    /// Two replicating clusters on PostgreSQL, compared with two of Temporal's production server, as JSON.
+    Production(production::comparison::Options),
+    /// What processes, shards and replication each add to the cost of a workflow, as JSON.
+    Shapes(production::shapes::Options),
+    /// What a flood of one namespace does to it, to a quiet namespace and to the quorum, as JSON.
+    Overload(production::overload::Options),
+    /// Whether memory, files, rows and page reads level off under a long load with failovers, as JSON.
+    Soak(production::soak::Options),
     /// Child workflows, updates and visibility queries, compared with Temporal's dev server, as JSON.
     Applications(applications::Options),
     /// The overhead of token authorization, as JSON.
@@ -138,7 +148,13 @@ enum Benchmark {
 impl Benchmark {
     /// Run the benchmark. Returns its results, and whether they meet its goals.
     async fn measure(&self) -> anyhow::Result<(serde_json::Value, anyhow::Result<()>)> {
+        let mut misses = goals::Misses::default();
         let figures = match self {
+            Self::Production(options) => production::comparison::measure(options, &mut misses).await?,
+            Self::Shapes(options) => production::shapes::measure(options, &mut misses).await?,
+            Self::Overload(options) => production::overload::measure(options, &mut misses).await?,
+            Self::Soak(options) => production::soak::measure(options, &mut misses).await?,
+
             Self::Applications(options) => {
                 let options = options.clone();
                 let figures = tokio::task::spawn_blocking(move || applications::measure(&options)).await??;
@@ -212,7 +228,7 @@ impl Benchmark {
                 return Ok((serde_json::to_value(&figures)?, figures.check()));
             }
         };
-        Ok((figures, Ok(())))
+        Ok((figures, misses.verdict()))
     }
 }
 

@@ -188,13 +188,19 @@ impl Steady {
     }
 
     /// Stop the load, wait for all workflows to complete, and verify the histories.
-    pub(crate) async fn end(mut self) -> anyhow::Result<Outcome> {
+    pub(crate) async fn end(self) -> anyhow::Result<Outcome> {
+        self.end_comparing(Duration::MAX).await
+    }
+
+    /// Like [`Self::end`], but compares only the workflows of this last period, because retention removes older ones.
+    pub(crate) async fn end_comparing(mut self, period: Duration) -> anyhow::Result<Outcome> {
         self.shared.over.store(true, Ordering::Relaxed);
         while self.signalling.join_next().await.is_some() {}
         let workflows = self.starting.await??;
         self.workers.shutdown().await;
         let clients = [Raw::connect(&self.addresses[0]).await?, Raw::connect(&self.addresses[1]).await?];
-        let ids = (0..workflows.len()).map(|number| format!("{}-{number}", self.place.queue));
+        let older = workflows.iter().filter(|(began, _)| period < began.elapsed()).count();
+        let ids = (older..workflows.len()).map(|number| format!("{}-{number}", self.place.queue));
         let differing = differing(&clients, &self.place.namespace, ids).await?;
         let (acknowledged, lost, doubled) = check_signals(&clients, &self.place.namespace, &self.shared).await?;
         let fatal = lock(&self.shared.fatal).clone();

@@ -1,6 +1,6 @@
 //! The resource usage of a process, as reported by the kernel.
 
-use std::{fs, str::FromStr};
+use std::{fs, ops::Range, str::FromStr};
 
 use anyhow::Context;
 
@@ -29,10 +29,7 @@ impl Usage {
             let path = format!("/proc/{process}/{file}");
             fs::read_to_string(&path).context(path)
         };
-        let stat = read("stat")?;
-        // The second field is the process name in parentheses, which may contain anything; the state is the third.
-        let (_, fields) = stat.rsplit_once(')').context("no name in stat")?;
-        let ticks = fields.split_whitespace().skip(11).take(2).map(f64::from_str).sum::<Result<f64, _>>()?;
+        let ticks: f64 = stat(process)?[OWN_TICKS].iter().sum();
         Ok(Self {
             cpu_seconds: ticks / TICKS_PER_SECOND,
             bytes_written: field(&read("io")?, "write_bytes:")?,
@@ -53,6 +50,26 @@ impl Usage {
         }
     }
 }
+
+/// The CPU time of a process, of its children, and of those that have ended.
+pub(crate) fn cpu_seconds_with_children(parent: u32) -> anyhow::Result<f64> {
+    let all = fs::read_dir("/proc")?.filter_map(|entry| stat(entry.ok()?.file_name().to_str()?.parse().ok()?).ok());
+    let family = all.filter(|fields| fields[PARENT] == f64::from(parent)).chain([stat(parent)?]);
+    Ok(family.map(|fields| fields[ALL_TICKS].iter().sum::<f64>()).sum::<f64>() / TICKS_PER_SECOND)
+}
+
+/// The numbers in `/proc/PID/stat` that follow the state.
+fn stat(process: u32) -> anyhow::Result<Vec<f64>> {
+    let path = format!("/proc/{process}/stat");
+    let stat = fs::read_to_string(&path).context(path)?;
+    // The second field is the process name in parentheses, which may contain anything; the state is the third.
+    let (_, fields) = stat.rsplit_once(')').context("no name in stat")?;
+    Ok(fields.split_whitespace().skip(1).map(f64::from_str).collect::<Result<_, _>>()?)
+}
+
+const PARENT: usize = 0;
+const OWN_TICKS: Range<usize> = 10..12;
+const ALL_TICKS: Range<usize> = 10..14;
 
 /// The number after `name` at the start of a line.
 fn field(text: &str, name: &str) -> anyhow::Result<f64> {

@@ -98,7 +98,7 @@ async fn workflow_worker(mut client: Client, place: Target) -> Status {
 }
 
 /// Returns only on a non-retryable error.
-async fn activity_worker(mut client: Client, place: Target) -> Status {
+pub(crate) async fn activity_worker(mut client: Client, place: Target) -> Status {
     loop {
         let outcome =
             match client.poll_activity_task_queue(activity_poll(&place)).await.map(tonic::Response::into_inner) {
@@ -116,33 +116,39 @@ async fn activity_worker(mut client: Client, place: Target) -> Status {
 pub(crate) fn decide(task: PollWorkflowTaskQueueResponse, place: &Target) -> RespondWorkflowTaskCompletedRequest {
     let events = task.history.unwrap_or_default().events;
     let command = match events.iter().rev().find_map(activity_result) {
-        Some(result) => Command {
-            command_type: CommandType::CompleteWorkflowExecution.into(),
-            attributes: Some(Attributes::CompleteWorkflowExecutionCommandAttributes(
-                CompleteWorkflowExecutionCommandAttributes { result: Some(result) },
-            )),
-            ..Default::default()
-        },
-        None => Command {
-            command_type: CommandType::ScheduleActivityTask.into(),
-            attributes: Some(Attributes::ScheduleActivityTaskCommandAttributes(
-                ScheduleActivityTaskCommandAttributes {
-                    activity_id: "1".to_owned(),
-                    activity_type: Some(ActivityType { name: "work".to_owned() }),
-                    task_queue: Some(queue_named(&place.queue)),
-                    input: events.iter().find_map(workflow_input),
-                    start_to_close_timeout: Some(prost_types::Duration { seconds: 60, nanos: 0 }),
-                    ..Default::default()
-                },
-            )),
-            ..Default::default()
-        },
+        Some(result) => complete_workflow(result),
+        None => schedule_activity(1, events.iter().find_map(workflow_input), place),
     };
     RespondWorkflowTaskCompletedRequest {
         task_token: task.task_token,
         commands: vec![command],
         identity: "bench".to_owned(),
         namespace: place.namespace.clone(),
+        ..Default::default()
+    }
+}
+
+pub(crate) fn schedule_activity(number: usize, input: Option<Payloads>, place: &Target) -> Command {
+    Command {
+        command_type: CommandType::ScheduleActivityTask.into(),
+        attributes: Some(Attributes::ScheduleActivityTaskCommandAttributes(ScheduleActivityTaskCommandAttributes {
+            activity_id: number.to_string(),
+            activity_type: Some(ActivityType { name: "work".to_owned() }),
+            task_queue: Some(queue_named(&place.queue)),
+            input,
+            start_to_close_timeout: Some(prost_types::Duration { seconds: 60, nanos: 0 }),
+            ..Default::default()
+        })),
+        ..Default::default()
+    }
+}
+
+pub(crate) fn complete_workflow(result: Payloads) -> Command {
+    Command {
+        command_type: CommandType::CompleteWorkflowExecution.into(),
+        attributes: Some(Attributes::CompleteWorkflowExecutionCommandAttributes(
+            CompleteWorkflowExecutionCommandAttributes { result: Some(result) },
+        )),
         ..Default::default()
     }
 }

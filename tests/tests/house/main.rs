@@ -354,7 +354,7 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
     ("scratch-mariadb", &["requirements", "scratch-postgres"]),
     ("scratch-servers", &["requirements", "scratch-postgres"]),
     ("tests", &["proto", "requirements", "scratch-mariadb", "scratch-ports", "scratch-postgres", "scratch-servers"]),
-    ("bench", &["proto", "scratch-mariadb", "scratch-postgres", "scratch-servers", "tests"]),
+    ("bench", &["proto", "scratch-mariadb", "scratch-ports", "scratch-postgres", "scratch-servers", "tests"]),
     ("powercut", &[]),
     // Everything that parses external input.
     (

@@ -7,10 +7,12 @@ mod width;
 
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, anyhow, ensure};
+use anyhow::{Context, ensure};
 use clap::{Args, ValueEnum};
 use serde_json::{Map, Value};
 use tests::{cli, server::Server};
+
+use crate::goals::Misses;
 
 /// Measures what must not grow with the data.
 #[derive(Debug, Args)]
@@ -44,18 +46,6 @@ enum Part {
     Width,
 }
 
-/// The goals that were missed.
-#[derive(Default)]
-struct Misses(Vec<String>);
-
-impl Misses {
-    fn at_most(&mut self, what: &str, figure: f64, goal: f64) {
-        if figure > goal {
-            self.0.push(format!("{what} is {figure:.2}, and should be at most {goal}"));
-        }
-    }
-}
-
 /// Returns the figures, and whether they meet the goals.
 pub(crate) async fn measure(options: &Options) -> anyhow::Result<(Value, anyhow::Result<()>)> {
     let (mut figures, mut misses) = (Map::new(), Misses::default());
@@ -70,7 +60,7 @@ pub(crate) async fn measure(options: &Options) -> anyhow::Result<(Value, anyhow:
         let name = format!("{part:?}").to_lowercase();
         figures.insert(name.clone(), measured.context(name)?);
     }
-    Ok((figures.into(), if misses.0.is_empty() { Ok(()) } else { Err(anyhow!(misses.0.join("; "))) }))
+    Ok((figures.into(), misses.verdict()))
 }
 
 /// Runs a command against a cluster, and returns its JSON output.

@@ -11,11 +11,10 @@ use super::{Misses, command, until, until_replicated};
 use crate::{replication::registration, usage::Usage};
 
 pub(super) async fn measure(shards: usize, namespaces: usize, misses: &mut Misses) -> anyhow::Result<Value> {
-    let began = Instant::now();
     let mut servers = pair::start_with_shards("bench-scale-width", shards, "");
     let [a, b] = &servers;
     pair::join(a, b);
-    let mut lanes = JoinSet::new();
+    let (began, mut lanes) = (Instant::now(), JoinSet::new());
     for lane in 0..AT_ONCE {
         let client = Client::connect(a.address(0)).await?;
         lanes.spawn(async move {
@@ -27,7 +26,10 @@ pub(super) async fn measure(shards: usize, namespaces: usize, misses: &mut Misse
         });
     }
     lanes.join_all().await.into_iter().collect::<anyhow::Result<()>>()?;
-    let registered = at_rest(&servers, began, "namespace-0", misses).await?;
+    let acknowledged = began.elapsed().as_secs_f64();
+    misses.at_most("the seconds to register the namespaces", acknowledged, 30.0);
+    let mut registered = at_rest(&servers, began, "namespace-0", misses).await?;
+    registered["acknowledged_after_seconds"] = json!(acknowledged);
     servers.iter_mut().for_each(Server::kill);
     let began = Instant::now();
     servers.iter_mut().for_each(Server::restart);
