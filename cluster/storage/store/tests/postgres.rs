@@ -7,10 +7,13 @@ use std::sync::{
     atomic::{AtomicU32, Ordering},
 };
 
-use replicator_types::ids::StoreIncarnation;
+use replicator_types::{ids::StoreIncarnation, io::Transaction};
 use store::{
     Spawner, Store, StoreFuture,
-    conformance::{Fixture, attributes, model::Owner},
+    conformance::{
+        Fixture, attributes,
+        model::{self, Owner},
+    },
     postgres::{self, Options, schema},
 };
 
@@ -150,4 +153,41 @@ async fn slow_lists_leave_connections_for_leases_and_probes() {
         _ = futures_util::future::select_all(lists) => panic!("a list has ended before the probe"),
         probe = store.put_document("pulse", None, Default::default()) => assert!(matches!(probe, Ok(Some(_)))),
     }
+}
+
+/// The statistics say that one run has all items and batches, and that the other tables have a single row.
+#[tokio::test]
+async fn a_workflow_reads_only_its_own_rows_whatever_the_statistics() {
+    let server = scratch_postgres::Server::start(&["autovacuum=off"]);
+    let scratch = Scratch(Options::from_url(&server.url("postgres")).expect("a URL"), String::new());
+    let owner = Owner::of(&scratch).await;
+    let runs = |rows: &str| {
+        format!(
+            "INSERT INTO run SELECT -i, '', 1, NULL, NULL, '' FROM generate_series({rows}) AS i; \
+             INSERT INTO start SELECT -i, '', '' FROM generate_series({rows}) AS i; \
+             INSERT INTO name SELECT '', i::text::bytea, '', -i FROM generate_series({rows}) AS i;"
+        )
+    };
+    let long_run = "INSERT INTO item SELECT -1, 2, i::text::bytea, '' FROM generate_series(1, 2000) AS i; \
+        INSERT INTO node SELECT -1, '', i, i, i, i, '' FROM generate_series(1, 2000) AS i;";
+    server.query("postgres", &format!("{} {long_run} ANALYZE;", runs("1, 1")));
+
+    // The first workflow leaves cached plans behind.
+    for (workflow, rows) in [("first", "2, 2"), ("second", "3, 2000")] {
+        server.query("postgres", &runs(rows));
+        let run = model::run(workflow, 1);
+        let branch = model::root(&run, 1);
+        owner.commits(Transaction { history: vec![model::batch(&branch, 1, 3, 1, 0)], ..model::start(&run) }).await;
+        assert!(owner.current(&run.workflow).await.is_some());
+        let current = Some(model::set_current(&run.workflow, Some(&run), None));
+        let runs = vec![model::delete(&run, 1, &[&branch])];
+        owner.commits(Transaction { current, runs, ..model::empty_transaction() }).await;
+    }
+
+    // A session reports its statistics when it ends.
+    owner.store.close().await;
+    let sessions = "SELECT pid FROM pg_stat_activity WHERE backend_type = 'client backend' AND pid <> pg_backend_pid()";
+    while !server.ask("postgres", sessions).is_empty() {}
+    let scanned = "SELECT indexrelname, idx_tup_read FROM pg_stat_user_indexes WHERE idx_tup_read > 100";
+    assert_eq!(server.ask("postgres", scanned), "");
 }

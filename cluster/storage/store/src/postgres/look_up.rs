@@ -5,7 +5,10 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use replicator_types::ids::{BranchId, RangeId, RecordVersion, RunId, ShardId, WorkflowKey};
 use sqlx::{PgConnection, postgres::PgArguments};
 
-use super::value::{Kind, bind_column};
+use super::{
+    statement::index_lookup,
+    value::{Kind, bind_column},
+};
 use crate::{
     plan::{BranchNodes, Entry, StoredRun, Tree, View},
     table::{Key as _, Value, Values, bytes, column, id_bytes, name, run::position},
@@ -88,12 +91,16 @@ pub(crate) async fn entries(
     Ok(())
 }
 
-const ENTRIES: &str = "SELECT w.at, n.row, r.id, r.record, r.closed, r.started, \
-    CASE WHEN EXISTS (SELECT 1 FROM attribute AS a WHERE a.namespace = w.namespace AND a.closed = r.closed \
-    AND a.started = r.started AND a.run = r.id) THEN 1::BIGINT ELSE 0::BIGINT END \
-    FROM unnest($1, $2, $3, $4) AS w (at, namespace, workflow, run) \
-    JOIN name AS n ON n.namespace = w.namespace AND n.workflow = w.workflow AND n.run = w.run \
-    LEFT JOIN run AS r ON r.row = n.row";
+const ENTRIES: &str = concat!(
+    "SELECT w.at, n.row, r.id, r.record, r.closed, r.started, \
+     CASE WHEN EXISTS (SELECT 1 FROM attribute AS a WHERE a.namespace = w.namespace AND a.closed = r.closed \
+     AND a.started = r.started AND a.run = r.id OFFSET 0) THEN 1::BIGINT ELSE 0::BIGINT END \
+     FROM unnest($1, $2, $3, $4) AS w (at, namespace, workflow, run) CROSS JOIN ",
+    index_lookup!("t.row", "name", "t.namespace = w.namespace AND t.workflow = w.workflow AND t.run = w.run"),
+    " AS n LEFT JOIN ",
+    index_lookup!("id, record, closed, started", "run", "t.row = n.row"),
+    " AS r ON true"
+);
 
 /// Read the branches of trees that a group deletes from.
 pub(crate) async fn trees(
@@ -136,8 +143,18 @@ async fn fetch_for_trees(
     sqlx::query_with(text, arguments).fetch_all(connection).await
 }
 
-const BRANCH_STARTS: &str = "SELECT n.tree, n.branch, min(n.node) FROM unnest($1) AS w (tree) \
-    JOIN node AS n ON n.tree = w.tree GROUP BY n.tree, n.branch";
-const BATCH_ENDS: &str =
-    "SELECT n.tree, n.branch, n.next FROM unnest($1) AS w (tree) JOIN node AS n ON n.tree = w.tree";
-const DROPPED: &str = "SELECT d.tree, d.branch FROM unnest($1) AS w (tree) JOIN dropped AS d ON d.tree = w.tree";
+const BRANCH_STARTS: &str = concat!(
+    "SELECT w.tree, n.branch, min(n.node) FROM unnest($1) AS w (tree), ",
+    index_lookup!("branch, node", "node", "t.tree = w.tree"),
+    " AS n GROUP BY w.tree, n.branch"
+);
+const BATCH_ENDS: &str = concat!(
+    "SELECT w.tree, n.branch, n.next FROM unnest($1) AS w (tree), ",
+    index_lookup!("branch, next", "node", "t.tree = w.tree"),
+    " AS n"
+);
+const DROPPED: &str = concat!(
+    "SELECT w.tree, d.branch FROM unnest($1) AS w (tree), ",
+    index_lookup!("branch", "dropped", "t.tree = w.tree"),
+    " AS d"
+);

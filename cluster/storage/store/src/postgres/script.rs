@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use replicator_types::task::Category;
 
 use super::{
-    statement::{Batch, Part},
+    statement::{Batch, Part, index_lookup},
     value::Kind::{Bytes, Integer},
 };
 use crate::{
@@ -78,29 +78,29 @@ fn split<K, V>(rows: impl IntoIterator<Item = (K, Option<V>)>) -> (Vec<(K, V)>, 
     (put, gone)
 }
 
-const UNDROP_BRANCHES: Part = Part {
-    text: "DELETE FROM dropped AS t USING {rows} WHERE t.tree = w.tree AND {owned}",
-    replace: "",
-    columns: &[("tree", Integer)],
-};
-const DELETE_RUN_ITEMS: Part = Part {
-    text: "DELETE FROM item AS t USING {rows} WHERE t.row = w.row AND {owned}",
-    replace: "",
-    columns: &[("row", Integer)],
-};
-const DELETE_TREE_NODES: Part = Part {
-    text: "DELETE FROM node AS t USING {rows} WHERE t.tree = w.tree AND {owned}",
-    replace: "",
-    columns: &[("tree", Integer)],
-};
-const DELETE_TREE_DROPPED: Part = Part {
-    text: "DELETE FROM dropped AS t USING {rows} WHERE t.tree = w.tree AND {owned}",
-    replace: "",
-    columns: &[("tree", Integer)],
-};
+/// Deletes the rows `t` of a table that satisfy the condition for some row `w`.
+macro_rules! delete {
+    ($table:literal, $condition:literal) => {
+        concat!(
+            "DELETE FROM ",
+            $table,
+            " WHERE {owned} AND ctid = ANY (ARRAY (SELECT t.ctid FROM {rows}, ",
+            index_lookup!("ctid", $table, $condition),
+            " AS t))"
+        )
+    };
+}
+
+const UNDROP_BRANCHES: Part =
+    Part { text: delete!("dropped", "t.tree = w.tree"), replace: "", columns: &[("tree", Integer)] };
+const DELETE_RUN_ITEMS: Part =
+    Part { text: delete!("item", "t.row = w.row"), replace: "", columns: &[("row", Integer)] };
+const DELETE_TREE_NODES: Part =
+    Part { text: delete!("node", "t.tree = w.tree"), replace: "", columns: &[("tree", Integer)] };
+const DELETE_TREE_DROPPED: Part =
+    Part { text: delete!("dropped", "t.tree = w.tree"), replace: "", columns: &[("tree", Integer)] };
 const TRUNCATE_BRANCH: Part = Part {
-    text: "DELETE FROM node AS t USING {rows} \
-           WHERE t.tree = w.tree AND t.branch = w.branch AND t.node >= w.node AND {owned}",
+    text: delete!("node", "t.tree = w.tree AND t.branch = w.branch AND t.node >= w.node"),
     replace: "",
     columns: &[("tree", Integer), ("branch", Bytes), ("node", Integer)],
 };
@@ -117,9 +117,10 @@ const UPDATE_SHARD_STATE: Part = Part {
     columns: &[("id", Integer), ("state", Bytes)],
 };
 const TRIM_REPLICATION_TASKS: Part = Part {
-    text: "DELETE FROM task AS t USING {rows} \
-           WHERE t.shard = w.shard AND t.category = w.category AND t.fire_time = 0 AND t.id BETWEEN w.first AND w.last \
-           AND {owned}",
+    text: delete!(
+        "task",
+        "t.shard = w.shard AND t.category = w.category AND t.fire_time = 0 AND t.id BETWEEN w.first AND w.last"
+    ),
     replace: "",
     columns: &[("shard", Integer), ("category", Integer), ("first", Integer), ("last", Integer)],
 };
@@ -132,8 +133,7 @@ const PUT_NAME: Part = Part {
 };
 const INSERT_NAME: Part = Part { text: "INSERT INTO name SELECT * FROM {rows} WHERE {owned}", ..PUT_NAME };
 const DELETE_NAME: Part = Part {
-    text: "DELETE FROM name AS t USING {rows} \
-           WHERE t.namespace = w.namespace AND t.workflow = w.workflow AND t.run = w.run AND {owned}",
+    text: delete!("name", "t.namespace = w.namespace AND t.workflow = w.workflow AND t.run = w.run"),
     replace: "",
     columns: &[("namespace", Bytes), ("workflow", Bytes), ("run", Bytes)],
 };
@@ -150,13 +150,13 @@ const PUT_RUN: Part = Part {
         ("state", Bytes),
     ],
 };
-const DELETE_RUN: Part = Part {
-    text: "DELETE FROM run AS t USING {rows} WHERE t.row = w.row AND {owned}",
-    replace: "",
-    columns: &[("row", Integer)],
-};
+const DELETE_RUN: Part = Part { text: delete!("run", "t.row = w.row"), replace: "", columns: &[("row", Integer)] };
 const UPDATE_RUN_POSITION: Part = Part {
-    text: "UPDATE run AS t SET closed = w.closed, started = w.started FROM {rows} WHERE t.row = w.row AND {owned}",
+    text: concat!(
+        "UPDATE run SET closed = w.closed, started = w.started FROM {rows}, ",
+        index_lookup!("ctid", "run", "t.row = w.row"),
+        " AS t WHERE run.ctid = t.ctid AND {owned}"
+    ),
     replace: "",
     columns: &[("row", Integer), ("closed", Integer), ("started", Integer)],
 };
@@ -166,11 +166,7 @@ const PUT_START: Part = Part {
     replace: "",
     columns: &[("row", Integer), ("key", Bytes), ("value", Bytes)],
 };
-const DELETE_START: Part = Part {
-    text: "DELETE FROM start AS t USING {rows} WHERE t.row = w.row AND {owned}",
-    replace: "",
-    columns: &[("row", Integer)],
-};
+const DELETE_START: Part = Part { text: delete!("start", "t.row = w.row"), replace: "", columns: &[("row", Integer)] };
 const PUT_ITEM: Part = Part {
     text: "INSERT INTO item SELECT * FROM {rows} WHERE {owned} \
            ON CONFLICT (row, kind, key) DO UPDATE SET value = excluded.value",
@@ -178,7 +174,7 @@ const PUT_ITEM: Part = Part {
     columns: &[("row", Integer), ("kind", Integer), ("key", Bytes), ("value", Bytes)],
 };
 const DELETE_ITEM: Part = Part {
-    text: "DELETE FROM item AS t USING {rows} WHERE t.row = w.row AND t.kind = w.kind AND t.key = w.key AND {owned}",
+    text: delete!("item", "t.row = w.row AND t.kind = w.kind AND t.key = w.key"),
     replace: "",
     columns: &[("row", Integer), ("kind", Integer), ("key", Bytes)],
 };
@@ -202,8 +198,10 @@ const PUT_TASK: Part = Part {
     columns: &[("shard", Integer), ("category", Integer), ("fire_time", Integer), ("id", Integer), ("body", Bytes)],
 };
 const DELETE_TASK: Part = Part {
-    text: "DELETE FROM task AS t USING {rows} WHERE t.shard = w.shard AND t.category = w.category \
-           AND t.fire_time = w.fire_time AND t.id = w.id AND {owned}",
+    text: delete!(
+        "task",
+        "t.shard = w.shard AND t.category = w.category AND t.fire_time = w.fire_time AND t.id = w.id"
+    ),
     replace: "",
     columns: &[("shard", Integer), ("category", Integer), ("fire_time", Integer), ("id", Integer)],
 };
@@ -237,14 +235,18 @@ const PUT_VISIBILITY: Part = Part {
     ],
 };
 const DELETE_VISIBILITY: Part = Part {
-    text: "DELETE FROM visibility AS t USING {rows} WHERE t.namespace = w.namespace AND t.closed = w.closed \
-           AND t.started = w.started AND t.run = w.run AND {owned}",
+    text: delete!(
+        "visibility",
+        "t.namespace = w.namespace AND t.closed = w.closed AND t.started = w.started AND t.run = w.run"
+    ),
     replace: "",
     columns: &[("namespace", Bytes), ("closed", Integer), ("started", Integer), ("run", Bytes)],
 };
 const DELETE_ATTRIBUTES: Part = Part {
-    text: "DELETE FROM attribute AS t USING {rows} WHERE t.namespace = w.namespace AND t.closed = w.closed \
-           AND t.started = w.started AND t.run = w.run AND {owned}",
+    text: delete!(
+        "attribute",
+        "t.namespace = w.namespace AND t.closed = w.closed AND t.started = w.started AND t.run = w.run"
+    ),
     replace: "",
     columns: &[("namespace", Bytes), ("closed", Integer), ("started", Integer), ("run", Bytes)],
 };

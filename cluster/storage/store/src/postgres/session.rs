@@ -45,8 +45,9 @@ SET default_transaction_isolation = 'read committed';
 SET enable_seqscan = off; SET jit = off;
 SET tcp_keepalives_idle = 5; SET tcp_keepalives_interval = 3; SET tcp_keepalives_count = 3;";
 
-/// Plan each shape of write once.
-const PLANS: &str = "SET enable_hashjoin = off; SET enable_mergejoin = off; SET plan_cache_mode = force_generic_plan;";
+/// Plan each shape of write once. Unlike an index scan, a bitmap scan visits the same dead rows again and again.
+const PLANS: &str = "SET enable_hashjoin = off; SET enable_mergejoin = off; SET enable_bitmapscan = off; \
+    SET plan_cache_mode = force_generic_plan;";
 
 /// How long data sent by the server may remain unacknowledged.
 const TCP_USER_TIMEOUT: Duration = Duration::from_secs(15);

@@ -17,6 +17,17 @@ use sqlx::postgres::PgArguments;
 use super::value::{Kind, bind_column};
 use crate::table::{Value, Values};
 
+/// A subquery for the rows `t` of a table that satisfy a condition on earlier items of the `FROM` list.
+///
+/// A plain join would leave the order to the planner, which scans the whole table if its statistics show few distinct
+/// keys: when it was nearly empty, or when one run had all its rows. `OFFSET 0` keeps the subquery from becoming a join.
+macro_rules! index_lookup {
+    ($columns:literal, $table:literal, $condition:literal) => {
+        concat!("LATERAL (SELECT ", $columns, " FROM ", $table, " AS t WHERE ", $condition, " OFFSET 0)")
+    };
+}
+pub(super) use index_lookup;
+
 /// A group's changes to one table, for any number of rows.
 #[derive(Debug)]
 pub(crate) struct Part {

@@ -22,13 +22,16 @@ use crate::{
 
 /// Selects a run's record, start item and other items, and, when the current run is requested, whether the workflow has
 /// any run. Rows are `part, run, record, kind, key, value`.
+///
+/// Unlike a join, a scalar subquery is an index lookup whatever the statistics of the tables are.
 const RUN: &str = "WITH n AS (SELECT m.row FROM name AS m WHERE m.namespace = $1 AND m.workflow = $2 AND m.run = $3) \
     SELECT CAST(0 AS BIGINT) AS part, r.id, r.record, CAST(NULL AS BIGINT), CAST(NULL AS BYTEA), r.state \
-    FROM n JOIN run AS r ON r.row = n.row \
-    UNION ALL SELECT 1, NULL, NULL, 1, s.key, s.value FROM n JOIN start AS s ON s.row = n.row \
-    UNION ALL SELECT 1, NULL, NULL, i.kind, i.key, i.value FROM n JOIN item AS i ON i.row = n.row \
-    UNION ALL (SELECT 2, NULL, NULL, NULL, NULL, NULL FROM name AS o JOIN run AS r ON r.row = o.row AND r.id = o.run \
-    WHERE length($3) = 0 AND o.namespace = $1 AND o.workflow = $2 LIMIT 1)";
+    FROM run AS r WHERE r.row = (SELECT n.row FROM n) \
+    UNION ALL SELECT 1, NULL, NULL, 1, s.key, s.value FROM start AS s WHERE s.row = (SELECT n.row FROM n) \
+    UNION ALL SELECT 1, NULL, NULL, i.kind, i.key, i.value FROM item AS i WHERE i.row = (SELECT n.row FROM n) \
+    UNION ALL (SELECT 2, NULL, NULL, NULL, NULL, NULL FROM name AS o \
+    WHERE length($3) = 0 AND o.namespace = $1 AND o.workflow = $2 \
+    AND o.run = (SELECT r.id FROM run AS r WHERE r.row = o.row) LIMIT 1)";
 
 impl<D: Database> Reads for D {
     type Row = D::Row;
@@ -238,14 +241,13 @@ pub(crate) async fn backlog<D: Database>(
 /// Each read takes a round trip to the database. They leave most of the pool to other shards.
 const CONCURRENT_BACKLOG_READS: usize = 4;
 
-const NODES: &str = "SELECT n.node, n.txn, n.next, n.previous, n.events FROM name AS t JOIN node AS n ON n.tree = t.row \
-    WHERE t.namespace = $1 AND t.workflow = $2 AND t.run = $3 AND n.branch = $4 AND (n.node, n.txn) > ($5, $6) \
-    AND n.node < $7 ORDER BY n.node, n.txn LIMIT $8";
+const NODES: &str = "SELECT n.node, n.txn, n.next, n.previous, n.events FROM node AS n \
+    WHERE n.tree = (SELECT t.row FROM name AS t WHERE t.namespace = $1 AND t.workflow = $2 AND t.run = $3) \
+    AND n.branch = $4 AND (n.node, n.txn) > ($5, $6) AND n.node < $7 ORDER BY n.node, n.txn LIMIT $8";
 
-const NODES_REVERSE: &str = "SELECT n.node, n.txn, n.next, n.previous, n.events \
-    FROM name AS t JOIN node AS n ON n.tree = t.row \
-    WHERE t.namespace = $1 AND t.workflow = $2 AND t.run = $3 AND n.branch = $4 AND n.node >= $5 \
-    AND (n.node, n.txn) < ($6, $7) ORDER BY n.node DESC, n.txn DESC LIMIT $8";
+const NODES_REVERSE: &str = "SELECT n.node, n.txn, n.next, n.previous, n.events FROM node AS n \
+    WHERE n.tree = (SELECT t.row FROM name AS t WHERE t.namespace = $1 AND t.workflow = $2 AND t.run = $3) \
+    AND n.branch = $4 AND n.node >= $5 AND (n.node, n.txn) < ($6, $7) ORDER BY n.node DESC, n.txn DESC LIMIT $8";
 
 /// A tree, identified by its key in `name`.
 struct TreeReader<'r, D> {
