@@ -68,6 +68,14 @@ pub(crate) async fn measure(options: &Options, misses: &mut Misses) -> anyhow::R
     for (name, samples) in &series {
         let thirds = Vec::from_iter(samples.rchunks(samples.len() / 3).map(|third| third.iter().sum::<f64>()));
         misses.at_most(&format!("{name} in the last third, relative to the one before,"), thirds[0] / thirds[1], 1.1);
+        // A late rise hardly changes the sum of a third.
+        let (earlier, last) = samples.split_at(samples.len() - samples.len() / 3);
+        let peak = |samples: &[f64]| samples.iter().copied().fold(0.0, f64::max);
+        misses.at_most(
+            &format!("the peak of {name} in the last third, relative to the earlier peak,"),
+            peak(last) / peak(earlier),
+            1.1,
+        );
     }
     misses.at_most("the number of lost or doubled signals", (outcome.lost + outcome.doubled) as f64, 0.0);
     misses.at_most(
