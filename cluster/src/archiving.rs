@@ -84,7 +84,7 @@ impl Archiving {
         if namespace.is_removed() {
             return true;
         }
-        let is_standby = !namespace.is_active_in(&self.metadata.clusters().own().name);
+        let is_standby = !namespace.is_active_for(&run.workflow.workflow, &self.metadata.clusters().own().name);
         let result = async {
             if let Some(quorum) = self.quorum.get() {
                 let clusters = self.metadata.clusters().view();

@@ -272,7 +272,7 @@ impl Cluster {
             };
             self.namespaces.update(request).await?;
         }
-        Ok(known.active.to_string())
+        Ok(known.home().cluster.to_string())
     }
 
     /// Waits until a namespace with this name exists.

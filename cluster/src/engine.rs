@@ -292,20 +292,18 @@ fn refresher(
 }
 
 /// Returns the callback that records a failover whose record was lost with the store.
-fn reinstater(
-    metadata: &Metadata,
-    ports: &Ports,
-) -> Arc<dyn Fn(replicator::ids::NamespaceId, FailoverVersion) + Send + Sync> {
+fn reinstater(metadata: &Metadata, ports: &Ports) -> Arc<dyn Fn(WorkflowKey, FailoverVersion) + Send + Sync> {
     let (metadata, spawn) = (metadata.clone(), ports.spawn.clone());
     // Shards repeat the request with every turn until the record has changed.
     let in_flight = Arc::new(std::sync::Mutex::new(std::collections::BTreeSet::new()));
-    Arc::new(move |id, version| {
+    Arc::new(move |workflow, version| {
+        let id = workflow.namespace;
         if !in_flight.lock().unwrap_or_else(std::sync::PoisonError::into_inner).insert((id, version)) {
             return;
         }
         let (metadata, in_flight) = (metadata.clone(), in_flight.clone());
         spawn(Box::pin(async move {
-            if let Err(status) = metadata.namespaces().reinstate_failover(id, version).await {
+            if let Err(status) = metadata.namespaces().reinstate_failover(workflow, version).await {
                 warn!(namespace_id = %id, %version, status = status.message(), "cannot record a lost failover");
             }
             in_flight.lock().unwrap_or_else(std::sync::PoisonError::into_inner).remove(&(id, version));

@@ -54,9 +54,16 @@ fn namespace_page(cluster: &Arc<Cluster>, subpath: &str, is_guarded: bool) -> Op
     };
     Some(Box::pin(async move {
         let seen = cluster.doctor.monitor.observe().await;
+        // A split namespace is active here if any share is, and served if all are.
+        let is_decisive = |route| match route {
+            Route::Local => !accepts_forwarding,
+            Route::Forwarded(_) => false,
+            _ => accepts_forwarding,
+        };
         let namespace = seen
             .all_namespaces()
-            .find(|it| it.name == name)
+            .filter(|it| it.name == name)
+            .max_by_key(|share| is_decisive(seen.route(share)))
             .cloned()
             .or_else(|| cluster.metadata.namespaces().get(&name));
         let route =

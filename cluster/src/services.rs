@@ -6,7 +6,7 @@ use config::{Config, Service};
 use doctor::{Doctor, Monitor, SlowFindings};
 use documents::document::Documents;
 use drill_service::{Drills, schedules::Scheduler};
-use failover::{Failovers, evacuations::Evacuator, handovers::Driver, timeline::Timeline};
+use failover::{Failovers, evacuations::Evacuator, handovers::Driver, shares::Shares, timeline::Timeline};
 use frontend::{AuthLayer, AuthMiddleware, Frontend, InternalWorkflowService, WorkflowService};
 use metadata::{
     ReplicationEndpoint,
@@ -40,6 +40,7 @@ use proto::{
         quarantine::v1::quarantine_service_server::QuarantineServiceServer,
         quorum::v1::{member_service_server::MemberServiceServer, quorum_service_server::QuorumServiceServer},
         routing::v1::routing_service_server::RoutingServiceServer,
+        shares::v1::share_service_server::ShareServiceServer,
         status::v1::status_service_server::StatusServiceServer,
         timeline::v1::timeline_service_server::TimelineServiceServer,
         verification::v1::verification_service_server::VerificationServiceServer,
@@ -183,8 +184,12 @@ impl Services {
             Some(hosts) => Arc::new(RoutingEndpoint { local: runs, hosts, metadata: metadata.clone() }),
         };
         let everywhere = history::ForTemporal { inner: everywhere, metadata: Arc::new(metadata.clone()) };
-        let external_requests =
-            ErrandServiceServer::new(ExternalRequests { history: history.clone(), hosts: hosts.clone() });
+        let external_requests = ErrandServiceServer::new(ExternalRequests {
+            history: history.clone(),
+            hosts: hosts.clone(),
+            metadata: metadata.clone(),
+            lease: frontend.lease.clone(),
+        });
         let operator = OperatorServiceServer::new(
             Operator::new(metadata.clone()).with_confirmation(engine.confirm_settings.clone()).with_governed({
                 let quorum = engine.quorum.clone();
@@ -267,6 +272,7 @@ fn start_monitor(parts: &Parts<'_>, quorum: &quorum_driver::Service) -> Monitor 
 struct Recovery {
     documents: Documents,
     evacuator: Evacuator,
+    shares: Shares,
     drills: Drills,
     scheduler: Scheduler,
     doctor: Doctor,
@@ -282,6 +288,8 @@ impl Recovery {
         let evacuator =
             Evacuator { document, failovers: failovers.clone(), namespaces: namespaces.clone(), log: log.clone() };
         evacuator.start();
+        let shares = Shares { failovers: failovers.clone(), canaries: documents.canaries.clone() };
+        shares.start().await;
         let anti_entropy =
             AntiEntropy { here: (*failovers.operations).clone(), results: documents.verifications.clone() };
         (ports.spawn)(Box::pin(anti_entropy.run()));
@@ -312,7 +320,7 @@ impl Recovery {
             base.store.clone(),
             base.top_runs.clone(),
         );
-        Self { documents: documents.clone(), evacuator, drills, scheduler, doctor, timeline }
+        Self { documents: documents.clone(), evacuator, shares, drills, scheduler, doctor, timeline }
     }
 
     fn add_to(&self, public: Routes, internal: Routes, doors: &AuthLayer) -> (Routes, Routes) {
@@ -320,11 +328,13 @@ impl Recovery {
         let public = public
             .add_service(doors.wrap(documents.clone()))
             .add_service(doors.wrap(EvacuationServiceServer::new(self.evacuator.clone())))
+            .add_service(doors.wrap(ShareServiceServer::new(self.shares.clone())))
             .add_service(doors.wrap(DrillServiceServer::new(self.drills.clone())))
             .add_service(doors.wrap(DoctorServiceServer::new(self.doctor.clone())))
             .add_service(doors.wrap(TimelineServiceServer::new(self.timeline.clone())));
         let internal = internal
             .add_service(documents)
+            .add_service(ShareServiceServer::new(self.shares.of_this_host()))
             .add_service(DoctorServiceServer::new(self.doctor.of_this_host()))
             .add_service(TimelineServiceServer::new(self.timeline.of_this_host()));
         (public, internal)

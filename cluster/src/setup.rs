@@ -223,6 +223,9 @@ impl Setup {
         if namespace.retries_lost_activities() != policy.retries_activities {
             self.namespaces.update(policies::retry_activities(&namespace.name, policy.retries_activities)).await?;
         }
+        if let Some(update) = policies::share_settings(policy, &namespace.data) {
+            self.namespaces.update(update).await?;
+        }
         if !policies::is_applied(policy, current.as_ref()) {
             let request = SetPolicyRequest { reason: "the deployment declares it".into(), ..policies::request(policy) };
             self.quorum.set_policy(signed(request)).await?;

@@ -12,7 +12,7 @@ use core::fmt;
 
 use crate::{
     ids::{ClusterId, NamespaceId},
-    version::FailoverVersion,
+    placement::VersionMap,
 };
 
 /// The tables that the shards of a host have written last, by type.
@@ -20,7 +20,7 @@ use crate::{
 pub struct TablePool {
     pub(crate) namespaces: Recent<NamespaceId, ()>,
     pub(crate) members: Recent<(NamespaceId, ClusterId), ()>,
-    pub(crate) versions: Recent<NamespaceId, FailoverVersion>,
+    pub(crate) versions: Recent<NamespaceId, VersionMap>,
 }
 
 /// Most recently used first.
@@ -46,7 +46,7 @@ impl<K: fmt::Debug, V: fmt::Debug> fmt::Debug for Table<K, V> {
     }
 }
 
-impl<K: Copy + Ord, V: Copy + PartialEq> Table<K, V> {
+impl<K: Copy + Ord, V: Clone + PartialEq> Table<K, V> {
     pub(crate) fn get(&self, key: &K) -> Option<&V> {
         self.find(key).ok().map(|index| &self.entries[index].1)
     }

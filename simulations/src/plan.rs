@@ -5,7 +5,7 @@
 
 use std::{fmt, time::Duration};
 
-use replicator::time::Timestamp;
+use replicator::{placement::IdSet, time::Timestamp};
 use serde::{Deserialize, Serialize};
 
 use crate::{program::Program, random::Range, trace::name, written};
@@ -194,6 +194,24 @@ pub enum StepKind {
         /// The new active cluster.
         to: usize,
     },
+    /// An operator moves some workflow IDs.
+    MoveIds {
+        /// The namespace.
+        namespace: usize,
+        /// The IDs.
+        ids: Selector,
+        /// Their new active cluster.
+        to: usize,
+        /// The cluster that forces the move; `None` for a handover.
+        by: Option<usize>,
+    },
+    /// An operator gives all workflow IDs one version, if they are in one cluster.
+    Coalesce {
+        /// The namespace.
+        namespace: usize,
+        /// The cluster that receives the command.
+        by: usize,
+    },
     /// An operator aborts a handover.
     AbortHandover(usize),
     /// The link between the two clusters is cut at the moment when the namespace's next handover switches.
@@ -252,6 +270,21 @@ pub enum StepKind {
     Stall(usize, #[serde(with = "written::time")] Duration),
     /// A store rejects all writes.
     Full(usize, #[serde(with = "written::time")] Duration),
+}
+
+/// The workflow IDs with a prefix, in a range of hash buckets.
+#[derive(Clone, Debug, Deserialize, PartialEq, Serialize)]
+pub struct Selector {
+    /// The prefix.
+    pub prefix: String,
+    /// The first bucket, and the one after the last.
+    pub buckets: (u32, u32),
+}
+
+impl Selector {
+    pub(crate) fn ids(&self) -> IdSet {
+        IdSet::select(&self.prefix, self.buckets.1).without(&IdSet::select("", self.buckets.0))
+    }
 }
 
 /// A client's request.
@@ -362,7 +395,8 @@ impl Plan {
             StepKind::Client(_) | StepKind::Edit { .. } | StepKind::HandOver { .. } | StepKind::AbortHandover(_) => {
                 true
             }
-            StepKind::FailOver { .. } => self.kind == FailoverKind::ForcedConnected,
+            StepKind::MoveIds { by: None, .. } => true,
+            StepKind::FailOver { .. } | StepKind::MoveIds { .. } => self.kind == FailoverKind::ForcedConnected,
             _ => false,
         };
         (self.network.loss, self.store.unknown, self.store.failed, self.backlog) == (0, 0, 0, None)
@@ -410,6 +444,8 @@ impl StepKind {
             | Self::Client(_)
             | Self::FailOver { .. }
             | Self::HandOver { .. }
+            | Self::MoveIds { .. }
+            | Self::Coalesce { .. }
             | Self::AbortHandover(_)
             | Self::Join(_)
             | Self::Leave(_)
@@ -430,6 +466,17 @@ impl fmt::Display for StepKind {
             }
             Self::HandOver { namespace, to } => {
                 write!(f, "an operator hands namespace {namespace} over to {}", name(*to))
+            }
+            Self::MoveIds { namespace, ids: Selector { prefix, buckets: (first, end) }, to, by } => {
+                let how = by.map_or_else(|| "gracefully".into(), |by| format!("by force in {}", name(by)));
+                write!(
+                    f,
+                    "an operator moves {prefix:?} {first}..{end} of namespace {namespace} to {}, {how}",
+                    name(*to)
+                )
+            }
+            Self::Coalesce { namespace, by } => {
+                write!(f, "an operator of {} coalesces namespace {namespace}", name(*by))
             }
             Self::CutAtSwitch { namespace, time } => {
                 write!(f, "the handover of namespace {namespace} loses its link at the switch for {time:?}")

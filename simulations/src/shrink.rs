@@ -210,7 +210,9 @@ fn drop_cluster(plan: &mut Plan, gone: usize) {
                 renumbered(to);
                 renumbered(by);
             }
+            StepKind::MoveIds { to, by, .. } => by.iter_mut().chain([to]).for_each(renumbered),
             StepKind::Edit { by: cluster, .. }
+            | StepKind::Coalesce { by: cluster, .. }
             | StepKind::Join(cluster)
             | StepKind::Leave(cluster)
             | StepKind::Crash(cluster, _)
@@ -245,6 +247,8 @@ fn drop_namespace(plan: &mut Plan, gone: usize) {
         | StepKind::Remove(namespace)
         | StepKind::FailOver { namespace, .. }
         | StepKind::HandOver { namespace, .. }
+        | StepKind::MoveIds { namespace, .. }
+        | StepKind::Coalesce { namespace, .. }
         | StepKind::AbortHandover(namespace)
         | StepKind::CutAtSwitch { namespace, .. }
         | StepKind::Edit { namespace, .. }
@@ -288,6 +292,8 @@ fn fault_duration(what: &mut StepKind) -> Option<&mut Duration> {
         | StepKind::Client(_)
         | StepKind::FailOver { .. }
         | StepKind::HandOver { .. }
+        | StepKind::MoveIds { .. }
+        | StepKind::Coalesce { .. }
         | StepKind::AbortHandover(_)
         | StepKind::Edit { .. }
         | StepKind::Join(_)

@@ -86,7 +86,8 @@ pub(crate) fn references(what: &StepKind) -> (Vec<usize>, Option<usize>) {
         StepKind::FailOver { namespace, to, by } => (vec![*to, *by], Some(*namespace)),
         StepKind::HandOver { namespace, to } => (vec![*to], Some(*namespace)),
         StepKind::AbortHandover(namespace) | StepKind::CutAtSwitch { namespace, .. } => (Vec::new(), Some(*namespace)),
-        StepKind::Edit { namespace, by } => (vec![*by], Some(*namespace)),
+        StepKind::MoveIds { namespace, to, by, .. } => (by.iter().chain([to]).copied().collect(), Some(*namespace)),
+        StepKind::Edit { namespace, by } | StepKind::Coalesce { namespace, by } => (vec![*by], Some(*namespace)),
         StepKind::Join(cluster)
         | StepKind::Leave(cluster)
         | StepKind::Crash(cluster, _)

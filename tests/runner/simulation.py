@@ -12,6 +12,7 @@ from .cargo import Build
 from .steps import ROOT, Finished, Outcome, Step, by_exit_code
 
 SEEDS = 2_000
+SPLIT_SEEDS = 500
 OPEN_FAILURES = Path("simulations/open-failures")
 
 
@@ -21,6 +22,8 @@ def fixed(build: Build) -> Iterator[Step]:
     yield Step("simulation", command, read, "simulate", is_background=True)
     command = [simulate, "run", "--no-conversations", "--from=7000000000000001", f"--seeds={SEEDS}"]
     yield Step("swarm worlds", command, read, "simulate")
+    command = [simulate, "run", "--no-conversations", "--from=7500000000000001", f"--seeds={SPLIT_SEEDS}"]
+    yield Step("split worlds", command, read, "simulate")
     if plans := sorted(file.stem for file in (ROOT / OPEN_FAILURES).glob("*.json")):
         command = [simulate, "run", f"--corpus={OPEN_FAILURES}", "--seeds=0", "--keep-going", "--format=json"]
         yield Step("open failures", command, partial(read_open_failures, plans), "simulate")

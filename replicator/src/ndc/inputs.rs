@@ -133,10 +133,8 @@ impl Loser<'_> {
 /// The peers that wrote an event or may have been active since, and have not quiesced.
 pub(super) fn unquiesced_since(draft: &Draft<'_>, event: &HistoryEvent) -> impl Iterator<Item = ClusterId> {
     let written = FailoverVersion(event.version);
-    let writer = draft
-        .topology
-        .owner(written)
-        .filter(|peer| *peer != draft.topology.current_id() && !draft.peers.is_quiesced(*peer, draft.namespace));
+    let writer =
+        draft.topology.owner(written).filter(|peer| *peer != draft.topology.current_id() && !draft.is_quiesced(*peer));
     draft.unquiesced_after(written).chain(writer)
 }
 

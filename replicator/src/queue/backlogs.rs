@@ -16,13 +16,15 @@ use alloc::{
 
 use super::{
     fairness::Passes,
-    lane::{Lane, LaneId, pass_of, weight_of},
+    lane::{Lane, LaneId, Window, pass_of, weight_of},
     limits::QueueLimits,
     reader::Page,
 };
 use crate::{
+    defects::{Defect, planted},
     ids::{NamespaceId, WorkflowKey},
     io::{Dispatch, Output, StoredBacklog},
+    placement::IdSet,
     routing::Routings,
     task::{HistoryTask, Offer, TaskKey},
     time::Timestamp,
@@ -46,13 +48,15 @@ pub struct Backlogs {
     /// The lane that was read last. Lanes take turns.
     last_read: LaneId,
     routings: Arc<Routings>,
+    /// This cluster's shares of the namespaces that are split.
+    shares: BTreeMap<NamespaceId, IdSet>,
 }
 
 impl Default for Backlogs {
     fn default() -> Self {
-        let (lanes, held, unoffered, unreported, draining, uncounted, routings) = Default::default();
+        let (lanes, held, unoffered, unreported, draining, uncounted, routings, shares) = Default::default();
         let (discovered, last_read) = (LaneId::LOCAL.end(), LaneId::LOCAL);
-        Self { lanes, discovered, held, unoffered, unreported, draining, uncounted, last_read, routings }
+        Self { lanes, discovered, held, unoffered, unreported, draining, uncounted, last_read, routings, shares }
     }
 }
 
@@ -85,7 +89,7 @@ impl Backlogs {
 
     /// Drops everything that was read from the store.
     pub(super) fn clear(&mut self) {
-        *self = Self { routings: self.routings.clone(), ..Self::default() };
+        *self = Self { routings: self.routings.clone(), shares: core::mem::take(&mut self.shares), ..Self::default() };
     }
 
     /// Sets the worker deployments. A lane whose ramps have changed is read again.
@@ -94,8 +98,21 @@ impl Backlogs {
             return;
         }
         self.routings = routings;
+        self.reset_lanes(|window, routings| !window.is_current(routings));
+    }
+
+    /// Sets this cluster's share of a namespace. If that divides its tasks differently, its lanes are read again.
+    pub(super) fn set_share(&mut self, namespace: NamespaceId, share: IdSet) {
+        let share = Some(share).filter(|it| it.as_uniform().is_none() && !planted(Defect::StandbyTasksFillWindow));
+        if self.shares.remove(&namespace) != share {
+            self.reset_lanes(|window, _| window.namespace == namespace);
+        }
+        self.shares.extend(share.map(|share| (namespace, share)));
+    }
+
+    fn reset_lanes(&mut self, is_outdated: impl Fn(&Window, &Routings) -> bool) {
         for (id, lane) in &mut self.lanes {
-            if lane.windows.iter().all(|window| window.is_current(&self.routings)) {
+            if !lane.windows.iter().any(|window| is_outdated(window, &self.routings)) {
                 continue;
             }
             for key in lane.windows.drain(..).flat_map(|window| window.held) {
@@ -120,7 +137,8 @@ impl Backlogs {
         }
         let weight = weight_of(&self.routings, workflow.namespace, offer);
         lane.passes.on_stored(offer.fairness_key(), weight, pass_of(task.key));
-        if lane.window_for(&self.routings, workflow, offer).admit(task.key, capacity) {
+        let share = self.shares.get(&workflow.namespace).cloned().unwrap_or(IdSet::ALL);
+        if lane.window_for(&self.routings, share, workflow, offer).admit(task.key, capacity) {
             self.unoffered.insert(task.key);
             self.held.insert(task.key, task);
         } else {

@@ -1,7 +1,8 @@
 //! A lane: the range of the transfer queue in which the tasks for one task queue, priority and worker version lie.
 //!
 //! The position of a task is a hash of that destination, followed by its pass (`fairness.rs`). A lane normally has one
-//! window. It has several if a ramp splits its tasks between versions, or if two destinations have the same hash, so
+//! window. It has several if a ramp splits its tasks between versions, if only some are in this cluster's share,
+//! or if two destinations have the same hash, so
 //! that tasks which nobody takes never hide the others.
 
 use alloc::{collections::BTreeSet, vec::Vec};
@@ -10,6 +11,7 @@ use super::fairness::Passes;
 use crate::{
     defects::{Defect, planted},
     ids::{NamespaceId, WorkflowKey},
+    placement::IdSet,
     routing::{Routing, Routings, fairness_weight, percentile},
     task::{Offer, TaskKey},
     time::Timestamp,
@@ -72,16 +74,24 @@ impl Lane {
     }
 
     /// The window of a task, which is created if there is none.
-    pub(super) fn window_for(&mut self, routings: &Routings, workflow: &WorkflowKey, offer: &Offer) -> &mut Window {
+    pub(super) fn window_for(
+        &mut self,
+        routings: &Routings,
+        share: IdSet,
+        workflow: &WorkflowKey,
+        offer: &Offer,
+    ) -> &mut Window {
         let index = self.windows.iter().position(|window| window.takes(workflow, offer)).unwrap_or_else(|| {
             let ramps = ramps_of(routings, workflow.namespace, offer);
-            let share = share_of(&ramps, workflow);
+            let passed_ramps = passed_ramps(&ramps, workflow);
+            let ids = if share.contains(&workflow.workflow) { share } else { share.complement() };
             let (namespace, sample, held) = (workflow.namespace, destination_of(offer), BTreeSet::new());
             self.windows.push(Window {
                 namespace,
                 sample,
                 ramps,
-                share,
+                passed_ramps,
+                ids,
                 held,
                 horizon: None,
                 stored: 0,
@@ -102,7 +112,9 @@ pub(super) struct Window {
     sample: Offer,
     /// The percentages of the task queue's ramps, and how many of them lie below the workflows of this window.
     ramps: Vec<f32>,
-    share: usize,
+    passed_ramps: usize,
+    /// This cluster's share of a split namespace, or the rest of it.
+    ids: IdSet,
     /// The tasks in memory.
     pub(super) held: BTreeSet<TaskKey>,
     /// Tasks after this key may be only in the store. `None`: all that the lane has counted are held.
@@ -121,7 +133,9 @@ impl Window {
     }
 
     pub(super) fn has_workflow(&self, workflow: &WorkflowKey) -> bool {
-        self.namespace == workflow.namespace && self.share == share_of(&self.ramps, workflow)
+        self.namespace == workflow.namespace
+            && self.ids.contains(&workflow.workflow)
+            && self.passed_ramps == passed_ramps(&self.ramps, workflow)
     }
 
     /// Whether the ramps are still those by which the window's tasks were chosen.
@@ -166,7 +180,7 @@ fn ramps_of(routings: &Routings, namespace: NamespaceId, offer: &Offer) -> Vec<f
     Routing::of(routings, namespace).ramp_percentages(kind, queue)
 }
 
-fn share_of(ramps: &[f32], workflow: &WorkflowKey) -> usize {
+fn passed_ramps(ramps: &[f32], workflow: &WorkflowKey) -> usize {
     ramps.iter().filter(|percentage| f64::from(**percentage) <= percentile(workflow.workflow.as_str())).count()
 }
 

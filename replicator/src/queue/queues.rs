@@ -18,6 +18,7 @@ use crate::{
     defects::{Defect, planted},
     ids::{NamespaceId, RunKey, WorkflowKey},
     io::{Load, Output},
+    placement::IdSet,
     routing::Routings,
     task::{Category, HistoryTask, TaskKey, TaskKind},
     time::Timestamp,
@@ -83,6 +84,11 @@ impl Queues {
     /// Sets the worker deployments and the settings of task queues.
     pub fn set_routings(&mut self, routings: Arc<Routings>) {
         self.backlogs.set_routings(routings);
+    }
+
+    /// Sets this cluster's share of a namespace.
+    pub fn set_share(&mut self, namespace: NamespaceId, share: IdSet) {
+        self.backlogs.set_share(namespace, share);
     }
 
     /// The tasks that wait for workers.
@@ -226,8 +232,13 @@ impl Queues {
 
     /// Pops a timer that is due. It is retained until it is removed, or until [`Self::reprocess`] makes it due again.
     /// If there is no room for that, timers that cannot run are deferred instead.
-    pub fn pop_due(&mut self, now: Timestamp, can_run: impl Fn(TimerGroup) -> bool) -> Option<HistoryTask> {
-        self.timers.pop_due(now, self.bounds, can_run)
+    pub fn pop_due(&mut self, now: Timestamp, runnable: impl Fn(TimerGroup) -> IdSet) -> Option<HistoryTask> {
+        self.timers.pop_due(now, self.bounds, runnable)
+    }
+
+    /// Handles that more of a namespace's workflows can run.
+    pub fn unblock_timers(&mut self, namespace: NamespaceId) {
+        self.timers.unblock(namespace);
     }
 
     /// Returns a timer that is in memory, whether or not it has been popped.
@@ -247,7 +258,7 @@ impl Queues {
     }
 
     /// Queues runs for [`Self::next_lost`], by the version under which their workflow task was started.
-    pub fn find_lost_workflow_tasks(&mut self, is_lost: impl Fn(NamespaceId, FailoverVersion) -> bool) {
+    pub fn find_lost_workflow_tasks(&mut self, is_lost: impl Fn(&WorkflowKey, FailoverVersion) -> bool) {
         self.timers.find_lost_workflow_tasks(is_lost);
     }
 
@@ -275,6 +286,7 @@ impl Queues {
     pub fn reprocess(&mut self, namespace: NamespaceId) -> Vec<HistoryTask> {
         if !planted(Defect::MissedTimersAreForgotten) {
             self.timers.requeue(namespace);
+            self.timers.unblock(namespace);
         }
         self.backlogs.offer_again(namespace);
         self.sweep(Selection::Namespace(namespace));

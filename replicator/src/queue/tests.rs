@@ -21,6 +21,7 @@ use crate::{
     entropy::Entropy,
     ids::{EventId, NamespaceId, RunId, RunKey, TaskId, WorkflowKey},
     io::{DispatchQueue, Load, Output},
+    placement::IdSet,
     routing::{DispatchDirective, Routing, percentile},
     task::{Category, HistoryTask, Offer, TaskKey, TaskKind, TimerTask, TransferTask},
     time::Timestamp,
@@ -147,7 +148,7 @@ impl Fixture {
             assert!(self.queues.held() <= 3 * self.queues.limits().tasks);
             let is_promoted = self.is_promoted;
             let can_run = move |namespace| namespace == ACTIVE || is_promoted;
-            match self.queues.pop_due(Timestamp(now), |group| can_run(group.namespace)) {
+            match self.queues.pop_due(Timestamp(now), |group| IdSet::uniform(can_run(group.namespace))) {
                 Some(task) if can_run(task.run.workflow.namespace) => {
                     self.complete(&task);
                     fired.push(task.key.fire_time.0);

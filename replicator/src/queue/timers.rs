@@ -2,7 +2,7 @@
 //!
 //! A due timer that cannot run now, as on a standby, stays in memory while there is room. Otherwise it is *deferred*:
 //! only the range of its group's deferred keys is remembered, and that range is read again when the group can run. So
-//! the timers of one namespace never keep those of another from firing.
+//! the timers of one namespace never keep those of another from firing, nor those of one share the timers of another.
 
 use alloc::collections::BTreeMap;
 
@@ -13,8 +13,9 @@ use super::{
 };
 use crate::{
     defects::{Defect, planted},
-    ids::{NamespaceId, RunKey},
+    ids::{NamespaceId, RunKey, WorkflowKey},
     io::Load,
+    placement::IdSet,
     task::{Category, HistoryTask, TaskKey, TaskKind, TimerTask},
     time::Timestamp,
     version::FailoverVersion,
@@ -63,6 +64,8 @@ pub(super) struct TimerQueue {
     /// Timers that have been popped and are not completed, each with whether it is stored.
     fired: BTreeMap<TaskKey, (HistoryTask, bool)>,
     deferred: BTreeMap<TimerGroup, Deferred>,
+    /// The deferred timers of workflows that must wait although others of their group can run.
+    blocked: BTreeMap<TimerGroup, Deferred>,
     /// The start-to-close timers of workflow tasks, whether or not they are in the window. Workers hold these tasks.
     started: BTreeMap<TaskKey, (RunKey, FailoverVersion)>,
     /// `started` has the stored ones up to this key.
@@ -82,6 +85,17 @@ struct Deferred {
     count: usize,
 }
 
+impl Deferred {
+    fn add_to(self, groups: &mut BTreeMap<TimerGroup, Self>, group: TimerGroup) {
+        let known = groups.entry(group).or_insert(Self { count: 0, ..self });
+        *known = Self {
+            after: known.after.min(self.after),
+            through: known.through.max(self.through),
+            count: known.count + self.count,
+        };
+    }
+}
+
 impl Default for TimerQueue {
     fn default() -> Self {
         Self {
@@ -90,6 +104,7 @@ impl Default for TimerQueue {
             unstored: BTreeMap::new(),
             fired: BTreeMap::new(),
             deferred: BTreeMap::new(),
+            blocked: BTreeMap::new(),
             started: BTreeMap::new(),
             scanned: TaskKey::MIN,
             scan_end: TaskKey::MAX,
@@ -151,7 +166,7 @@ impl TimerQueue {
         &mut self,
         now: Timestamp,
         limits: QueueLimits,
-        can_run: impl Fn(TimerGroup) -> bool,
+        runnable: impl Fn(TimerGroup) -> IdSet,
     ) -> Option<HistoryTask> {
         loop {
             let key = self.first_key().filter(|key| key.fire_time <= now)?;
@@ -159,24 +174,28 @@ impl TimerQueue {
             let task = if is_stored { self.timers.remove(&key) } else { self.unstored.remove(&key) }?;
             let group = TimerGroup::of(&task);
             // A group's timers fire in order.
-            let is_behind_deferred = self.deferred.get(&group).is_some_and(|deferred| deferred.after < key);
+            let is_behind = |groups: &BTreeMap<_, Deferred>| groups.get(&group).is_some_and(|it| it.after < key);
+            let can_run = || runnable(group).contains(&task.run.workflow.workflow);
             let can_wait = group.class != TimerClass::Archival && self.fired.len() < limits.tasks;
-            if !is_stored || !is_behind_deferred && (can_wait || can_run(group)) {
+            if !is_stored || !is_behind(&self.deferred) && (can_wait && !is_behind(&self.blocked) || can_run()) {
                 self.fired.insert(key, (task.clone(), is_stored));
                 return Some(task);
             }
-            let Deferred { after, through, count } =
-                *self.deferred.entry(group).or_insert(Deferred { after: key, through: key, count: 0 });
-            self.deferred.insert(
-                group,
-                Deferred { after: after.min(key.previous()), through: through.max(key), count: count + 1 },
-            );
+            let groups = if can_run() || runnable(group).is_empty() { &mut self.deferred } else { &mut self.blocked };
+            Deferred { after: key.previous(), through: key, count: 1 }.add_to(groups, group);
         }
     }
 
     /// A timer that is in memory, whether or not it has been popped.
     pub(super) fn get(&self, key: TaskKey) -> Option<&HistoryTask> {
         self.fired.get(&key).map(|(task, _)| task).or_else(|| self.timers.get(&key))
+    }
+
+    /// Has the namespace's blocked timers read again, because more of its workflows can run.
+    pub(super) fn unblock(&mut self, namespace: NamespaceId) {
+        for (group, range) in self.blocked.extract_if(.., |group, _| group.namespace == namespace) {
+            range.add_to(&mut self.deferred, group);
+        }
     }
 
     /// Makes the namespace's popped timers due again.
@@ -197,8 +216,8 @@ impl TimerQueue {
         self.started.values().map(|(run, _)| run)
     }
 
-    pub(super) fn find_lost_workflow_tasks(&mut self, is_lost: impl Fn(NamespaceId, FailoverVersion) -> bool) {
-        let lost = self.started.values().filter(|(run, version)| is_lost(run.workflow.namespace, *version));
+    pub(super) fn find_lost_workflow_tasks(&mut self, is_lost: impl Fn(&WorkflowKey, FailoverVersion) -> bool) {
+        let lost = self.started.values().filter(|(run, version)| is_lost(&run.workflow, *version));
         self.lost.runs.extend(lost.map(|(run, _)| run.clone()));
     }
 

@@ -50,7 +50,7 @@ impl Shard {
             self.offer_tasks();
             self.drop_obsolete_requests(&key);
             self.check_buffer_flushed(&key);
-            let is_active = self.meta.is_active(key.namespace);
+            let is_active = self.meta.is_active(&key);
             let is_due = |task: &HistoryTask| is_active || is_local(&task.kind);
             for task in immediate.into_iter().filter(is_due) {
                 if !self.defer_reapplication(now, &task) {

@@ -195,7 +195,8 @@ impl Shard {
             .unwrap_or_default();
         let has_late_tasks =
             has_inbound_tasks || self.receiver.is_receiving_resync(id) || self.quarantine.contains_workflow(workflow);
-        let exposure = Exposure::new(awaits, has_late_tasks, self.receiver.resyncs().has_completed(id), self.relay(id));
+        let exposure =
+            Exposure::new(awaits, has_late_tasks, self.receiver.resyncs().has_completed(id), self.relay(workflow));
         let rows =
             tombstone_rows(now, &self.meta.topology, &self.meta.namespaces[&id], footprint, removal, reason, exposure);
         self.assign_ids(run, rows)

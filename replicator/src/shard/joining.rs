@@ -6,10 +6,11 @@ use super::failover::{Completeness, InboundStreams};
 use crate::{
     ids::{ClusterId, FailoverVersion, NamespaceId, RunKey, TaskId, WorkflowKey},
     io::{LoadId, Loaded, Output, Report, StreamKey, StreamRole},
+    placement::{IdSet, VersionMap},
     shard::{Shard, sender::MembershipChange, timers::Timer, work::Work},
     stream::{relay::Relay, resync::ResyncProgress},
     time::Timestamp,
-    workflow::transaction::draft::{Quiescence, TaskIds},
+    workflow::transaction::draft::TaskIds,
 };
 
 impl Shard {
@@ -51,7 +52,7 @@ impl Shard {
             }
         }
         for id in self.recoveries.restart_interrupted(now, &mut self.receiver, &self.meta, &mut self.timers) {
-            self.flush_buffers(now, id);
+            self.flush_buffers(now, id, &IdSet::ALL);
         }
         self.recoveries.request_sources(now, &mut self.receiver, &self.meta, &mut self.timers);
         self.finish_recoveries(now);
@@ -123,14 +124,18 @@ impl Shard {
     /// Looks for events that a lost store of this cluster wrote after a failover which the namespace's record lacks.
     pub(super) fn check_lost_failover(&mut self, key: &WorkflowKey) {
         let Some(slot) = self.meta.restore.and_then(|_| self.workflows.get(key)) else { return };
-        let Some(known) =
-            self.meta.namespaces.get(&key.namespace).filter(|it| it.is_global).map(|it| it.failover_version)
+        let Some(known) = self
+            .meta
+            .namespaces
+            .get(&key.namespace)
+            .filter(|it| it.is_global)
+            .map(|it| it.assignment(&key.workflow).version)
         else {
             return;
         };
         let versions = slot.runs().map(|run| run.state.newest_version());
         if let Some(version) = versions.filter(|it| known < *it && self.meta.topology.is_mine(*it)).max() {
-            self.storage.emit(Output::ReinstateFailover(key.namespace, version));
+            self.storage.emit(Output::ReinstateFailover(key.clone(), version));
         }
     }
 
@@ -231,9 +236,9 @@ impl Shard {
 
     /// Asks the survivors of recent failovers for the writes of a lost cluster.
     pub(super) fn check_earlier_writes(&mut self, now: Timestamp) {
-        for (id, version) in self.earlier_writes.take_due(&InboundStreams::new(&self.meta, &self.receiver), &self.meta)
+        for (id, versions) in self.earlier_writes.take_due(&InboundStreams::new(&self.meta, &self.receiver), &self.meta)
         {
-            if self.poll_earlier_writes(now, id, None) != Some(version) {
+            if self.complete_versions(now, id, None) != Some(versions) {
                 self.earlier_writes.retry(now, id, &mut self.timers);
             }
         }
@@ -247,25 +252,35 @@ impl Shard {
         id: NamespaceId,
         in_sync_at: Option<FailoverVersion>,
     ) -> Option<FailoverVersion> {
+        self.complete_versions(now, id, in_sync_at).map(|versions| *versions.lowest())
+    }
+
+    fn complete_versions(
+        &mut self,
+        now: Timestamp,
+        id: NamespaceId,
+        in_sync_at: Option<FailoverVersion>,
+    ) -> Option<VersionMap> {
         let namespace = self.meta.namespaces.get(&id).filter(|_| self.is_ready() && self.is_synced(id))?;
         let streams = InboundStreams::new(&self.meta, &self.receiver);
         match self.earlier_writes.check(now, namespace, in_sync_at, &streams, &self.meta.topology) {
-            Completeness::Unchanged(version) => version,
+            Completeness::Unchanged(versions) => versions,
             Completeness::AfterResyncs(peers) => {
                 for peer in peers {
                     self.receiver.request_resync_from(now, id, peer, &self.meta, &mut self.timers);
                 }
                 self.timers.set(Timer::Record, now);
-                self.is_synced(id).then_some(namespace.failover_version)
+                self.is_synced(id).then(|| namespace.placement.versions())
             }
         }
     }
 
-    /// Which of its peers' writes of a namespace this cluster passes on to the other peers.
-    pub(super) fn relay(&self, id: NamespaceId) -> Relay {
+    /// Which of its peers' writes of a workflow this cluster passes on to the other peers.
+    pub(super) fn relay(&self, key: &WorkflowKey) -> Relay {
+        let id = key.namespace;
         if self.recoveries.is_recovering(id) {
             Relay::None
-        } else if self.earlier_writes.is_tracked(id) && self.meta.is_active(id) {
+        } else if self.earlier_writes.is_tracked(id) && self.meta.is_active(key) {
             Relay::All
         } else if self.receiver.resyncs().has_completed(id) {
             Relay::Indirect

@@ -17,7 +17,7 @@ use super::{
 };
 use crate::{
     defects::{Defect, planted},
-    ids::{ClusterId, NamespaceId, StoreIncarnation, TaskId},
+    ids::{ClusterId, StoreIncarnation, TaskId},
     io::{CommitOutcome, Load, Loaded, Report, Transaction},
     resharding,
     shard::{sender::schedule_frontier, timers::aligned},
@@ -193,11 +193,13 @@ impl Shard {
         for namespace in self.meta.namespaces.clone().values() {
             self.update_memberships(now, namespace.id);
             if !namespace.is_active_in(self.meta.topology.current()) {
-                self.begin_quiescing(now, namespace);
-            } else if self.handovers.is_paused(namespace.id) {
+                self.begin_quiescing(now, namespace, &self.meta.standby_ids(namespace));
+            }
+            let paused = self.handovers.paused_ids(namespace.id);
+            if !paused.is_empty() {
                 // A pause may have begun before the queues were loaded, and they show which runs have a started
                 // workflow task.
-                self.flush_buffers(now, namespace.id);
+                self.flush_buffers(now, namespace.id, &paused);
             }
         }
         let ids: Vec<_> = self.meta.namespaces.keys().copied().filter(|_| are_queues_new).collect();
@@ -217,9 +219,8 @@ impl Shard {
 
     /// Catches up on what needed the runs with a started workflow task, if the first page of timers did not have them all.
     pub(super) fn on_started_tasks_known(&mut self, now: Timestamp) {
-        let needs_flush = |id: &NamespaceId| self.gates.is_quiescing(*id) || self.handovers.is_paused(*id);
-        for id in Vec::from_iter(self.meta.namespaces.keys().copied().filter(needs_flush)) {
-            self.flush_buffers(now, id);
+        for id in Vec::from_iter(self.meta.namespaces.keys().copied()) {
+            self.flush_buffers(now, id, &self.gates.quiescing_ids(id).union(&self.handovers.paused_ids(id)));
         }
         for key in self.confirmations.workflows_awaiting_flush() {
             self.park_and_advance(now, key, Work::CheckBuffer);

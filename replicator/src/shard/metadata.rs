@@ -1,12 +1,13 @@
 //! Who a shard is, and which clusters and namespaces it knows. Only the shard itself changes this.
 
 use crate::{
-    ids::{ClusterId, NamespaceId, RunKey, ShardId, StoreIncarnation},
+    ids::{ClusterId, NamespaceId, RunKey, ShardId, StoreIncarnation, WorkflowKey},
     io::StreamKey,
-    namespace::NamespaceSnapshot,
+    namespace::{Namespace, NamespaceSnapshot},
+    placement::{IdSet, VersionMap},
     shard::restore::Restore,
     time::Timestamp,
-    version::Topology,
+    version::{FailoverVersion, Topology},
 };
 
 #[derive(Debug)]
@@ -40,9 +41,36 @@ impl Metadata {
         }
     }
 
-    /// Whether this cluster is the namespace's active cluster.
-    pub(super) fn is_active(&self, id: NamespaceId) -> bool {
-        self.namespaces.get(&id).is_some_and(|namespace| namespace.is_active_in(self.topology.current()))
+    /// Whether a workflow is active in this cluster.
+    pub(super) fn is_active(&self, key: &WorkflowKey) -> bool {
+        self.active_version(key).is_some()
+    }
+
+    /// A workflow's failover version, if it is active in this cluster.
+    pub(super) fn active_version(&self, key: &WorkflowKey) -> Option<FailoverVersion> {
+        let namespace = self.namespaces.get(&key.namespace)?;
+        let assignment = namespace.assignment(&key.workflow);
+        namespace.may_write(assignment, self.topology.current()).then_some(assignment.version)
+    }
+
+    /// A workflow's failover version; zero if its namespace is unknown.
+    pub(super) fn version(&self, key: &WorkflowKey) -> FailoverVersion {
+        self.namespaces.get(&key.namespace).map(|it| it.assignment(&key.workflow).version).unwrap_or_default()
+    }
+
+    /// Whether any workflow of a namespace is active in this cluster.
+    pub(super) fn has_share(&self, id: NamespaceId) -> bool {
+        self.namespaces.get(&id).is_some_and(|namespace| namespace.has_share_in(self.topology.current()))
+    }
+
+    /// The workflows of a namespace for which this cluster is a standby.
+    pub(super) fn standby_ids(&self, namespace: &Namespace) -> IdSet {
+        namespace.share_of(self.topology.current()).complement()
+    }
+
+    /// The versions of those workflows. Once they are quiesced, this cluster writes under no lower ones.
+    pub(super) fn standby_versions(&self, namespace: &Namespace) -> VersionMap {
+        namespace.placement.versions().only(&self.standby_ids(namespace))
     }
 
     /// Whether the cluster is currently a member of the namespace.

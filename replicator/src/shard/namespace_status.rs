@@ -11,7 +11,6 @@ use crate::{
     namespace::Namespace,
     time::Timestamp,
     version::{ClusterName, Feature},
-    workflow::transaction::draft::Quiescence as _,
 };
 
 impl Shard {
@@ -27,7 +26,7 @@ impl Shard {
         };
         let unannounced = namespace.members().filter(|name| *name != self.meta.topology.current() && !is_known(name));
         Some(NamespaceStatus {
-            failover_version: namespace.failover_version,
+            versions: namespace.placement.versions(),
             unannounced: unannounced.cloned().collect(),
             caveats: self.caveats(namespace),
         })
@@ -71,7 +70,7 @@ impl Shard {
         if self.receiver.resyncs().pending_streams(namespace.id).any(|stream| stream.cluster == peer) {
             return false;
         }
-        if self.meta.topology.name_of(peer) == Some(&namespace.active) {
+        if self.meta.topology.name_of(peer).is_some_and(|name| namespace.is_active_in(name)) {
             return self.inbound_streams(peer).all(|key| self.receiver.target(key).is_some_and(|it| it.is_open));
         }
         self.inbound().is_quiesced(peer, namespace)

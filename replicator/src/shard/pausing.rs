@@ -9,6 +9,7 @@ use crate::{
     ids::NamespaceId,
     io::{Failure, HandoverProgress, Output},
     namespace::Namespace,
+    placement::IdSet,
     time::Timestamp,
     version::ClusterName,
 };
@@ -23,11 +24,11 @@ impl Shard {
 
     /// Pauses or resumes writes according to the namespace record. Returns whether a pause has just ended.
     pub(super) fn update_pause(&mut self, now: Timestamp, namespace: &Namespace) -> bool {
-        let change = self.handovers.update(now, namespace, namespace.is_active_in(self.meta.topology.current()));
-        if change == Some(PauseChange::Began) {
-            self.flush_buffers(now, namespace.id);
+        let change = self.handovers.update(now, namespace, namespace.has_share_in(self.meta.topology.current()));
+        if matches!(change, Some(PauseChange::Began | PauseChange::Replaced)) {
+            self.flush_buffers(now, namespace.id, &self.handovers.paused_ids(namespace.id));
         }
-        change == Some(PauseChange::Ended)
+        matches!(change, Some(PauseChange::Ended | PauseChange::Replaced))
     }
 
     /// Ends the pauses that have expired, and fails the requests that have been parked for too long.
@@ -50,7 +51,7 @@ impl Shard {
         if !self.is_ready() || !self.queues.knows_started_tasks() {
             return;
         }
-        let (end, is_quiescent) = (self.storage.next_task_id(), |id| self.workflows.is_quiescent(id));
+        let (end, is_quiescent) = (self.storage.next_task_id(), |id, ids: &IdSet| self.workflows.is_quiescent(id, ids));
         self.handovers.record_watermarks(end, is_quiescent, |to, id| sender.is_resyncing_to(to, id, meta));
         let drained = self.handovers.take_drained(|to, id, watermark| sender.has_acknowledged(to, id, watermark, meta));
         match self.is_multi_host {
@@ -79,7 +80,7 @@ impl Shard {
     /// Fails the namespace's parked requests with a retryable error. All other work stays parked.
     fn fail_parked_requests(&mut self, id: NamespaceId) {
         let name = self.meta.namespaces.get(&id).map(|namespace| namespace.name.clone()).unwrap_or_default();
-        for request in self.workflows.take_requests_in(id) {
+        for request in self.workflows.take_requests_in(id, &self.handovers.paused_ids(id)) {
             let text = format!("namespace {name} is being handed over to another cluster; try again");
             self.storage.fail_request(request, Failure::Unavailable(text));
         }

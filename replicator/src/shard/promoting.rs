@@ -8,10 +8,11 @@ use crate::{
     ids::NamespaceId,
     io::{Failure, Output, StreamKey},
     namespace::Namespace,
+    placement::{IdSet, VersionMap},
     queue::Selection,
     shard::{Shard, timers::Timer},
     time::Timestamp,
-    version::{ClusterName, FailoverVersion},
+    version::ClusterName,
 };
 
 impl Shard {
@@ -24,8 +25,11 @@ impl Shard {
     ) {
         let id = namespace.id;
         let me = self.meta.topology.current().clone();
-        let was_active = previous.is_some_and(|previous| previous.is_active_in(&me));
-        if previous.is_some_and(|previous| previous.failover_version < namespace.failover_version) {
+        let share = namespace.share_of(&me);
+        let moved =
+            previous.map(|it| namespace.placement.versions().ahead_of(&it.placement.versions())).unwrap_or_default();
+        self.queues.set_share(id, share.clone());
+        if !moved.is_empty() {
             self.lost_targets.schedule(now, id, &mut self.timers);
             self.earlier_writes.schedule(now, namespace, &mut self.timers);
         }
@@ -34,38 +38,36 @@ impl Shard {
         } else if previous.is_some_and(|previous| previous.resumed_in.is_some()) && namespace.resumed_in.is_none() {
             self.recoveries.recover_namespace(now, id, &mut self.receiver, &self.meta, &mut self.timers);
         }
-        match (previous, was_active, namespace.is_active_in(&me)) {
-            (None, _, is_active) => {
-                if !is_active && self.is_ready() {
-                    self.begin_quiescing(now, namespace);
-                }
-                self.reprocess_tasks(now, [id]);
-                self.on_namespace_known(now, id);
+        let Some(previous) = previous else {
+            if !share.is_all() && self.is_ready() {
+                self.begin_quiescing(now, namespace, &share.complement());
             }
-            (Some(previous), false, true) => self.promote(now, namespace, &previous.active),
-            (Some(_), true, false) => self.demote(now, namespace),
-            // Runs whose last event had a higher version than the namespace were not writable. They may be now.
-            (Some(previous), true, true) if previous.failover_version < namespace.failover_version => {
-                self.reprocess_tasks(now, [id]);
-            }
-            // The new active cluster is waiting for this one to announce the namespace as quiesced.
-            (Some(previous), false, false)
-                if previous.failover_version < namespace.failover_version && self.is_ready() =>
-            {
-                self.quiesce_after_failover(now, namespace);
-            }
-            (Some(_), false, false) | (Some(_), true, true) => {}
+            self.reprocess_tasks(now, [id]);
+            return self.on_namespace_known(now, id);
+        };
+        let before = previous.share_of(&me);
+        // Their new active cluster waits for this one, even if it was a standby for them already.
+        let (gained, elsewhere) = (share.without(&before), moved.union(&before).without(&share));
+        if !gained.is_empty() {
+            self.promote(now, previous, namespace, &gained);
+        }
+        if !elsewhere.is_empty() {
+            self.demote(now, namespace, &elsewhere);
+        }
+        // Runs whose last event had a higher version than their ID were not writable. They may be now.
+        if !moved.intersection(&share).intersection(&before).is_empty() {
+            self.reprocess_tasks(now, [id]);
         }
     }
 
     /// Quiesces a namespace. If another host may have taken the shard, a write must first prove that none has. Failovers
     /// that follow while it is in flight share the next write of the shard record.
-    fn quiesce_after_failover(&mut self, now: Timestamp, namespace: &Namespace) {
+    fn quiesce_after_failover(&mut self, now: Timestamp, namespace: &Namespace, ids: &IdSet) {
         if !self.is_multi_host {
-            return self.begin_quiescing(now, namespace);
+            return self.begin_quiescing(now, namespace, ids);
         }
         let is_proving = self.gates.require_proof(self.storage.next_write());
-        self.begin_quiescing(now, namespace);
+        self.begin_quiescing(now, namespace, ids);
         if is_proving {
             self.timers.set(Timer::Record, now);
         } else {
@@ -86,10 +88,10 @@ impl Shard {
         now: Timestamp,
         stream: StreamKey,
         id: NamespaceId,
-        version: FailoverVersion,
+        versions: &VersionMap,
     ) {
         // The peer knows of a newer failover. The cluster that initiated it may be unable to replicate it.
-        if self.meta.namespaces.get(&id).is_some_and(|known| version > known.failover_version) {
+        if self.meta.namespaces.get(&id).is_some_and(|known| !known.placement.versions().covers(versions)) {
             self.storage.emit(Output::RefreshNamespace { namespace: id, from: stream.cluster });
         }
         if self.meta.namespaces.get(&id).is_some_and(|known| self.inbound().has_answered(stream.cluster, known))
@@ -99,16 +101,15 @@ impl Shard {
             self.advance_queues(now);
         }
         self.reapplications.on_peer_quiesced(now, id, &mut self.timers);
-        if !self.inbound().is_resync_pending(stream, id) && self.gates.on_quiesced(stream, id, version) {
+        if !self.inbound().is_resync_pending(stream, id) && self.gates.on_quiesced(stream, id, versions) {
             self.open_gate(now, id);
         }
     }
 
     /// Handles the completion of a namespace's resync on one stream.
     pub(super) fn on_resync_complete(&mut self, now: Timestamp, stream: StreamKey, id: NamespaceId) {
-        let Some(version) = self.meta.namespaces.get(&id).map(|namespace| namespace.failover_version) else { return };
-        if self.receiver.target(stream).is_some_and(|target| target.is_quiesced(id, version)) {
-            self.on_peer_quiesced(now, stream, id, version);
+        if let Some(versions) = self.receiver.target(stream).and_then(|target| target.quiesced(id)).cloned() {
+            self.on_peer_quiesced(now, stream, id, &versions);
         }
     }
 
@@ -128,7 +129,7 @@ impl Shard {
 
     /// Retries the activities that a lost cluster had started, if the namespace's policy says so.
     fn check_unquiesced_peers(&mut self, id: NamespaceId) {
-        let Some(namespace) = self.meta.namespaces.get(&id).filter(|_| self.meta.is_active(id)) else { return };
+        let Some(namespace) = self.meta.namespaces.get(&id).filter(|_| self.meta.has_share(id)) else { return };
         let is_any_lost = self.gates.check_peers(namespace, &InboundStreams::new(&self.meta, &self.receiver));
         if is_any_lost && namespace.retries_lost_activities() {
             self.queues.scan_activities(id);
@@ -145,8 +146,8 @@ impl Shard {
         }
         // Not `readable_end`: their tasks may be held behind a lower id of another namespace.
         let end = self.storage.next_task_id();
-        for (id, version) in self.gates.take_quiesced(|id| self.workflows.is_quiescent(id)) {
-            self.sender.announce_quiesced(end, id, version);
+        for (id, versions) in self.gates.take_quiesced(|id, ids| self.workflows.is_quiescent(id, ids)) {
+            self.sender.announce_quiesced(end, id, &versions);
         }
     }
 
@@ -169,9 +170,10 @@ impl Shard {
         self.advance_queues(now);
     }
 
-    fn promote(&mut self, now: Timestamp, namespace: &Namespace, from: &ClusterName) {
-        let awaited = self.inbound().unanswered_streams(from, namespace);
-        if !self.gates.close(now, namespace, awaited) {
+    fn promote(&mut self, now: Timestamp, previous: &Namespace, namespace: &Namespace, ids: &IdSet) {
+        let (sources, versions) = (previous.placement.clusters_of(ids), namespace.placement.versions().only(ids));
+        let awaited = self.inbound().unanswered_streams(&sources, namespace.id, &versions);
+        if !self.gates.close(now, namespace, ids, awaited) {
             self.open_gate(now, namespace.id);
         }
     }
@@ -186,37 +188,42 @@ impl Shard {
         self.advance_namespace(now, id);
     }
 
-    fn demote(&mut self, now: Timestamp, namespace: &Namespace) {
-        let was_held = self.gates.open(namespace.id).is_some();
+    fn demote(&mut self, now: Timestamp, namespace: &Namespace, ids: &IdSet) {
+        let was_held = self.gates.release(namespace.id, ids);
         // A shard that is not ready does this when it becomes ready.
         if self.is_ready() {
-            self.quiesce_after_failover(now, namespace);
+            self.quiesce_after_failover(now, namespace, ids);
         }
         if was_held {
             self.advance_namespace(now, namespace.id);
         }
     }
 
-    /// Quiesces a namespace that is active elsewhere: flushes the events that are buffered behind its started workflow
-    /// tasks, and then announces it to peers as quiesced. The failover may have happened while the shard had no owner,
+    /// Quiesces workflows that are active elsewhere: flushes the events that are buffered behind their started workflow
+    /// tasks, and then announces them to peers as quiesced. The failover may have happened while the shard had no owner,
     /// or while a run was not in memory. Such a run is found by the timeout timer of its workflow task.
-    pub(super) fn begin_quiescing(&mut self, now: Timestamp, namespace: &Namespace) {
-        self.gates.begin_quiescing(namespace.id, namespace.failover_version);
-        self.redirect_callers(namespace);
+    pub(super) fn begin_quiescing(&mut self, now: Timestamp, namespace: &Namespace, ids: &IdSet) {
+        if planted(Defect::ShareIsNeverQuiesced) && self.meta.has_share(namespace.id) {
+            return;
+        }
+        self.gates.begin_quiescing(namespace.id, ids, self.meta.standby_versions(namespace));
+        for active in namespace.placement.clusters_of(ids) {
+            self.redirect_callers(namespace, &active);
+        }
         self.sender.withdraw_quiesced(namespace.id);
-        self.flush_buffers(now, namespace.id);
+        self.flush_buffers(now, namespace.id, ids);
         self.announce_quiesced();
     }
 
     /// Updates and queries are served by the active cluster, so the callers that wait for one here are redirected to
     /// it.
-    fn redirect_callers(&mut self, namespace: &Namespace) {
+    fn redirect_callers(&mut self, namespace: &Namespace, active: &ClusterName) {
         let here = self.meta.topology.current().as_str();
-        for request in self.workflows.take_callers_in(namespace.id) {
+        for request in self.workflows.take_callers_in(namespace.id, &namespace.placement.share_of(active)) {
             let failure = Failure::NotActive {
                 namespace: namespace.name.clone(),
                 current: here.into(),
-                active: namespace.active.as_str().into(),
+                active: active.as_str().into(),
             };
             self.storage.fail_request(request, failure);
         }

@@ -108,7 +108,7 @@ impl Shard {
                 None
             }
             Some(known) => {
-                if version > known.failover_version {
+                if version > known.assignment(&workflow.workflow).version {
                     self.storage.emit(Output::RefreshNamespace { namespace, from });
                 }
                 self.workflows.park(&workflow, Work::Incoming(Box::new(inbound)));
@@ -130,7 +130,7 @@ impl Shard {
     pub(super) fn on_applied(&mut self, now: Timestamp, applied: &[(StreamKey, TaskId)]) {
         for (key, announcement) in self.receiver.on_durable(now, applied, &mut self.timers) {
             match announcement {
-                Announcement::Quiesced(namespace, version) => self.on_peer_quiesced(now, key, namespace, version),
+                Announcement::Quiesced(namespace, versions) => self.on_peer_quiesced(now, key, namespace, &versions),
                 Announcement::Pages(pages) => self.on_pages_received(now, key, pages),
             }
         }

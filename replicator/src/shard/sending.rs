@@ -7,6 +7,7 @@ use proto::meridian::replication::v1::Wanted as WantedWire;
 use crate::{
     ids::{ClusterId, NamespaceId, RunId, RunKey},
     io::{Frame, Lag, LoadId, Loaded, Report, StreamEvent, StreamKey},
+    placement::VersionMap,
     shard::{
         Shard,
         sender::{FrameFlags, next_tick, schedule_frontier},
@@ -18,7 +19,6 @@ use crate::{
     stream::{PeerContact, Target},
     task::Quarantined,
     time::Timestamp,
-    version::FailoverVersion,
 };
 
 impl Shard {
@@ -27,14 +27,14 @@ impl Shard {
         schedule_frontier(&mut self.timers, &self.meta, now);
         match event {
             StreamEvent::Opened => {
-                let active_elsewhere: Vec<(NamespaceId, FailoverVersion)> = self
+                let active_elsewhere: Vec<(NamespaceId, VersionMap)> = self
                     .meta
                     .namespaces
                     .values()
                     // Includes namespaces that this cluster has left: it may rejoin before the next failover.
                     .filter(|namespace| !namespace.is_active_in(self.meta.topology.current()))
                     .filter(|namespace| !self.gates.is_quiescing(namespace.id))
-                    .map(|namespace| (namespace.id, namespace.failover_version))
+                    .map(|namespace| (namespace.id, self.meta.standby_versions(namespace)))
                     .collect();
                 self.sender.open_source(now, key, active_elsewhere, &self.meta, &mut self.storage);
                 self.schedule_keep_alive(now, key);
@@ -119,7 +119,7 @@ impl Shard {
         let mut status = self.sender.outbound_status(peer, &self.storage);
         // Events that are buffered behind a started workflow task were also acknowledged to callers, and are replicated
         // only when that task ends.
-        for (key, slot) in self.workflows.iter().filter(|(key, _)| self.meta.is_active(key.namespace)) {
+        for (key, slot) in self.workflows.iter().filter(|(key, _)| self.meta.is_active(key)) {
             for event in slot.runs().flat_map(|run| &run.state.local.buffered) {
                 let entry = status.unreplicated.entry(key.namespace).or_default();
                 entry.events += 1;

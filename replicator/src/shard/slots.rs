@@ -11,6 +11,7 @@ use crate::{
     defects::{Defect, planted},
     ids::{NamespaceId, RunId, WorkflowKey},
     io::{Failure, Load, LoadId, Loaded},
+    placement::IdSet,
     time::Timestamp,
 };
 use alloc::format;
@@ -24,6 +25,7 @@ impl Shard {
 
     /// Advances every workflow of the namespace that has parked work.
     pub(super) fn advance_namespace(&mut self, now: Timestamp, id: NamespaceId) {
+        self.queues.unblock_timers(id);
         for key in self.workflows.with_parked_work_in(id) {
             self.advance(now, &key);
         }
@@ -32,11 +34,12 @@ impl Shard {
     /// Flushes the events that are buffered behind started workflow tasks, which are not replicated until then. A run
     /// that is not in memory is found by the timeout timer of its workflow task. Also returns schedules to the form in
     /// which Temporal can take them over.
-    pub(super) fn flush_buffers(&mut self, now: Timestamp, id: NamespaceId) {
-        if planted(Defect::KeptBackIsForgotten) {
+    pub(super) fn flush_buffers(&mut self, now: Timestamp, id: NamespaceId, ids: &IdSet) {
+        if ids.is_empty() || planted(Defect::KeptBackIsForgotten) {
             return;
         }
-        for run in self.workflows.runs_to_flush(id, self.queues.runs_with_started_task(id)) {
+        let runs = self.workflows.runs_to_flush(id, self.queues.runs_with_started_task(id));
+        for run in runs.into_iter().filter(|run| ids.contains(&run.workflow.workflow)) {
             self.park_and_advance(now, run.workflow.clone(), Work::FlushBuffer(run));
         }
     }

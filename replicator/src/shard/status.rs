@@ -12,6 +12,7 @@ use crate::{
     defects::{Defect, planted},
     ids::{ClusterId, NamespaceId, TaskId, WorkflowKey},
     io::{BacklogTask, Limit},
+    placement::VersionMap,
     stream::PeerContact,
     task::{ReplicationTask, TaskKind},
     time::Timestamp,
@@ -123,8 +124,8 @@ impl Unreplicated {
 /// What a shard knows of a namespace and its clusters.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct NamespaceStatus {
-    /// The failover version in the shard's copy of the namespace record.
-    pub failover_version: FailoverVersion,
+    /// The failover versions in the shard's copy of the namespace record.
+    pub versions: VersionMap,
     /// The other clusters whose features are unknown. While there is one, the shard rejects every feature.
     pub unannounced: BTreeSet<ClusterName>,
     /// What the conflict report cannot list: at most one of each kind for each cluster.
@@ -135,7 +136,7 @@ impl NamespaceStatus {
     /// What both of two shards know.
     #[must_use]
     pub fn merge(mut self, other: Self) -> Self {
-        self.failover_version = self.failover_version.min(other.failover_version);
+        self.versions = self.versions.zip(&other.versions, |ours, theirs| *ours.min(theirs));
         self.unannounced.extend(other.unannounced);
         self.caveats.extend(other.caveats);
         // The latest of each stays.

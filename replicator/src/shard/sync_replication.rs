@@ -15,24 +15,22 @@ use crate::{
     time::Timestamp,
     version::ClusterName,
 };
-use alloc::{collections::BTreeMap, format};
+use alloc::{collections::BTreeMap, format, vec::Vec};
 use core::time::Duration;
 
 impl Shard {
     /// Updates the namespace's synchronous replicas from its record.
     pub(super) fn update_sync_replica(&mut self, previous: Option<&Namespace>, namespace: &Namespace) {
-        let has_new_version = previous.is_none_or(|previous| previous.failover_version < namespace.failover_version);
+        let has_new_version = previous.is_none_or(|previous| !previous.placement.covers(&namespace.placement));
         if has_new_version && namespace.sync_replica.is_some() {
             self.receiver.announce_failover(namespace.id);
         }
-        let is_active = namespace.is_active_in(self.meta.topology.current());
-        let held = self.confirmations.set_replicas(namespace, is_active, has_new_version, self.storage.next_task_id());
-        if is_active {
-            let buffers = Buffers::new(&self.meta, &self.workflows, &self.queues);
-            self.confirmations.hold_again(held, &buffers, &applied_by(&self.sender, &self.meta));
-        } else {
-            held.into_iter().for_each(|held| self.abandon(held.into_output(), TAKEN_OVER));
-        }
+        let share = namespace.share_of(self.meta.topology.current());
+        let held = self.confirmations.set_replicas(namespace, share, has_new_version, self.storage.next_task_id());
+        let (kept, taken_over): (_, Vec<_>) = held.into_iter().partition(|held| self.meta.is_active(held.workflow()));
+        let buffers = Buffers::new(&self.meta, &self.workflows, &self.queues);
+        self.confirmations.hold_again(kept, &buffers, &applied_by(&self.sender, &self.meta));
+        taken_over.into_iter().for_each(|held| self.abandon(held.into_output(), TAKEN_OVER));
     }
 
     /// Returns the output, unless it must wait for the synchronous replica.
@@ -115,7 +113,7 @@ impl Shard {
     /// If the namespace is active here, returns an upper bound on the lag of each peer for which one is known. The
     /// bound is as tight as the polls are frequent.
     pub fn poll_lags(&mut self, now: Timestamp, id: NamespaceId) -> BTreeMap<ClusterName, Duration> {
-        let Some(namespace) = self.meta.namespaces.get(&id).filter(|_| self.is_ready() && self.meta.is_active(id))
+        let Some(namespace) = self.meta.namespaces.get(&id).filter(|_| self.is_ready() && self.meta.has_share(id))
         else {
             return BTreeMap::new();
         };

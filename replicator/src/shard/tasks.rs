@@ -13,7 +13,7 @@ use super::{
 use crate::{
     ids::{NamespaceId, WorkflowKey},
     io::Loaded,
-    namespace::Namespace,
+    placement::IdSet,
     queue::{Selection, TimerClass, TimerGroup},
     task::{Category, HistoryTask, TaskKey, TaskKind, TimerTask, TransferTask},
     time::Timestamp,
@@ -25,11 +25,11 @@ impl Shard {
     pub(super) fn fire_timers(&mut self, now: Timestamp) {
         let limit = self.queues.limits().window;
         while self.is_ready() && self.has_capacity() {
-            let can_run = |group: TimerGroup| match group.class {
-                TimerClass::Archival => self.archiving.due_in(group.namespace) < limit,
-                _ => can_run(group, &self.meta, &self.gates, &self.handovers),
+            let runnable = |group: TimerGroup| match group.class {
+                TimerClass::Archival => IdSet::uniform(self.archiving.due_in(group.namespace) < limit),
+                _ => runnable(group, &self.meta, &self.gates, &self.handovers),
             };
-            let Some(task) = self.queues.pop_due(now, can_run) else { break };
+            let Some(task) = self.queues.pop_due(now, runnable) else { break };
             if task.kind == TaskKind::Timer(TimerTask::Archive) {
                 self.on_archival_due(now, task.run.workflow.namespace, task.key);
             } else {
@@ -51,19 +51,18 @@ impl Shard {
 
     /// A workflow task that was started before a failover cannot be completed, so it need not wait for its timeout.
     pub(super) fn find_lost_workflow_tasks(&mut self) {
-        self.queues.find_lost_workflow_tasks(|id, version| {
-            let namespace = self.meta.namespaces.get(&id).filter(|it| it.is_active_in(self.meta.topology.current()));
-            namespace.is_some_and(|it| version < it.failover_version)
-                && !(self.recoveries.is_recovering(id) || self.gates.is_closed(id) || self.handovers.is_paused(id))
-                && !self.gates.is_unanswered(id)
+        self.queues.find_lost_workflow_tasks(|key, version| {
+            Some(version) < self.meta.active_version(key)
+                && !(self.recoveries.is_recovering(key.namespace)
+                    || self.gates.is_closed(key)
+                    || self.handovers.is_paused(key))
+                && !self.gates.is_unanswered(key.namespace)
         });
     }
 
     /// Routes a task to its workflow, if this cluster executes it now.
     pub(super) fn execute_task(&mut self, now: Timestamp, task: HistoryTask) {
-        if self.defer_reapplication(now, &task)
-            || !is_local(&task.kind) && !self.meta.is_active(task.run.workflow.namespace)
-        {
+        if self.defer_reapplication(now, &task) || !is_local(&task.kind) && !self.meta.is_active(&task.run.workflow) {
             return;
         }
         self.run_in_background(now, task.run.workflow.clone(), Work::Task(Box::new(task)));
@@ -99,7 +98,7 @@ impl Shard {
             && self.has_capacity()
             && let Some(run) = self.queues.next_lost()
         {
-            if self.meta.is_active(run.workflow.namespace) {
+            if self.meta.is_active(&run.workflow) {
                 self.run_in_background(now, run.workflow.clone(), Work::RetryLostTasks(run));
             }
         }
@@ -115,8 +114,7 @@ impl Shard {
         // Nothing is offered for a run that has seen a later failover than this cluster.
         let may_offer = |task: &HistoryTask| {
             self.meta.namespaces.get(&task.run.workflow.namespace).is_some_and(|namespace| {
-                namespace.is_active_in(self.meta.topology.current())
-                    && task.version <= namespace.failover_version
+                Some(task.version) <= self.meta.active_version(&task.run.workflow)
                     && !namespace.is_removed()
                     && !self.recoveries.is_recovering(namespace.id)
             })
@@ -135,7 +133,7 @@ impl Shard {
         while self.is_ready() && self.timers.get(Timer::QueueRead).is_none() {
             let can_resume = |group: TimerGroup| match group.class {
                 TimerClass::Archival => self.archiving.due_in(group.namespace) <= limit / 2,
-                _ => can_run(group, &self.meta, &self.gates, &self.handovers),
+                _ => !runnable(group, &self.meta, &self.gates, &self.handovers).is_empty(),
             };
             let Some(read) = self.queues.next_read(now, can_resume) else { return };
             self.storage
@@ -196,12 +194,14 @@ impl Shard {
     }
 }
 
-/// Whether a group's timers would be decided without delay.
-fn can_run(group: TimerGroup, meta: &Metadata, gates: &Gates, handovers: &Handovers) -> bool {
-    let may_decide = |it: &Namespace| it.is_active_in(meta.topology.current()) && !it.is_removed();
-    meta.namespaces.get(&group.namespace).is_some_and(|it| group.class != TimerClass::Decision || may_decide(it))
-        && !gates.is_closed(group.namespace)
-        && !handovers.is_paused(group.namespace)
+/// The workflows whose timers of a group would be decided without delay.
+fn runnable(group: TimerGroup, meta: &Metadata, gates: &Gates, handovers: &Handovers) -> IdSet {
+    let ids = match meta.namespaces.get(&group.namespace) {
+        Some(_) if group.class != TimerClass::Decision => IdSet::ALL,
+        Some(namespace) if !namespace.is_removed() => namespace.share_of(meta.topology.current()),
+        _ => IdSet::NONE,
+    };
+    ids.without(&gates.closed_ids(group.namespace)).without(&handovers.paused_ids(group.namespace))
 }
 
 /// Whether every cluster executes the task itself, active or not.

@@ -10,7 +10,7 @@ use super::{
 };
 use crate::{
     defects::{Defect, planted},
-    ids::{NamespaceId, RunKey, TaskId, WorkflowKey},
+    ids::{RunKey, TaskId, WorkflowKey},
     io::{BacklogTask, Dispatch, Output, Response, Transaction},
     routing::Routing,
     shard::{
@@ -40,7 +40,7 @@ impl Shard {
             if !self.is_ready() {
                 return;
             }
-            let is_allowed = self.work_filter(key.namespace);
+            let is_allowed = self.work_filter(key);
             let Some(slot) = self.workflows.get_mut(key) else { return };
             idle_turns = if slot.parked_count() < fewest_parked { 0 } else { idle_turns + 1 };
             fewest_parked = fewest_parked.min(slot.parked_count());
@@ -56,14 +56,14 @@ impl Shard {
         }
     }
 
-    /// Returns a predicate for the work of the namespace that may currently proceed.
-    fn work_filter(&self, namespace: NamespaceId) -> fn(&Work) -> bool {
-        if self.recoveries.is_recovering(namespace) {
+    /// Returns a predicate for the work of a workflow that may currently proceed.
+    fn work_filter(&self, key: &WorkflowKey) -> fn(&Work) -> bool {
+        if self.recoveries.is_recovering(key.namespace) {
             // Two clusters that were both restored resync each other.
             |work| matches!(work, Work::Incoming(_) | Work::Resync(..))
-        } else if self.gates.is_closed(namespace) {
+        } else if self.gates.is_closed(key) {
             |work| matches!(work, Work::Incoming(_))
-        } else if self.handovers.is_paused(namespace) {
+        } else if self.handovers.is_paused(key) {
             is_allowed_while_paused
         } else {
             |_| true
@@ -72,7 +72,7 @@ impl Shard {
 
     /// Decides the work that is parked at a ready slot.
     fn take_turn(&mut self, now: Timestamp, key: &WorkflowKey, is_allowed: fn(&Work) -> bool) {
-        let (namespace, relay) = (&self.meta.namespaces[&key.namespace], self.relay(key.namespace));
+        let (namespace, relay) = (&self.meta.namespaces[&key.namespace], self.relay(key));
         let (horizon, version_floor) =
             (self.horizon(now, namespace), self.recoveries.version_floor(namespace, &self.meta));
         let ids = self.storage.task_ids().expect("only an owner decides");
@@ -85,6 +85,7 @@ impl Shard {
         let mut draft = Draft {
             key,
             namespace,
+            assignment: namespace.assignment(&key.workflow),
             namespaces: &self.meta.namespaces,
             topology: &self.meta.topology,
             peer_features: self.sender.peer_features(),
@@ -123,15 +124,15 @@ impl Shard {
             slot.roll_back(set, turn);
             return self.handle_turn_stop(now, key, stop);
         }
-        let closed = draft.close();
+        let (is_active, closed) = (draft.is_active(), draft.close());
         slot.end_turn(set, stop.as_ref());
         // Later work in a turn may have made an earlier dispatch obsolete.
         turn.dispatches.retain(|it| slot.state(it.run.run).is_some_and(|state| dispatch::is_needed(state, it)));
         turn.completed_calls.drain(..).for_each(|id| self.outbound.end_call(&id));
         turn.completed_deliveries.drain(..).for_each(|id| self.outbound.end_request(&id));
-        if namespace.is_active_in(self.meta.topology.current()) && !self.recoveries.is_recovering(key.namespace) {
+        if is_active && !self.recoveries.is_recovering(key.namespace) {
             turn.dispatches.extend(closed.speculative_tasks.iter().filter_map(Dispatch::of));
-            turn.outbound = self.outbound.begin(now, slot.senders(stop.as_ref()), slot.current_state(), namespace);
+            turn.outbound = self.outbound.begin(now, slot.senders(stop.as_ref()), slot.current_state(), &self.meta);
         }
         let transaction = self.build_transaction(now, key, closed, &mut turn);
         self.finish_turn(now, key, min_task_id, transaction, turn, stop);
@@ -167,13 +168,13 @@ impl Shard {
             }
             Some((transaction, after_commit)) => {
                 // Nothing is sent for a run that has seen a later failover than this cluster.
-                let version = self.meta.namespaces[&key.namespace].failover_version;
+                let version = self.meta.version(key);
                 let is_ahead = transaction.tasks.iter().any(|task| version < task.version);
                 let in_flight = InFlightWrite {
                     workflow: Some(key.clone()),
                     min_task_id,
                     tasks: transaction.tasks.clone(),
-                    is_undispatched: is_ahead || !self.meta.is_active(key.namespace),
+                    is_undispatched: is_ahead || !self.meta.is_active(key),
                     completed: transaction.completed.clone(),
                     replication_tasks: replication_tasks(&transaction, turn.resync_tasks),
                     applied: turn.applied,
@@ -201,7 +202,7 @@ impl Shard {
         if let Some(is_waiting) = turn.awaits_writer {
             self.reapplications.set_waiting_for_writer(now, key, is_waiting, &mut self.timers);
         }
-        if has_new_run && !self.meta.is_active(key.namespace) {
+        if has_new_run && !self.meta.is_active(key) {
             self.recheck_reapplications(now, key);
         }
         self.handle_turn_stop(now, key, stop);

@@ -223,7 +223,7 @@ impl StabilityTracker {
         let progress = self.namespaces.entry(namespace.id).or_default();
         progress.reached = Some(stable.below);
         for (writer, below) in stable.writers {
-            progress.vector.advance(topology, writer, namespace.failover_version, below);
+            progress.vector.advance(topology, writer, namespace.placement.highest().version, below);
         }
         true
     }

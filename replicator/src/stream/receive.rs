@@ -284,7 +284,7 @@ fn receive_deletion(
 ) -> ReceiveOutcome {
     let run = draft.runs.get(&id);
     let local_last = run.map(|run| run.state.histories.current().versions.last());
-    let active = draft.namespace.failover_version;
+    let active = draft.assignment.version;
     let is_of_temporal =
         local_last.is_some_and(|last| draft.topology.follows_removals_of_temporal(active, last.version));
     match (removal, run.zip(local_last)) {

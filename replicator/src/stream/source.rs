@@ -9,12 +9,13 @@ use crate::{
     defects::{Defect, planted},
     ids::{NamespaceId, TaskId},
     io::{Limit, LoadId, StreamKey},
+    placement::VersionMap,
     stream::{
         lanes::{self, Lanes},
         window::{self, Window},
     },
     time::Timestamp,
-    version::{FailoverVersion, Feature},
+    version::Feature,
 };
 
 /// The sender's state for one shard of a peer.
@@ -66,7 +67,7 @@ pub struct Source {
     /// The features in the peer's last acknowledgement; `None` until it sends one.
     pub features: Option<BTreeSet<Feature>>,
     /// Quiesced namespaces, each to be announced once every task below its task id has been sent.
-    pub unannounced_quiesced: Vec<(TaskId, NamespaceId, FailoverVersion)>,
+    pub unannounced_quiesced: Vec<(TaskId, NamespaceId, VersionMap)>,
     /// Namespaces that the peer has left and rejoined, as announced to it on the current stream.
     pub announced_rejoins: BTreeSet<NamespaceId>,
 }

@@ -11,10 +11,10 @@ use crate::{
     defects::{Defect, planted},
     ids::{NamespaceId, StoreIncarnation, TaskId},
     io::StreamKey,
+    placement::VersionMap,
     stream::resync::ResyncProgress,
     tables::Table,
     time::Timestamp,
-    version::FailoverVersion,
 };
 
 /// The receiver's state for one shard of a peer.
@@ -42,11 +42,11 @@ pub struct Target {
     reported_quarantine: Option<(TaskId, BTreeSet<NamespaceId>)>,
     /// Namespaces that the peer announced as quiesced. Each takes effect once everything below its watermark is
     /// durable.
-    pending_quiesced: BTreeMap<(TaskId, NamespaceId), FailoverVersion>,
+    pending_quiesced: BTreeMap<(TaskId, NamespaceId), VersionMap>,
     /// Resync pages, in order. Each takes effect once everything below its watermark is durable.
     pending_resync_pages: VecDeque<(TaskId, ResyncProgress)>,
     /// Namespaces that are quiesced at the peer, and whose tasks are all durable here.
-    quiesced: Table<NamespaceId, FailoverVersion>,
+    quiesced: Table<NamespaceId, VersionMap>,
     /// The peer's store incarnation, if it reports one.
     pub store_incarnation: Option<StoreIncarnation>,
     /// If the peer is resending tasks from a backup: the incarnation that wrote them, and the id that they are below.
@@ -132,7 +132,7 @@ impl Target {
         }
     }
 
-    pub(crate) fn table(&mut self) -> &mut Table<NamespaceId, FailoverVersion> {
+    pub(crate) fn table(&mut self) -> &mut Table<NamespaceId, VersionMap> {
         &mut self.quiesced
     }
 
@@ -202,8 +202,8 @@ impl Target {
 
     /// Record that the namespace is quiesced at the peer. Everything that the peer wrote for it is below the watermark
     /// `high_watermark`.
-    pub fn on_quiesced(&mut self, high_watermark: TaskId, namespace: NamespaceId, version: FailoverVersion) {
-        self.pending_quiesced.insert((high_watermark, namespace), version);
+    pub fn on_quiesced(&mut self, high_watermark: TaskId, namespace: NamespaceId, versions: VersionMap) {
+        self.pending_quiesced.insert((high_watermark, namespace), versions);
     }
 
     /// The store incarnation in which the peer wrote a task, if it reports that.
@@ -305,21 +305,22 @@ impl Target {
     }
 
     /// Returns the quiesced namespaces whose tasks have all become durable here since the last call.
-    pub fn take_quiesced(&mut self) -> Vec<(NamespaceId, FailoverVersion)> {
+    pub fn take_quiesced(&mut self) -> Vec<(NamespaceId, VersionMap)> {
         let low = self.low_watermark();
         let later = self.pending_quiesced.split_off(&(low.next(), NamespaceId::from_bytes([0; 16])));
         let reached = core::mem::replace(&mut self.pending_quiesced, later);
-        let newly_quiesced: Vec<_> =
-            reached.into_iter().map(|((_, namespace), version)| (namespace, version)).collect();
-        newly_quiesced.iter().for_each(|(namespace, version)| self.quiesced.insert(*namespace, *version));
-        newly_quiesced
+        let newly_quiesced = reached.into_iter().map(|((_, namespace), announced)| {
+            let versions = self.quiesced.get(&namespace).unwrap_or(&announced).merge(&announced);
+            self.quiesced.insert(namespace, versions.clone());
+            (namespace, versions)
+        });
+        newly_quiesced.collect()
     }
 
-    /// Whether the namespace is quiesced at the peer as of `version` or later, and everything that the peer wrote for
-    /// it is here.
+    /// The version as of which each workflow is quiesced at the peer. Everything that the peer wrote for it before is here.
     #[must_use]
-    pub fn is_quiesced(&self, namespace: NamespaceId, version: FailoverVersion) -> bool {
-        self.quiesced.get(&namespace).is_some_and(|quiesced| *quiesced >= version)
+    pub fn quiesced(&self, namespace: NamespaceId) -> Option<&VersionMap> {
+        self.quiesced.get(&namespace)
     }
 
     /// Whether a task received on an earlier stream is not durable yet.
@@ -341,6 +342,8 @@ mod tests {
     use crate::{
         ids::{ClusterId, ShardId},
         io::StreamRole,
+        placement::VersionMap,
+        version::FailoverVersion,
     };
 
     #[test]
@@ -396,10 +399,10 @@ mod tests {
         let namespace = NamespaceId::from_bytes([9; 16]);
         target.on_task(TaskId(3), None);
         target.on_watermark(TaskId(5));
-        target.on_quiesced(TaskId(5), namespace, FailoverVersion(2));
+        target.on_quiesced(TaskId(5), namespace, VersionMap::uniform(FailoverVersion(2)));
         assert_eq!(target.take_quiesced(), []);
         target.on_applied(TaskId(3));
-        assert_eq!(target.take_quiesced(), [(namespace, FailoverVersion(2))]);
+        assert_eq!(target.take_quiesced(), [(namespace, VersionMap::uniform(FailoverVersion(2)))]);
         assert_eq!(target.take_quiesced(), []);
     }
 
@@ -427,7 +430,7 @@ mod tests {
         let mut target = target();
         let namespace = NamespaceId::from_bytes([9; 16]);
         target.on_watermark(TaskId(i64::MAX));
-        target.on_quiesced(TaskId(i64::MAX), namespace, FailoverVersion(2));
+        target.on_quiesced(TaskId(i64::MAX), namespace, VersionMap::uniform(FailoverVersion(2)));
         target.take_quiesced();
         assert_eq!(target.take_ack(), Some(TaskId(i64::MAX)));
     }

@@ -102,6 +102,12 @@ defects! {
     NobodyIsWaitedFor,
     /// A cluster announces that a namespace is quiesced while a write is in flight.
     SettledTooEarly,
+    /// A cluster that has a share never announces the other workflow IDs as quiesced.
+    ShareIsNeverQuiesced,
+    /// A parent looks for a lost child of its own namespace only after it has failed over itself.
+    ChildMovesWithParent,
+    /// The tasks of all shares wait in one window.
+    StandbyTasksFillWindow,
     /// Events that are buffered behind a started workflow task are not flushed when the namespace fails over.
     KeptBackIsForgotten,
     /// A failover picks a version below the previous one.

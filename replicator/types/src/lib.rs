@@ -35,6 +35,8 @@ pub mod history;
 
 pub mod version;
 
+pub mod placement;
+
 pub mod divergence;
 
 pub mod task;

@@ -11,20 +11,25 @@ use proto::{
     meridian::failover::v1::{
         HandOverRequest, HandoverResult, failover_service_client::FailoverServiceClient, handover_progress::Stage,
     },
+    meridian::shares::v1::{ForceMoveRequest, StartCanaryRequest, share_service_client::ShareServiceClient},
     temporal::api::{
         operatorservice::v1::{AddOrUpdateRemoteClusterRequest, operator_service_client::OperatorServiceClient},
         replication::v1::{ClusterReplicationConfig, NamespaceReplicationConfig},
         workflowservice::v1::{DescribeNamespaceRequest, RegisterNamespaceRequest, UpdateNamespaceRequest},
     },
 };
-use replicator::{ids::NamespaceId, time::proto_duration};
+use replicator::{
+    ids::NamespaceId,
+    placement::{BUCKETS, IdSet},
+    time::proto_duration,
+};
 use tokio::time::{sleep, timeout};
 use tonic::{Code, Status};
 
 use crate::{
     callers::{Callers, Tolerance, is_retried},
-    client::NAMESPACE,
-    plan::{CLUSTERS, Failover},
+    client::{NAMESPACE, workflow_id},
+    plan::{CLUSTERS, Failover, Scope},
 };
 
 /// The name of a cluster.
@@ -98,10 +103,48 @@ where
 /// Fails the namespace over. A refusal is accepted and not retried: a real operator would check and try again later.
 pub(crate) async fn fail_over(callers: Callers, failover: Failover) {
     let Failover { to, is_forced, via, .. } = failover;
-    match (failover.is_evacuation, is_forced) {
-        (true, _) => evacuate(&callers, failover).await,
-        (false, true) => force(&callers, to).await,
-        (false, false) => hand_over(&callers, via, to).await,
+    let ids = match failover.scope {
+        _ if failover.is_evacuation => return evacuate(&callers, failover).await,
+        Scope::Canary(percent) => return start_canary(&callers, via, to, percent).await,
+        Scope::All => IdSet::ALL,
+        Scope::Percent(percent) => IdSet::select("", percent),
+        Scope::Prefix(number) => IdSet::select(&workflow_id(number), BUCKETS),
+    };
+    match is_forced {
+        true if ids.is_all() => force(&callers, to).await,
+        true => force_share(&callers, to, &ids).await,
+        false => hand_over(&callers, via, to, &ids).await,
+    }
+}
+
+async fn start_canary(callers: &Callers, via: usize, to: usize, percent: u32) {
+    let seconds = |count| Some(proto_duration(Duration::from_secs(count)));
+    let request = StartCanaryRequest {
+        namespace: NAMESPACE.into(),
+        to_cluster: name(to).into(),
+        steps: vec![percent, BUCKETS],
+        observe: seconds(4),
+        max_observe: seconds(12),
+        min_tasks: 2,
+        max_pause: seconds(3),
+        catch_up: seconds(10),
+        without_clusters: Vec::new(),
+    };
+    callers.ledger.note(format!("the operator asks {} for {request:?}", name(via)));
+    match timeout(CALL_TIMEOUT, ShareServiceClient::new(callers.channel(via, via)).start_canary(request)).await {
+        Ok(Ok(_)) => callers.ledger.count("operator: canary"),
+        Ok(Err(status)) => record_refusal(callers, "StartCanary", &status),
+        Err(_) => callers.ledger.count("operator: no answer"),
+    }
+}
+
+async fn force_share(callers: &Callers, to: usize, ids: &IdSet) {
+    callers.ledger.note(format!("the operator forces {ids} to {}", name(to)));
+    let request = ForceMoveRequest { namespace: NAMESPACE.into(), to_cluster: name(to).into(), ids: ids.to_wire() };
+    match timeout(CALL_TIMEOUT, ShareServiceClient::new(callers.channel(to, to)).force_move(request)).await {
+        Ok(Ok(_)) => callers.ledger.count("operator: forced a share"),
+        Ok(Err(status)) => record_refusal(callers, "ForceMove", &status),
+        Err(_) => callers.ledger.count("operator: no answer"),
     }
 }
 
@@ -160,14 +203,15 @@ async fn force(callers: &Callers, to: usize) {
     }
 }
 
-async fn hand_over(callers: &Callers, via: usize, to: usize) {
-    callers.ledger.note(format!("the operator asks {} to hand {NAMESPACE} over to {}", name(via), name(to)));
+async fn hand_over(callers: &Callers, via: usize, to: usize, ids: &IdSet) {
+    callers.ledger.note(format!("the operator asks {} to hand {ids} of {NAMESPACE} over to {}", name(via), name(to)));
     let request = HandOverRequest {
         namespace: NAMESPACE.into(),
         to_cluster: name(to).into(),
         max_pause: Some(proto_duration(Duration::from_secs(3))),
         catch_up: Some(proto_duration(Duration::from_secs(10))),
         without_clusters: Vec::new(),
+        ids: ids.to_wire(),
     };
     let mut client = FailoverServiceClient::new(callers.channel(via, via));
     let mut stages = match timeout(CALL_TIMEOUT, client.hand_over(request)).await {

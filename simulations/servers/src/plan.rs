@@ -5,6 +5,7 @@ use std::time::Duration;
 use simulations::{
     program::{Instruction, Program},
     random::{Random, Range},
+    swarm::SPLITS,
 };
 
 use crate::store::DiskProfile;
@@ -28,6 +29,8 @@ pub struct Plan {
     pub disk_profile: DiskProfile,
     /// Tasks per million that a worker drops or fails.
     pub task_fault_rate: u32,
+    /// The region that has no workers, if any.
+    pub without_workers: Option<usize>,
     /// The clients' workload.
     pub clients: Vec<ClientPlan>,
     /// Failovers.
@@ -70,6 +73,21 @@ pub struct Failover {
     pub via: usize,
     /// Whether the servers carry it out, as an evacuation of the other cluster or a failback to this one.
     pub is_evacuation: bool,
+    /// Which workflows move, unless it is an evacuation.
+    pub scope: Scope,
+}
+
+/// The workflows of a failover.
+#[derive(Clone, Copy, Debug)]
+pub enum Scope {
+    /// The whole namespace.
+    All,
+    /// This percentage of the IDs.
+    Percent(u32),
+    /// The IDs that begin with that of this workflow.
+    Prefix(usize),
+    /// A canary: this percentage, and then all. It is never forced.
+    Canary(u32),
 }
 
 /// An injected fault.
@@ -141,7 +159,7 @@ impl Plan {
         let hosts = *random.pick(&[[1, 1], [1, 1], [2, 2], [2, 2], [2, 1]]);
         let mut offset = || millis(random.below(1000)) - millis(500);
         let offsets = [[offset(), offset()], [offset(), offset()]];
-        Self {
+        let mut plan = Self {
             seed,
             shards: *random.pick(&[[1, 1], [2, 2], [4, 4], [1, 2], [4, 2]]),
             hosts,
@@ -150,6 +168,7 @@ impl Plan {
             far,
             disk_profile: disk_profile(&mut random),
             task_fault_rate: *random.pick(&[0, 10_000, 60_000]),
+            without_workers: None,
             clients: clients(&mut random, duration),
             failovers: failovers(&mut random, duration),
             faults: faults(&mut random, duration, hosts),
@@ -158,7 +177,27 @@ impl Plan {
                 .chance(250_000)
                 .then(|| Retirement { is_lost: random.chance(500_000), is_interrupted: random.chance(500_000) }),
             duration,
+        };
+        if SPLITS <= seed {
+            plan.split(&mut random);
         }
+        plan
+    }
+
+    /// Splits the namespace early, and turns most failovers into moves of some IDs.
+    fn split(&mut self, random: &mut Random) {
+        let at = Duration::from_millis(500);
+        self.failovers
+            .insert(0, Failover { at, to: 1, is_forced: false, via: 0, is_evacuation: false, scope: Scope::All });
+        for (number, failover) in self.failovers.iter_mut().enumerate() {
+            let percent = 1 + random.below(99) as u32;
+            let scopes =
+                [Scope::Percent(percent), Scope::Prefix(1 + random.index(2)), Scope::Canary(percent), Scope::All];
+            failover.scope = *random.pick(&scopes[..if number == 0 { 3 } else { 4 }]);
+        }
+        self.without_workers = random.chance(300_000).then(|| random.index(CLUSTERS));
+        // A cluster that has a share cannot be retired.
+        self.retirement = None;
     }
 
     /// Whether both sides of a failover may write.
@@ -224,6 +263,7 @@ fn failovers(random: &mut Random, duration: Duration) -> Vec<Failover> {
             is_forced: random.chance(forced),
             via: random.index(CLUSTERS),
             is_evacuation: false,
+            scope: Scope::All,
         })
         .collect();
     let evacuations = *random.pick(&[0, 0, 700_000]);

@@ -3,16 +3,20 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use prost::Message;
-use proto::temporal::api::{
-    enums::v1::WorkflowExecutionStatus,
-    history::v1::{History, history_event::Attributes},
-    workflowservice::v1::{
-        DescribeNamespaceRequest, DescribeWorkflowExecutionRequest, GetWorkflowExecutionHistoryRequest,
+use proto::{
+    meridian::shares::v1::{CanaryState, GetPlacementRequest, share_service_client::ShareServiceClient},
+    temporal::api::{
+        enums::v1::WorkflowExecutionStatus,
+        history::v1::{History, history_event::Attributes},
+        workflowservice::v1::{
+            DescribeNamespaceRequest, DescribeWorkflowExecutionRequest, GetWorkflowExecutionHistoryRequest,
+        },
     },
 };
 use replicator::{
     ids::RunKey,
     io::{Load, Loaded},
+    placement::Placement,
     task::{Category, HistoryTask, TaskKind, TransferTask},
     workflow::{MutableState, state::execution::Phase},
 };
@@ -29,11 +33,21 @@ use crate::{
 
 /// Why the world is not quiescent yet, if it is not.
 pub(crate) async fn pending_work(callers: &Callers, disks: &[Arc<Storage>]) -> Option<String> {
-    let active = active(callers).await;
-    if active.iter().any(|name| *name != active[0]) {
-        return Some(format!("clusters disagree about which is active: {active:?}"));
+    let mut known = Vec::new();
+    for cluster in 0..CLUSTERS {
+        let mut client = ShareServiceClient::new(callers.channel(cluster, cluster));
+        let asked = client.get_placement(GetPlacementRequest { namespace: NAMESPACE.into() });
+        known.push(callers.once("GetPlacement", Tolerance::Sdk, asked).await.unwrap_or_default());
     }
-    pending_work_in_stores(disks, &active[0])
+    if known.iter().any(|it| it.entries.is_empty() || *it != known[0]) {
+        return Some(format!("clusters disagree about which is active: {known:?}"));
+    }
+    if let Some(canary) = known[0].canary.as_ref().filter(|it| it.state() <= CanaryState::HandingBack) {
+        return Some(format!("a canary has not ended: {canary:?}"));
+    }
+    let entries = &known[0].entries;
+    let placement = Placement::from_wire(&entries[0].cluster, entries[0].version, entries);
+    pending_work_in_stores(disks, &placement.expect("the servers send well-formed placements"))
 }
 
 /// The active cluster according to each cluster.
@@ -49,7 +63,7 @@ pub(crate) async fn active(callers: &Callers) -> Vec<String> {
     active
 }
 
-fn pending_work_in_stores(disks: &[Arc<Storage>], active: &str) -> Option<String> {
+fn pending_work_in_stores(disks: &[Arc<Storage>], placement: &Placement) -> Option<String> {
     let mut snapshots = Vec::new();
     for (cluster, disk) in disks.iter().enumerate() {
         let mut tables = disk.tables();
@@ -64,7 +78,8 @@ fn pending_work_in_stores(disks: &[Arc<Storage>], active: &str) -> Option<String
                 // The active cluster performs the pending reapplications of a losing branch. A standby only learns that
                 // they are done when it becomes active itself.
                 let is_reapplication = |task: &HistoryTask| task.kind == TaskKind::Transfer(TransferTask::Reapply);
-                tasks.retain(|task| name(cluster) == active || !is_reapplication(task));
+                let active = |task: &HistoryTask| placement.get(&task.run.workflow.workflow).cluster.as_str();
+                tasks.retain(|task| name(cluster) == active(task) || !is_reapplication(task));
                 if let Some(task) = tasks.first() {
                     return Some(format!("shard {} of {} has a task left: {task:?}", shard.0, name(cluster)));
                 }

@@ -123,7 +123,7 @@ impl World {
 
     /// Starts the workers.
     fn start_workers(&self, namespace: NamespaceId) {
-        for region in 0..CLUSTERS {
+        for region in (0..CLUSTERS).filter(|region| Some(*region) != self.plan.without_workers) {
             for number in 0..WORKERS {
                 let random = |kind| Random::of(self.plan.seed, kind, (region * WORKERS + number) as u64);
                 let cache = Cache::default();

@@ -9,6 +9,7 @@ mod migrations;
 mod operators;
 mod shapes;
 mod small;
+mod splits;
 mod staged;
 mod users;
 
@@ -22,6 +23,9 @@ use crate::{
 /// The seeds from here up to [`QUORUMS`] generate swarm worlds.
 pub const SWARM: u64 = 7_000_000_000_000_000;
 
+/// Those from here on also split their namespaces.
+pub const SPLITS: u64 = 7_500_000_000_000_000;
+
 /// Every seed from here on generates a quorum. Of the lower seeds one in ten does.
 pub const QUORUMS: u64 = 8_000_000_000_000_000;
 
@@ -33,6 +37,7 @@ pub const LARGE: u64 = 9_000_000_000_000_000;
 pub fn plan(seed: u64) -> Plan {
     match seed.checked_sub(LARGE) {
         Some(seed) => large::plan(seed),
+        None if (SPLITS..QUORUMS).contains(&seed) => splits::plan(seed),
         None if (SWARM..QUORUMS).contains(&seed) => dense::plan(seed),
         None if Random::of(seed, "size", 0).chance(5_000) => large::plan(seed),
         None => small::plan(seed),

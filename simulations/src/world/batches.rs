@@ -60,8 +60,11 @@ impl World {
         // A repeated signal from the same job is deduplicated.
         let request_id = format!("{} {target}", run.workflow.workflow);
         self.observe(&Observation::SignalSent { workflow: &workflow, request_id: &request_id });
+        let is_split =
+            self.clusters[cluster].records.get(&workflow.namespace).is_some_and(|it| it.placement.is_split());
+        let to = if is_split { self.believed_active(cluster, &workflow) } else { cluster };
         let request = Request { call: signal(&workflow, &request_id), workflow, run: None };
-        self.call(cluster, cluster, request, Purpose::Batch(BatchStep { offer, progress, is_done }, false));
+        self.call(cluster, to, request, Purpose::Batch(BatchStep { offer, progress, is_done }, false));
     }
 
     /// Handles the reply to a job's signal or progress report.

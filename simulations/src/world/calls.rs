@@ -12,7 +12,7 @@ use proto::temporal::{
     server::api::{adminservice::v1 as admin, history::v1 as history},
 };
 use replicator::{
-    ids::{ClusterId, NamespaceId, RunKey},
+    ids::{ClusterId, RunKey, WorkflowKey},
     io::{self, CallOutcome, Failure, LoadId, Loaded, Reply, Request, RequestId, Response, RunView},
     stream::outgoing::versions_to_wire,
     version::{VersionHistoryItem, histories::BranchHistory},
@@ -21,6 +21,7 @@ use replicator::{
 use super::{
     Event, World,
     batches::BatchStep,
+    cluster_named,
     exchanges::PendingRequest,
     handlers::OutboundCall,
     number_of,
@@ -30,7 +31,6 @@ use super::{
 use crate::{
     checkers::{Finding, Observation},
     network::SendOutcome,
-    trace::name,
 };
 
 /// Identifies a call.
@@ -116,21 +116,23 @@ impl World {
         }
     }
 
-    /// The cluster that receives an external request. For a target in another namespace, this is that namespace's
-    /// active cluster as the caller knows it.
+    /// The cluster that receives an external request. That is the target's active cluster as the caller knows it,
+    /// unless the caller's namespace has failed over from here.
     pub(super) fn target_cluster(&mut self, cluster: usize, call: &io::CallId, request: &Request) -> usize {
-        let namespace = request.workflow.namespace;
-        if namespace == call.run.workflow.namespace {
+        if request.workflow.namespace != call.run.workflow.namespace {
+            self.coverage.hit("path: workflow calls another namespace");
+        } else if self.believed_active(cluster, &call.run.workflow) != cluster {
             return cluster;
         }
-        self.coverage.hit("path: workflow calls another namespace");
-        self.believed_active(cluster, namespace)
+        self.believed_active(cluster, &request.workflow)
     }
 
-    /// The active cluster of a namespace, as `cluster` knows it.
-    pub(super) fn believed_active(&self, cluster: usize, namespace: NamespaceId) -> usize {
-        let active = self.clusters[cluster].records.get(&namespace).map(|record| record.active.clone());
-        active.and_then(|active| (0..self.clusters.len()).find(|at| active.as_str() == name(*at))).unwrap_or(cluster)
+    /// The active cluster of a workflow, as `cluster` knows it.
+    pub(super) fn believed_active(&self, cluster: usize, key: &WorkflowKey) -> usize {
+        self.clusters[cluster]
+            .records
+            .get(&key.namespace)
+            .map_or(cluster, |it| cluster_named(&it.assignment(&key.workflow).cluster))
     }
 
     /// Notifies the checkers if an external request is a signal.

@@ -96,7 +96,7 @@ fn change(
         8 => request.replication_config.get_or_insert_default().active_cluster_name = "nowhere".into(),
         9 => {
             info.description = text;
-            request.replication_config.get_or_insert_default().active_cluster_name = old.active.to_string();
+            request.replication_config.get_or_insert_default().active_cluster_name = old.home().cluster.to_string();
         }
         10 => info.data = [("meridian.closed-runs".into(), text)].into(),
         _ => info.state = 99,

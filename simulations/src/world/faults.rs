@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use replicator::shard::Shard;
+use replicator::{placement::IdSet, shard::Shard};
 
 use super::{Event, World};
 use crate::{plan::StepKind, random::Range, trace::Place};
@@ -22,8 +22,11 @@ impl World {
         match what {
             StepKind::Register(namespace) => self.register(namespace),
             StepKind::Client(request) => self.start_client(request),
-            StepKind::FailOver { namespace, to, by } => self.fail_over(namespace, to, by),
-            StepKind::HandOver { namespace, to } => self.hand_namespace_over(namespace, to),
+            StepKind::FailOver { namespace, to, by } => self.fail_over(namespace, &IdSet::ALL, to, by),
+            StepKind::HandOver { namespace, to } => self.hand_namespace_over(namespace, &IdSet::ALL, to),
+            StepKind::MoveIds { namespace, ids, to, by: Some(by) } => self.fail_over(namespace, &ids.ids(), to, by),
+            StepKind::MoveIds { namespace, ids, to, by: None } => self.hand_namespace_over(namespace, &ids.ids(), to),
+            StepKind::Coalesce { namespace, by } => self.coalesce(namespace, by),
             StepKind::AbortHandover(namespace) => self.abort_handover(namespace),
             StepKind::CutAtSwitch { namespace, time } => {
                 self.cut_at_switch.insert(namespace, time);

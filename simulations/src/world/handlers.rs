@@ -67,7 +67,7 @@ impl World {
                 (Request { workflow, run, call }, Delivery::Accepted)
             }
         };
-        let to = self.believed_active(cluster, request.workflow.namespace);
+        let to = self.believed_active(cluster, &request.workflow);
         self.call(cluster, to, request, Purpose::Outbound(Box::new(OutboundCall { node, id, success })));
     }
 

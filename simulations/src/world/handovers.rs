@@ -10,10 +10,11 @@ use replicator::{
         Change, Federation, Handover, HandoverParams, Outcome, Refusal, Step,
         handover::{Stage, change},
     },
+    placement::{IdSet, VersionMap},
     version::FailoverVersion,
 };
 
-use super::{Event, World, number_of};
+use super::{Event, World, cluster_named, number_of};
 use crate::{
     checkers::Observation,
     network::SendOutcome,
@@ -52,24 +53,29 @@ pub(super) enum HandoverEvent {
 }
 
 impl World {
-    /// An operator starts a handover in the active cluster.
-    pub(super) fn hand_namespace_over(&mut self, number: usize, to: usize) {
+    /// An operator starts a handover in the first other cluster that has some of these IDs.
+    pub(super) fn hand_namespace_over(&mut self, number: usize, ids: &IdSet, to: usize) {
         let tracked = &self.namespaces[number];
         if tracked.is_removed || self.awaits_copy(to) {
             return;
         }
-        let (id, cluster) = (tracked.id, tracked.active);
+        let Some(source) = tracked.placement.clusters_of(ids).into_iter().find(|it| it.as_str() != name(to)) else {
+            return;
+        };
+        let (id, cluster, ids) =
+            (tracked.id, cluster_named(&source), ids.intersection(&tracked.placement.share_of(&source)));
         let here = &self.clusters[cluster];
         let Some(record) = here.records.get(&id).filter(|_| here.is_up && !self.handovers.contains_key(&number)) else {
             return;
         };
         let to = name(to).into();
-        if change::check(record, &to, &Federation::standalone(here.topology.clone())).is_err() {
+        if change::check(record, &ids, &to, &Federation::standalone(here.topology.clone())).is_err() {
             return;
         }
         let terms = HandoverParams {
             to,
-            version: record.failover_version,
+            version: record.placement.version_of(&ids),
+            ids,
             shards: self.plan.shards[cluster],
             catch_up: CATCH_UP_TIMEOUT,
             max_pause: MAX_PAUSE,
@@ -102,9 +108,9 @@ impl World {
     /// Notifies the handover that a cluster's record of the namespace has changed.
     pub(super) fn notify_handover(&mut self, cluster: usize, id: NamespaceId) {
         let Some(number) = self.namespace_number(id) else { return };
-        let version = self.clusters[cluster].records[&id].failover_version;
+        let placement = &self.clusters[cluster].records[&id].placement;
         if let Some(running) = self.handovers.get_mut(&number).filter(|running| running.cluster == cluster) {
-            running.core.handle_version(version);
+            running.core.handle_version(placement.version_of(&running.terms.ids));
             self.advance_handover(number);
         }
     }
@@ -205,20 +211,20 @@ impl World {
         let federation = Federation::standalone(here.topology.clone());
         let record = here.records.get_mut(&id).ok_or("there is no such namespace")?;
         let decided: Result<Change, Refusal> = match step {
-            Step::PauseWrites { until } => change::pause_writes(record, &terms.to, terms.version, *until, &federation),
-            Step::Switch { before } => change::switch(record, &terms.to, terms.version, now, *before, &federation),
-            Step::TakeBack { version } => change::take_back(record, *version, now, &federation),
+            Step::PauseWrites { until } => {
+                change::pause_writes(record, &terms.ids, &terms.to, terms.version, *until, &federation)
+            }
+            Step::Switch { before } => {
+                change::switch(record, &terms.ids, &terms.to, terms.version, now, *before, &federation)
+            }
+            Step::TakeBack { version } => change::take_back(record, &terms.ids, *version, now, &federation),
             Step::Release => Ok(change::release(record)),
             Step::Watch | Step::CheckTarget | Step::Confirm { .. } => return Err("nothing is written".into()),
         };
         let Change { namespace, publish } = decided.map_err(|refusal| refusal.to_string())?;
-        let (active, version) = (namespace.active.clone(), namespace.failover_version);
+        let version = namespace.placement.version_of(&terms.ids);
+        self.namespaces[number].track(&namespace, self.now);
         *record = namespace;
-        let tracked = &mut self.namespaces[number];
-        if version > tracked.version {
-            let to = number_of(here.topology.id_of(&active).expect("a known cluster"));
-            (tracked.active, tracked.version, tracked.failed_over_at) = (to, version, self.now);
-        }
         match step {
             Step::PauseWrites { until } => self.after(until.since(now), Event::EndPause(cluster, number)),
             Step::Switch { .. } => self.cut_off(number, cluster),
@@ -235,7 +241,11 @@ impl World {
     /// Cuts the link at the switch, if the plan says so.
     fn cut_off(&mut self, number: usize, cluster: usize) {
         let Some(time) = self.cut_at_switch.remove(&number).filter(|_| !self.is_healed) else { return };
-        let to = self.namespaces[number].active;
+        let to = self.namespaces[number]
+            .placement
+            .clusters_of(&self.handovers[&number].terms.ids)
+            .first()
+            .map_or(cluster, cluster_named);
         self.coverage.hit("fault: link cut at a switchover");
         for (one, other) in [(cluster, to), (to, cluster)] {
             self.network.cut(one, other, self.now + time);
@@ -248,7 +258,8 @@ impl World {
         let (to, round_trip) = self.round_trip_to_new_side(number);
         let new_side = &self.clusters[to];
         let record = new_side.records.get(&self.namespaces[number].id).filter(|_| new_side.is_up);
-        let knows = record.is_some_and(|record| record.failover_version >= version);
+        let switched = VersionMap::uniform(version).only(&self.handovers[&number].terms.ids);
+        let knows = record.is_some_and(|record| record.placement.versions().covers(&switched));
         match round_trip.filter(|_| knows) {
             Some(time) => self.after(time, Event::Handover(number, id, HandoverEvent::Confirmed)),
             None => self.after(RETRY_DELAY, Event::Handover(number, id, HandoverEvent::AskVersion(version))),
@@ -258,12 +269,13 @@ impl World {
     /// Asks the new side whether it lacks anything that this cluster cannot send it.
     fn ask_readiness(&mut self, number: usize) {
         let running = &self.handovers[&number];
-        let (id, version) = (running.id, running.terms.version);
+        let (id, versions) =
+            (running.id, self.clusters[running.cluster].records[&self.namespaces[number].id].placement.versions());
         let (to, round_trip) = self.round_trip_to_new_side(number);
         let Some(time) = round_trip else {
             return self.after(RETRY_DELAY, Event::Handover(number, id, HandoverEvent::AskNewSide));
         };
-        let ready = self.lacks(to, self.namespaces[number].id, version).map_or(Ok(()), Err);
+        let ready = self.lacks(to, self.namespaces[number].id, &versions).map_or(Ok(()), Err);
         self.after(time, Event::Handover(number, id, HandoverEvent::NewSide(ready)));
     }
 
@@ -282,9 +294,9 @@ impl World {
         }
     }
 
-    fn lacks(&self, cluster: usize, id: NamespaceId, version: FailoverVersion) -> Option<String> {
+    fn lacks(&self, cluster: usize, id: NamespaceId, versions: &VersionMap) -> Option<String> {
         let here = &self.clusters[cluster];
-        if !here.is_up || here.records.get(&id).is_none_or(|record| record.failover_version < version) {
+        if !here.is_up || here.records.get(&id).is_none_or(|record| !record.placement.versions().covers(versions)) {
             return Some("the version".into());
         }
         let owners = here.owners.iter().map(|owner| owner.and_then(|owner| self.nodes.get(&owner)));
@@ -292,7 +304,7 @@ impl World {
             let Some(core) = node.map(|node| &node.core).filter(|core| core.is_ready()) else {
                 return Some("a shard".into());
             };
-            if node.is_none_or(|node| node.namespace_versions.get(&id).is_none_or(|known| *known < version)) {
+            if node.is_none_or(|node| node.namespace_versions.get(&id).is_none_or(|known| !known.covers(versions))) {
                 return Some("the version in a shard".into());
             }
             if core.quarantined().any(|quarantined| quarantined.run.workflow.namespace == id) || !core.is_synced(id) {

@@ -48,9 +48,10 @@ use replicator::{
     ids::{BranchId, ClusterId, NamespaceId, RunId, RunKey, WorkflowId, WorkflowKey},
     io::{CommitOutcome, Load, LoadId, Loaded, Reply, Transaction, TransactionId},
     namespace::Namespace,
+    placement::Placement,
     task::TaskKey,
     time::Timestamp,
-    version::{FailoverVersion, Topology, VersionHistoryItem},
+    version::{ClusterName, FailoverVersion, Topology, VersionHistoryItem},
     workflow::{MutableState, state::execution::Phase},
 };
 
@@ -220,13 +221,32 @@ impl RunSummary {
 /// A namespace, as the operator sees it.
 struct TrackedNamespace {
     id: NamespaceId,
+    /// The cluster of its home.
     active: usize,
-    /// The highest version that any cluster gave it.
-    version: FailoverVersion,
+    /// The highest version that any cluster gave to each workflow ID.
+    placement: Placement,
     is_registered: bool,
     is_removed: bool,
     /// When it last failed over.
     failed_over_at: Timestamp,
+}
+
+impl TrackedNamespace {
+    /// Notes the moves in a cluster's record. Of two concurrent ones, that with the higher version wins.
+    fn track(&mut self, record: &Namespace, now: Timestamp) {
+        if !self.placement.covers(&record.placement) {
+            self.placement = self.placement.merge(&record.placement);
+            (self.active, self.failed_over_at) = (cluster_named(&self.placement.home().cluster), now);
+        }
+    }
+
+    fn active_for(&self, key: &WorkflowKey) -> usize {
+        cluster_named(&self.placement.get(&key.workflow).cluster)
+    }
+}
+
+fn cluster_named(cluster: &ClusterName) -> usize {
+    (0..usize::MAX).find(|number| name(*number) == cluster.as_str()).expect("a known cluster")
 }
 
 /// The random streams for everything that belongs to no link and no store.
@@ -286,7 +306,7 @@ enum Event {
     /// A cluster fetches a namespace record from another.
     Refresh(usize, usize, NamespaceId),
     /// A restored cluster records a failover that only events show.
-    ReinstateFailover(usize, NamespaceId, FailoverVersion),
+    ReinstateFailover(usize, WorkflowKey, FailoverVersion),
     /// Operators check whether a cluster is in a namespace.
     Join(usize, usize),
     /// A cluster deletes its runs of a removed namespace.
@@ -333,7 +353,7 @@ impl World {
         let tracked = |(number, active): (usize, &usize)| TrackedNamespace {
             id: NamespaceId::from_bytes([u8::try_from(number + 1).expect("few namespaces"); 16]),
             active: *active,
-            version: first_version(*active),
+            placement: Placement::whole(name(*active).into(), first_version(*active)),
             is_registered: false,
             is_removed: false,
             failed_over_at: Timestamp::ZERO,
@@ -459,7 +479,7 @@ impl World {
             Event::Publish(from, to, namespace) => self.on_publish(from, to, namespace),
             Event::Published(from, to, task) => self.on_published(from, to, task),
             Event::Sweep(cluster, namespace) => self.sweep(cluster, namespace),
-            Event::ReinstateFailover(cluster, id, version) => self.reinstate_failover(cluster, id, version),
+            Event::ReinstateFailover(cluster, key, version) => self.reinstate_failover(cluster, &key, version),
             Event::Refresh(cluster, from, namespace) => self.on_refresh(cluster, from, namespace),
             Event::Join(cluster, number) => self.join_one(cluster, number),
             Event::Handover(namespace, id, handover_event) => self.on_handover(namespace, id, handover_event),

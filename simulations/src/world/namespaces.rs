@@ -14,9 +14,10 @@ use replicator::{
     namespace::{
         Federation, Namespace,
         merge::{ExistingNamespaces, merge, operation_to_forward},
-        replication,
+        moves, replication,
         update::update,
     },
+    placement::{Assignment, IdSet, Placement},
     version::ClusterName,
 };
 
@@ -101,7 +102,7 @@ impl World {
         let old = here.records.get(&id);
         let merged = merge(ExistingNamespaces { by_id: old, by_name: old }, task, &name(cluster).into());
         if let Some(new) = merged.expect("the task comes from a simulated cluster") {
-            let (active, version) = (new.active.clone(), new.failover_version);
+            let placement = new.placement.clone();
             let is_forwarded = operation_to_forward(old, &new).is_some();
             let has_left = !new.is_on(&name(cluster).into());
             self.namespaces.iter_mut().filter(|it| it.id == id).for_each(|it| it.is_removed |= new.is_removed());
@@ -114,7 +115,7 @@ impl World {
             if let Some(number) = self.namespace_number(id).filter(|_| is_forwarded) {
                 self.publish(cluster, number);
             }
-            self.note(Place::Cluster(cluster), "learns", None, format_args!("active in {active} under {version}"));
+            self.note(Place::Cluster(cluster), "learns", None, format_args!("{}", describe(&placement)));
             self.announce(cluster, id);
             self.resume_if_fetched(cluster, id);
             if let Some(number) = self.namespace_number(id).filter(|number| self.namespaces[*number].is_removed) {
@@ -145,7 +146,7 @@ impl World {
         let here = &self.clusters[by];
         // If a cluster was removed while it made itself active, the operator must first fail the namespace over or add
         // the cluster again.
-        let is_whole = |record: &Namespace| record.clusters.contains(&record.active) && !record.is_removed();
+        let is_whole = |record: &Namespace| lists_active_clusters(record) && !record.is_removed();
         if !here.is_up || !here.records.get(&id).is_some_and(is_whole) {
             return;
         }
@@ -181,9 +182,11 @@ impl World {
         let (elsewhere, here): (Vec<usize>, Vec<usize>) = all.partition(|number| {
             let TrackedNamespace { id, active, .. } = self.namespaces[*number];
             let record = self.clusters[active].records.get(&id).filter(|_| self.clusters[active].is_up);
-            active != cluster
+            self.namespaces[*number].placement.share_of(&name(cluster).into()).is_empty()
                 && record.is_some_and(|record| {
-                    record.is_active_in(&name(active).into()) && record.clusters.contains(&record.active)
+                    record.has_share_in(&name(active).into())
+                        && !record.has_share_in(&name(cluster).into())
+                        && lists_active_clusters(record)
                 })
         });
         if !here.is_empty() || elsewhere.is_empty() || self.late.contains(&cluster) {
@@ -263,14 +266,15 @@ impl World {
         self.observe(&Observation::NamespaceUpdated { now, old: &old, new: &new });
     }
 
-    /// An operator fails a namespace over.
-    pub(super) fn fail_over(&mut self, number: usize, to: usize, by: usize) {
+    /// An operator fails some or all workflows of a namespace over.
+    pub(super) fn fail_over(&mut self, number: usize, ids: &IdSet, to: usize, by: usize) {
         let tracked = &self.namespaces[number];
         let (from, kind) = (tracked.active, self.plan.kind);
+        let is_there = ids.without(&tracked.placement.share_of(&name(to).into())).is_empty();
         if !tracked.is_registered
             || tracked.is_removed
             || self.awaits_copy(to)
-            || from == to && kind != FailoverKind::Forced
+            || is_there && kind != FailoverKind::Forced
         {
             return;
         }
@@ -288,12 +292,12 @@ impl World {
         if !here.is_up || !here.records.get(&id).is_some_and(is_member) {
             return;
         }
-        let mut request = UpdateNamespaceRequest::default();
-        request.replication_config.get_or_insert_default().active_cluster_name = name(to).into();
-        self.update(decides, id, &request);
+        let before = here.records[&id].placement.clone();
+        self.force(decides, id, ids, to);
         let record = &self.clusters[decides].records[&id];
-        let version = record.failover_version;
-        if record.failover_history.last().is_none_or(|(_, last)| *last != version) {
+        let version = record.placement.highest().version;
+        if (ids.is_all() || record.placement != before) && record.failover_history.iter().all(|(_, it)| *it != version)
+        {
             self.report_violation(
                 super::edits::INVARIANT,
                 Finding::global(format!("the record does not list failover {version}")),
@@ -312,12 +316,51 @@ impl World {
         });
         let tracked = &mut self.namespaces[number];
         tracked.failed_over_at = self.now;
-        // Of two concurrent failovers, the one with the higher version wins.
-        if version > tracked.version {
-            (tracked.active, tracked.version) = (to, version);
-        }
+        tracked.track(&self.clusters[decides].records[&id], self.now);
         self.publish(decides, number);
     }
+
+    fn force(&mut self, by: usize, id: NamespaceId, ids: &IdSet, to: usize) {
+        if ids.is_all() {
+            let mut request = UpdateNamespaceRequest::default();
+            request.replication_config.get_or_insert_default().active_cluster_name = name(to).into();
+            return self.update(by, id, &request);
+        }
+        let (now, here) = (self.local_time(by), &mut self.clusters[by]);
+        let change = moves::force(
+            &here.records[&id],
+            ids,
+            &name(to).into(),
+            now,
+            &Federation::standalone(here.topology.clone()),
+        );
+        here.records.insert(id, change.expect("a valid request").namespace);
+    }
+
+    /// An operator gives all workflow IDs one version.
+    pub(super) fn coalesce(&mut self, number: usize, by: usize) {
+        let (now, id, here) = (self.local_time(by), self.namespaces[number].id, &mut self.clusters[by]);
+        let record = here.records.get(&id).filter(|it| here.is_up && !it.is_removed());
+        let Some(change) = record.and_then(|it| moves::coalesce(it, now).ok()) else { return };
+        self.namespaces[number].track(&change.namespace, self.now);
+        here.records.insert(id, change.namespace);
+        self.announce(by, id);
+        self.publish(by, number);
+    }
+}
+
+fn lists_active_clusters(record: &Namespace) -> bool {
+    record.active_clusters().all(|active| record.clusters.contains(active))
+}
+
+/// A placement, for the trace.
+pub(super) fn describe(placement: &Placement) -> String {
+    let ranges =
+        placement.ranges().map(|(prefix, buckets, Assignment { cluster, version })| match placement.as_uniform() {
+            Some(_) => format!("active in {cluster} under {version}"),
+            None => format!("{prefix:?} {buckets:?} in {cluster} under {version}"),
+        });
+    Vec::from_iter(ranges).join(", ")
 }
 
 /// A namespace record as it is replicated.

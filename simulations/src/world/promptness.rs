@@ -51,7 +51,7 @@ impl World {
         else {
             return false;
         };
-        let here = &self.clusters[tracked.active];
+        let here = &self.clusters[tracked.active_for(&call.request.workflow)];
         let is_idle = here.state(&call.request.workflow, None).is_some_and(|state| {
             let is_held = state.is_paused() || state.execution.backoff_pending || !state.updates.open.is_empty();
             // A speculative task is not stored. It ends some time after its offer.
@@ -63,25 +63,27 @@ impl World {
     }
 
     fn late_timer(&self) -> Option<Finding> {
-        self.namespaces.iter().filter(|tracked| MAX_DELAY < self.now.since(tracked.failed_over_at)).find_map(
-            |tracked| {
-                let tasks = self.clusters[tracked.active].store.tasks().map(|(_, task)| task);
+        let settled = self.namespaces.iter().filter(|tracked| MAX_DELAY < self.now.since(tracked.failed_over_at));
+        settled.flat_map(|tracked| (0..self.clusters.len()).map(move |cluster| (tracked, cluster))).find_map(
+            |(tracked, cluster)| {
+                let tasks = self.clusters[cluster].store.tasks().map(|(_, task)| task);
                 // The archive fails even in a world without faults.
                 let mut timers =
                     tasks.filter(|task| matches!(task.kind, TaskKind::Timer(timer) if timer != TimerTask::Archive));
                 // A reset brings back overdue timers. So does unpausing a run, for its start delay.
                 let reset = |run: &RunKey| {
-                    Some(self.clusters[tracked.active].states.get(run)?.lineage.reset_that_created(run.run)?.time)
+                    Some(self.clusters[cluster].states.get(run)?.lineage.reset_that_created(run.run)?.time)
                 };
                 let late = timers.find(|task| {
                     let is_past = |time| MAX_DELAY < self.now.since(time);
                     task.run.workflow.namespace == tracked.id
                         && is_past(task.key.fire_time)
+                        && tracked.active_for(&task.run.workflow) == cluster
                         && reset(&task.run).is_none_or(is_past)
                         && (task.kind != TaskKind::Timer(TimerTask::WorkflowBackoff)
                             || self.seen_paused.get(&task.run.run).copied().is_none_or(is_past))
                 })?;
-                Some(Finding::of(&late.run, format!("{:?} is overdue in {}", late.kind, name(tracked.active))))
+                Some(Finding::of(&late.run, format!("{:?} is overdue in {}", late.kind, name(cluster))))
             },
         )
     }

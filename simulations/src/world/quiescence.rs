@@ -49,21 +49,25 @@ impl World {
         let mut requests = Vec::new();
         let all = self.namespaces.iter().enumerate();
         for (number, tracked) in all.filter(|(_, tracked)| !tracked.is_removed) {
-            let runs = self.clusters[tracked.active].runs.iter();
-            let open = runs.filter(|(run, summary)| summary.is_open() && run.workflow.namespace == tracked.id);
-            for (run, _) in open {
+            let runs = self
+                .clusters
+                .iter()
+                .enumerate()
+                .flat_map(|(cluster, here)| here.runs.iter().map(move |it| (cluster, it)));
+            let open = runs.filter(|(_, (run, summary))| summary.is_open() && run.workflow.namespace == tracked.id);
+            for (active, (run, _)) in open.filter(|(cluster, (run, _))| tracked.active_for(&run.workflow) == *cluster) {
                 let id = run.workflow.workflow.as_str();
                 let (name, is_schedule) = id.strip_prefix(PREFIX).map_or((id, false), |name| (name, true));
                 // A workflow that a schedule started has a timestamp in its id, and waits for no signal.
                 let Ok(workflow) = name.trim_start_matches("order-").parse() else { continue };
-                let request = |call| ClientRequest { from: tracked.active, namespace: number, workflow, call };
+                let request = |call| ClientRequest { from: active, namespace: number, workflow, call };
                 if is_schedule {
-                    if self.has_acted(tracked.active, run) && !self.waits_for(&run.workflow, &ClientCall::Unschedule) {
+                    if self.has_acted(active, run) && !self.waits_for(&run.workflow, &ClientCall::Unschedule) {
                         requests.push(request(ClientCall::Unschedule));
                     }
                     continue;
                 }
-                let state = &self.clusters[tracked.active].states[run];
+                let state = &self.clusters[active].states[run];
                 let needed = [
                     (
                         ClientCall::Unpause,
@@ -195,7 +199,7 @@ impl World {
             let is_pending = |task: &&HistoryTask| {
                 let record = here.records.get(&task.run.workflow.namespace);
                 matches!(task.kind, TaskKind::Transfer(TransferTask::Reapply | TransferTask::Call))
-                    && record.is_some_and(|record| record.is_active_in(&me))
+                    && record.is_some_and(|record| record.is_active_for(&task.run.workflow.workflow, &me))
             };
             if let Some(task) = here.store.tasks().map(|(_, task)| task).find(is_pending) {
                 let what = if task.kind == TaskKind::Transfer(TransferTask::Call) {

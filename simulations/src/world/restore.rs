@@ -139,11 +139,14 @@ impl World {
         self.resume_all(cluster);
     }
 
-    pub(super) fn reinstate_failover(&mut self, cluster: usize, id: NamespaceId, version: FailoverVersion) {
+    pub(super) fn reinstate_failover(&mut self, cluster: usize, key: &WorkflowKey, version: FailoverVersion) {
+        let id = key.namespace;
         let (now, here) = (self.local_time(cluster), &mut self.clusters[cluster]);
         let federation = Federation::standalone(here.topology.clone());
         let record = here.records.get(&id).filter(|_| here.is_up);
-        let Some(change) = record.and_then(|it| recovery::reinstate_failover(it, version, now, &federation)) else {
+        let Some(change) =
+            record.and_then(|it| recovery::reinstate_failover(it, &key.workflow, version, now, &federation))
+        else {
             return;
         };
         here.records.insert(id, change.namespace);
@@ -172,13 +175,10 @@ impl World {
         else {
             return;
         };
-        let version = change.namespace.failover_version;
+        let version = change.namespace.placement.highest().version;
         here.records.insert(id, change.namespace);
         // Even without peers: the restore may have erased their joining, and a failover to one of them.
-        let tracked = &mut self.namespaces[number];
-        if version > tracked.version {
-            (tracked.active, tracked.version, tracked.failed_over_at) = (cluster, version, self.now);
-        }
+        self.namespaces[number].track(&here.records[&id], self.now);
         if change.publish.is_none() {
             return self.announce(cluster, id);
         }

@@ -9,23 +9,24 @@ use replicator::{
     ids::{ClusterId, NamespaceId, RangeId, ShardId, WorkflowId},
     io::{Dispatch, HandoverProgress, Output, Report, RequestId, StreamKey},
     namespace::Namespace,
+    placement::VersionMap,
     queue::QueueLimits,
     shard::Shard,
     stream::BacklogLimit,
     time::Timestamp,
-    version::FailoverVersion,
     workflow::transaction::limits::{Limits, RunLimits},
 };
 
 use super::{
     Event, World,
     calls::{CallId, Purpose},
+    namespaces::describe,
     number_of,
     streams::ConnectionId,
     write_bans::WriteBan,
 };
 use crate::{
-    checkers::Observation,
+    checkers::{Finding, Observation},
     exemption::Exemption,
     plan::namespace_name,
     program::mistakes::MAX_PAYLOAD_BYTES,
@@ -51,7 +52,7 @@ pub(super) struct Node {
     pub(super) withdrawn: BTreeSet<RequestId>,
     pub(super) streams: BTreeMap<StreamKey, ConnectionId>,
     /// The failover version of each namespace that it has received.
-    pub(super) namespace_versions: BTreeMap<NamespaceId, FailoverVersion>,
+    pub(super) namespace_versions: BTreeMap<NamespaceId, VersionMap>,
     /// The namespaces that have a single cluster, as far as it has been told.
     pub(super) unreplicated: BTreeSet<NamespaceId>,
     /// The clusters that have announced their features to it.
@@ -92,7 +93,7 @@ impl World {
         let (mut namespace_versions, mut removed) = (BTreeMap::new(), BTreeSet::new());
         for record in self.clusters[cluster].records.values() {
             removed.extend(record.is_removed().then_some(record.id));
-            namespace_versions.insert(record.id, record.failover_version);
+            namespace_versions.insert(record.id, record.placement.versions());
             core.handle_namespace(now, self.with_sync_replica(cluster, record.clone()));
         }
         core.acquire();
@@ -165,14 +166,19 @@ impl World {
         let Some(node) = self.nodes.get_mut(&id) else { return };
         let cluster = node.cluster;
         let Some(record) = self.clusters[cluster].records.get(&namespace).cloned() else { return };
-        node.namespace_versions.insert(namespace, record.failover_version);
+        let known = node.namespace_versions.insert(namespace, record.placement.versions()).unwrap_or_default();
         node.removed.extend(record.is_removed().then_some(namespace));
         node.unreplicated.remove(&namespace);
         node.unreplicated.extend((!record.is_replicated()).then_some(namespace));
         node.write_bans.remove(&namespace);
         let place = Place::Shard(node.cluster, node.shard.0);
-        let (active, version) = (record.active.clone(), record.failover_version);
-        self.note(place, "namespace", None, format_args!("active in {active} under {version}"));
+        self.note(place, "namespace", None, format_args!("{}", describe(&record.placement)));
+        if !record.placement.versions().covers(&known) {
+            self.report_violation(
+                "the version of a workflow ID never falls",
+                Finding::global(format!("it was {known:?}")),
+            );
+        }
         let record = self.with_sync_replica(cluster, record);
         self.drive(id, |core, now| core.handle_namespace(now, record));
     }
@@ -218,8 +224,8 @@ impl World {
                     self.on_progress(cluster, shard, namespace, progress);
                 }
                 Output::Report(report) => self.on_report(id, cluster, shard, &report),
-                Output::ReinstateFailover(namespace, version) => {
-                    self.after(Duration::ZERO, Event::ReinstateFailover(cluster, namespace, version))
+                Output::ReinstateFailover(workflow, version) => {
+                    self.after(Duration::ZERO, Event::ReinstateFailover(cluster, workflow, version))
                 }
                 Output::RefreshNamespace { namespace, from } => {
                     self.coverage.hit("path: namespace fetched from a peer");

@@ -8,6 +8,7 @@ use replicator::{
     ids::NamespaceId,
     io::{Frame, Transaction},
     ndc::placement::CLOSED_REMOTELY_REASON,
+    placement::VersionMap,
     task::{ReplicationTask, TaskKind},
     time::Timestamp,
     version::FailoverVersion,
@@ -18,10 +19,10 @@ use super::{World, shards::NodeId};
 use crate::{checkers::Finding, exemption::Exemption};
 
 /// The writes that a shard has guaranteed not to make.
-#[derive(Clone, Copy)]
+#[derive(Clone)]
 pub(super) struct WriteBan {
     until: Timestamp,
-    below: FailoverVersion,
+    below: VersionMap,
 }
 
 impl World {
@@ -30,7 +31,10 @@ impl World {
         let Some(node) = self.nodes.get_mut(&id) else { return };
         let pause = self.clusters[node.cluster].records[&namespace].replication_state.pause();
         if let Some(pause) = pause {
-            node.write_bans.insert(namespace, WriteBan { until: pause.until, below: FailoverVersion(i64::MAX) });
+            node.write_bans.insert(
+                namespace,
+                WriteBan { until: pause.until, below: VersionMap::uniform(FailoverVersion(i64::MAX)).only(&pause.ids) },
+            );
         }
     }
 
@@ -41,7 +45,10 @@ impl World {
         let Some(node) = self.nodes.get_mut(&id) else { return };
         for quiesced in messages.meridian.iter().flat_map(|extension| &extension.settled) {
             if let Ok(namespace) = NamespaceId::parse(&quiesced.namespace_id) {
-                let ban = WriteBan { until: Timestamp::MAX, below: FailoverVersion(quiesced.failover_version) };
+                let ban = WriteBan {
+                    until: Timestamp::MAX,
+                    below: VersionMap::from_wire(quiesced.failover_version, &quiesced.version_map),
+                };
                 node.write_bans.insert(namespace, ban);
             }
         }
@@ -68,8 +75,11 @@ impl World {
         let last: BTreeMap<_, _> = own.map(|write| (write.branch, &write.events)).collect();
         let batches = last.into_values().filter_map(|events| HistoryBatch::from_bytes(events.clone()).ok());
         let is_in_force = self.local_time(node.cluster) < ban.until;
-        let banned =
-            batches.filter(|batch| is_in_force && topology.is_mine(batch.version()) && batch.version() < ban.below);
+        let banned = batches.filter(|batch| {
+            is_in_force
+                && topology.is_mine(batch.version())
+                && batch.version() < *ban.below.get(&run.run.workflow.workflow)
+        });
         let (closes, others): (Vec<_>, Vec<_>) = banned.partition(ends_a_run);
         self.coverage.exemptions.hit_if(!closes.is_empty(), Exemption::CloseAfterEndOfWrites);
         if let Some(version) = others.first().map(HistoryBatch::version) {

@@ -53,6 +53,8 @@ fn needed(service: &str, method: &str) -> (Scope, Role) {
         (OPERATOR, "AddSearchAttributes" | "RemoveSearchAttributes" | "DeleteNamespace") => (Namespace, Admin),
         (OPERATOR | ADMIN, _) => (Cluster, Admin),
         // Meridian's own services: reads require the role read, and cluster changes and failovers require admin.
+        ("meridian.shares.v1.ShareService", "GetPlacement" | "GetWorkload") => (Namespace, Read),
+        ("meridian.shares.v1.ShareService", _) => (Namespace, Admin),
         ("meridian.failover.v1.FailoverService", "PlanFailover" | "GetReadiness") => (Namespace, Read),
         ("meridian.failover.v1.FailoverService", _) | (_, "CopyBranch") => (Namespace, Admin),
         ("meridian.divergence.v1.DivergenceService" | "meridian.verification.v1.VerificationService", _) => {

@@ -76,7 +76,7 @@ pub use crate::{
     log::{Format, Level, Log},
     notifications::NotificationTarget,
     persistence::{Location, MAX_HISTORY_SHARDS, Persistence, VisibilityLocation, VisibilityStoreConfig},
-    policies::{Durability, Mode, Policy, parse_policies},
+    policies::{Durability, Mode, Placement, Policy, parse_policies},
     redirection::Redirection,
     report::{Notice, Problem},
     retries::{RetryDefaults, RetryTarget},

@@ -33,6 +33,23 @@ pub struct Policy {
     pub max_lag: Duration,
     /// Whether a failover retries the activity attempts that a lost cluster had started.
     pub retries_activities: bool,
+    /// Whether a cluster that has a share and no workers borrows those of other clusters.
+    pub borrows_workers: bool,
+    /// The named placements.
+    pub placements: Vec<Placement>,
+}
+
+/// Some workflow IDs of a namespace, and where they should be active.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct Placement {
+    /// Its name.
+    pub name: String,
+    /// The IDs begin with this.
+    pub prefix: String,
+    /// The percentage of those IDs that it has.
+    pub percent: u32,
+    /// The preferred clusters, best first.
+    pub order: Vec<String>,
 }
 
 /// Who initiates the failovers of a namespace.
@@ -112,6 +129,13 @@ impl Policy {
         let replica_timeout = section.duration("replicaTimeout", report);
         let max_lag = section.duration("maxLag", report);
         let retries_activities = section.boolean("retryActivities", report);
+        let borrows_workers =
+            if section.has("borrowWorkers") { section.boolean("borrowWorkers", report) } else { Some(true) };
+        let placements = section.section("placements", report).and_then(|mut all| {
+            let read =
+                Vec::from_iter(all.names().map(|name| Placement::read(name, all.section(name, report)?, report)));
+            read.into_iter().collect()
+        });
         section.finish_strictly(report);
         Some(Self {
             namespace: namespace.to_owned(),
@@ -125,7 +149,29 @@ impl Policy {
             replica_timeout: replica_timeout?,
             max_lag: max_lag?,
             retries_activities: retries_activities?,
+            borrows_workers: borrows_workers?,
+            placements: placements?,
         })
+    }
+}
+
+impl Placement {
+    fn read(name: &str, mut section: Section<'_>, report: &mut Report) -> Option<Self> {
+        if !section.has("prefix") && !section.has("percent") {
+            report.problem(section.path("prefix"), "is missing; a prefix or a percent is required");
+        }
+        let (prefix, order) = (section.scalar("prefix", report), section.texts("order", report));
+        let percent = section.scalar("percent", report).and_then(|text| {
+            let percent =
+                if text.is_empty() { Some(100) } else { text.parse().ok().filter(|it| (1..=100).contains(it)) };
+            if percent.is_none() {
+                report.problem(section.path("percent"), format!("is {text:?}; a number from 1 to 100 is required"));
+            }
+            percent
+        });
+        section.finish_strictly(report);
+        let order = order?.into_iter().map(|(_, cluster)| cluster).collect();
+        Some(Self { name: name.to_owned(), prefix: prefix?, percent: percent?, order })
     }
 }
 
@@ -152,6 +198,8 @@ mod tests {
             replica_timeout: Duration::from_secs(1),
             max_lag: Duration::from_secs(30),
             retries_activities: false,
+            borrows_workers: true,
+            placements: Vec::new(),
         };
         let reports = Policy {
             namespace: "reports".into(),
@@ -165,6 +213,8 @@ mod tests {
             replica_timeout: Duration::ZERO,
             max_lag: Duration::ZERO,
             retries_activities: false,
+            borrows_workers: true,
+            placements: Vec::new(),
         };
         assert_eq!((policies, notices), (vec![shop, reports], vec![]));
     }
@@ -181,6 +231,22 @@ mod tests {
         );
         for text in ["policies: {shop: }", "policies: {shop: {mode: , order: [a, b]}}"] {
             check(text, "! policies.shop.mode: is missing; manual, recommend or automatic is required");
+        }
+    }
+
+    #[test]
+    fn placements_select_ids() {
+        let text =
+            |placement: &str| format!("policies: {{shop: {{mode: manual, placements: {{europe: {placement}}}}}}}");
+        let (policies, _) = parse_policies(&text("{prefix: eu-, order: [b]}")).unwrap();
+        let europe = Placement { name: "europe".into(), prefix: "eu-".into(), percent: 100, order: vec!["b".into()] };
+        assert_eq!(policies[0].placements, [europe]);
+        for (placement, expected) in [
+            ("{order: [b]}", "prefix: is missing; a prefix or a percent is required"),
+            ("{percent: 0}", "percent: is \"0\"; a number from 1 to 100 is required"),
+        ] {
+            let found = without_lines(parse_policies(&text(placement)));
+            assert_eq!(found, format!("! policies.shop.placements.europe.{expected}"));
         }
     }
 

@@ -160,8 +160,9 @@ impl Doctor {
         seen.facts.insert(seen.here.clone(), self.facts().await?);
         let members =
             seen.namespaces.iter().flat_map(|namespace| namespace.members().map(move |cluster| (namespace, cluster)));
-        let members = members
-            .filter(|(it, cluster)| [&it.active, cluster].iter().all(|name| seen.facts.contains_key(name.as_str())));
+        let members = members.filter(|(it, cluster)| {
+            [&it.home().cluster, cluster].iter().all(|name| seen.facts.contains_key(name.as_str()))
+        });
         let reports = Vec::from_iter(members.map(|(namespace, cluster)| self.unmet(namespace, cluster)));
         let unmet = stream::iter(reports).buffered(CONCURRENCY).concat().await;
         seen.unmet = unmet;

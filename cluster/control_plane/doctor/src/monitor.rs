@@ -16,7 +16,11 @@ use operations::heartbeats::Heartbeats;
 use persistence::writability::Writability;
 use proto::meridian::doctor::v1::{GetHeartbeatRequest, Heartbeat};
 use quorum_driver::Quorum;
-use replicator::{ids::NamespaceId, namespace::NamespaceState};
+use replicator::{
+    ids::NamespaceId,
+    namespace::{Namespace, NamespaceState},
+    placement::{IdSet, Placement},
+};
 use tokio::{
     sync::Notify,
     time::{Instant, sleep, timeout},
@@ -61,11 +65,17 @@ impl Monitor {
         let mut next_go_away = Instant::now();
         loop {
             let seen = self.observe().await;
-            let outlooks = BTreeMap::from_iter(seen.all_namespaces().filter_map(|it| match seen.route(it) {
+            let mut outlooks = BTreeMap::from_iter(seen.all_namespaces().filter_map(|it| match seen.route(it) {
                 Route::Unavailable(_) => Some((it.id, Outlook::Unavailable)),
                 Route::FailingOver(_) => Some((it.id, Outlook::FailingOver)),
                 _ => self.quorum.controls_failover(it.id).then_some((it.id, Outlook::Automatic)),
             }));
+            // The loss of one share must not end the polls for the others.
+            let is_served =
+                |it: &&Arc<Namespace>| !matches!(seen.route(it), Route::Unavailable(_) | Route::FailingOver(_));
+            let shares =
+                seen.namespaces.chunk_by(|one, other| one.id == other.id).filter(|shares| 1 < shares.len()).flatten();
+            shares.filter(is_served).for_each(|it| _ = outlooks.remove(&it.id));
             let serves_nothing = seen.all_namespaces().all(|it| outlooks.get(&it.id) == Some(&Outlook::Unavailable));
             if serves_nothing && !seen.namespaces.is_empty() && next_go_away <= Instant::now() {
                 self.go_away.notify_waiters();
@@ -113,14 +123,14 @@ impl Monitor {
         let (mut namespaces, before) = (self.metadata.namespaces().list(), std::mem::take(&mut state.refused));
         namespaces.retain(|it| it.state != NamespaceState::Deleted && it.is_on(view.current()));
         namespaces.sort_by(|one, other| one.name.cmp(&other.name));
-        for mut namespace in namespaces {
+        for mut namespace in namespaces.into_iter().flat_map(views_of_shares) {
             match Some(&namespace)
                 .filter(|it| it.is_active_in(view.current()))
                 .and_then(|it| (self.frontend.lease)(it).err())
             {
                 // The quorum knows it before the record does, which needs a write.
                 Some(NoLease { active: Some(active), .. }) => {
-                    Arc::make_mut(&mut namespace).active = active;
+                    Arc::make_mut(&mut namespace).placement = Placement::whole(active, namespace.home().version);
                     seen.outdated.insert(namespace.id);
                 }
                 Some(NoLease { text, .. }) => {
@@ -165,6 +175,13 @@ impl Monitor {
     fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+fn views_of_shares(namespace: Arc<Namespace>) -> Vec<Arc<Namespace>> {
+    if !namespace.placement.is_split() {
+        return vec![namespace];
+    }
+    namespace.placement.shares_of(&IdSet::ALL).map(|(_, ids)| Arc::new(namespace.view_of(&ids))).collect()
 }
 
 const INTERVAL: Duration = Duration::from_millis(500);

@@ -21,6 +21,7 @@ use proto::{
         },
         drill::v1::DrillSchedules,
         evacuation::v1::Evacuations,
+        shares::v1::Canaries,
         timeline::v1::FailoverLog,
         verification::v1::Verifications,
     },
@@ -66,6 +67,8 @@ pub struct Documents {
     pub drill_schedules: Document<DrillSchedules>,
     /// The results of anti-entropy.
     pub verifications: Document<Verifications>,
+    /// The latest canary failover of each namespace.
+    pub canaries: Document<Canaries>,
 }
 
 impl Documents {
@@ -78,7 +81,9 @@ impl Documents {
         drill_schedules.start();
         let verifications = Document::open(parts).await?;
         verifications.start();
-        Ok(Self { evacuations, failovers, drill_schedules, verifications })
+        let canaries = Document::open(parts).await?;
+        canaries.start();
+        Ok(Self { evacuations, failovers, drill_schedules, verifications, canaries })
     }
 }
 
@@ -91,6 +96,7 @@ impl DocumentService for Documents {
                 <FailoverLog as Replicated>::NAME => self.failovers.receive(content).await?,
                 <DrillSchedules as Replicated>::NAME => self.drill_schedules.receive(content).await?,
                 <Verifications as Replicated>::NAME => self.verifications.receive(content).await?,
+                <Canaries as Replicated>::NAME => self.canaries.receive(content).await?,
                 _ => return Err(Status::unimplemented(format!("name: there is no document {name:?}"))),
             };
             Ok(Response::new(wire::Document { name, content }))

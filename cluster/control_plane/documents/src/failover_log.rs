@@ -13,7 +13,7 @@ impl Replicated for FailoverLog {
     fn merge_copy(&mut self, other: Self) {
         let mut all = BTreeMap::<_, FailoverEntry>::new();
         for entry in std::mem::take(&mut self.entries).into_iter().chain(other.entries) {
-            let key = (entry.namespace.clone(), entry.failover_version);
+            let key = key(&entry);
             let merged = all.remove(&key).map_or_else(|| entry.clone(), |known| merge(known, &entry));
             all.insert(key, merged);
         }
@@ -21,6 +21,12 @@ impl Replicated for FailoverLog {
         self.entries.sort_by_key(|entry| entry.time.map(Timestamp::from));
         self.entries.drain(..self.entries.len().saturating_sub(MAX_ENTRIES));
     }
+}
+
+/// Identifies a failover. Moves of different workflow IDs can have the same version.
+#[must_use]
+pub fn key(entry: &FailoverEntry) -> (String, i64, Vec<Vec<u8>>) {
+    (entry.namespace.clone(), entry.failover_version, entry.ids.iter().map(prost::Message::encode_to_vec).collect())
 }
 
 /// Combines two accounts of a failover. Each field only grows, or is set once.

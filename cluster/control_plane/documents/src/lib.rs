@@ -1,6 +1,7 @@
 //! The records of the control plane that every cluster stores whole. [`document`] replicates one, and each other module
 //! says how two copies of its record merge.
 
+pub mod canaries;
 pub mod document;
 pub mod drill_schedules;
 pub mod evacuations;

@@ -104,6 +104,7 @@ impl Scheduler {
         if let Some(Err(problem)) = Some(&schedule.window).filter(|it| !it.is_empty()).map(|it| Window::parse(it)) {
             return invalid(&format!("window: {problem}"));
         }
+        drills::execution::check_percent(plan)?;
         let DrillPlan { namespaces, evacuated_cluster, to_cluster, .. } = plan;
         if namespaces.is_empty() == evacuated_cluster.is_empty() {
             return invalid("plan must have either namespaces or an evacuated_cluster");

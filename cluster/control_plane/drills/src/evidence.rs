@@ -58,6 +58,9 @@ pub struct Trial {
     pub(crate) home: Text,
     #[serde(default)]
     pub(crate) to: Text,
+    /// The percentage of the workflow IDs that move, unless all do.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) percent: Option<u32>,
     /// The group that it moves with.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) group: Option<Text>,
@@ -102,12 +105,20 @@ pub(crate) struct Worker {
     pub(crate) first_task_seconds: f64,
 }
 
-/// Counts of the signals sent to the probe workflow throughout the drill.
-#[derive(Clone, Copy, Debug, Deserialize, Serialize)]
+/// Counts of the signals sent to the probe workflows throughout the drill.
+#[derive(Clone, Copy, Debug, Default, Deserialize, Serialize)]
 pub(crate) struct Signals {
     pub(crate) acknowledged: usize,
     pub(crate) lost: usize,
     pub(crate) doubled: usize,
+}
+
+impl Signals {
+    pub(crate) fn add(&mut self, other: Self) {
+        self.acknowledged += other.acknowledged;
+        self.lost += other.lost;
+        self.doubled += other.doubled;
+    }
 }
 
 /// The result of comparing the two clusters after the drill.
@@ -183,7 +194,8 @@ impl Trial {
         let recovery = self
             .application_recovery_seconds
             .map(|it| format!("Recovery time at the application's address: {}.", time(it)));
-        self.group.iter().map(|group| format!("It moves with group {group}.")).chain(recovery).collect()
+        let share = self.percent.map(|percent| format!("The drill moves {percent} % of its workflow IDs."));
+        self.group.iter().map(|group| format!("It moves with group {group}.")).chain(share).chain(recovery).collect()
     }
 
     fn different(&self) -> String {
@@ -279,6 +291,7 @@ pub(crate) mod tests {
             namespace: "<script>alert(1)</script>".into(),
             home: "a".into(),
             to: "b".into(),
+            percent: None,
             group: None,
             application_recovery_seconds: None,
             wave: 1,

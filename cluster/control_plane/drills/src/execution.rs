@@ -6,7 +6,11 @@ use futures_util::future::{BoxFuture, join_all};
 use proto::meridian::drill::v1::{
     DrillPlan, GetDrillRequest, State as KeptState, drill_service_client::DrillServiceClient,
 };
-use replicator_types::{namespace::GroupMembership, time::Timestamp};
+use replicator_types::{
+    namespace::{GroupMembership, Namespace},
+    placement::BUCKETS,
+    time::Timestamp,
+};
 use reports::time::format_timestamp;
 use tokio::{select, time::sleep};
 use tonic::{Code, Status};
@@ -151,9 +155,7 @@ impl<'a> ActiveDrill<'a> {
                 .err()
                 .map(|why| format!("the failback has failed: {why}"));
         }
-        let returns =
-            join_all(Vec::from_iter(routes.iter().map(|route| fail_back(self.sites, &route.namespace, &route.home))))
-                .await;
+        let returns = join_all(Vec::from_iter(routes.iter().map(|route| fail_back(self.sites, route)))).await;
         let mut failure = None;
         for (index, returned) in returns.into_iter().enumerate() {
             match returned {
@@ -177,15 +179,20 @@ async fn trials(sites: &Sites, plan: &DrillPlan) -> Result<Vec<Trial>, Status> {
         namespace: namespace.into(),
         home: home.into(),
         to: to.into(),
+        percent: Some(plan.percent).filter(|percent| *percent != 0),
         wave,
         ..Trial::default()
     };
+    check_percent(plan)?;
     if !plan.evacuated_cluster.is_empty() {
         let moves = evacuations::plan(sites, plan).await?.moves;
         if MAX_NAMESPACES < moves.len() {
             return Err(Status::invalid_argument(format!(
                 "a drill has at most {MAX_NAMESPACES} namespaces; select some by a pattern"
             )));
+        }
+        if let Some(partial) = moves.iter().find(|it| !it.ids.is_empty()) {
+            return Err(refuse_split(&partial.namespace));
         }
         return Ok(moves.iter().map(|it| trial(&it.namespace, &it.from_cluster, &it.to_cluster, 1)).collect());
     }
@@ -196,6 +203,12 @@ async fn trials(sites: &Sites, plan: &DrillPlan) -> Result<Vec<Trial>, Status> {
             continue;
         }
         let described = sites.describe(namespace).await?;
+        if described.namespace_info.as_ref().is_some_and(|info| info.data.contains_key(Namespace::SHARES_KEY)) {
+            return Err(refuse_split(namespace));
+        }
+        if plan.percent != 0 {
+            sites.require_shares(namespace).await?;
+        }
         let replication = described.replication_config.unwrap_or_default();
         let original = replication.active_cluster_name;
         if !replication.clusters.iter().any(|cluster| cluster.cluster_name == *to) || original == *to {
@@ -205,6 +218,10 @@ async fn trials(sites: &Sites, plan: &DrillPlan) -> Result<Vec<Trial>, Status> {
         }
         let group = described.namespace_info.and_then(|info| GroupMembership::of(&info.data)).map(|it| it.group);
         let members = match &group {
+            Some(group) if plan.percent != 0 => {
+                let text = format!("namespace {namespace} belongs to group {group}, which moves as a whole");
+                return Err(Status::failed_precondition(text));
+            }
             Some(group) => evacuations::members(sites, group, namespace, [&original, to]).await?,
             None => vec![namespace.clone()],
         };
@@ -214,6 +231,22 @@ async fn trials(sites: &Sites, plan: &DrillPlan) -> Result<Vec<Trial>, Status> {
         );
     }
     Ok(trials)
+}
+
+/// Validates the share of a plan.
+///
+/// # Errors
+///
+/// If it is no percentage, or the drill is an evacuation.
+pub fn check_percent(plan: &DrillPlan) -> Result<(), Status> {
+    if BUCKETS <= plan.percent || plan.percent != 0 && !plan.evacuated_cluster.is_empty() {
+        return Err(Status::invalid_argument("plan.percent must be below 100, and cannot be set for an evacuation"));
+    }
+    Ok(())
+}
+
+fn refuse_split(namespace: &str) -> Status {
+    Status::failed_precondition(format!("namespace {namespace} is split; a drill needs all of it in one cluster"))
 }
 
 /// A unique drill ID that sorts by time.

@@ -7,6 +7,7 @@ use proto::{
         AbortHandoverRequest, HandOverRequest, HandoverResult, failover_service_client::FailoverServiceClient,
         handover_progress::Stage,
     },
+    meridian::shares::v1::{ForceMoveRequest, share_service_client::ShareServiceClient},
     temporal::api::{replication::v1::NamespaceReplicationConfig, workflowservice::v1::UpdateNamespaceRequest},
 };
 use replicator_types::time::duration;
@@ -16,7 +17,8 @@ use tonic::{Code, Status};
 
 use crate::{
     evidence::FailoverRecord,
-    sites::{Client, Sites},
+    progress::Route,
+    sites::{Client, Sites, parse_placement},
 };
 
 /// Fail a namespace over gracefully, without data loss.
@@ -26,7 +28,7 @@ use crate::{
 /// A message that says why the namespace is not active in the target.
 pub(crate) async fn hand_over(
     sites: &Sites,
-    namespace: &str,
+    Route { namespace, ids, .. }: &Route,
     from: &str,
     to: &str,
     max_pause: Option<prost_types::Duration>,
@@ -35,6 +37,7 @@ pub(crate) async fn hand_over(
         namespace: namespace.to_owned(),
         to_cluster: to.to_owned(),
         max_pause,
+        ids: ids.to_wire(),
         ..HandOverRequest::default()
     };
     // Other clusters may not know yet that the namespace is active in `from`.
@@ -64,8 +67,23 @@ pub(crate) async fn hand_over(
 /// # Errors
 ///
 /// As [`hand_over`].
-pub(crate) async fn force(sites: &Sites, namespace: &str, from: &str, to: &str) -> Result<FailoverRecord, String> {
-    let before = sites.describe(namespace).await.map_err(|status| status.message().to_owned())?.failover_version;
+pub(crate) async fn force(sites: &Sites, route: &Route) -> Result<FailoverRecord, String> {
+    let moved = if route.ids.is_all() { force_all(sites, route).await } else { force_share(sites, route).await };
+    let (old_version, new_version) = moved.map_err(|status| status.message().to_owned())?;
+    Ok(FailoverRecord {
+        at: format_timestamp(sites.now()),
+        from: route.home.as_str().into(),
+        to: route.to.as_str().into(),
+        old_version,
+        new_version,
+        writes_paused_seconds: None,
+        workers: Vec::new(),
+    })
+}
+
+/// Returns the old and the new failover version.
+async fn force_all(sites: &Sites, Route { namespace, to, .. }: &Route) -> Result<(i64, i64), Status> {
+    let before = sites.describe(namespace).await?.failover_version;
     let request = UpdateNamespaceRequest {
         namespace: namespace.to_owned(),
         replication_config: Some(NamespaceReplicationConfig {
@@ -74,16 +92,15 @@ pub(crate) async fn force(sites: &Sites, namespace: &str, from: &str, to: &str) 
         }),
         ..UpdateNamespaceRequest::default()
     };
-    let moved = Client::new(sites.at(to).unwrap_or_else(|| sites.first())).update_namespace(request).await;
-    Ok(FailoverRecord {
-        at: format_timestamp(sites.now()),
-        from: from.into(),
-        to: to.into(),
-        old_version: before,
-        new_version: moved.map_err(|status| status.message().to_owned())?.into_inner().failover_version,
-        writes_paused_seconds: None,
-        workers: Vec::new(),
-    })
+    let moved = Client::new(sites.at(to).unwrap_or_else(|| sites.first())).update_namespace(request).await?;
+    Ok((before, moved.into_inner().failover_version))
+}
+
+async fn force_share(sites: &Sites, Route { namespace, ids, to, .. }: &Route) -> Result<(i64, i64), Status> {
+    let before = sites.placement(namespace).await?;
+    let request = ForceMoveRequest { namespace: namespace.clone(), to_cluster: to.clone(), ids: ids.to_wire() };
+    let moved = ShareServiceClient::new(sites.at(to).unwrap_or_else(|| sites.first())).force_move(request).await?;
+    Ok((before.version_of(ids).0, parse_placement(moved.get_ref())?.version_of(ids).0))
 }
 
 /// Ensure that a namespace is active in its original cluster, aborting any handover in progress.
@@ -91,11 +108,8 @@ pub(crate) async fn force(sites: &Sites, namespace: &str, from: &str, to: &str) 
 /// # Errors
 ///
 /// A message that says why the failback did not succeed.
-pub(crate) async fn fail_back(
-    sites: &Sites,
-    namespace: &str,
-    original: &str,
-) -> Result<Option<FailoverRecord>, String> {
+pub(crate) async fn fail_back(sites: &Sites, route: &Route) -> Result<Option<FailoverRecord>, String> {
+    let (namespace, original) = (route.namespace.as_str(), route.home.as_str());
     let until = Instant::now() + FAILBACK_TIMEOUT;
     let mut failover = None;
     let mut last = String::new();
@@ -104,9 +118,9 @@ pub(crate) async fn fail_back(
         let aborted = FailoverServiceClient::new(sites.first()).abort_handover(request).await;
         // Only this error shows that no handover is in progress.
         let is_idle = aborted.as_ref().is_err_and(|status| status.code() == Code::FailedPrecondition);
-        match sites.active(namespace).await {
+        match active_cluster(sites, route).await {
             Ok(active) if active == original && is_idle => return Ok(failover),
-            Ok(active) if is_idle => match hand_over(sites, namespace, &active, original, None).await {
+            Ok(active) if is_idle => match hand_over(sites, route, &active, original, None).await {
                 Ok(moved) => failover = Some(moved),
                 Err(why) => last = why,
             },
@@ -119,6 +133,15 @@ pub(crate) async fn fail_back(
         sleep(Duration::from_millis(250)).await;
     }
     Err(format!("it could not be brought back to {original}: {last}"))
+}
+
+/// The cluster in which the workflows of a drill are active. If some are not in the original cluster, it is theirs.
+async fn active_cluster(sites: &Sites, Route { namespace, ids, home, .. }: &Route) -> Result<String, Status> {
+    if ids.is_all() {
+        return sites.active(namespace).await;
+    }
+    let clusters = sites.placement(namespace).await?.clusters_of(ids);
+    Ok(clusters.iter().map(ToString::to_string).find(|cluster| cluster != home).unwrap_or_else(|| home.clone()))
 }
 
 /// Timeout for failing a namespace back to its original cluster.

@@ -14,7 +14,7 @@ use proto::temporal::api::{
         TerminateWorkflowExecutionRequest,
     },
 };
-use replicator_types::time::proto_duration;
+use replicator_types::{placement::IdSet, time::proto_duration};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
@@ -42,9 +42,9 @@ pub(crate) struct Sent {
 }
 
 impl<'a> Probe<'a> {
-    /// Start the workflow.
-    pub(crate) async fn begin(sites: &'a Sites, namespace: &'a str, drill: &str) -> Result<Self, Status> {
-        let workflow_id = format!("meridian-drill-{drill}");
+    /// Start the workflow, with one of these IDs.
+    pub(crate) async fn begin(sites: &'a Sites, namespace: &'a str, ids: &IdSet, drill: &str) -> Result<Self, Status> {
+        let workflow_id = id_in(ids, &format!("meridian-drill-{drill}"));
         let run_id = start(sites, namespace, &workflow_id, &workflow_id).await?;
         Ok(Self { sites, namespace, execution: WorkflowExecution { workflow_id, run_id } })
     }
@@ -125,6 +125,12 @@ impl<'a> Probe<'a> {
             token = page.next_page_token;
         }
     }
+}
+
+/// A workflow ID in some hash buckets: this one, or else with the lowest number as a suffix that puts it there.
+pub(crate) fn id_in(ids: &IdSet, id: &str) -> String {
+    let mut candidates = [id.to_owned()].into_iter().chain((1_u64..).map(|number| format!("{id}-{number}")));
+    candidates.find(|id| ids.contains(&id.as_str().into())).expect("the set has a bucket")
 }
 
 /// Start a drill workflow. Returns its run ID.

@@ -8,7 +8,10 @@ use std::{
 use proto::meridian::drill::v1::{
     Drill as Kept, DrillPlan, State as KeptState, TellDrillRequest, drill_service_client::DrillServiceClient,
 };
-use replicator_types::time::{Timestamp, proto_duration};
+use replicator_types::{
+    placement::{BUCKETS, IdSet},
+    time::{Timestamp, proto_duration},
+};
 use tokio::time::sleep;
 use tonic::Status;
 
@@ -28,9 +31,10 @@ pub struct ActiveDrill<'a> {
     evidence: Mutex<Evidence>,
 }
 
-/// A namespace of a drill, its original cluster, and its target.
+/// A namespace of a drill, its workflow IDs that move, its original cluster, and its target.
 pub struct Route {
     pub(crate) namespace: String,
+    pub(crate) ids: IdSet,
     pub(crate) home: String,
     pub(crate) to: String,
 }
@@ -66,8 +70,9 @@ impl<'a> ActiveDrill<'a> {
     /// Where the namespace with this index moves.
     pub fn route(&self, index: usize) -> Route {
         self.with_evidence(|evidence| {
-            let Trial { namespace, home, to, .. } = &evidence.namespaces[index];
-            Route { namespace: namespace.as_str().into(), home: home.as_str().into(), to: to.as_str().into() }
+            let Trial { namespace, percent, home, to, .. } = &evidence.namespaces[index];
+            let ids = IdSet::select("", percent.unwrap_or(BUCKETS));
+            Route { namespace: namespace.as_str().into(), ids, home: home.as_str().into(), to: to.as_str().into() }
         })
     }
 

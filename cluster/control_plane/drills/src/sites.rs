@@ -3,10 +3,13 @@
 use std::{sync::Arc, time::Duration};
 
 use channel::Transport;
-use proto::temporal::api::workflowservice::v1::{
-    DescribeNamespaceRequest, DescribeNamespaceResponse, workflow_service_client::WorkflowServiceClient,
+use proto::{
+    meridian::shares::v1::{self as shares, GetPlacementRequest, share_service_client::ShareServiceClient},
+    temporal::api::workflowservice::v1::{
+        DescribeNamespaceRequest, DescribeNamespaceResponse, workflow_service_client::WorkflowServiceClient,
+    },
 };
-use replicator_types::time::Timestamp;
+use replicator_types::{placement::Placement, time::Timestamp};
 use tokio::time::{Instant, sleep, timeout};
 use tonic::{Code, Status};
 
@@ -96,10 +99,39 @@ impl Sites {
         .await
     }
 
+    /// Fails if the server is of a release that would ignore the share of a drill, and move all workflows.
+    pub async fn require_shares(&self, namespace: &str) -> Result<(), Status> {
+        match self.placement(namespace).await {
+            Err(status) if status.code() == Code::Unimplemented => {
+                Err(Status::failed_precondition("the server is an earlier release, and cannot split namespaces"))
+            }
+            result => result.map(drop),
+        }
+    }
+
+    /// The placement of a namespace, as the first cluster that responds knows it.
+    pub(crate) async fn placement(&self, namespace: &str) -> Result<Placement, Status> {
+        let response = self.call_any(CLUSTER_TIMEOUT, async |channel| {
+            ShareServiceClient::new(channel).get_placement(GetPlacementRequest { namespace: namespace.into() }).await
+        });
+        parse_placement(response.await?.get_ref())
+    }
+
     /// The active cluster of a namespace.
     pub async fn active(&self, namespace: &str) -> Result<String, Status> {
         Ok(self.describe(namespace).await?.replication_config.unwrap_or_default().active_cluster_name)
     }
+}
+
+/// The placement in a server's response.
+///
+/// # Errors
+///
+/// If it is malformed.
+pub fn parse_placement(response: &shares::Placement) -> Result<Placement, Status> {
+    let first = response.entries.first();
+    let placement = first.and_then(|it| Placement::from_wire(&it.cluster, it.version, &response.entries));
+    placement.ok_or_else(|| Status::internal("the server's entries are malformed"))
 }
 
 /// Whether an error is non-retryable, on this cluster and on any other.

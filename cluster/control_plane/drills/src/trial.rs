@@ -50,10 +50,15 @@ impl ActiveDrill<'_> {
         if self.first_finding(indices).is_some() {
             return;
         }
-        let names = Vec::from_iter(indices.iter().map(|index| self.route(*index).namespace));
-        let begun = join_all(names.iter().map(|namespace| Probe::begin(self.sites, namespace, &self.id))).await;
+        // The workflows that stay have a probe too.
+        let sides = indices.iter().flat_map(|index| {
+            let Route { namespace, ids, .. } = self.route(*index);
+            [ids.complement(), ids].map(|ids| (*index, namespace.clone(), ids))
+        });
+        let sides = Vec::from_iter(sides.filter(|(.., ids)| !ids.is_empty()));
+        let begun = join_all(sides.iter().map(|(_, name, ids)| Probe::begin(self.sites, name, ids, &self.id))).await;
         let mut probes = Vec::new();
-        for (index, probe) in indices.iter().zip(begun) {
+        for ((index, ..), probe) in sides.iter().zip(begun) {
             match probe {
                 Ok(probe) => probes.push((*index, probe)),
                 Err(status) => self.note_failure(*index, status.message().to_owned()),
@@ -102,14 +107,15 @@ impl ActiveDrill<'_> {
     async fn count_signals(&self, index: usize, probe: Probe<'_>, sent: Sent) {
         if self.sites.application.is_some() {
             self.update_trial(index, |trial| {
-                trial.application_recovery_seconds = Some(sent.longest_wait.as_secs_f64())
+                let longest = trial.application_recovery_seconds.get_or_insert(0.0);
+                *longest = longest.max(sent.longest_wait.as_secs_f64());
             });
             sent.failure.iter().for_each(|why| {
                 self.note_failure(index, format!("a call to the application's address has failed: {why}"))
             });
         }
         match probe.close(&sent.acknowledged).await {
-            Ok(signals) => self.update_trial(index, |trial| trial.signals = Some(signals)),
+            Ok(signals) => self.update_trial(index, |trial| trial.signals.get_or_insert_default().add(signals)),
             Err(status) => self.note_failure(index, status.message().to_owned()),
         }
     }
@@ -152,11 +158,11 @@ impl ActiveDrill<'_> {
     }
 
     async fn fail_over(&self, index: usize, direction: Direction) -> Result<FailoverRecord, String> {
-        let (Route { namespace, home, to }, pause) = (self.route(index), self.plan.max_pause);
+        let (route, pause) = (&self.route(index), self.plan.max_pause);
         match direction {
-            Direction::There if self.plan.is_forced => failovers::force(self.sites, &namespace, &home, &to).await,
-            Direction::There => failovers::hand_over(self.sites, &namespace, &home, &to, pause).await,
-            Direction::Back => failovers::hand_over(self.sites, &namespace, &to, &home, pause).await,
+            Direction::There if self.plan.is_forced => failovers::force(self.sites, route).await,
+            Direction::There => failovers::hand_over(self.sites, route, &route.home, &route.to, pause).await,
+            Direction::Back => failovers::hand_over(self.sites, route, &route.to, &route.home, pause).await,
         }
     }
 
@@ -180,7 +186,7 @@ impl ActiveDrill<'_> {
         failover: Result<FailoverRecord, String>,
         direction: Direction,
     ) -> Result<(), String> {
-        let Route { namespace, home, to } = self.route(index);
+        let route @ Route { home, to, .. } = &self.route(index);
         let (word, target) = if direction == Direction::There {
             ("there", format!("to {to}"))
         } else {
@@ -194,7 +200,7 @@ impl ActiveDrill<'_> {
         };
         note(failover.clone());
         let moved = Instant::now();
-        let queues = self.plan.workers.iter().map(|queue| self.first_task(&namespace, queue, word, moved));
+        let queues = self.plan.workers.iter().map(|queue| self.first_task(route, queue, word, moved));
         let workers = join_all(queues).await.into_iter().collect::<Result<Vec<_>, String>>()?;
         note(FailoverRecord { workers, ..failover });
         Ok(())
@@ -203,12 +209,12 @@ impl ActiveDrill<'_> {
     /// Schedule a workflow task on a task queue, and wait until a worker picks it up.
     async fn first_task(
         &self,
-        namespace: &str,
+        Route { namespace, ids, .. }: &Route,
         queue: &str,
         direction: &str,
         moved: Instant,
     ) -> Result<Worker, String> {
-        let workflow_id = format!("meridian-drill-{}-{direction}-{queue}", self.id);
+        let workflow_id = probe::id_in(ids, &format!("meridian-drill-{}-{direction}-{queue}", self.id));
         let run_id = probe::start(self.sites, namespace, &workflow_id, queue).await;
         let run_id = run_id.map_err(|status| status.message().to_owned())?;
         let execution = WorkflowExecution { workflow_id, run_id };
@@ -243,8 +249,13 @@ impl ActiveDrill<'_> {
     }
 
     /// Run the checks that must pass before the failover.
-    async fn preflight_checks(&self, Route { namespace, home: original, to }: &Route) -> Vec<Check> {
-        let request = PlanFailoverRequest { namespace: namespace.to_owned(), to_cluster: to.clone(), is_urgent: false };
+    async fn preflight_checks(&self, Route { namespace, ids, home: original, to }: &Route) -> Vec<Check> {
+        let request = PlanFailoverRequest {
+            namespace: namespace.to_owned(),
+            to_cluster: to.clone(),
+            is_urgent: false,
+            ids: ids.to_wire(),
+        };
         let plan = FailoverServiceClient::new(self.sites.first()).plan_failover(request).await;
         let plan = plan.map(tonic::Response::into_inner);
         let ready = match &plan {
@@ -298,7 +309,7 @@ impl ActiveDrill<'_> {
     }
 
     /// Compare the namespace's data in the two clusters.
-    async fn compare(&self, Route { namespace, home: original, to }: &Route) -> Result<Comparison, String> {
+    async fn compare(&self, Route { namespace, home: original, to, .. }: &Route) -> Result<Comparison, String> {
         let to_message = |status: tonic::Status| format!("the clusters cannot be compared: {}", status.message());
         let here = self.sites.at(original).ok_or_else(|| format!("{original} is not reached from here"))?;
         let request = VerifyNamespaceRequest {

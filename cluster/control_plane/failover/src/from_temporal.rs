@@ -8,7 +8,7 @@ use proto::meridian::failover::v1::{
     FailoverPlan, HandoverEnded, HandoverProgress, HandoverResult, Switching, Waiting, handover_progress::Stage,
 };
 use readiness::{requirements, requirements::Waivers};
-use replicator::{time::proto_duration, version::ClusterName};
+use replicator::{placement::IdSet, time::proto_duration, version::ClusterName};
 use temporal_client::{HandoverState, HandoverTerms};
 use tokio::{
     sync::mpsc,
@@ -34,18 +34,18 @@ impl Takeover {
         let (before, metadata) = (&self.source.namespace, &self.failovers.driver.metadata);
         let outcome = self.hand_over().await.unwrap_or_else(|status| (Duration::ZERO, Some(status.message().into())));
         let now = metadata.namespaces().get_by_id(before.id).unwrap_or_else(|| before.clone());
-        let result = match &now.active {
+        let result = match &now.home().cluster {
             active if *active == self.here() => HandoverResult::Moved,
-            active if *active == before.active => HandoverResult::Kept,
+            active if *active == before.home().cluster => HandoverResult::Kept,
             _ => HandoverResult::Overtaken,
         };
         let reason = outcome.1.unwrap_or_default();
-        tracing::info!(namespace = before.name, from = %before.active, active = %now.active, reason, "handover from Temporal finished");
+        tracing::info!(namespace = before.name, from = %before.home().cluster, active = %now.home().cluster, reason, "handover from Temporal finished");
         self.report(Stage::Ended(HandoverEnded {
             result: result.into(),
-            active_cluster: now.active.to_string(),
-            old_version: before.failover_version.0,
-            new_version: now.failover_version.0,
+            active_cluster: now.home().cluster.to_string(),
+            old_version: before.home().version.0,
+            new_version: now.home().version.0,
             writes_paused: Some(proto_duration(outcome.0)),
             reason,
         }));
@@ -110,7 +110,7 @@ impl Takeover {
 impl Failovers {
     /// The plan of a failover from Temporal, which does not tell what it has not sent.
     pub(super) async fn plan_from_temporal(&self, source: &Source, to: &ClusterName, is_urgent: bool) -> FailoverPlan {
-        let mut plan = self.plan_without_active(&source.namespace, to, is_urgent).await;
+        let mut plan = self.plan_without_active(&source.namespace, &IdSet::ALL, to, is_urgent).await;
         if let Ok(Ok(holdups)) = timeout(PLAN_TIMEOUT, source.peer.client.holdups(&source.namespace.name)).await {
             let unmet = self.driver.inspector().unmet(&source.namespace, to, &Waivers::default()).await;
             plan.blockers = holdups.into_iter().chain(requirements::blockers(&unmet)).collect();

@@ -12,12 +12,12 @@ use ports::Clock;
 use quorum_driver::{Author, FailoverKind, Quorum};
 use readiness::{Inspector, requirements::Waivers};
 use replicator::{
-    ids::NamespaceId,
     io::HandoverProgress,
     namespace::{
         Change, Federation, Handover, HandoverParams, Namespace, Outcome, Refusal, Step,
         handover::{Stage, change},
     },
+    placement::{IdSet, VersionMap},
     time::Timestamp,
     version::ClusterName,
 };
@@ -29,7 +29,7 @@ use crate::log::FailoverRecorder;
 /// The parameters of a handover.
 #[derive(Clone)]
 struct HandoverContext {
-    /// The namespace as it was when the handover began.
+    /// The view of the moving workflows as it was when the handover began.
     namespace: Arc<Namespace>,
     terms: HandoverParams,
     /// What the target cluster is allowed to lack.
@@ -83,7 +83,7 @@ impl Driver {
         (self.spawn)(Box::pin(async move {
             let outcome = driver.drive(handover, &context, events, &stage).await;
             let (namespace, to) = (&context.namespace, &context.terms.to);
-            driver.log.on_handover(namespace, to, &outcome);
+            driver.log.on_handover(namespace, &context.terms.ids, to, &outcome);
             driver.running.end(namespace.id);
             tracing::info!(namespace = namespace.name, %to, outcome = crate::wire::describe_outcome(&outcome), "handover finished");
             driver.metrics.handover(&namespace.name, to, &outcome);
@@ -118,7 +118,7 @@ impl Driver {
             let catches_up = matches!(handover.stage(), Stage::CatchingUp(_));
             tokio::select! {
                 biased;
-                Some(event) = events.recv() => handle(&mut handover, (self.clock)(), event),
+                Some(event) = events.recv() => handle(&mut handover, &context.terms.ids, (self.clock)(), event),
                 () = sleep => handover.handle_timeout((self.clock)()),
                 // A shard that has moved to another host in the meantime does not know that it must report.
                 () = tokio::time::sleep(REWATCH_INTERVAL), if catches_up && self.shards.hosts.is_some() => {
@@ -129,7 +129,7 @@ impl Driver {
     }
 
     fn execute(&self, step: Step, context: &HandoverContext) {
-        let (id, name) = (context.namespace.id, context.namespace.name.as_str());
+        let (id, ids) = (context.namespace.id, context.terms.ids.clone());
         let (to, version) = (context.terms.to.clone(), context.terms.version);
         let is_decided_elsewhere = self.quorum.controls_failover(id);
         match step {
@@ -157,14 +157,14 @@ impl Driver {
             }
             Step::Watch => self.shards.watch_handover(id, &to),
             Step::PauseWrites { until } => {
-                self.write(id, name, move |old, _, all| change::pause_writes(old, &to, version, until, all));
+                self.write(context, move |old, _, all| change::pause_writes(old, &ids, &to, version, until, all));
             }
             Step::Switch { before } => {
-                self.write(id, name, move |old, now, all| change::switch(old, &to, version, now, before, all));
+                self.write(context, move |old, now, all| change::switch(old, &ids, &to, version, now, before, all));
             }
-            Step::Release => self.write(id, name, |old, _, _| Ok(change::release(old))),
+            Step::Release => self.write(context, |old, _, _| Ok(change::release(old))),
             Step::TakeBack { version } => {
-                self.write(id, name, move |old, now, all| change::take_back(old, version, now, all));
+                self.write(context, move |old, now, all| change::take_back(old, &ids, version, now, all));
             }
             Step::CheckTarget => {
                 let Some(inbox) = self.running.inbox(id) else { return };
@@ -184,11 +184,11 @@ impl Driver {
             }
             Step::Confirm { version } => {
                 let Some(inbox) = self.running.inbox(id) else { return };
-                let metadata = self.metadata.clone();
+                let (metadata, versions) = (self.metadata.clone(), VersionMap::uniform(version).only(&ids));
                 (self.spawn)(Box::pin(async move {
                     tokio::select! {
                         biased;
-                        () = metadata.confirmed(id, &to, version) => {
+                        () = metadata.confirmed(id, &to, &versions) => {
                             // The handover may be over.
                             let _ = inbox.send(Event::Confirmed);
                         }
@@ -213,7 +213,7 @@ impl Driver {
                 None => quorum.fail_over(&namespace, &to, author.as_str(), FailoverKind::TakeBack).await,
             };
             if let Ok(version) = result {
-                while namespace.failover_version < version {
+                while namespace.home().version < version {
                     let Some(changed) = namespaces.changed(&namespace).await else { return };
                     namespace = changed;
                 }
@@ -225,26 +225,27 @@ impl Driver {
 
     fn write(
         &self,
-        id: NamespaceId,
-        name: &str,
+        context: &HandoverContext,
         decide: impl Fn(&Namespace, Timestamp, &Federation) -> Result<Change, Refusal> + Send + 'static,
     ) {
-        let Some(inbox) = self.running.inbox(id) else { return };
-        let (namespaces, name) = (self.metadata.namespaces().clone(), name.to_owned());
+        let Some(inbox) = self.running.inbox(context.namespace.id) else { return };
+        let (namespaces, name, ids) =
+            (self.metadata.namespaces().clone(), context.namespace.name.clone(), context.terms.ids.clone());
         (self.spawn)(Box::pin(async move {
             let written = namespaces.change(name, decide).await;
-            let written = written.map(|now| now.failover_version).map_err(|status| status.message().to_owned());
+            let written =
+                written.map(|now| now.placement.version_of(&ids)).map_err(|status| status.message().to_owned());
             // The handover may be over.
             let _ = inbox.send(Event::Written(written));
         }));
     }
 }
 
-fn handle(handover: &mut Handover, now: Timestamp, event: Event) {
+fn handle(handover: &mut Handover, ids: &IdSet, now: Timestamp, event: Event) {
     match event {
         Event::Progress(shard, HandoverProgress::NearlyCaughtUp) => handover.handle_nearly_caught_up(now, shard),
         Event::Progress(shard, HandoverProgress::Drained) => handover.handle_drained(shard),
-        Event::Version(version) => handover.handle_version(version),
+        Event::Placement(placement) => handover.handle_version(placement.version_of(ids)),
         Event::Written(written) => handover.handle_written(now, written),
         Event::TargetReadiness(ready) => handover.handle_target_readiness(now, ready),
         Event::TakeBackRefused => handover.handle_take_back_refused(now),

@@ -1,5 +1,5 @@
 //! `meridian.failover.v1.FailoverService` and its companions: graceful failovers (`handovers`), plans (`plan`, `outage`),
-//! `evacuations`, and the `log` of what each failover has cost.
+//! `evacuations`, the `shares` of split namespaces, and the `log` of what each failover has cost.
 
 pub mod evacuations;
 mod from_temporal;
@@ -8,6 +8,8 @@ pub mod log;
 mod outage;
 pub mod pause_reaper;
 mod plan;
+pub mod shares;
+mod splitting;
 pub mod timeline;
 mod wire;
 
@@ -73,7 +75,7 @@ impl Failovers {
         if namespace.is_active_in(view.current()) {
             return Ok(None);
         }
-        let Namespace { name, active, .. } = namespace;
+        let (name, active) = (&namespace.name, &namespace.home().cluster);
         if hops.from_peer {
             return Err(misrouted(&format!("namespace {name} is failing over to cluster {active}")));
         }
@@ -118,7 +120,7 @@ impl Failovers {
 
     /// The Temporal cluster in which a namespace is active, if it is active in one.
     fn active_temporal(&self, namespace: &Namespace) -> Option<Source> {
-        let active = self.driver.metadata.clusters().view().federation.topology.id_of(&namespace.active)?;
+        let active = self.driver.metadata.clusters().view().federation.topology.id_of(&namespace.home().cluster)?;
         self.operations.source(&namespace.name).ok().filter(|source| source.id == active)
     }
 
@@ -126,7 +128,7 @@ impl Failovers {
     async fn take_over(&self, source: Source, request: HandOverRequest) -> Result<BoxStream<HandoverProgress>, Status> {
         let (namespace, view) = (&source.namespace, self.driver.metadata.clusters().view());
         let to = ClusterName::from(request.to_cluster.as_str());
-        if !namespace.is_on(&to) || to == namespace.active {
+        if !namespace.is_on(&to) || to == namespace.home().cluster {
             return Err(Status::failed_precondition(format!("{to} is not a standby of namespace {}", namespace.name)));
         }
         if to != *view.current() {
@@ -168,13 +170,15 @@ impl Failovers {
         author: Author,
         hops: Hops,
     ) -> Result<Response<BoxStream<HandoverProgress>>, Status> {
-        let namespace = self.resolve(&request.namespace)?;
+        let (namespace, ids) = self.resolve_move(&request.namespace, &request.ids, &request.to_cluster)?;
         let elsewhere = self.active_peer(&namespace, hops)?;
+        // Before it is forwarded: an earlier release would ignore the IDs, and move all of them.
+        self.check_split(&namespace.name, &ids, &request.to_cluster).await?;
         if let Some(source) = self.active_temporal(&namespace) {
             return self.take_over(source, request).await.map(Response::new);
         }
         if let Some(mut active) = elsewhere {
-            self.driver.metadata.check_name(&namespace, &namespace.active).await?;
+            self.driver.metadata.check_name(&namespace, &namespace.home().cluster).await?;
             let stream = active
                 .hand_over(author.attach_to(forwarded(request)))
                 .await
@@ -190,7 +194,7 @@ impl Failovers {
         }
         let to = ClusterName::from(request.to_cluster.as_str());
         let view = self.driver.metadata.clusters().view();
-        let checked = change::check(&namespace, &to, &view.federation);
+        let checked = change::check(&namespace, &ids, &to, &view.federation);
         checked.map_err(|refusal| Status::failed_precondition(refusal.to_string()))?;
         let without = lost_clusters(&namespace, &request)?;
         self.driver.metadata.check_name(&namespace, &to).await?;
@@ -198,7 +202,8 @@ impl Failovers {
         self.driver.inspector().check(&namespace, &to, &waivers).await?;
         let terms = HandoverParams {
             to,
-            version: namespace.failover_version,
+            ids,
+            version: namespace.home().version,
             shards: self.driver.shards.local.shard_count(),
             catch_up: bounded("catch_up", request.catch_up.as_ref(), DEFAULT_CATCH_UP)?,
             max_pause: bounded("max_pause", request.max_pause.as_ref(), DEFAULT_MAX_PAUSE)?,
@@ -225,6 +230,9 @@ impl Failovers {
         if let Some(in_time) = self.driver.running.abort(namespace.id).await {
             return Ok(Response::new(AbortHandoverResponse { in_time }));
         }
+        if namespace.placement.is_split() {
+            return self.abort_in_other_shares(&namespace, hops).await;
+        }
         let elsewhere = self.active_peer(&namespace, hops)?;
         if let Some(source) = self.active_temporal(&namespace) {
             let in_time = source.peer.client.abort_handover(&namespace.name, "an operator aborted it").await?;
@@ -243,45 +251,46 @@ impl Failovers {
     }
 
     async fn route_plan(&self, request: PlanFailoverRequest, hops: Hops) -> Result<Response<FailoverPlan>, Status> {
-        let (namespace, to) = (self.resolve(&request.namespace)?, ClusterName::from(request.to_cluster.as_str()));
+        let (namespace, ids) = self.resolve_move(&request.namespace, &request.ids, &request.to_cluster)?;
+        let to = ClusterName::from(request.to_cluster.as_str());
         let elsewhere = match self.active_peer(&namespace, hops) {
             // The active cluster is not connected.
             Err(status) if status.code() == Code::FailedPrecondition => {
-                return Ok(Response::new(self.plan_without_active(&namespace, &to, request.is_urgent).await));
+                return Ok(Response::new(self.plan_without_active(&namespace, &ids, &to, request.is_urgent).await));
             }
             found => found?,
         };
         let Some(mut active) = elsewhere else {
             // Even a forced failover would be refused, so there is nothing to count.
             self.driver.metadata.check_name(&namespace, &to).await?;
-            return Ok(Response::new(self.plan(&namespace, &to).await));
+            return Ok(Response::new(self.plan(&namespace, &ids, &to).await));
         };
         let is_urgent = request.is_urgent;
         if let Some(source) = self.active_temporal(&namespace) {
             return Ok(Response::new(self.plan_from_temporal(&source, &to, is_urgent).await));
         }
-        if self.contact(&namespace.active).is_some_and(|it| !it.is_answering())
-            && let Some(problem) = self.problem(&namespace.active).await
+        if self.contact(&namespace.home().cluster).is_some_and(|it| !it.is_answering())
+            && let Some(problem) = self.problem(&namespace.home().cluster).await
         {
-            let mut plan = self.plan_without_active(&namespace, &to, is_urgent).await;
-            if self.contact(&namespace.active).is_some_and(|it| it.has_other_database) {
+            let mut plan = self.plan_without_active(&namespace, &ids, &to, is_urgent).await;
+            if self.contact(&namespace.home().cluster).is_some_and(|it| it.has_other_database) {
                 plan.blockers.splice(..plan.blockers.len().min(1), [problem]);
             }
             return Ok(Response::new(plan));
         }
         let ask = async {
-            self.driver.metadata.check_name(&namespace, &namespace.active).await?;
+            self.driver.metadata.check_name(&namespace, &namespace.home().cluster).await?;
             active.plan_failover(forwarded(request)).await
         };
         let response = tokio::select! {
             biased;
             response = timeout(outage::PLAN_TIMEOUT, ask) => response.ok(),
-            () = self.until_unresponsive(&namespace.active), if is_urgent => None,
+            () = self.until_unresponsive(&namespace.home().cluster), if is_urgent => None,
         };
         match response {
             Some(Ok(response)) => Ok(response),
             Some(Err(status)) if is_misrouted(&status) && !is_urgent || !is_unreachable(&status) => Err(status),
-            Some(Err(_)) | None => Ok(Response::new(self.plan_without_active(&namespace, &to, is_urgent).await)),
+            Some(Err(_)) | None => Ok(Response::new(self.plan_without_active(&namespace, &ids, &to, is_urgent).await)),
         }
     }
 }
@@ -307,8 +316,9 @@ impl FailoverService for Failovers {
             match hops.retry_misrouted(|| self.route_plan(request.clone(), hops)).await {
                 // No cluster considers itself active, and a forced failover still needs its plan.
                 Err(status) if is_misrouted(&status) && hops.is_first() => {
-                    let (namespace, to) = (self.resolve(&request.namespace)?, request.to_cluster.as_str().into());
-                    Ok(Response::new(self.plan_without_active(&namespace, &to, request.is_urgent).await))
+                    let (namespace, ids) = self.resolve_move(&request.namespace, &request.ids, &request.to_cluster)?;
+                    let to = request.to_cluster.as_str().into();
+                    Ok(Response::new(self.plan_without_active(&namespace, &ids, &to, request.is_urgent).await))
                 }
                 result => result,
             }
@@ -318,7 +328,9 @@ impl FailoverService for Failovers {
     fn get_readiness(&self, request: Request<GetReadinessRequest>) -> Reply<'_, Readiness> {
         Box::pin(async move {
             let namespace = self.driver.metadata.namespaces().resolve(&request.into_inner().namespace)?;
-            Ok(Response::new(self.driver.inspector().local(&namespace).await))
+            let mut readiness = self.driver.inspector().local(&namespace).await;
+            readiness.supports_shares &= self.split_obstacle(&namespace).is_none();
+            Ok(Response::new(readiness))
         })
     }
 }
@@ -326,8 +338,9 @@ impl FailoverService for Failovers {
 /// The third clusters that a handover does not wait for.
 fn lost_clusters(namespace: &Namespace, request: &HandOverRequest) -> Result<BTreeSet<ClusterName>, Status> {
     let without: BTreeSet<ClusterName> = request.without_clusters.iter().map(|name| name.as_str().into()).collect();
-    let is_third =
-        |name: &ClusterName| namespace.is_on(name) && name.as_str() != request.to_cluster && *name != namespace.active;
+    let is_third = |name: &ClusterName| {
+        namespace.is_on(name) && name.as_str() != request.to_cluster && *name != namespace.home().cluster
+    };
     match without.iter().find(|name| !is_third(name)) {
         None => Ok(without),
         Some(name) => Err(Status::invalid_argument(format!(
@@ -363,7 +376,11 @@ fn active_cluster_error(namespace: &Namespace, status: Status) -> Status {
     if std::error::Error::source(&status).is_none() {
         return status;
     }
-    Status::unavailable(format!("cluster {}, where {} is active, is unreachable", namespace.active, namespace.name))
+    Status::unavailable(format!(
+        "cluster {}, where {} is active, is unreachable",
+        namespace.home().cluster,
+        namespace.name
+    ))
 }
 
 /// Validates a duration from a request, or returns the default if it is unset.

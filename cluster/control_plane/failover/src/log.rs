@@ -11,7 +11,7 @@ use std::{
 
 use documents::{
     document::{Document, Replicated},
-    failover_log::{MAX_ENTRIES, merge},
+    failover_log::{MAX_ENTRIES, key, merge},
 };
 use metadata::Metadata;
 use operations::status::Lags;
@@ -26,6 +26,7 @@ use replicator::{
     ids::{ClusterId, NamespaceId},
     io::Report,
     namespace::{Namespace, Outcome},
+    placement::{IdSet, Placement},
     time::{Timestamp, proto_duration},
     version::ClusterName,
 };
@@ -63,12 +64,12 @@ pub struct FailoverRecorder {
 
 #[derive(Default)]
 struct State {
-    /// The active cluster of each global namespace.
-    active: BTreeMap<NamespaceId, ClusterName>,
+    /// Of each global namespace.
+    placements: BTreeMap<NamespaceId, Placement>,
     /// Entries that are not stored yet.
     unstored: Vec<FailoverEntry>,
     /// The failovers to this cluster whose source may still send tasks. Each counts those that are not stored yet.
-    unsettled: BTreeMap<NamespaceId, (Option<ClusterId>, FailoverEntry)>,
+    unsettled: BTreeMap<(NamespaceId, Option<ClusterId>), FailoverEntry>,
 }
 
 impl FailoverRecorder {
@@ -123,13 +124,13 @@ impl FailoverRecorder {
     }
 
     /// Records a handover from this cluster.
-    pub(crate) fn on_handover(&self, namespace: &Namespace, to: &ClusterName, outcome: &Outcome) {
+    pub(crate) fn on_handover(&self, namespace: &Namespace, ids: &IdSet, to: &ClusterName, outcome: &Outcome) {
         let Outcome::Completed { version, paused } = outcome else { return };
         self.lock().unstored.push(FailoverEntry {
             failover_version: version.0,
             writes_paused: Some(proto_duration(*paused)),
             is_settled: true,
-            ..self.entry(namespace, &namespace.active, to)
+            ..self.entry(namespace, ids, &namespace.home().cluster, to)
         });
         self.has_news.notify_one();
     }
@@ -138,8 +139,8 @@ impl FailoverRecorder {
     pub fn on_report(&self, report: &Report) {
         let Report::Applied { from, namespace, written } = *report else { return };
         let mut state = self.lock();
-        let Some((source, entry)) = state.unsettled.get_mut(&namespace) else { return };
-        if *source == Some(from) && Some(written) <= entry.time.map(Timestamp::from) {
+        let Some(entry) = state.unsettled.get_mut(&(namespace, Some(from))) else { return };
+        if Some(written) <= entry.time.map(Timestamp::from) {
             let (first_late_write, last_late_write) = (Some(written.into()), Some(written.into()));
             *entry = merge(
                 FailoverEntry { late_tasks: entry.late_tasks + 1, first_late_write, last_late_write, ..entry.clone() },
@@ -151,14 +152,13 @@ impl FailoverRecorder {
     fn on_namespace(&self, namespace: &Namespace) {
         let mut state = self.lock();
         if !namespace.is_global || namespace.is_removed() {
-            state.active.remove(&namespace.id);
+            state.placements.remove(&namespace.id);
             return;
         }
-        let before = state.active.insert(namespace.id, namespace.active.clone());
-        if let Some(from) =
-            before.filter(|it| *it != namespace.active && namespace.active == self.metadata.clusters().own().name)
-        {
-            let entry = self.entry(namespace, &from, &namespace.active);
+        let Some(before) = state.placements.insert(namespace.id, namespace.placement.clone()) else { return };
+        let here = self.metadata.clusters().own().name.clone();
+        for (from, ids) in before.shares_of(&namespace.share_of(&here)).filter(|(from, _)| *from != here) {
+            let entry = self.entry(namespace, &ids, &from, &here);
             state.unstored.push(entry.clone());
             self.await_source(&mut state, namespace.id, entry);
             self.has_news.notify_one();
@@ -167,13 +167,14 @@ impl FailoverRecorder {
 
     fn await_source(&self, state: &mut State, namespace: NamespaceId, entry: FailoverEntry) {
         let source = self.metadata.clusters().view().federation.topology.id_of(&entry.from_cluster.as_str().into());
-        state.unsettled.insert(namespace, (source, entry));
+        state.unsettled.insert((namespace, source), entry);
     }
 
-    fn entry(&self, namespace: &Namespace, from: &ClusterName, to: &ClusterName) -> FailoverEntry {
+    fn entry(&self, namespace: &Namespace, ids: &IdSet, from: &ClusterName, to: &ClusterName) -> FailoverEntry {
         FailoverEntry {
             namespace: namespace.name.clone(),
-            failover_version: namespace.failover_version.0,
+            failover_version: namespace.placement.version_of(ids).0,
+            ids: ids.to_wire(),
             time: Some((self.clock)().into()),
             from_cluster: from.to_string(),
             to_cluster: to.to_string(),
@@ -200,16 +201,14 @@ impl FailoverRecorder {
             entry.outage = entry.outage.or((!source.is_punctual()).then(|| proto_duration(silence)));
         }
         let (mut late, awaited) = (Vec::new(), self.lock().unsettled.clone());
-        for (id, (_, entry)) in awaited {
+        for (id, entry) in awaited {
             let is_settled = contact(&entry).is_some_and(|it| it.is_open) && {
-                let lacking = lags.shards.lacking(id).await;
+                let lacking = lags.shards.lacking(id.0).await;
                 lacking.unresponsive.is_empty()
                     && !lacking.missing_writes_from.contains(&entry.from_cluster.as_str().into())
             };
             let mut state = self.lock();
-            let Some((_, counted)) =
-                state.unsettled.get_mut(&id).filter(|(_, it)| it.failover_version == entry.failover_version)
-            else {
+            let Some(counted) = state.unsettled.get_mut(&id).filter(|it| key(it) == key(&entry)) else {
                 continue;
             };
             let late_tasks = std::mem::take(&mut counted.late_tasks);
@@ -235,11 +234,8 @@ impl FailoverRecorder {
         }
         // Each host counts the tasks of its own shards.
         let add = |log: &mut FailoverLog| {
-            let counts = BTreeMap::from_iter(
-                log.entries.iter().map(|it| ((it.namespace.clone(), it.failover_version), it.late_tasks)),
-            );
-            let stored =
-                |it: &FailoverEntry| counts.get(&(it.namespace.clone(), it.failover_version)).copied().unwrap_or(0);
+            let counts = BTreeMap::from_iter(log.entries.iter().map(|it| (key(it), it.late_tasks)));
+            let stored = |it: &FailoverEntry| counts.get(&key(it)).copied().unwrap_or(0);
             let entries = entries
                 .iter()
                 .map(|it| FailoverEntry { late_tasks: stored(it) + it.late_tasks, ..it.clone() })

@@ -15,7 +15,7 @@ use readiness::{
     requirements,
     requirements::{Takeover, Unmet, Waivers},
 };
-use replicator::{namespace::Namespace, time::proto_duration, version::ClusterName};
+use replicator::{namespace::Namespace, placement::IdSet, time::proto_duration, version::ClusterName};
 
 use crate::Failovers;
 
@@ -45,19 +45,26 @@ impl Failovers {
     pub(super) async fn plan_without_active(
         &self,
         namespace: &Namespace,
+        ids: &IdSet,
         to: &ClusterName,
         is_urgent: bool,
     ) -> FailoverPlan {
         let view = self.driver.metadata.clusters().view();
         if to == view.current() {
-            let lag = self.operations.lags.by_peer().await.remove(namespace.active.as_str());
+            let lag = self.operations.lags.by_peer().await.remove(namespace.home().cluster.as_str());
             let readiness = self.driver.inspector().local(namespace).await;
-            let takeover = Takeover { namespace, to, target: &readiness, active: None, waivers: &Waivers::default() };
+            let record = self.driver.inspector().latest(namespace);
+            let takeover =
+                Takeover { namespace: &record, to, target: &readiness, active: None, waivers: &Waivers::default() };
             return plan(namespace, to, takeover.unmet(), lag.as_ref().map(outage).unwrap_or_default());
         }
         if let Some(peer) = view.peers.get(to) {
-            let request =
-                PlanFailoverRequest { namespace: namespace.name.clone(), to_cluster: to.to_string(), is_urgent };
+            let request = PlanFailoverRequest {
+                namespace: namespace.name.clone(),
+                to_cluster: to.to_string(),
+                is_urgent,
+                ids: ids.to_wire(),
+            };
             let mut client = FailoverServiceClient::new(peer.channel.clone());
             if let Ok(Ok(response)) = tokio::time::timeout(2 * PLAN_TIMEOUT, client.plan_failover(request)).await {
                 return response.into_inner();
@@ -79,16 +86,16 @@ pub(super) fn outage(lag: &PeerLag) -> Outage {
 
 fn plan(namespace: &Namespace, to: &ClusterName, unmet: Vec<Unmet>, outage: Outage) -> FailoverPlan {
     let mut blockers =
-        vec![format!("cluster {}, where {} is active, does not respond", namespace.active, namespace.name)];
+        vec![format!("cluster {}, where {} is active, does not respond", namespace.home().cluster, namespace.name)];
     if !namespace.is_on(to) {
         blockers.push(format!("namespace {} is not in cluster {to}", namespace.name));
     }
     blockers.extend(requirements::blockers(&unmet));
     FailoverPlan {
         namespace: namespace.name.clone(),
-        from_cluster: namespace.active.to_string(),
+        from_cluster: namespace.home().cluster.to_string(),
         to_cluster: to.to_string(),
-        failover_version: namespace.failover_version.0,
+        failover_version: namespace.home().version.0,
         exposure: Some(Exposure { at_least: true, ..Exposure::default() }),
         shards: Vec::new(),
         blockers,

@@ -9,6 +9,7 @@ use readiness::{requirements, requirements::Waivers};
 use replicator::{
     ids::ShardId,
     namespace::{Namespace, handover::change},
+    placement::IdSet,
     shard::{PeerReplicationStatus, Unreplicated},
     time::proto_duration,
     version::ClusterName,
@@ -19,11 +20,13 @@ use crate::Failovers;
 
 impl Failovers {
     /// The plan as the active cluster sees it.
-    pub(super) async fn plan(&self, namespace: &Namespace, to: &ClusterName) -> wire::FailoverPlan {
+    pub(super) async fn plan(&self, namespace: &Namespace, ids: &IdSet, to: &ClusterName) -> wire::FailoverPlan {
         let view = self.driver.metadata.clusters().view();
         let mut blockers = Vec::new();
-        if let Err(refusal) = change::check(namespace, to, &view.federation) {
+        if let Err(refusal) = change::check(namespace, ids, to, &view.federation) {
             blockers.push(refusal.to_string());
+        } else if let Err(status) = self.check_split(&namespace.name, ids, to.as_str()).await {
+            blockers.push(status.message().into());
         }
         if namespace.replication_state.pause().is_some() {
             blockers.push("a handover is already in progress".to_owned());
@@ -61,9 +64,9 @@ impl Failovers {
         wire::FailoverPlan {
             keeps_polls: !self.driver.forwards_polls,
             namespace: namespace.name.clone(),
-            from_cluster: namespace.active.to_string(),
+            from_cluster: namespace.home().cluster.to_string(),
             to_cluster: to.to_string(),
-            failover_version: namespace.failover_version.0,
+            failover_version: namespace.home().version.0,
             exposure: Some(self.exposure(to, &total, is_complete)),
             shards,
             blockers,

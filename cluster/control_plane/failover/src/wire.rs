@@ -23,7 +23,7 @@ pub(super) struct ProgressEncoder {
 impl ProgressEncoder {
     /// Creates an encoder from the namespace as it is when the handover begins.
     pub(super) fn new(namespace: &Namespace, view: &View) -> Self {
-        Self { topology: view.federation.topology.clone(), version: namespace.failover_version }
+        Self { topology: view.federation.topology.clone(), version: namespace.home().version }
     }
 
     /// Encodes a stage.

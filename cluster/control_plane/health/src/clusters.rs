@@ -147,7 +147,7 @@ fn sentence(seen: &Observations, cluster: &str) -> String {
 }
 
 fn active_in<'a>(seen: &'a Observations, cluster: &str) -> Vec<&'a Arc<Namespace>> {
-    seen.all_namespaces().filter(|it| it.active.as_str() == cluster).collect()
+    seen.all_namespaces().filter(|it| it.home().cluster.as_str() == cluster).collect()
 }
 
 fn names(namespaces: &[&Arc<Namespace>]) -> Vec<String> {

@@ -6,14 +6,44 @@ use proto::meridian::{
     evacuation::v1::{Evacuation, Evacuations, MoveState},
     timeline::v1::{FailoverEntry, FailoverLog},
 };
+use replicator_types::placement::IdSet;
 
 /// The namespaces that a failback returns to a cluster: those that were evacuated from it, and those that an unplanned
 /// failover has taken from it, even if they have moved on since.
 #[must_use]
 pub fn departed<'a>(cluster: &str, evacuations: &'a Evacuations, log: &'a FailoverLog) -> BTreeSet<&'a String> {
-    let last = latest(log.entries.iter().filter(|it| it.from_cluster == cluster || it.to_cluster == cluster));
-    let taken = last.filter(|it| it.from_cluster == cluster && is_unplanned(it)).map(|it| &it.namespace);
-    taken.chain(evacuations.by_cluster.get(cluster).into_iter().flat_map(evacuated_namespaces)).collect()
+    departed_ids(cluster, evacuations, log).into_keys().collect()
+}
+
+/// The same, each with the workflow IDs that have left.
+#[must_use]
+pub fn departed_ids<'a>(
+    cluster: &str,
+    evacuations: &'a Evacuations,
+    log: &'a FailoverLog,
+) -> BTreeMap<&'a String, IdSet> {
+    let mut entries =
+        Vec::from_iter(log.entries.iter().filter(|it| it.from_cluster == cluster || it.to_cluster == cluster));
+    entries.sort_by_key(|it| it.failover_version);
+    let moves = entries.into_iter().map(|it| {
+        (&it.namespace, IdSet::from_wire(&it.ids).unwrap_or_default(), it.from_cluster == cluster && is_unplanned(it))
+    });
+    let evacuated =
+        evacuations.by_cluster.get(cluster).into_iter().flat_map(evacuated_ids).map(|(name, ids)| (name, ids, true));
+    let mut departed = BTreeMap::<_, IdSet>::new();
+    for (name, ids, belongs_back) in moves.chain(evacuated) {
+        let known = departed.entry(name).or_default();
+        *known = if belongs_back { known.union(&ids) } else { known.without(&ids) };
+    }
+    departed.retain(|_, ids| !ids.is_empty());
+    departed
+}
+
+/// The [`evacuated_namespaces`], each with the share that the cluster had.
+pub fn evacuated_ids(last: &Evacuation) -> impl Iterator<Item = (&String, IdSet)> {
+    evacuated_namespaces(last).map(|name| {
+        (name, last.shares.get(name).map_or(IdSet::ALL, |it| IdSet::from_wire(&it.ids).unwrap_or_default()))
+    })
 }
 
 /// The namespaces that an evacuation has moved or was to move, and that no failback has brought back.

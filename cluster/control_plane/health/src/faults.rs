@@ -32,7 +32,8 @@ pub(crate) fn check(seen: &Observations) -> Vec<Finding> {
 pub(crate) fn refusals(seen: &Observations, findings: &[Finding]) -> Option<Finding> {
     let named = findings.iter().filter(|it| it.severity() == Severity::Critical).flat_map(|it| &it.namespaces);
     let named = BTreeSet::from_iter(named);
-    let is_interrupted = |it: &Namespace| seen.peers.get(it.active.as_str()).is_some_and(|it| !it.is_answering());
+    let is_interrupted =
+        |it: &Namespace| seen.peers.get(it.home().cluster.as_str()).is_some_and(|it| !it.is_answering());
     let others = seen.all_namespaces().filter(|it| !named.contains(&it.name) && !is_interrupted(it));
     let (names, reasons): (Vec<_>, Vec<_>) =
         others.filter_map(|it| Some((it.name.clone(), seen.obstacle(it)?))).unzip();
@@ -85,8 +86,11 @@ fn link(seen: &Observations, from: &str, peer: &PeerStatus) -> Option<Finding> {
 fn evacuations(seen: &Observations) -> Vec<Finding> {
     // A graceful failback needs the clusters that have the namespaces now, too.
     let can_fail_back = |cluster: &str| {
-        let sources =
-            seen.namespaces.iter().filter(|it| seen.is_evacuated(cluster, &it.name)).map(|it| it.active.as_str());
+        let sources = seen
+            .namespaces
+            .iter()
+            .filter(|it| seen.is_evacuated(cluster, &it.name))
+            .map(|it| it.home().cluster.as_str());
         sources.chain([cluster]).all(|it| seen.state(it) == ClusterState::Up)
     };
     let findings = seen.evacuations.by_cluster.iter().filter_map(|(cluster, last)| {
@@ -94,7 +98,7 @@ fn evacuations(seen: &Observations) -> Vec<Finding> {
         let (what, verb) = if is_failback { ("failback", "failback") } else { ("evacuation", "evacuate") };
         let failed = last.moves.iter().filter(|it| it.state() == MoveState::Failed);
         let failed = BTreeMap::from_iter(failed.map(|it| (&it.namespace, it.from_cluster.as_str())));
-        let left = seen.names(|it| failed.get(&it.name) == Some(&it.active.as_str()));
+        let left = seen.names(|it| failed.get(&it.name) == Some(&it.home().cluster.as_str()));
         let (namespaces, text, advice, command, remedy) = if is_running(last) {
             let text = format!("The {what} of cluster {cluster} is in progress: {}.", Progress::of(last));
             let mut pending = last.moves.iter().filter(|it| it.state() <= MoveState::Moving);
@@ -209,7 +213,7 @@ fn quorum(seen: &Observations) -> Vec<Finding> {
 fn reported_fault(seen: &Observations, member: &MemberStatus) -> Option<Finding> {
     let name = Some(&member.name).filter(|it| !member.trouble.is_empty() && seen.state(it) == ClusterState::Up)?;
     let text = format!("Cluster {name} reports a fault: {}.", member.trouble);
-    let active = seen.names(|it| it.active.as_str() == name);
+    let active = seen.names(|it| it.home().cluster.as_str() == name);
     Some(if active.is_empty() {
         warning("quorum", name, active, text, "Repair it; until then it is no standby.")
     } else if seen.cluster_health(name).can_evacuate {
@@ -316,9 +320,12 @@ fn groups(seen: &Observations) -> Vec<Finding> {
     let findings = groups.into_iter().filter_map(|(group, mut members)| {
         members.sort_by_key(|(position, _)| *position);
         let (first, names) = (members[0].1, members.iter().map(|(_, it)| it.name.clone()).collect());
-        if members.iter().any(|(_, it)| it.active != first.active) {
-            let command =
-                format!("meridian failover {} --to {}", shell_word(&first.name), shell_word(first.active.as_str()));
+        if members.iter().any(|(_, it)| it.home().cluster != first.home().cluster) {
+            let command = format!(
+                "meridian failover {} --to {}",
+                shell_word(&first.name),
+                shell_word(first.home().cluster.as_str())
+            );
             let text = format!("The namespaces of group {group} are active in different clusters.");
             return Some(Finding { command, ..warning("groups", "", names, text, "Bring them together.") });
         }

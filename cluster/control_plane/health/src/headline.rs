@@ -58,7 +58,7 @@ fn clusters(seen: &Observations) -> Vec<String> {
 /// The failovers that an outage has caused, while it lasts and a little longer.
 fn failovers(seen: &Observations) -> Option<String> {
     let age = |it: &FailoverEntry| seen.now.since(it.time.unwrap_or_default().into());
-    let current = BTreeSet::from_iter(seen.namespaces.iter().map(|it| (&it.name, it.active.as_str())));
+    let current = BTreeSet::from_iter(seen.namespaces.iter().map(|it| (&it.name, it.home().cluster.as_str())));
     let is_news = |it: &&FailoverEntry| {
         let source = seen.cluster_names().find(|name| *name == it.from_cluster);
         is_unplanned(it)
@@ -84,7 +84,7 @@ fn failovers(seen: &Observations) -> Option<String> {
 /// A cluster that cannot write still lists itself as active.
 fn unrecorded(seen: &Observations) -> Option<String> {
     let moved = seen.namespaces.iter().filter(|it| seen.outdated.contains(&it.id));
-    let (names, targets): (Vec<_>, BTreeSet<_>) = moved.map(|it| (&it.name, it.active.as_str())).unzip();
+    let (names, targets): (Vec<_>, BTreeSet<_>) = moved.map(|it| (&it.name, it.home().cluster.as_str())).unzip();
     let targets = Vec::from_iter(targets).join(" and ");
     (!names.is_empty()).then(|| format!("{} moved to {targets}, which {} has not recorded", few(&names), seen.here))
 }

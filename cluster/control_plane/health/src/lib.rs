@@ -24,11 +24,11 @@ mod headline;
 #[cfg(test)]
 mod tests;
 
-use proto::meridian::doctor::v1::Diagnosis;
+use proto::meridian::doctor::v1::{Availability, Diagnosis};
 
 pub use self::{
     contact::{Contact, HEARTBEAT_INTERVAL, HEARTBEAT_TIMEOUT},
-    departures::{departed, evacuated_namespaces, is_evacuated},
+    departures::{departed, departed_ids, evacuated_ids, evacuated_namespaces, is_evacuated},
     observations::{FORWARDING_KEY, Observations, Skew},
     verdicts::Route,
 };
@@ -45,6 +45,14 @@ pub fn diagnose(seen: &Observations) -> Diagnosis {
 
     let (mut namespaces, verified) =
         (Vec::from_iter(seen.all_namespaces().map(|it| seen.namespace_health(it))), verifications::times(seen));
+    // A split namespace is only as available as its worst share.
+    namespaces.dedup_by(|share, kept| {
+        let is_same = share.name == kept.name;
+        if is_same && (kept.availability() == Availability::Served || share.availability() == Availability::NotServed) {
+            std::mem::swap(share, kept);
+        }
+        is_same
+    });
     namespaces.iter_mut().for_each(|it| it.verify_time = verified.get(&*it.name).map(|time| (*time).into()));
     Diagnosis {
         headline: headline::of(seen, &namespaces, &findings),

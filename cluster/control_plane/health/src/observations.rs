@@ -30,7 +30,7 @@ pub struct Observations {
     pub now: Timestamp,
     /// Its name.
     pub here: String,
-    /// Its replicated namespaces, by name.
+    /// Its replicated namespaces, by name. Of a split one, there is [a view](Namespace::view_of) for each share.
     pub namespaces: Vec<Arc<Namespace>>,
     /// Its namespaces that no other cluster has.
     pub unreplicated: Vec<Arc<Namespace>>,
@@ -101,7 +101,10 @@ impl Observations {
 
     /// The names of the namespaces for which a condition holds.
     pub(crate) fn names(&self, is_concerned: impl Fn(&Namespace) -> bool) -> Vec<String> {
-        self.namespaces.iter().filter(|it| is_concerned(it)).map(|it| it.name.clone()).collect()
+        let mut names: Vec<String> =
+            self.namespaces.iter().filter(|it| is_concerned(it)).map(|it| it.name.clone()).collect();
+        names.dedup();
+        names
     }
 
     /// The names of the namespaces that all of these clusters have.

@@ -80,7 +80,7 @@ fn standbys(seen: &Observations) -> Vec<Finding> {
 fn backlogs(seen: &Observations) -> Vec<Finding> {
     let unpolled = seen
         .all_namespaces()
-        .filter_map(|it| Some((&it.name, seen.facts.get(it.active.as_str())?.unpolled.get(&it.name)?)));
+        .filter_map(|it| Some((&it.name, seen.facts.get(it.home().cluster.as_str())?.unpolled.get(&it.name)?)));
     let queues = BTreeSet::from_iter(
         unpolled.flat_map(|(namespace, queues)| queues.names.iter().map(move |it| (namespace, it))),
     );
@@ -114,10 +114,10 @@ fn workers(seen: &Observations) -> Vec<Finding> {
     {
         let polled =
             |cluster: &str| seen.facts[cluster].polled.get(&namespace.name).into_iter().flat_map(|it| &it.names);
-        let standbys = namespace.members().filter(|cluster| **cluster != namespace.active);
+        let standbys = namespace.members().filter(|cluster| **cluster != namespace.home().cluster);
         let elsewhere = BTreeSet::from_iter(standbys.flat_map(|cluster| polled(cluster.as_str())));
-        for queue in &BTreeSet::from_iter(polled(namespace.active.as_str())) - &elsewhere {
-            stranded.entry(namespace.active.as_str()).or_default().push((&namespace.name, queue));
+        for queue in &BTreeSet::from_iter(polled(namespace.home().cluster.as_str())) - &elsewhere {
+            stranded.entry(namespace.home().cluster.as_str()).or_default().push((&namespace.name, queue));
         }
     }
     let finding = |(cluster, queues): (&str, Vec<(&String, &String)>)| {
@@ -204,7 +204,7 @@ fn drills(seen: &Observations) -> Vec<Finding> {
         plural(untested.len(), "namespace"),
         format_duration(seen.max_drill_age)
     );
-    let command = format!("meridian drill run --evacuate {}", shell_word(first.active.as_str()));
+    let command = format!("meridian drill run --evacuate {}", shell_word(first.home().cluster.as_str()));
     vec![Finding {
         command,
         ..warning("drills", "", untested, text, "Run one, or have the servers run them with `meridian drill schedule`.")

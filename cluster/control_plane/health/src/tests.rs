@@ -12,6 +12,7 @@ use proto::meridian::{
 use replicator_types::{
     ids::NamespaceId,
     namespace::{GroupMembership, Namespace},
+    placement::Placement,
     time::{Timestamp, proto_duration},
     version::FailoverVersion,
 };
@@ -86,7 +87,7 @@ fn apply(seen: &mut Observations, word: &str) {
         "a-refuses" => _ = a.heartbeat.as_mut().unwrap().refusals.insert("shop".into(), "no replica".into()),
         "a-empty" => (a.has_failed, a.has_other_database) = (true, true),
         "b-full" => seen.own.fault = "full".into(),
-        "b-active" => Arc::make_mut(&mut seen.namespaces[0]).active = "b".into(),
+        "b-active" => activate_in_b(seen),
         "b-troubled" => seen.quorum.members[1].trouble = "slow".into(),
         "no-lease" => _ = seen.new_refusals.insert("shop".into(), "no lease".into()),
         "quorum" => add_quorum(seen),
@@ -204,7 +205,7 @@ fn a_split_group_follows_its_first_member() {
         for (namespace, place) in seen.namespaces.iter_mut().zip(["pay/2", "pay/1"]) {
             Arc::make_mut(namespace).data.insert(GroupMembership::KEY.into(), place.into());
         }
-        Arc::make_mut(&mut seen.namespaces[0]).active = "b".into();
+        activate_in_b(seen);
     });
     assert_eq!(split, ["Warning groups shop,bank [meridian failover shop --to a]"]);
 }
@@ -245,4 +246,9 @@ fn add_quorum(seen: &mut Observations) {
     let members = ["a", "b", "w"].map(voter).into();
     seen.quorum = GetQuorumResponse { decisions, members, leader: "w".into(), ..Default::default() };
     seen.witness_facts.insert("w".into(), Facts::default());
+}
+
+fn activate_in_b(seen: &mut Observations) {
+    let namespace = Arc::make_mut(&mut seen.namespaces[0]);
+    namespace.placement = Placement::whole("b".into(), namespace.home().version);
 }

@@ -33,7 +33,7 @@ impl Observations {
     /// What this cluster does with a write to a namespace.
     #[must_use]
     pub fn route(&self, namespace: &Namespace) -> Route {
-        let active = namespace.active.as_str();
+        let active = namespace.home().cluster.as_str();
         match self.obstacle(namespace) {
             _ if active != self.here && self.unforwarded.contains(&namespace.id) => Route::NotForwarded(active.into()),
             Some(reason) if self.expects_takeover(namespace) => Route::FailingOver(reason),
@@ -70,7 +70,7 @@ impl Observations {
     }
 
     pub(crate) fn namespace_health(&self, namespace: &Namespace) -> NamespaceHealth {
-        let active = namespace.active.as_str();
+        let active = namespace.home().cluster.as_str();
         // Without its lease, a cluster that the majority does not hear serves nothing. Any other may well be serving.
         let is_fenced = || self.is_leased(namespace) && self.is_down(active);
         let (availability, reason) = match (self.obstacle(namespace), self.new_refusals.get(&namespace.name)) {
@@ -98,7 +98,7 @@ impl Observations {
         let is_awaited = evacuation.is_some_and(|it| it.is_cluster_evacuated)
             || movable
                 .clone()
-                .any(|it| it.active.as_str() != name && it.is_on(&name.into()) && left.contains(&it.name));
+                .any(|it| it.home().cluster.as_str() != name && it.is_on(&name.into()) && left.contains(&it.name));
         let report = contact.map_or(Some(&self.own), |it| it.heartbeat.as_ref());
         ClusterHealth {
             name: name.into(),
@@ -108,7 +108,7 @@ impl Observations {
             forwarding: report.map(|it| it.forwarding.clone()).unwrap_or_default(),
             can_evacuate: can_act
                 && !self.is_link_cut(name)
-                && movable.any(|it| it.active.as_str() == name && self.healthy_standbys(it).next().is_some()),
+                && movable.any(|it| it.home().cluster.as_str() == name && self.healthy_standbys(it).next().is_some()),
             can_fail_back: can_act && is_awaited && self.state(name) == ClusterState::Up,
         }
     }
@@ -135,7 +135,7 @@ impl Observations {
 
     /// Why a write to a namespace through this cluster would fail.
     pub(crate) fn obstacle(&self, namespace: &Namespace) -> Option<String> {
-        let (active, name) = (namespace.active.as_str(), &namespace.name);
+        let (active, name) = (namespace.home().cluster.as_str(), &namespace.name);
         let refusal = || self.report(active)?.refusals.get(name).cloned();
         let isolation = || self.new_refusals.get(name).filter(|_| self.lacks_majority_for(namespace)).cloned();
         let blocked = || self.quorum.unprotected.iter().find(|it| it.blocks_writes && it.namespace == *name);
@@ -147,13 +147,13 @@ impl Observations {
     }
 
     pub(crate) fn healthy_standbys<'a>(&'a self, namespace: &'a Namespace) -> impl Iterator<Item = &'a str> {
-        let standbys = namespace.members().filter(|it| **it != namespace.active).map(|it| it.as_str());
+        let standbys = namespace.members().filter(|it| **it != namespace.home().cluster).map(|it| it.as_str());
         standbys.filter(|it| self.state(it) == ClusterState::Up)
     }
 
     /// Whether the quorum is about to take a namespace from a peer that is not up.
     pub(crate) fn expects_takeover(&self, namespace: &Namespace) -> bool {
-        let (active, name) = (namespace.active.as_str(), &namespace.name);
+        let (active, name) = (namespace.home().cluster.as_str(), &namespace.name);
         let is_new_fault =
             |it: &Contact| it.state() != ClusterState::Up && it.last_answer.is_some_and(|age| age < TAKEOVER_TIME);
         self.peers.get(active).is_some_and(is_new_fault)

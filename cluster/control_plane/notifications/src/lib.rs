@@ -18,6 +18,7 @@ use proto::meridian::{drill::v1::Drill, persistence::v1::Outbox};
 use quorum::{Decisions, JournalEntry, Kind};
 use quorum_driver::Quorum;
 use replicator::{
+    history::content::content_hash,
     ids::NamespaceId,
     namespace::Namespace,
     time::Timestamp,
@@ -151,7 +152,7 @@ impl Notifier {
         }
         let topology = self.parts.clusters.view().federation.topology.clone();
         let is_missed = |namespace: &&Arc<Namespace>| {
-            namespace.active == self.parts.cluster
+            namespace.placement.highest().cluster == self.parts.cluster
                 && last_failover_time(namespace, &topology).is_some_and(|at| since < at)
         };
         for namespace in self.known.values().filter(is_missed).cloned().collect::<Vec<_>>() {
@@ -167,21 +168,23 @@ impl Notifier {
                 // A change of its clusters also starts a failover history. After a restart, that would look like a
                 // failover.
                 let stays = |before: &Arc<Namespace>| {
-                    let is_same = before.failover_version == namespace.failover_version || !before.is_global;
-                    is_same && before.active == namespace.active && before.failover_history.is_empty()
+                    let is_same = before.home().version == namespace.home().version || !before.is_global;
+                    is_same && before.home().cluster == namespace.home().cluster && before.failover_history.is_empty()
                 };
                 if before.as_ref().is_some_and(stays)
                     && !namespace.failover_history.is_empty()
                     && self.acquire_singleton().await
                 {
-                    let id = failover_id(&namespace, namespace.failover_version);
+                    let id = failover_id(&namespace, namespace.home().version);
                     self.change(move |outbox| _ = outbox::mark_seen(outbox, &id)).await;
                 }
-                let previous = before.filter(|before| before.active != namespace.active);
-                if let Some(before) = previous.filter(|_| namespace.active == self.parts.cluster)
+                let here = &self.parts.cluster;
+                let sources =
+                    before.map(|it| it.placement.clusters_of(&namespace.placement.share_of(here))).unwrap_or_default();
+                if let Some(from) = sources.iter().find(|it| *it != here)
                     && self.acquire_singleton().await
                 {
-                    self.enqueue_failover(Some(&before.active), &namespace).await;
+                    self.enqueue_failover(Some(from), &namespace).await;
                 }
             }
             NotificationEvent::Drill(drill) => {
@@ -194,7 +197,8 @@ impl Notifier {
 
     /// Queues a notification for the failover that a namespace's record shows.
     async fn enqueue_failover(&mut self, from: Option<&ClusterName>, namespace: &Namespace) {
-        let (name, version) = (&namespace.name, namespace.failover_version);
+        let (name, version) =
+            (&namespace.name, namespace.placement.version_of(&namespace.placement.share_of(&self.parts.cluster)));
         let decisions = self.decisions();
         let is_this = |kind: &Kind| matches!(kind, Kind::FailedOver { version: decided, .. } if *decided == version);
         let entry = decisions.journal.iter().rev().find(|entry| entry.subject == *name && is_this(&entry.kind));
@@ -217,10 +221,18 @@ impl Notifier {
         let direction = from.map_or_else(|| format!("to {to}"), |from| format!("from {from} to {to}"));
         let reason = if why.is_empty() { String::new() } else { format!(", because {why}") };
         let by = if who.is_empty() { String::new() } else { format!(" by {who}") };
+        // The steps of a canary have one version, so the share tells them apart.
+        let (id, text) = match (failover_id(namespace, version), namespace.placement.share_of(to)) {
+            (id, share) if namespace.placement.is_split() => (
+                format!("{id}-{:x}", content_hash(share.to_string().as_bytes())),
+                format!("Part of namespace {name} was moved {direction}, which now has {share}."),
+            ),
+            (id, _) => (id, format!("Namespace {name} was moved {direction}{by}{reason}.")),
+        };
         Message {
-            id: failover_id(namespace, version),
+            id,
             event: "moved",
-            text: format!("Namespace {name} was moved {direction}{by}{reason}."),
+            text,
             from: from.map(ToString::to_string),
             to: Some(to.to_string()),
             failover_version: Some(version.0),
@@ -413,7 +425,7 @@ fn last_failover_time(namespace: &Namespace, topology: &Topology) -> Option<Time
         // A namespace starts at a cluster's initial version, and its first failover stays within two increments.
         None => *version < topology.version_after_restore(topology.current(), FailoverVersion::EMPTY)?,
     };
-    (has_failed_over && *version == namespace.failover_version).then_some(*at)
+    (has_failed_over && *version == namespace.placement.highest().version).then_some(*at)
 }
 
 async fn load(store: &dyn Store) -> Result<(Option<i64>, Outbox), Unavailable> {

@@ -1,12 +1,14 @@
 //! Declared failover policies, as requests to a cluster. `meridian apply` sends them, and so does a server whose configuration
 //! declares a deployment.
 
+use std::collections::BTreeMap;
+
 use config::{Durability, Mode};
 use proto::{
     meridian::quorum::{v1 as wire, v1::SetPolicyRequest},
     temporal::api::{namespace::v1::UpdateNamespaceInfo, workflowservice::v1::UpdateNamespaceRequest},
 };
-use replicator_types::{namespace::Namespace, time::proto_duration};
+use replicator_types::{namespace::Namespace, placement::NamedPlacement, time::proto_duration};
 
 /// Whether the quorum's policy of a namespace is the declared one.
 pub fn is_applied(declared: &config::Policy, current: Option<&wire::Policy>) -> bool {
@@ -63,6 +65,24 @@ pub fn data_update(namespace: &str, key: &str, value: String) -> UpdateNamespace
 /// The update that sets whether a failover retries the activity attempts of a lost cluster.
 pub fn retry_activities(namespace: &str, retries: bool) -> UpdateNamespaceRequest {
     crate::data_update(namespace, Namespace::RETRY_ACTIVITIES_KEY, retries.to_string())
+}
+
+/// The update that gives a namespace with this data the declared settings of its shares; `None` if it has them.
+pub fn share_settings(declared: &config::Policy, data: &BTreeMap<String, String>) -> Option<UpdateNamespaceRequest> {
+    let key = |name: &str| format!("{}{name}", NamedPlacement::KEY_PREFIX);
+    let mut changes = BTreeMap::from_iter(NamedPlacement::all(data).map(|(name, _)| (key(name), String::new())));
+    for config::Placement { name, prefix, percent, order } in declared.placements.iter().cloned() {
+        changes.insert(key(&name), NamedPlacement { prefix, percent, order }.to_value());
+    }
+    changes.retain(|key, value| data.get(key) != Some(value));
+    if Namespace::borrows_workers(data) != declared.borrows_workers {
+        changes.insert(Namespace::BORROW_WORKERS_KEY.into(), declared.borrows_workers.to_string());
+    }
+    (!changes.is_empty()).then(|| UpdateNamespaceRequest {
+        namespace: declared.namespace.clone(),
+        update_info: Some(UpdateNamespaceInfo { data: changes, ..Default::default() }),
+        ..Default::default()
+    })
 }
 
 /// The name of a mode, as accepted by `--mode`.

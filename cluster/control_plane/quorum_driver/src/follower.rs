@@ -39,7 +39,9 @@ impl Follower {
         let follower = Self { namespaces: namespaces.clone(), state: state.clone() };
         let listener = move |namespace: &Arc<Namespace>| {
             if namespace.is_global {
-                let (mut state, active, version) = (lock(&state), &namespace.active, namespace.failover_version);
+                // The log has one version for a namespace, and every cluster raises all its workflow IDs to that.
+                let lowest = namespace.placement.lowest();
+                let (mut state, active, version) = (lock(&state), &lowest.cluster, lowest.version);
                 state.records.insert(namespace.id, (active.clone(), version));
                 state
                     .member
@@ -73,7 +75,7 @@ async fn follow(mut lease_state: watch::Receiver<Arc<LeaseState>>, namespaces: N
         let mut is_done = true;
         for (id, governed) in decisions.namespaces.iter().filter(|_| seen < decisions.index) {
             let Some(namespace) = namespaces.get_by_id(*id) else { continue };
-            if namespace.failover_version < governed.version {
+            if namespace.placement.lowest().version < governed.version {
                 is_done &= apply_decision(&namespaces, &namespace.name, governed.clone()).await;
             }
         }

@@ -46,6 +46,7 @@ use quorum::{
 use replicator::{
     ids::NamespaceId,
     namespace::{Federation, Namespace, Refusal, handover::change},
+    placement::Assignment,
     time::{Timestamp, duration},
     version::{ClusterName, FailoverVersion},
 };
@@ -181,7 +182,7 @@ impl Quorum {
     fn check(&self, namespace: &Namespace) -> Result<(), NoLease> {
         let now = MonotonicTime((self.monotonic)());
         let lease_state = self.lease_state.borrow();
-        let checked = lease_state.check(&self.cluster, namespace.id, namespace.failover_version, now);
+        let checked = lease_state.check(&self.cluster, namespace.id, namespace.placement.lowest().version, now);
         // No policy can exist for a local namespace.
         if checked == Err(Denied::CopyExpired) && !namespace.is_global {
             return Ok(());
@@ -269,7 +270,7 @@ impl Quorum {
             revision: governed.revision,
             from: governed.active_cluster,
             to: to.clone(),
-            version: namespace.failover_version,
+            version: namespace.placement.highest().version,
             is_forced_takeover: false,
             is_complete: has_stepped_down,
             is_automatic: kind != FailoverKind::Forced,
@@ -342,14 +343,14 @@ impl Quorum {
     async fn force(&self, namespaces: &Namespaces, namespace: &Namespace) -> Result<FailoverVersion, Status> {
         let (here, member) = (self.cluster.clone(), self.local_member()?);
         let take = move |old: &Namespace, now, federation: &Federation| {
-            let next = federation.topology.next_version(&here, FailoverVersion(old.failover_version.0 + 1));
+            let next = federation.topology.next_version(&here, FailoverVersion(old.placement.highest().version.0 + 1));
             let version = next.expect("it is a known cluster");
             change::quorum_failover(old, &here, version, now, federation)
                 .ok_or_else(|| Refusal::InvalidArgument("another failover happened in the meantime".into()))
         };
         let taken = namespaces.change(namespace.name.clone(), take).await?;
-        member.send(Event::Force(taken.id, taken.failover_version));
-        Ok(taken.failover_version)
+        member.send(Event::Force(taken.id, taken.home().version));
+        Ok(taken.home().version)
     }
 
     /// Returns whether the quorum can make decisions, and the state of this cluster's lease.
@@ -449,7 +450,7 @@ impl Quorum {
             if !has_lease {
                 return Ok(Some(format!(
                     "automatic failover takes effect once cluster {} has accepted a lease",
-                    namespace.active
+                    namespace.home().cluster
                 )));
             }
             match view.unprotected.iter().find(|it| it.namespace == namespace.name) {
@@ -471,12 +472,20 @@ impl Quorum {
         requester: &str,
         reason: &str,
     ) -> Result<(), Status> {
+        if policy.mode != Mode::Manual && namespace.placement.as_uniform().is_none() {
+            return Err(Status::failed_precondition(format!(
+                "the quorum cannot govern namespace {} while its workflow IDs have different failover versions: move them \
+                 to one cluster, and run `meridian placement --coalesce`",
+                namespace.name
+            )));
+        }
+        let Assignment { version, cluster: active_cluster } = namespace.placement.lowest().clone();
         let action = Action::SetPolicy {
             namespace: namespace.id,
             name: namespace.name.clone(),
             policy,
-            active_cluster: namespace.active.clone(),
-            version: namespace.failover_version,
+            active_cluster,
+            version,
         };
         self.propose(requester, reason, action, false).await
     }

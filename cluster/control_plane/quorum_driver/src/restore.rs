@@ -59,7 +59,7 @@ impl Restore {
             return self.check_not_member(&lease_state, peers).await.map(|()| Ruling::Ungoverned);
         }
         let Some(governed) = lease_state.decisions.namespaces.get(&namespace.id) else { return Ok(Ruling::Ungoverned) };
-        if namespace.failover_version < governed.version {
+        if namespace.home().version < governed.version {
             return Err("a quorum decision has not been recorded yet".into());
         }
         // A cluster that is not a member learns of no further decisions.
@@ -134,13 +134,13 @@ impl Restore {
             return Err(format!("according to the quorum, it is active in cluster {}", governed.active_cluster));
         }
         let version =
-            self.metadata.clusters().view().federation.topology.version_after_restore(here, namespace.failover_version);
+            self.metadata.clusters().view().federation.topology.version_after_restore(here, namespace.home().version);
         let version = version.expect("a cluster knows itself");
         let (id, revision) = (namespace.id, governed.revision);
         let accept = Action::Accept { namespace: id, revision, by: here.clone(), member: None, incarnation, version };
         let accepted = self.quorum.propose(here.as_str(), "it was restored from a backup", accept, false).await;
         accepted.map_err(|status| status.message().to_owned())?;
-        while namespace.failover_version < version {
+        while namespace.home().version < version {
             namespace = self.metadata.namespaces().changed(&namespace).await.ok_or("the namespace no longer exists")?;
         }
         Ok(())

@@ -293,8 +293,10 @@ impl QuorumService for Service {
             }
             if policy.order.is_empty() {
                 // By default, prefer the current active cluster.
-                policy.order.push(namespace.active.clone());
-                policy.order.extend(namespace.clusters.iter().filter(|cluster| **cluster != namespace.active).cloned());
+                policy.order.push(namespace.home().cluster.clone());
+                policy
+                    .order
+                    .extend(namespace.clusters.iter().filter(|cluster| **cluster != namespace.home().cluster).cloned());
             }
             if let Some(unknown) = policy.order.iter().find(|cluster| !namespace.is_on(cluster)) {
                 let text = format!("policy.order: namespace {} is not in cluster {unknown}", namespace.name);

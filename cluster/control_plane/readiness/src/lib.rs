@@ -3,7 +3,7 @@
 
 pub mod requirements;
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use metadata::Metadata;
 use multi_host::AllShards;
@@ -23,7 +23,7 @@ use replicator::{
     ids::NamespaceId,
     namespace::{Namespace, replication},
     routing::Routing,
-    version::ClusterName,
+    version::{ClusterName, Feature},
 };
 use tonic::{Request, Response, Status};
 
@@ -69,9 +69,7 @@ impl Inspector<'_> {
         report: impl Fn(String),
     ) {
         loop {
-            // The settings may change during a handover.
-            let latest = self.metadata.namespaces().get_by_id(namespace.id);
-            let unmet = self.unmet(latest.as_deref().unwrap_or(namespace), to, waivers).await;
+            let unmet = self.unmet(namespace, to, waivers).await;
             let blockers = requirements::blockers(&unmet);
             if blockers.is_empty() {
                 for Unmet { text, .. } in unmet {
@@ -86,16 +84,18 @@ impl Inspector<'_> {
 
     /// The requirements that a cluster does not meet.
     pub async fn unmet(self, namespace: &Namespace, to: &ClusterName, waivers: &Waivers) -> Vec<Unmet> {
+        let namespace = &*self.latest(namespace);
         let target = match self.query(namespace, to).await {
             Ok(target) => target,
             Err(status) => return vec![Unmet::no_response(to, &status)],
         };
         // The shards of the active cluster matter only for features that the target does not know.
-        let active = if self.is_local(&namespace.active) && target.unannounced_clusters.is_empty() {
-            Some(Readiness { metadata: Some(self.local_metadata(namespace)), ..Readiness::default() })
-        } else {
-            self.query(namespace, &namespace.active).await.ok()
-        };
+        let active =
+            if namespace.active_clusters().any(|it| self.is_local(it)) && target.unannounced_clusters.is_empty() {
+                Some(Readiness { metadata: Some(self.local_metadata(namespace)), ..Readiness::default() })
+            } else {
+                self.query(namespace, &namespace.home().cluster).await.ok()
+            };
         Takeover { namespace, to, target: &target, active: active.as_ref(), waivers }.unmet()
     }
 
@@ -117,11 +117,14 @@ impl Inspector<'_> {
 
     /// The readiness of this cluster.
     pub async fn local(self, namespace: &Namespace) -> Readiness {
+        let namespace = &*self.latest(namespace);
         let quarantined = self.shards.quarantined().await.into_values().flatten();
         let quarantined = quarantined.filter(|quarantined| quarantined.run.workflow.namespace == namespace.id).count();
         let lacking = self.shards.lacking(namespace.id).await;
         // A shard with an older record does not look for the last writes of the cluster that was active then.
-        let in_shards = lacking.status.as_ref().map_or(namespace.failover_version, |status| status.failover_version);
+        let in_record = namespace.placement.versions();
+        let in_shards = lacking.status.as_ref().map_or(&in_record, |status| &status.versions);
+        let versions = in_record.zip(in_shards, |one, other| *one.min(other));
         let unannounced = lacking.status.iter().flat_map(|status| &status.unannounced);
         // Temporal never announces that it has stopped writing. `migrate verify` finds what it has not sent.
         let view = self.metadata.clusters().view();
@@ -129,7 +132,9 @@ impl Inspector<'_> {
             lacking.missing_writes_from.iter().filter(|name| view.federation.topology.find_temporal([*name]).is_none());
         Readiness {
             quarantined_tasks: i64::try_from(lacking.quarantined(quarantined)).unwrap_or(i64::MAX),
-            failover_version: namespace.failover_version.min(in_shards).0,
+            failover_version: versions.lowest().0,
+            version_map: versions.to_wire(),
+            supports_shares: !view.federation.topology.withheld().contains(&Feature::Shares),
             untold_shards: lacking.needs_resync.iter().map(|shard| shard.0).collect(),
             unheard_clusters: unheard.map(ToString::to_string).collect(),
             silent_shards: lacking.unresponsive.iter().map(|shard| shard.0).collect(),
@@ -159,12 +164,22 @@ impl Inspector<'_> {
         }
     }
 
+    /// The present record. The settings may change during a handover, and a caller may have the view of one share.
+    #[must_use]
+    pub fn latest(self, namespace: &Namespace) -> Arc<Namespace> {
+        self.metadata.namespaces().get_by_id(namespace.id).unwrap_or_else(|| Arc::new(namespace.clone()))
+    }
+
     fn is_local(self, cluster: &ClusterName) -> bool {
         self.metadata.clusters().view().current() == cluster
     }
 
     /// The readiness of any cluster.
-    async fn query(self, namespace: &Namespace, cluster: &ClusterName) -> Result<Readiness, Status> {
+    ///
+    /// # Errors
+    ///
+    /// If it does not respond.
+    pub async fn query(self, namespace: &Namespace, cluster: &ClusterName) -> Result<Readiness, Status> {
         if self.is_local(cluster) {
             return Ok(self.local(namespace).await);
         }

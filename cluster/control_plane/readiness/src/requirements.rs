@@ -8,6 +8,7 @@ use proto::meridian::failover::v1::{NamespaceMetadata, Readiness, UnmetRequireme
 use replicator::{
     ids::ShardId,
     namespace::{Archival, Namespace},
+    placement::VersionMap,
     version::ClusterName,
 };
 use reports::shards::format_shards;
@@ -188,8 +189,10 @@ impl Takeover<'_> {
     }
 
     fn namespace_record(&self) -> Finding {
-        let (to, known, current) = (self.to, self.target.failover_version, self.namespace.failover_version);
-        (known < current.0).then(|| {
+        let (to, known) = (self.to, VersionMap::from_wire(self.target.failover_version, &self.target.version_map));
+        let behind =
+            known.zip(&self.namespace.placement, |known, it| (*known < it.version).then_some((*known, it.version)));
+        behind.highest().map(|(known, current)| {
             (Effect::Wait, format!("cluster {to} has the namespace at failover version {known}, not {current}"))
         })
     }
@@ -254,7 +257,7 @@ impl Takeover<'_> {
     fn same(&self, effect: Effect, what: &str, digest: fn(&NamespaceMetadata) -> u64) -> Finding {
         let (target, active) = self.metadata()?;
         (digest(active) != 0 && digest(active) != digest(target)).then(|| {
-            (effect, format!("cluster {} does not have the same {what} as {}", self.to, self.namespace.active))
+            (effect, format!("cluster {} does not have the same {what} as {}", self.to, self.namespace.home().cluster))
         })
     }
 

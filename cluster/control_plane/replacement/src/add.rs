@@ -109,7 +109,8 @@ pub(crate) async fn what_is_missing(
     if namespace.active == new {
         return Ok(None);
     }
-    let request = PlanFailoverRequest { namespace: name.clone(), to_cluster: new.into(), is_urgent: false };
+    let request =
+        PlanFailoverRequest { namespace: name.clone(), to_cluster: new.into(), ..PlanFailoverRequest::default() };
     let plan = FailoverServiceClient::new(here.channel.clone()).plan_failover(request).await;
     let plan = plan.map_err(|status| here.address.failed(&format!("check namespace {name}"), &status))?.into_inner();
     if plan.blockers.is_empty() {

@@ -20,6 +20,7 @@ pub async fn move_namespaces<R: fmt::Display>(
     // Only that cluster is sure to know all of its namespaces.
     let source = here.of(from).await?;
     source.require_meridian("switch")?;
+    source.namespaces.iter().try_for_each(|namespace| namespace.require_unsplit(from))?;
     let active: Vec<_> = source.namespaces.iter().filter(|namespace| namespace.active == *from).collect();
     if let Some(absent) = active.iter().find(|namespace| !namespace.is_on(to)) {
         let name = &absent.name;

@@ -103,6 +103,7 @@ impl Replace {
         let shared = BTreeMap::from_iter(
             others.iter().flat_map(|it| &it.namespaces).filter(|it| it.is_on(name)).map(|it| (&it.name, it)),
         );
+        shared.values().try_for_each(|namespace| namespace.require_unsplit(name))?;
         if let Some(active) = shared.values().find(|it| it.active == *name) {
             let command = format!("meridian evacuate {} --force", shell_word(name));
             return Err(Failed(format!("namespace {} is active in {name}: run `{command}` first", active.name)));

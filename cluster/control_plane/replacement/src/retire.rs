@@ -88,6 +88,7 @@ impl Retire {
     /// Checks that nothing depends on the cluster, as far as one cluster knows.
     fn check(&self, survey: &Survey) -> Result<(), Failed> {
         let name = &self.cluster;
+        survey.namespaces.iter().try_for_each(|namespace| namespace.require_unsplit(name))?;
         if let Some(active) = survey.namespaces.iter().find(|namespace| namespace.active == *name) {
             return Err(Failed(format!(
                 "namespace {} is active in {name}: run `meridian cluster move` first",

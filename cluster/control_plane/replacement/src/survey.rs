@@ -57,6 +57,16 @@ pub(crate) struct GlobalNamespace {
 }
 
 impl GlobalNamespace {
+    /// Fails if the namespace is split and a cluster is among its members. `active` is then only its home.
+    pub(crate) fn require_unsplit(&self, cluster: &str) -> Result<(), Failed> {
+        match self.data.get("meridian.shares").filter(|_| self.is_on(cluster)) {
+            Some(shares) => {
+                Err(Failed(format!("namespace {} is split ({shares}): fail it over to one cluster first", self.name)))
+            }
+            None => Ok(()),
+        }
+    }
+
     pub(crate) fn is_on(&self, cluster: &str) -> bool {
         self.clusters.iter().any(|member| member == cluster)
     }

@@ -36,13 +36,14 @@ pub struct Row {
 impl Row {
     /// Describe a schedule.
     pub fn of(schedule: DrillSchedule) -> Self {
-        let (DrillPlan { namespaces, evacuated_cluster, to_cluster, is_forced, selector, .. }, progress) =
+        let (DrillPlan { namespaces, evacuated_cluster, to_cluster, is_forced, selector, percent, .. }, progress) =
             (schedule.plan.unwrap_or_default(), schedule.progress.unwrap_or_default());
         let Selector { mut patterns, labels } = selector.unwrap_or_default();
         patterns.extend(labels.iter().map(|(key, value)| format!("{key}={value}")));
         let only = if patterns.is_empty() { String::new() } else { format!(" ({})", some_names(&patterns)) };
         let what =
             if namespaces.is_empty() { format!("evacuate {evacuated_cluster}{only}") } else { some_names(&namespaces) };
+        let what = if percent == 0 { what } else { format!("{percent} % of {what}") };
         let to = if to_cluster.is_empty() { String::new() } else { format!(" to {to_cluster}") };
         let every = schedule
             .every

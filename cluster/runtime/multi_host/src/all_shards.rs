@@ -22,8 +22,9 @@ use proto::meridian::{
 use replicator::{
     ids::{NamespaceId, ShardId, TaskId},
     io::{Failure, HandoverProgress, QuarantinedTask},
+    placement::VersionMap,
     shard::{NamespaceStatus, PeerReplicationStatus},
-    version::{ClusterName, FailoverVersion},
+    version::ClusterName,
 };
 use tokio::time::sleep;
 use tonic::{Request, Response, Status, transport::Channel};
@@ -88,7 +89,7 @@ impl AllShards {
             response.unseeded_shard_ids.into_iter().for_each(|shard| note(shard, false));
             missing_writes_from.extend(response.unheard_clusters.iter().map(|name| ClusterName::from(name.as_str())));
             statuses.extend(response.failover_version.map(|version| NamespaceStatus {
-                failover_version: FailoverVersion(version),
+                versions: VersionMap::from_wire(version, &response.version_map),
                 unannounced: response.unannounced_clusters.iter().map(|name| name.as_str().into()).collect(),
                 caveats: response.caveats,
             }));

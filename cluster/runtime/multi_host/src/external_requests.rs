@@ -1,8 +1,9 @@
-//! External requests from one workflow to another that is not on this host: it is on another host of the cluster, or in
-//! a namespace that is active in another cluster.
+//! External requests from one workflow to another that is not on this host: it is on another host of the cluster, or is
+//! active in another cluster.
 
 use std::{sync::Arc, time::Duration};
 
+use frontend::Lease;
 use history::{History, RemoteCall};
 use hosts::{HostCallError, Hosts, Owner};
 use metadata::{Metadata, Peer};
@@ -33,14 +34,15 @@ pub fn call_elsewhere(hosts: Option<Hosts>, metadata: Metadata) -> RemoteCall {
     })
 }
 
-/// The peer in which the target workflow's namespace is active, if that namespace is not the caller's and is not active
-/// here.
+/// The peer in which the target workflow is active. A caller that has failed over from here does not follow its namespace.
 fn remote_cluster(metadata: &Metadata, request: &Request) -> Option<Peer> {
     let Call::ExternalRequest(external) = &request.call else { return None };
-    let namespace = request.workflow.namespace;
-    let caller = NamespaceId::parse(&external.from.as_ref()?.namespace_id).ok()?;
-    let active = metadata.namespaces().get_by_id(namespace).filter(|_| caller != namespace)?.active.clone();
-    metadata.clusters().view().peers.get(&active).cloned()
+    let (from, view) = (external.from.as_ref()?, metadata.clusters().view());
+    let (namespace, caller) =
+        (metadata.namespaces().get_by_id(request.workflow.namespace)?, &from.execution.as_ref()?.workflow_id);
+    let is_demoted = NamespaceId::parse(&from.namespace_id).ok()? == namespace.id
+        && !namespace.is_active_for(&caller.as_str().into(), view.current());
+    view.peers.get(&namespace.assignment(&request.workflow.workflow).cluster).filter(|_| !is_demoted).cloned()
 }
 
 async fn to_cluster(peer: Peer, request: Request) -> Option<CallOutcome> {
@@ -86,17 +88,28 @@ pub struct ExternalRequests {
     pub history: History,
     /// The other hosts; `None` in a cluster of one host.
     pub hosts: Option<Hosts>,
+    /// Namespaces and clusters.
+    pub metadata: Metadata,
+    /// Whether this cluster may serve a namespace.
+    pub lease: Lease,
 }
 
 impl ErrandService for ExternalRequests {
     fn deliver(&self, request: tonic::Request<DeliverRequest>) -> grpc::Reply<'_, DeliverResponse> {
         Box::pin(async move {
             let request = decode_request(request.into_inner())?;
+            // The sender outlives a takeover from this cluster, so it is told as little without a lease as any client.
+            let namespace = self.metadata.namespaces().get_by_id(request.workflow.namespace);
+            let check_lease = || {
+                namespace.iter().try_for_each(|it| (self.lease)(it)).map_err(|denied| Status::unavailable(denied.text))
+            };
+            check_lease()?;
             let spare = self.hosts.as_ref().map(|hosts| (hosts, request.clone()));
             let outcome = match (self.history.call(request).await, spare) {
                 (Err(Failure::ShardMoved), Some((hosts, request))) => to_host(hosts, request).await,
                 (reply, _) => CallOutcome::from_reply(&reply),
             };
+            check_lease()?;
             Ok(tonic::Response::new(DeliverResponse { outcome: Some(encode_outcome(outcome)) }))
         })
     }

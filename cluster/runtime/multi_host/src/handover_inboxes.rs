@@ -9,6 +9,7 @@ use replicator::{
     ids::{NamespaceId, ShardId},
     io::HandoverProgress,
     namespace::Namespace,
+    placement::Placement,
     version::FailoverVersion,
 };
 use tokio::sync::{mpsc, oneshot};
@@ -17,8 +18,8 @@ use tokio::sync::{mpsc, oneshot};
 pub enum Event {
     /// A shard reports its progress.
     Progress(ShardId, HandoverProgress),
-    /// The namespace's failover version has changed to this.
-    Version(FailoverVersion),
+    /// The namespace's placement has changed to this.
+    Placement(Placement),
     /// The result of a write to the namespace record.
     Written(Result<FailoverVersion, String>),
     /// The target cluster is ready, or has these blockers.
@@ -45,7 +46,7 @@ impl RunningHandovers {
 
     /// Delivers a change of a namespace.
     pub fn changed(&self, namespace: &Namespace) {
-        self.send(namespace.id, Event::Version(namespace.failover_version));
+        self.send(namespace.id, Event::Placement(namespace.placement.clone()));
     }
 
     /// Aborts a handover. Returns whether the abort came in time; `None` if the namespace is not being handed over.

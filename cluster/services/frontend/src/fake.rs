@@ -27,6 +27,7 @@ use replicator::{
     ids::{EventId, NamespaceId, RunId, RunKey, WorkflowKey},
     io::{Call, Failure, Notification, Reply, Request, Response, RunView},
     namespace::{ExtraConfig, Namespace, NamespaceState, ReplicationState},
+    placement::Placement,
     time::Timestamp,
     version::{FailoverVersion, VersionHistories, VersionHistory, VersionHistoryItem},
 };
@@ -72,12 +73,12 @@ pub(crate) fn namespace(name: &str) -> Namespace {
         retention: Duration::from_secs(86_400),
         extra_config: ExtraConfig::default(),
         is_global: true,
-        active: "a".into(),
+        placement: Placement::whole("a".into(), FailoverVersion(1)),
         clusters: vec!["a".into(), "b".into()],
         replication_state: ReplicationState::Normal,
         config_version: 0,
         stamps: replicator::namespace::Stamps::default(),
-        failover_version: FailoverVersion(1),
+        split_version: FailoverVersion::EMPTY,
         failover_history: Vec::new(),
     }
 }

@@ -39,6 +39,7 @@ use crate::{
     refused_workers::RefusedWorkers,
     request_bytes::RequestBytes,
     shards::Shards,
+    shares::ShareWorkers,
     visibility_reader::VisibilityReader,
     workers::Workers,
 };
@@ -132,6 +133,8 @@ pub struct Frontend {
     parts: Arc<Parts>,
     /// What the cluster's health means for each namespace. Whoever monitors it sets them.
     pub outlooks: Outlooks,
+    /// The workers of split namespaces.
+    pub shares: ShareWorkers,
     pub(crate) long_polls: LongPolls,
     pub(crate) rates: RateLimiter,
     /// Lists and counts reach no shard, so they have a queue of their own.
@@ -160,6 +163,7 @@ impl Frontend {
         Self {
             parts: Arc::new(parts),
             outlooks: Outlooks::default(),
+            shares: ShareWorkers::new(incarnation.to_string()),
             long_polls,
             rates: RateLimiter::default(),
             lists: history::Admission::with_limit(MAX_CONCURRENT_LISTS),

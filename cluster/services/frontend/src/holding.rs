@@ -38,9 +38,7 @@ impl Frontend {
         loop {
             let namespace = self.namespaces.by_id(namespace.id).unwrap_or_else(|| namespace.clone());
             let outlook = || self.outlooks.of(namespace.id);
-            let error = if outlook() == Some(Outlook::FailingOver)
-                && !namespace.is_active_in(&self.cluster_info.cluster)
-            {
+            let error = if outlook() == Some(Outlook::FailingOver) && !self.is_active_for(caller, &namespace) {
                 failover_in_progress(&namespace.name)
             } else {
                 let status = match self.route_once(caller, &namespace).await {

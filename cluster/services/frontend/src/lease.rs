@@ -40,7 +40,8 @@ impl Frontend {
     /// up an attempt.
     pub(crate) async fn start_under_lease(&self, request: replicator::io::Request) -> replicator::io::Reply {
         let namespace = self.namespaces.by_id(request.workflow.namespace);
-        if let Some(namespace) = namespace.filter(|it| it.is_active_in(&self.cluster_info.cluster))
+        if let Some(namespace) =
+            namespace.filter(|it| it.is_active_for(&request.workflow.workflow, &self.cluster_info.cluster))
             && let Err(Error::Status(status)) = self.await_lease(&namespace).await
         {
             return Err(Failure::Unavailable(status.message().into()));
@@ -86,6 +87,7 @@ const LEASE_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 #[cfg(test)]
 mod tests {
+    use replicator::placement::Placement;
     use std::sync::Arc;
 
     use metadata::{PeerChannel, Signature};
@@ -127,7 +129,10 @@ mod tests {
             shards
         };
         let b = World::new("b", shards("1-2 3-3"), policy, Arc::new(|_| None));
-        b.namespaces.put(Namespace { active: "b".into(), ..namespace("orders") });
+        b.namespaces.put(Namespace {
+            placement: Placement::whole("b".into(), namespace("orders").home().version),
+            ..namespace("orders")
+        });
         let only = serve(b.service());
         let to_b =
             PeerChannel::new(channel::Pool::new(move || only.clone()), Signature::new("a".into(), Arc::new(|_, _| {})));

@@ -39,6 +39,7 @@ mod rule_compiler;
 mod workers;
 
 mod outlook;
+pub mod shares;
 
 mod frontend;
 mod long_polls;

@@ -8,11 +8,13 @@ use std::{sync::Arc, time::Duration};
 use bytes::Bytes;
 use config::{Service, Setting};
 use hosts::poll_redirect_target;
+use prost::Message;
 use proto::temporal::api::enums::v1::NamespaceState as State;
 use replicator::{
     ids::NamespaceId,
     io::Failure,
     namespace::{Namespace, NamespaceState},
+    placement::IdSet,
     time::Timestamp,
     version::{ClusterName, FailoverVersion},
 };
@@ -24,7 +26,7 @@ use tonic::{Code, Status};
 
 use crate::{
     caller::{Caller, FORWARDED_VERSION},
-    claim::Claim,
+    claim::{Claim, undecodable},
     errors::{Error, active_cluster},
     frontend::Frontend,
     handlers,
@@ -123,12 +125,31 @@ impl Frontend {
         if caller.rpc.cluster_routing == ClusterRouting::Both {
             return self.serve_locally(caller, namespace).await;
         }
+        if namespace.placement.is_split()
+            && caller.rpc.name == "DescribeTaskQueue"
+            && self.may_forward(caller, namespace)
+        {
+            return Box::pin(self.describe_in_all_shares(caller, namespace)).await;
+        }
         match self.forwarding_target(caller, namespace).and_then(|_| self.outlooks.of(namespace.id)) {
             Some(Outlook::Automatic | Outlook::FailingOver) => {
                 Box::pin(self.route_across_takeover(caller, namespace)).await
             }
             Some(Outlook::Unavailable) | None => self.route_once(caller, namespace).await,
         }
+    }
+
+    /// Adds up the descriptions of a task queue in the clusters that have a share.
+    async fn describe_in_all_shares(&self, caller: &Caller, namespace: &Arc<Namespace>) -> Result<Bytes, Error> {
+        let mut parts = Vec::new();
+        for cluster in namespace.placement.clusters_of(&IdSet::ALL) {
+            let part = match cluster == self.cluster_info.cluster {
+                true => self.serve_locally(caller, namespace).await?,
+                false => self.forward(caller, &cluster, namespace.id).await?,
+            };
+            parts.push(Message::decode(part).map_err(undecodable)?);
+        }
+        Ok(parts.into_iter().reduce(handlers::task_queue_partitions::merged).unwrap_or_default().encode_to_vec().into())
     }
 
     /// Clusters may disagree about where a call belongs, so there are two attempts: the second goes to the cluster that
@@ -161,7 +182,9 @@ impl Frontend {
     ) -> Result<Bytes, Error> {
         let failed_over = async {
             let mut known = namespace.clone();
-            while known.failover_version == namespace.failover_version || known.active == *cluster {
+            while caller.assignment(&known) == caller.assignment(namespace)
+                || caller.assignment(&known).cluster == *cluster
+            {
                 known = self.namespaces.changed(&known).await?;
             }
             sleep(FORWARD_GRACE_PERIOD).await;
@@ -192,8 +215,8 @@ impl Frontend {
         }
         let version = FailoverVersion(caller.header(FORWARDED_VERSION).parse().unwrap_or_default());
         let is_current = |known: &Namespace| match is_named_active {
-            true => known.is_active_in(&self.cluster_info.cluster),
-            false => version <= known.failover_version,
+            true => self.is_active_for(caller, known),
+            false => version <= caller.assignment(known).version,
         };
         match self.await_namespace_update(namespace.id, is_current).await {
             true => self.serve_locally(caller, namespace).await,
@@ -216,7 +239,7 @@ impl Frontend {
     /// Serves a call in this cluster.
     pub(crate) async fn serve_locally(&self, caller: &Caller, namespace: &Arc<Namespace>) -> Result<Bytes, Error> {
         check_state(caller.rpc, namespace)?;
-        let is_active = namespace.is_active_in(&self.cluster_info.cluster);
+        let is_active = self.is_active_for(caller, namespace);
         if !caller.rpc.needs_lease() || !is_active {
             // A caller whose read may be forwarded expects the active cluster's data.
             let expects_latest = is_active && self.may_forward(caller, namespace);
@@ -310,6 +333,9 @@ impl Frontend {
             self.run_confirmed(caller, namespace).await
         };
         let outcome = response.await.map_err(Status::from);
+        if let Some(namespace) = namespace.filter(|_| outcome.is_ok()) {
+            self.shares.on_response(namespace, caller.rpc);
+        }
         // A poll that is redirected to another host did not fail.
         let failed = outcome.as_ref().err().filter(|status| poll_redirect_target(status).is_none());
         metrics.end(failed.map_or(Code::Ok, Status::code));
@@ -321,7 +347,7 @@ impl Frontend {
     async fn run_confirmed(&self, caller: &Caller, namespace: Option<&Arc<Namespace>>) -> Result<Bytes, Error> {
         let outcome = handlers::run(handler_of(caller.rpc), self, caller, namespace).await;
         if let Some(namespace) = namespace.filter(|it| it.sync_replica.is_some())
-            && namespace.is_active_in(&self.cluster_info.cluster)
+            && self.is_active_for(caller, namespace)
             && reveals_settings(caller.rpc)
             && !matches!(&outcome, Err(Error::Status(status)) if status.code() == Code::Unavailable)
         {
@@ -342,7 +368,7 @@ impl Frontend {
             let namespace = namespace?;
             let response = self.run_handler(caller, namespace.as_ref());
             // The other host has not checked the lease if it has learned of a failover before this one.
-            let is_active = |namespace: &&Arc<Namespace>| namespace.is_active_in(&self.cluster_info.cluster);
+            let is_active = |namespace: &&Arc<Namespace>| self.is_active_for(caller, namespace);
             match namespace.as_ref().filter(is_active) {
                 Some(namespace) if caller.rpc.needs_lease() && !caller.rpc.is_poll => {
                     Box::pin(self.under_lease(caller, namespace, response)).await

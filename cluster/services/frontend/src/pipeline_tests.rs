@@ -24,6 +24,7 @@ use replicator::{
         StartedWorkflowTask, TaskClaim,
     },
     namespace::{Namespace, NamespaceState},
+    placement::Placement,
     time::Timestamp,
     version::FailoverVersion,
 };
@@ -624,12 +625,15 @@ impl Member {
 
     fn believes_in(&self, active: &str, version: i64) {
         *self.active.lock().unwrap() = active.into();
-        self.world.namespaces.put(Namespace { failover_version: FailoverVersion(version), ..active_in(active) });
+        self.world.namespaces.put(Namespace {
+            placement: Placement::whole(active.into(), FailoverVersion(version)),
+            ..namespace("orders")
+        });
     }
 }
 
 fn active_in(cluster: &str) -> Namespace {
-    Namespace { active: cluster.into(), ..namespace("orders") }
+    Namespace { placement: Placement::whole(cluster.into(), namespace("orders").home().version), ..namespace("orders") }
 }
 
 /// The replies of a cluster's shards. They carry the cluster's name where a field allows it.

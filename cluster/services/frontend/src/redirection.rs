@@ -44,10 +44,17 @@ impl Frontend {
         if is_off { Policy::Noop } else { self.policy }
     }
 
+    /// Whether this cluster is the active one for a call.
+    pub(crate) fn is_active_for(&self, caller: &Caller, namespace: &Namespace) -> bool {
+        let here = &self.cluster_info.cluster;
+        namespace.may_write(caller.assignment(namespace), here)
+            || namespace.has_share_in(here) && caller.rpc.is_for_any_share()
+    }
+
     /// The cluster to which a call on this namespace is forwarded, if any.
     pub(crate) fn forwarding_target(&self, caller: &Caller, namespace: &Namespace) -> Option<ClusterName> {
-        let is_standby = !namespace.is_active_in(&self.cluster_info.cluster);
-        (is_standby && self.may_forward(caller, namespace)).then(|| namespace.active.clone())
+        let is_standby = !self.is_active_for(caller, namespace);
+        (is_standby && self.may_forward(caller, namespace)).then(|| caller.assignment(namespace).cluster.clone())
     }
 
     /// Forwards a call and waits for the response.
@@ -69,8 +76,13 @@ impl Frontend {
             request.metadata_mut().insert(DRILL_HEADER, mark.clone());
         }
         caller.origin.forward_certificate(request.metadata_mut());
-        if let Some(known) = self.namespaces.by_id(namespace).filter(|known| known.active == *cluster) {
-            request.metadata_mut().insert(FORWARDED_VERSION, known.failover_version.0.into());
+        if let Some(known) = self
+            .namespaces
+            .by_id(namespace)
+            .map(|it| caller.assignment(&it).clone())
+            .filter(|known| known.cluster == *cluster)
+        {
+            request.metadata_mut().insert(FORWARDED_VERSION, known.version.0.into());
         }
         if let Ok(id) = namespace.to_string().parse() {
             request.metadata_mut().insert(FORWARDED_NAMESPACE, id);

@@ -16,7 +16,9 @@ use replicator::{
     ids::{NamespaceId, WorkflowKey},
     io::Failure,
     namespace::Namespace,
-    nexus, schedule,
+    nexus,
+    placement::Assignment,
+    schedule,
 };
 use tokio::{select, time::sleep};
 use tonic::Status;
@@ -38,6 +40,14 @@ use crate::{
 };
 
 impl Caller {
+    /// The assignment of the call's workflow, or of home if it has none.
+    pub(crate) fn assignment<'a>(&self, namespace: &'a Namespace) -> &'a Assignment {
+        namespace.placement.as_uniform().unwrap_or_else(|| match RoutingKey::from_call(self, namespace.id) {
+            Ok(Some(RoutingKey::Workflow(key))) => namespace.assignment(&key.workflow),
+            _ => namespace.home(),
+        })
+    }
+
     /// Records the call's namespace and workflow id in its trace span.
     pub(crate) fn record_in_span(&self, namespace: Option<&Namespace>) {
         let Some(namespace) = namespace.filter(|_| calls::is_tracing_enabled()) else { return };

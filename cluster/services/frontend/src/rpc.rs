@@ -25,6 +25,13 @@ pub(crate) struct Rpc {
 }
 
 impl Rpc {
+    /// Whether any cluster that has a share of the namespace serves the method: each has tasks, and indexes all runs.
+    pub(crate) fn is_for_any_share(&self) -> bool {
+        self.cluster_routing == ClusterRouting::Both
+            || self.name.ends_with("Executions")
+            || self.name.ends_with("Schedules")
+    }
+
     /// Whether the method addresses a single shard.
     pub(crate) fn is_shard_scoped(&self) -> bool {
         self.host_routing == HostRouting::Shard

@@ -293,7 +293,7 @@ pub(crate) static WORKFLOW: Service = Service {
 };
 
 /// The services that operators and other clusters call.
-pub(crate) static OTHERS: [Service; 21] = {
+pub(crate) static OTHERS: [Service; 22] = {
     use Scope::{Cluster, Name};
     const fn shard_scoped(name: &'static str) -> Row {
         rpc(name, ClusterRouting::Local, Scope::Cluster, HostRouting::Shard, ADMIN).and_peers()
@@ -480,6 +480,17 @@ pub(crate) static OTHERS: [Service; 21] = {
                 local("GetUpgrade", Cluster, READ),
                 local("FinalizeUpgrade", Cluster, ADMIN),
                 local("RetireCluster", Cluster, ADMIN),
+            ],
+        },
+        Service {
+            name: "meridian.shares.v1.ShareService",
+            rows: &[
+                local("GetPlacement", Name(1), READ),
+                local("ForceMove", Name(1), ADMIN),
+                local("Coalesce", Name(1), ADMIN),
+                local("StartCanary", Name(1), ADMIN),
+                local("AbortCanary", Name(1), ADMIN),
+                local("GetWorkload", Name(1), READ).and_peers(),
             ],
         },
         Service {

@@ -413,7 +413,7 @@ impl Driver {
                 Output::Notify(notification) => self.watches.notify(notification),
                 Output::Report(report) => (self.ports.report)(self.shard.id(), *report),
                 Output::Handover(namespace, progress) => (self.ports.handover)(self.shard.id(), namespace, progress),
-                Output::ReinstateFailover(namespace, version) => (self.ports.reinstate_failover)(namespace, version),
+                Output::ReinstateFailover(workflow, version) => (self.ports.reinstate_failover)(workflow, version),
                 Output::RefreshNamespace { namespace, from } => {
                     let name = self.ports.clusters.borrow().federation.topology.name_of(from).cloned();
                     if let Some(name) = name {

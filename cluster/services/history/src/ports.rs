@@ -6,7 +6,7 @@ use futures_util::future::BoxFuture;
 use metadata::{Metadata, clusters::View};
 use proto::meridian::replication::v1::Checkpoint;
 use replicator::{
-    ids::{EventId, NamespaceId, RunKey, ShardId},
+    ids::{EventId, NamespaceId, RunKey, ShardId, WorkflowKey},
     io::{CallOutcome, Delivery, Dispatch, HandoverProgress, Outbound, Report, Request, StoredBacklog},
     nexus::Endpoints,
     routing::Routings,
@@ -99,7 +99,7 @@ pub struct Ports {
     /// Fetches a namespace from a peer that has a newer record.
     pub refresh_namespace: Arc<dyn Fn(NamespaceId, ClusterName) + Send + Sync>,
     /// Records a failover to this cluster whose record was lost with its store.
-    pub reinstate_failover: Arc<dyn Fn(NamespaceId, FailoverVersion) + Send + Sync>,
+    pub reinstate_failover: Arc<dyn Fn(WorkflowKey, FailoverVersion) + Send + Sync>,
     /// How much each shard keeps for a disconnected peer.
     pub backlog_limit: BacklogLimit,
     /// The initial run limits; [`crate::History::limit_runs`] changes them.

@@ -25,6 +25,7 @@ use replicator::{
     ids::{EventId, NamespaceId, RunId, RunKey, ShardId, WorkflowKey},
     io::{Call, Dispatch, Failure, Reply, Request, Response},
     namespace::{ExtraConfig, Namespace, NamespaceState, ReplicationState},
+    placement::Placement,
     stream::BacklogLimit,
     time::{Timestamp, proto_duration},
     version::FailoverVersion,
@@ -284,12 +285,12 @@ fn namespace() -> Namespace {
         retention: Duration::from_secs(86_400),
         extra_config: ExtraConfig::default(),
         is_global: false,
-        active: "a".into(),
+        placement: Placement::whole("a".into(), FailoverVersion(1)),
         clusters: vec!["a".into()],
         replication_state: ReplicationState::Normal,
         config_version: 0,
         stamps: replicator::namespace::Stamps::default(),
-        failover_version: FailoverVersion(1),
+        split_version: FailoverVersion::EMPTY,
         failover_history: Vec::new(),
     }
 }

@@ -445,6 +445,12 @@ impl Matching {
         found
     }
 
+    /// The namespace's queues in which work waits for a poll.
+    #[must_use]
+    pub fn awaiting_polls(&self, namespace: NamespaceId) -> Vec<QueueKey> {
+        self.states().flat_map(|state| Vec::from_iter(state.queues.awaiting_polls(namespace).cloned())).collect()
+    }
+
     /// The current time, on the clock that deadlines use.
     #[must_use]
     pub fn now(&self) -> Timestamp {

@@ -5,6 +5,7 @@ use std::time::Duration;
 use proto::temporal::server::api::adminservice::v1::{GetNamespaceRequest, get_namespace_request::Attributes};
 use replicator_types::{
     ids::NamespaceId,
+    placement::VersionMap,
     version::{ClusterName, FailoverVersion},
 };
 use tonic::{Request, Response, Status, metadata::MetadataMap};
@@ -15,11 +16,11 @@ use crate::{Clusters, Namespaces};
 /// clusters respond immediately, and are polled.
 const VERSION_HEADER: &str = "meridian-version";
 
-/// Wait until a peer has received a failover version of a namespace, however long that takes.
-pub(crate) async fn confirmed(clusters: &Clusters, id: NamespaceId, peer: &ClusterName, version: FailoverVersion) {
+/// Wait until a peer has received these failover versions of a namespace, however long that takes.
+pub(crate) async fn confirmed(clusters: &Clusters, id: NamespaceId, peer: &ClusterName, versions: &VersionMap) {
     loop {
-        match fetch_version(clusters, id, peer, version).await {
-            Ok(known) if version <= known => return,
+        match fetch_version(clusters, id, peer, *versions.highest()).await {
+            Ok(known) if known.covers(versions) => return,
             Ok(_) => tokio::time::sleep(POLL_INTERVAL).await,
             Err(cause) => {
                 tracing::debug!(%peer, namespace = %id, cause = cause.message(), "a failover is not confirmed");
@@ -34,14 +35,14 @@ async fn fetch_version(
     id: NamespaceId,
     peer: &ClusterName,
     version: FailoverVersion,
-) -> Result<FailoverVersion, Status> {
+) -> Result<VersionMap, Status> {
     let view = clusters.view();
     let peer = view.peers.get(peer).ok_or_else(|| Status::unavailable("the cluster is not connected"))?;
     let mut request = Request::new(GetNamespaceRequest { attributes: Some(Attributes::Id(id.to_string())) });
     request.metadata_mut().insert(VERSION_HEADER, version.0.into());
     request.set_timeout(2 * MAX_WAIT);
     let response = peer.admin().get_namespace(request).await.map(Response::into_inner)?;
-    Ok(FailoverVersion(response.failover_version))
+    Ok(VersionMap::from_wire(response.failover_version, &response.meridian.unwrap_or_default().version_map))
 }
 
 /// Delays a response until the namespace has the version that the request names, or until a timeout.
@@ -49,7 +50,8 @@ pub(crate) async fn wait(namespaces: &Namespaces, id: NamespaceId, metadata: &Me
     let requested = metadata.get(VERSION_HEADER).and_then(|version| version.to_str().ok()?.parse::<i64>().ok());
     let Some(requested) = requested else { return };
     let reached = async {
-        while let Some(known) = namespaces.get_by_id(id).filter(|known| known.failover_version.0 < requested) {
+        while let Some(known) = namespaces.get_by_id(id).filter(|known| known.placement.highest().version.0 < requested)
+        {
             namespaces.changed(&known).await;
         }
     };

@@ -48,7 +48,8 @@ use proto::{meridian::migration::v1::Migration, temporal::api::workflowservice::
 use replicator_types::{
     ids::{ClusterId, NamespaceId, StoreIncarnation},
     namespace::{Collision, Namespace, NamespaceState, register::register},
-    version::{ClusterName, FailoverVersion},
+    placement::VersionMap,
+    version::ClusterName,
 };
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
@@ -319,8 +320,8 @@ impl Metadata {
     }
 
     /// Wait until a peer has received a failover version of a namespace, however long that takes.
-    pub async fn confirmed(&self, namespace: NamespaceId, by: &ClusterName, version: FailoverVersion) {
-        confirm::confirmed(&self.clusters, namespace, by, version).await;
+    pub async fn confirmed(&self, namespace: NamespaceId, by: &ClusterName, versions: &VersionMap) {
+        confirm::confirmed(&self.clusters, namespace, by, versions).await;
     }
 
     /// The latest messages of peers that could not be applied, oldest first.

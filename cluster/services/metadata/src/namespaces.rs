@@ -12,7 +12,7 @@ use prost::Message;
 use proto::temporal::server::api::replication::v1::NamespaceTaskAttributes;
 use replicator_types::{
     entropy::Entropy,
-    ids::{NamespaceId, StoreIncarnation},
+    ids::{NamespaceId, StoreIncarnation, WorkflowKey},
     namespace::{
         Change, Federation, Namespace, Refusal, merge,
         merge::ExistingNamespaces,
@@ -325,7 +325,7 @@ impl Namespaces {
             })
         };
         self.write(resume).await?;
-        self.resolve(&name).map(|namespace| namespace.failover_version.0)
+        self.resolve(&name).map(|namespace| namespace.placement.highest().version.0)
     }
 
     /// See [`recovery::reinstate_failover`].
@@ -333,10 +333,13 @@ impl Namespaces {
     /// # Errors
     ///
     /// When the store is unavailable.
-    pub async fn reinstate_failover(&self, id: NamespaceId, version: FailoverVersion) -> Result<(), Status> {
+    pub async fn reinstate_failover(&self, key: WorkflowKey, version: FailoverVersion) -> Result<(), Status> {
         let clock = self.shared.ports.clock.clone();
         let reinstate = move |table: &Table, federation: &Federation| {
-            Ok(table.by_id.get(&id).and_then(|old| recovery::reinstate_failover(old, version, clock(), federation)))
+            Ok(table
+                .by_id
+                .get(&key.namespace)
+                .and_then(|old| recovery::reinstate_failover(old, &key.workflow, version, clock(), federation)))
         };
         self.write(reinstate).await.map(drop)
     }

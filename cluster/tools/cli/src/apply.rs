@@ -3,12 +3,16 @@
 use std::{fmt, fs, path::PathBuf};
 
 use policies::{is_applied, name, request, to_proto};
-use proto::meridian::quorum::v1::{GetQuorumRequest, SetPolicyRequest, quorum_service_client::QuorumServiceClient};
+use proto::{
+    meridian::quorum::v1::{GetQuorumRequest, SetPolicyRequest, quorum_service_client::QuorumServiceClient},
+    temporal::api::workflowservice::v1::workflow_service_client::WorkflowServiceClient,
+};
 use reports::text::Text;
 use serde::Serialize;
 use system::Failed;
+use tonic::Code;
 
-use super::{CommandResult, Output, connection::Address, output::write_note};
+use super::{CommandResult, Output, connection::Address, output::write_note, placement};
 
 /// Apply failover policies from a file. Namespaces that the file does not name keep their policies.
 #[derive(Debug, clap::Args)]
@@ -79,13 +83,30 @@ impl Apply {
             if changes_retries && !self.dry_run {
                 super::policy::set_retries(&self.address, &policy.namespace, policy.retries_activities).await?;
             }
+            let changes_shares = self.apply_share_settings(&policy).await?;
             applied.policies.push(Line {
                 namespace: policy.namespace.into(),
                 mode: name(mode),
-                changed: !is_same || changes_retries,
+                changed: !is_same || changes_retries || changes_shares,
             });
         }
         applied.write(output)
+    }
+
+    /// Returns whether they differ from the declared ones.
+    async fn apply_share_settings(&self, policy: &config::Policy) -> Result<bool, Failed> {
+        let (channel, name) = (self.address.connect().await?, &policy.namespace);
+        let failed = |status| self.address.failed(&format!("set the placements of namespace {name}"), &status);
+        let data = match placement::data_of(&channel, name).await {
+            // Witnesses have no namespaces, and a dry run may come before the registration.
+            Err(status) if matches!(status.code(), Code::NotFound | Code::Unimplemented) => Default::default(),
+            data => data.map_err(failed)?,
+        };
+        let Some(update) = policies::share_settings(policy, &data) else { return Ok(false) };
+        if !self.dry_run {
+            WorkflowServiceClient::new(channel).update_namespace(update).await.map_err(failed)?;
+        }
+        Ok(true)
     }
 }
 

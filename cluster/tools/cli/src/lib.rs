@@ -11,6 +11,7 @@ pub mod failover;
 pub mod group;
 pub mod members;
 pub mod migration;
+pub mod placement;
 pub mod policy;
 pub mod profile;
 pub mod quarantine;
@@ -65,6 +66,8 @@ pub enum Remote {
     ProxyConfig(setup::ProxyConfig),
     /// Fail a namespace over to another cluster.
     Failover(failover::Failover),
+    /// Show where the workflow IDs of a namespace are active.
+    Placement(placement::ShowPlacement),
     /// Move all namespaces that are active in a cluster to other clusters.
     Evacuate(evacuation::Evacuate),
     /// Bring back the namespaces that have left a cluster.
@@ -125,6 +128,7 @@ impl Remote {
                 Self::Failback(command) => return command.run(output).await,
                 Self::Group(command) => command.run(output).await?,
                 Self::Failover(command) => return command.run(output).await,
+                Self::Placement(command) => command.run(output).await?,
                 Self::Policy(command) => command.run(output).await?,
                 Self::Apply(command) => command.run(output).await?,
                 Self::Drill(command) => command.run(output).await?,

@@ -220,6 +220,9 @@ struct Namespace {
     global: bool,
     state: &'static str,
     active: Text,
+    /// Of a split namespace, whose `active` is only its home.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    shares: Option<Text>,
     clusters: Vec<Text>,
     failover_version: i64,
     /// The mode of the failover policy.
@@ -368,7 +371,8 @@ impl ClusterStatus {
     fn mark_unknown_lag(&mut self) {
         let active: BTreeSet<&str> = (self.namespaces.iter())
             .filter(|namespace| namespace.global && namespace.clusters.contains(&self.cluster))
-            .map(|namespace| namespace.active.as_str())
+            .flat_map(|it| if it.shares.is_some() { &it.clusters[..] } else { std::slice::from_ref(&it.active) })
+            .map(Text::as_str)
             .collect();
         for cluster in &mut self.clusters {
             let is_unreachable = matches!(cluster.link, Link::Unreachable | Link::Gap | Link::Disabled);
@@ -469,6 +473,7 @@ impl ClusterStatus {
                 global: namespace.is_global_namespace,
                 state,
                 active: replication.active_cluster_name.into(),
+                shares: info.data.get(replicator_types::namespace::Namespace::SHARES_KEY).map(|it| it.as_str().into()),
                 clusters: replication.clusters.into_iter().map(|cluster| cluster.cluster_name.into()).collect(),
                 failover_version: namespace.failover_version,
                 policy: "manual",
@@ -521,7 +526,7 @@ impl fmt::Display for ClusterStatus {
             let clusters = if namespace.global { Text::cells(&namespace.clusters, " ") } else { "local".to_owned() };
             table.row([
                 namespace.name.cell(),
-                namespace.active.cell(),
+                if namespace.shares.is_some() { "(split)".into() } else { namespace.active.cell() },
                 clusters,
                 namespace.failover_version.to_string(),
                 namespace.state.to_owned(),
@@ -532,6 +537,9 @@ impl fmt::Display for ClusterStatus {
             ]);
         }
         table.fmt(f)?;
+        for (name, shares) in self.namespaces.iter().filter_map(|it| Some((&it.name, it.shares.as_ref()?))) {
+            write!(f, "\nNamespace {name} is split: {shares}.")?;
+        }
         if self.quorum.exists() {
             write!(f, "\nQuorum: {}", self.quorum.availability())?;
             let automatic = self.namespaces.iter().filter(|namespace| namespace.policy == "automatic");

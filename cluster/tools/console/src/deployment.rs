@@ -20,7 +20,7 @@ use proto::{
         workflow_service_client::WorkflowServiceClient,
     },
 };
-use replicator_types::time::duration;
+use replicator_types::{namespace::Namespace, time::duration};
 use reports::time::format_duration;
 use tonic::{Response, Status};
 
@@ -44,6 +44,8 @@ pub(super) struct Placement {
     pub(super) name: String,
     pub(super) active: String,
     pub(super) standbys: Vec<String>,
+    /// Of a split namespace, whose `active` is only its home.
+    pub(super) shares: Option<String>,
 }
 
 impl Deployment {
@@ -125,6 +127,7 @@ impl Placement {
             name: namespace.namespace_info.as_ref().map(|info| info.name.clone()).unwrap_or_default(),
             active,
             standbys,
+            shares: namespace.namespace_info.as_ref().and_then(|info| info.data.get(Namespace::SHARES_KEY).cloned()),
         }
     }
 

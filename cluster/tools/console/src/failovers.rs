@@ -49,7 +49,8 @@ struct Plan<'a> {
 
 /// The page with the plan for a failover.
 pub(super) async fn plan(channel: UserChannel, name: &str, to: &str) -> Result<View, Status> {
-    let request = PlanFailoverRequest { namespace: name.to_owned(), to_cluster: to.to_owned(), is_urgent: false };
+    let request =
+        PlanFailoverRequest { namespace: name.to_owned(), to_cluster: to.to_owned(), ..PlanFailoverRequest::default() };
     let plan = FailoverServiceClient::new(channel).plan_failover(request).await?.into_inner();
     let unreplicated = plan.exposure.unwrap_or_default();
     let loss = match &plan.outage {

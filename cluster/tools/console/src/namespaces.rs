@@ -18,6 +18,7 @@ use super::{
 struct Namespace {
     name: String,
     active: String,
+    shares: Option<String>,
     others: Vec<String>,
     /// Set unless it is served.
     outage: Option<(Level, &'static str, String)>,
@@ -31,7 +32,7 @@ struct Namespace {
 
 pub(super) async fn show(channel: UserChannel, name: &str) -> Result<View, Status> {
     let described = describe(&channel, name).await?;
-    let Placement { name, active, standbys } = Placement::of(&described);
+    let Placement { name, active, standbys, shares } = Placement::of(&described);
     // A user may be allowed to see the namespace, and nothing of the cluster.
     let seen = Deployment::fetch(&channel).await.ok();
     let findings =
@@ -51,6 +52,7 @@ pub(super) async fn show(channel: UserChannel, name: &str) -> Result<View, Statu
         failovers: failovers.collect(),
         others: standbys,
         active,
+        shares,
         name,
     };
     View::live(&page.name, &page)

@@ -74,6 +74,8 @@ pub fn manual_policy(namespace: &str) -> Policy {
         replica_timeout: Duration::ZERO,
         max_lag: Duration::ZERO,
         retries_activities: false,
+        borrows_workers: true,
+        placements: Vec::new(),
     }
 }
 

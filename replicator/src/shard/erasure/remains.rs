@@ -60,11 +60,11 @@ type Row = (Timestamp, FailoverVersion, TaskKind);
 /// which would reapply its inputs, has not received that termination, or it had removed the winner by then.
 pub(crate) fn unsettled_loss(state: &MutableState, meta: &Metadata, sender: &Sender) -> Option<ExpiredBranch> {
     let (workflow, local) = (&state.run.workflow, &state.local);
-    let namespace = meta.namespaces.get(&workflow.namespace)?;
-    let active = meta.topology.id_of(&namespace.active)?;
+    let assignment = meta.namespaces.get(&workflow.namespace)?.assignment(&workflow.workflow);
+    let active = meta.topology.id_of(&assignment.cluster)?;
     let version = if active == meta.topology.current_id() {
         let lacks_winner = state.execution.close()?.lost && local.suppressed_by.is_none();
-        lacks_winner.then_some(namespace.failover_version)?
+        lacks_winner.then_some(assignment.version)?
     } else {
         let is_unreceived = local.pending_reapplications.has_pending(&state.histories)
             && meta.topology.is_mine(state.last_write_version())

@@ -29,7 +29,7 @@ impl<'a> Buffers<'a> {
 
     /// Whether what an output depends on may be in no replication task yet.
     pub(super) fn is_unreplicated(&self, workflow: &WorkflowKey, dependency: &Dependency) -> bool {
-        let version = self.meta.namespaces.get(&workflow.namespace).map(|it| it.failover_version).unwrap_or_default();
+        let version = self.meta.version(workflow);
         let mut runs = self.workflows.get(workflow).into_iter().flat_map(Slot::runs).map(|run| &run.state).peekable();
         let is_cached = runs.peek().is_some();
         match dependency {
@@ -50,15 +50,19 @@ impl<'a> Buffers<'a> {
     /// The namespace's workflows that may have unreplicated events.
     pub(super) fn unreplicated_workflows(&self, namespace: NamespaceId) -> BTreeSet<WorkflowKey> {
         let workflows = self.queues.runs_with_started_task(namespace).map(|run| &run.workflow);
-        workflows.filter(|key| self.is_unreplicated(key, &Dependency::Buffer)).cloned().collect()
+        workflows
+            .filter(|key| self.meta.is_active(key) && self.is_unreplicated(key, &Dependency::Buffer))
+            .cloned()
+            .collect()
     }
 
     /// The time of the namespace's oldest unreplicated event that is in memory.
     pub(crate) fn oldest_event(&self, namespace: &Namespace) -> Option<Timestamp> {
         let slots =
             self.queues.runs_with_started_task(namespace.id).filter_map(|run| self.workflows.get(&run.workflow));
-        let buffered =
-            slots.flat_map(Slot::runs).flat_map(|run| run.state.unreplicated_events(namespace.failover_version));
+        let buffered = slots
+            .flat_map(Slot::runs)
+            .flat_map(|run| run.state.unreplicated_events(self.meta.version(&run.state.run.workflow)));
         // The started event of an activity is buffered with its close, and dated earlier.
         let buffered = buffered.filter(|event| event.event_type() != EventType::ActivityTaskStarted);
         buffered.filter_map(|event| event.event_time).map(Timestamp::from).min()

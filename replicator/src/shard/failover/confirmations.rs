@@ -1,6 +1,9 @@
 //! The outputs that are held for a synchronous replica, and what each is waiting for.
 
-use crate::io::Call;
+use crate::{
+    io::Call,
+    placement::{IdSet, VersionMap},
+};
 use alloc::{
     collections::{BTreeMap, BTreeSet, VecDeque},
     vec::Vec,
@@ -16,7 +19,7 @@ use crate::{
     io::{OutboundId, Output, RequestId, Response, StartedActivity},
     shard::workflows::Slot,
     time::{Timestamp, duration},
-    version::{ClusterName, FailoverVersion},
+    version::ClusterName,
     workflow::activities::activity_attempt::UndeliveredStart,
 };
 
@@ -29,11 +32,11 @@ pub(crate) struct Confirmations {
     pub(super) sync_replicas: BTreeMap<NamespaceId, SyncReplicas>,
     /// Those of these namespaces for which an acknowledgement is awaited.
     pub(super) waiting: BTreeMap<NamespaceId, Waiting>,
-    /// Namespaces that had a synchronous replica when another cluster took over. That cluster may lack a write that is
+    /// Workflows that had a synchronous replica when another cluster took over. That cluster may lack a write that is
     /// acknowledged from here on.
-    pub(super) taken_over: BTreeSet<NamespaceId>,
+    pub(super) taken_over: BTreeMap<NamespaceId, IdSet>,
     /// Failover versions that a peer knows, and this shard does not yet. Nothing is confirmed under a lower one.
-    pub(super) newer_versions: BTreeMap<NamespaceId, FailoverVersion>,
+    pub(super) newer_versions: BTreeMap<NamespaceId, VersionMap>,
     /// The shard's next task id when each namespace's confirmation status was last polled.
     pub(super) last_poll_watermarks: BTreeMap<NamespaceId, TaskId>,
     /// Requests whose replies may have to wait. A synchronous replica may be assigned while they are in flight.
@@ -62,7 +65,12 @@ impl Confirmations {
     /// worker.
     pub(crate) fn pins_workflow(&self, workflow: &WorkflowKey, slot: &Slot) -> bool {
         let mut tasks = slot.runs().filter_map(|run| run.state.workflow_task.pending.as_ref());
-        self.sync_replicas.contains_key(&workflow.namespace) && tasks.any(|task| task.started.is_some())
+        self.has_replica(workflow) && tasks.any(|task| task.started.is_some())
+    }
+
+    /// Whether a workflow is active here, and has a synchronous replica.
+    pub(crate) fn has_replica(&self, key: &WorkflowKey) -> bool {
+        self.sync_replicas.get(&key.namespace).is_some_and(|replicas| replicas.share.contains(&key.workflow))
     }
 
     /// The earliest deadline of a held reply.
@@ -180,6 +188,8 @@ impl Confirmations {
 pub(super) struct SyncReplicas {
     /// The replica, then the cluster that is to replace it, if any.
     pub(super) names: Vec<ClusterName>,
+    /// The workflows that are active here.
+    pub(super) share: IdSet,
     /// The writes that were acknowledged before the last of them was assigned: the tasks below this watermark, and the
     /// buffered events of these workflows. `None` until the queues are loaded.
     pub(super) initial_backlog: Option<(TaskId, BTreeSet<WorkflowKey>)>,

@@ -19,10 +19,11 @@ use crate::{
     ids::{NamespaceId, TaskId, WorkflowKey},
     io::Output,
     namespace::Namespace,
+    placement::{IdSet, VersionMap},
     shard::{metadata::Metadata, status::ConfirmationStatus, workflows::Workflows},
     task::{HistoryTask, ReplicationTask, TaskKind},
     time::Timestamp,
-    version::{ClusterName, FailoverVersion},
+    version::ClusterName,
 };
 
 /// Whether a peer has applied a namespace's tasks below a watermark.
@@ -44,16 +45,16 @@ impl Confirmations {
     pub(crate) fn set_replicas(
         &mut self,
         namespace: &Namespace,
-        is_active: bool,
+        share: IdSet,
         has_new_version: bool,
         end: TaskId,
     ) -> Vec<Held> {
         let id = namespace.id;
-        self.newer_versions.retain(|of, version| *of != id || namespace.failover_version < *version);
-        if is_active {
-            self.taken_over.remove(&id);
-        }
-        let names = namespace.sync_replica.iter().chain(&namespace.next_sync_replica).filter(|_| is_active);
+        self.newer_versions.retain(|of, newer| *of != id || !namespace.placement.versions().covers(newer));
+        let protected = self.sync_replicas.get(&id).map(|it| it.share.clone()).unwrap_or_default();
+        let taken_over = self.taken_over.remove(&id).unwrap_or_default().union(&protected).without(&share);
+        self.taken_over.extend((!taken_over.is_empty()).then_some((id, taken_over)));
+        let names = namespace.sync_replica.iter().chain(&namespace.next_sync_replica).filter(|_| !share.is_empty());
         let names = Vec::from_iter(names.cloned());
         match self.sync_replicas.get(&id) {
             None if names.is_empty() => return Vec::new(),
@@ -64,9 +65,8 @@ impl Confirmations {
         if names.is_empty() {
             self.waiting.remove(&id);
             self.sync_replicas.remove(&id);
-            self.taken_over.extend((!is_active).then_some(id));
         } else {
-            self.sync_replicas.insert(id, SyncReplicas { names, initial_backlog: None });
+            self.sync_replicas.insert(id, SyncReplicas { names, share, initial_backlog: None });
             self.assume_unconfirmed(id, end);
         }
         held
@@ -83,11 +83,12 @@ impl Confirmations {
 
     /// Handles the failover versions that a peer's acknowledgement names.
     pub(crate) fn on_peer_versions(&mut self, versions: &[Settled], meta: &Metadata) {
-        for Settled { namespace_id, failover_version } in versions {
+        for Settled { namespace_id, failover_version, version_map } in versions {
+            let theirs = VersionMap::from_wire(*failover_version, version_map);
             let known = NamespaceId::parse(namespace_id).ok().and_then(|id| meta.namespaces.get(&id));
-            if let Some(known) = known.filter(|known| known.failover_version.0 < *failover_version) {
+            if let Some(known) = known.filter(|known| !known.placement.versions().covers(&theirs)) {
                 let newest = self.newer_versions.entry(known.id).or_default();
-                *newest = FailoverVersion(*failover_version).max(*newest);
+                *newest = newest.merge(&theirs);
             }
         }
     }
@@ -133,7 +134,9 @@ impl Confirmations {
             Output::Reply(_, reply) => !dependency.is_acknowledgement() && !hands_out_task(reply),
             output => matches!(output, Output::Archive(..)),
         };
-        if !is_standby_work && self.taken_over.contains(&workflow.namespace) {
+        if !is_standby_work
+            && self.taken_over.get(&workflow.namespace).is_some_and(|ids| ids.contains(&workflow.workflow))
+        {
             return Disposition::TakenOver(output);
         }
         let is_read = matches!(output, Output::Reply(..)) && !dependency.is_acknowledgement();
@@ -149,7 +152,7 @@ impl Confirmations {
 
     /// Returns the output if it need not wait.
     fn hold(&mut self, held: Held, buffers: &Buffers<'_>, has_applied: &HasApplied<'_>) -> Option<Output> {
-        if !self.sync_replicas.contains_key(&held.workflow.namespace) {
+        if !self.has_replica(&held.workflow) {
             return Some(held.output);
         }
         // The write in flight may be flushing the buffer or removing the run, and may still fail.

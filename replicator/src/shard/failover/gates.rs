@@ -5,12 +5,16 @@
 //! workflow tasks, and then announces on every stream that the namespace is quiesced: it has stopped writing for it.
 //! Until then, and until any resync of the namespace from that cluster is complete, the new active cluster holds its
 //! decisions. It holds them only briefly, and not at all if no stream is open.
+//!
+//! All of this concerns only the workflow IDs that have moved.
 
 use super::quiescence::InboundStreams;
 use crate::{
     defects::{Defect, planted},
+    ids::WorkflowKey,
     io::Report,
     namespace::Namespace,
+    placement::{IdSet, VersionMap},
 };
 use alloc::{
     collections::{BTreeMap, BTreeSet},
@@ -22,7 +26,6 @@ use crate::{
     ids::{ClusterId, NamespaceId},
     io::{StreamKey, TransactionId},
     time::Timestamp,
-    version::FailoverVersion,
 };
 
 /// The namespaces of a shard that have just failed over.
@@ -31,7 +34,7 @@ pub(crate) struct Gates {
     /// Namespaces that have become active here and whose decisions wait for the old active cluster.
     closed: BTreeMap<NamespaceId, Gate>,
     /// Namespaces that are active elsewhere and that this shard has not yet announced as quiesced.
-    quiescing: BTreeMap<NamespaceId, FailoverVersion>,
+    quiescing: BTreeMap<NamespaceId, Quiescing>,
     /// Clusters that were connected when a gate opened without them. If their streams close, they count as lost.
     unanswered: BTreeSet<(NamespaceId, ClusterId)>,
     /// The announcements wait until this write or a later one has committed. A former owner of the shard does not know
@@ -40,17 +43,29 @@ pub(crate) struct Gates {
 }
 
 impl Gates {
-    /// Holds the decisions of a namespace that has become active here, until these streams have announced it as quiesced.
+    /// Holds the decisions of workflows that have become active here, until these streams have announced them as quiesced.
     /// Returns whether there is any to wait for.
     pub(crate) fn close(
         &mut self,
         now: Timestamp,
         namespace: &Namespace,
-        awaited_streams: BTreeSet<StreamKey>,
+        ids: &IdSet,
+        mut awaited_streams: BTreeSet<StreamKey>,
     ) -> bool {
+        if let Some(quiescing) = self.quiescing.remove(&namespace.id) {
+            let rest =
+                Quiescing { ids: quiescing.ids.without(ids), versions: quiescing.versions.only(&ids.complement()) };
+            self.quiescing.extend((rest.versions != VersionMap::default()).then_some((namespace.id, rest)));
+        }
+        let ids = ids.union(&self.closed_ids(namespace.id));
+        awaited_streams.extend(self.closed.get(&namespace.id).into_iter().flat_map(|gate| &gate.awaited_streams));
         let must_wait = !awaited_streams.is_empty() && !planted(Defect::NobodyIsWaitedFor);
-        self.quiescing.remove(&namespace.id);
-        let gate = Gate { version: namespace.failover_version, awaited_streams, deadline: now + GATE_TIMEOUT };
+        let gate = Gate {
+            versions: namespace.placement.versions().only(&ids),
+            ids,
+            awaited_streams,
+            deadline: now + GATE_TIMEOUT,
+        };
         self.closed.insert(namespace.id, gate);
         must_wait
     }
@@ -58,12 +73,25 @@ impl Gates {
     /// Stops holding the decisions of a namespace. If they were held, returns the report of its promotion.
     pub(crate) fn open(&mut self, id: NamespaceId) -> Option<Report> {
         let gate = self.closed.remove(&id)?;
-        Some(Report::Promoted { namespace: id, version: gate.version, unheard: gate.awaited_streams.len() })
+        Some(Report::Promoted { namespace: id, version: *gate.versions.highest(), unheard: gate.awaited_streams.len() })
     }
 
-    /// Whether the decisions of a namespace are held.
-    pub(crate) fn is_closed(&self, id: NamespaceId) -> bool {
-        self.closed.contains_key(&id)
+    /// Stops holding the decisions of workflows that are active elsewhere. Returns whether the gate was closed.
+    pub(crate) fn release(&mut self, id: NamespaceId, ids: &IdSet) -> bool {
+        let Some(gate) = self.closed.remove(&id) else { return false };
+        let ids = gate.ids.without(ids);
+        self.closed.extend((!ids.is_empty()).then(|| (id, Gate { versions: gate.versions.only(&ids), ids, ..gate })));
+        true
+    }
+
+    /// Whether the decisions of a workflow are held.
+    pub(crate) fn is_closed(&self, key: &WorkflowKey) -> bool {
+        self.closed_ids(key.namespace).contains(&key.workflow)
+    }
+
+    /// The workflows whose decisions are held.
+    pub(crate) fn closed_ids(&self, id: NamespaceId) -> IdSet {
+        self.closed.get(&id).map(|gate| gate.ids.clone()).unwrap_or_default()
     }
 
     /// The earliest time at which a gate opens without the old active cluster.
@@ -78,8 +106,8 @@ impl Gates {
 
     /// Records that the old active cluster has announced the namespace as quiesced on one stream. Returns whether the
     /// gate has no stream left to wait for.
-    pub(crate) fn on_quiesced(&mut self, stream: StreamKey, id: NamespaceId, version: FailoverVersion) -> bool {
-        let gate = self.closed.get_mut(&id).filter(|gate| version >= gate.version);
+    pub(crate) fn on_quiesced(&mut self, stream: StreamKey, id: NamespaceId, versions: &VersionMap) -> bool {
+        let gate = self.closed.get_mut(&id).filter(|gate| versions.covers(&gate.versions));
         gate.is_some_and(|gate| {
             gate.awaited_streams.remove(&stream);
             gate.awaited_streams.is_empty()
@@ -100,10 +128,14 @@ impl Gates {
         self.unanswered.extract_if(.., |(_, peer)| *peer == cluster).map(|(id, _)| id).collect()
     }
 
-    /// Marks a namespace that is active elsewhere, so that it is announced to peers once this shard has stopped writing
-    /// for it.
-    pub(crate) fn begin_quiescing(&mut self, id: NamespaceId, version: FailoverVersion) {
-        self.quiescing.insert(id, version);
+    /// Has these versions announced to peers once this shard has stopped writing for the workflows that have moved.
+    pub(crate) fn begin_quiescing(&mut self, id: NamespaceId, moved: &IdSet, versions: VersionMap) {
+        self.quiescing.insert(id, Quiescing { ids: self.quiescing_ids(id).union(moved), versions });
+    }
+
+    /// The workflows for which an announcement waits.
+    pub(crate) fn quiescing_ids(&self, id: NamespaceId) -> IdSet {
+        self.quiescing.get(&id).map(|it| it.ids.clone()).unwrap_or_default()
     }
 
     /// Whether the namespace has yet to be announced as quiesced.
@@ -114,12 +146,12 @@ impl Gates {
     /// Takes the namespaces for which this shard has stopped writing, unless it has yet to prove its ownership.
     pub(crate) fn take_quiesced(
         &mut self,
-        is_quiescent: impl Fn(NamespaceId) -> bool,
-    ) -> Vec<(NamespaceId, FailoverVersion)> {
+        is_quiescent: impl Fn(NamespaceId, &IdSet) -> bool,
+    ) -> Vec<(NamespaceId, VersionMap)> {
         if self.ownership_proof.is_some() {
             return Vec::new();
         }
-        self.quiescing.extract_if(.., |id, _| is_quiescent(*id)).collect()
+        self.quiescing.extract_if(.., |id, it| is_quiescent(*id, &it.ids)).map(|(id, it)| (id, it.versions)).collect()
     }
 
     /// Holds the announcements until this write or a later one has committed. Returns whether they were held already.
@@ -152,11 +184,20 @@ impl Gates {
     }
 }
 
-/// Holds a namespace's decisions.
+/// An announcement that waits.
+#[derive(Debug)]
+struct Quiescing {
+    /// The workflows that may still be written. Those of other shares are written all the time, by replication.
+    ids: IdSet,
+    versions: VersionMap,
+}
+
+/// Holds the decisions of some workflows.
 #[derive(Debug)]
 struct Gate {
-    /// The failover version under which the namespace became active here.
-    version: FailoverVersion,
+    ids: IdSet,
+    /// The failover versions under which they became active here.
+    versions: VersionMap,
     /// The streams on which the old active cluster has not yet announced the namespace as quiesced.
     awaited_streams: BTreeSet<StreamKey>,
     /// When the gate opens regardless.

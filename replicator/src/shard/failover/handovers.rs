@@ -9,7 +9,7 @@
 //! Writes resume when the namespace record says so, when the namespace is active elsewhere, or when the expiry time in
 //! the record has passed. So they resume even if the initiator of the pause is gone.
 
-use crate::{namespace::Namespace, shard::in_flight::PauseId};
+use crate::{ids::WorkflowKey, namespace::Namespace, placement::IdSet, shard::in_flight::PauseId};
 use alloc::{collections::BTreeMap, vec::Vec};
 use core::time::Duration;
 
@@ -34,9 +34,14 @@ pub(crate) struct Handovers {
 }
 
 impl Handovers {
-    /// Whether the namespace's writes are paused.
-    pub(crate) fn is_paused(&self, namespace: NamespaceId) -> bool {
-        self.paused.contains_key(&namespace)
+    /// Whether a workflow's writes are paused.
+    pub(crate) fn is_paused(&self, key: &WorkflowKey) -> bool {
+        self.paused_ids(key.namespace).contains(&key.workflow)
+    }
+
+    /// The workflows whose writes are paused.
+    pub(crate) fn paused_ids(&self, namespace: NamespaceId) -> IdSet {
+        self.paused.get(&namespace).map(|state| state.pause.ids.clone()).unwrap_or_default()
     }
 
     /// Whether a handover is waiting for peers' acknowledgements.
@@ -60,15 +65,15 @@ impl Handovers {
     }
 
     /// Pauses or resumes writes according to the namespace record.
-    pub(crate) fn update(&mut self, now: Timestamp, namespace: &Namespace, is_active: bool) -> Option<PauseChange> {
+    pub(crate) fn update(&mut self, now: Timestamp, namespace: &Namespace, has_share: bool) -> Option<PauseChange> {
         let id = namespace.id;
-        let Some(pause) = namespace.replication_state.pause().filter(|pause| is_active && now < pause.until) else {
-            self.catching_up.retain(|catching_up, _| is_active || *catching_up != id);
+        let Some(pause) = namespace.replication_state.pause().filter(|pause| has_share && now < pause.until) else {
+            self.catching_up.retain(|catching_up, _| has_share || *catching_up != id);
             return self.paused.remove(&id).map(|_| PauseChange::Ended);
         };
         self.pause_count += 1;
         let (number, pause) = (self.pause_count, pause.clone());
-        if let Some(state) = self.paused.get_mut(&id) {
+        if let Some(state) = self.paused.get_mut(&id).filter(|state| state.pause.ids == pause.ids) {
             if state.pause.to != pause.to {
                 (state.number, state.is_drained) = (number, false);
             }
@@ -76,8 +81,9 @@ impl Handovers {
             return None;
         }
         let request_deadline = now + PARKED_REQUEST_TIMEOUT;
-        self.paused.insert(id, PauseState { number, pause, request_deadline, watermark: None, is_drained: false });
-        Some(PauseChange::Began)
+        let replaced =
+            self.paused.insert(id, PauseState { number, pause, request_deadline, watermark: None, is_drained: false });
+        Some(if replaced.is_some() { PauseChange::Replaced } else { PauseChange::Began })
     }
 
     /// Ends a pause that has expired, and returns its namespace.
@@ -107,14 +113,14 @@ impl Handovers {
     pub(crate) fn record_watermarks(
         &mut self,
         end: TaskId,
-        is_quiescent: impl Fn(NamespaceId) -> bool,
+        is_quiescent: impl Fn(NamespaceId, &IdSet) -> bool,
         is_resyncing: impl Fn(&ClusterName, NamespaceId) -> bool,
     ) {
         for (id, state) in &mut self.paused {
             if state.pause.to.as_ref().is_some_and(|to| is_resyncing(to, *id)) {
                 // A resync writes tasks above any watermark that was recorded earlier.
                 state.watermark = None;
-            } else if state.watermark.is_none() && is_quiescent(*id) {
+            } else if state.watermark.is_none() && is_quiescent(*id, &state.pause.ids) {
                 state.watermark = Some(end);
             }
         }
@@ -158,6 +164,8 @@ impl Handovers {
 pub(crate) enum PauseChange {
     Began,
     Ended,
+    /// The pause of other workflows has taken its place.
+    Replaced,
 }
 
 /// A pause of a namespace's writes.

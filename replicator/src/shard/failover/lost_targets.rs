@@ -3,6 +3,7 @@
 use super::quiescence::InboundStreams;
 use crate::{
     ids::NamespaceId,
+    namespace::Namespace,
     shard::{
         metadata::Metadata,
         receiver::Receiver,
@@ -33,9 +34,13 @@ impl LostTargets {
         let may_lack_writes = |it| !streams.unquiesced_peers(it).is_empty() || was_restored(it, &meta.topology);
         let mut lacking = core::mem::take(&mut self.failed_over);
         lacking.retain(|id| has_restored_peer || meta.namespaces.get(id).is_some_and(may_lack_writes));
-        // A promotion has covered the namespace's own runs, but not those that a restored peer has sent since.
-        let is_caller = |id: &NamespaceId| lacking.iter().any(|other| has_restored_peer || other != id);
-        meta.namespaces.keys().copied().filter(|id| is_caller(id) && meta.is_active(*id)).collect()
+        // A promotion has covered the namespace's own runs, but not those that a restored peer has sent since, nor
+        // those that have not moved with their targets.
+        let was_split = |it: &Namespace| it.was_split_since(it.placement.lowest().version);
+        let is_caller = |id: &NamespaceId| {
+            lacking.iter().any(|other| has_restored_peer || other != id || was_split(&meta.namespaces[id]))
+        };
+        meta.namespaces.keys().copied().filter(|id| is_caller(id) && meta.has_share(*id)).collect()
     }
 }
 

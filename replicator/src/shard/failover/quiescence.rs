@@ -1,9 +1,10 @@
 //! Which peers have announced a namespace as quiesced on all their streams to this shard.
 
 use crate::{
-    ids::{ClusterId, NamespaceId, ShardId, StoreIncarnation},
+    ids::{ClusterId, NamespaceId, ShardId, StoreIncarnation, WorkflowId},
     io::{StreamKey, StreamRole},
     namespace::Namespace,
+    placement::VersionMap,
     shard::{metadata::Metadata, receiver::Receiver, sender::Sender},
     version::{ClusterName, Topology},
     workflow::{MutableState, transaction::draft::Quiescence},
@@ -31,31 +32,58 @@ impl<'a> InboundStreams<'a> {
         self.receiver.resyncs().pending_streams(id).any(|pending| pending == stream)
     }
 
+    fn is_resyncing_from(&self, peer: ClusterId, id: NamespaceId) -> bool {
+        self.receiver.resyncs().pending_streams(id).any(|stream| stream.cluster == peer)
+    }
+
+    /// Whether a peer has announced versions that suffice, on all its streams.
+    fn has_announced(&self, cluster: ClusterId, id: NamespaceId, suffices: impl Fn(&VersionMap) -> bool) -> bool {
+        let mut shards = self.topology.overlapping_shards(self.shard, cluster).peekable();
+        // A peer's shard count is known as soon as it connects.
+        shards.peek().is_some()
+            && shards.all(|shard| {
+                let target = self.receiver.target(StreamKey { cluster, shard, role: StreamRole::Target });
+                target.and_then(|target| target.quiesced(id)).is_some_and(&suffices)
+            })
+    }
+
+    /// Whether a peer is a standby for some workflows, and has stopped writing for all of those.
+    pub(crate) fn is_quiesced(&self, peer: ClusterId, namespace: &Namespace) -> bool {
+        let standby = namespace.placement.map(|it| Some(&it.cluster) != self.topology.name_of(peer));
+        let versions = namespace.placement.versions().only(&standby);
+        !standby.is_empty() && self.has_announced(peer, namespace.id, |announced| announced.covers(&versions))
+    }
+
     /// Whether everything that a cluster wrote before the failover has arrived.
     pub(crate) fn has_answered(&self, peer: ClusterId, namespace: &Namespace) -> bool {
-        self.is_quiesced(peer, namespace)
-            && self.receiver.resyncs().pending_streams(namespace.id).all(|stream| stream.cluster != peer)
+        self.is_quiesced(peer, namespace) && !self.is_resyncing_from(peer, namespace.id)
     }
 
-    /// The standby clusters for which that does not hold.
-    pub(super) fn unanswered_peers(&self, namespace: &Namespace) -> impl Iterator<Item = ClusterId> {
-        let peers = namespace.members().filter(|it| **it != namespace.active).filter_map(|it| self.topology.id_of(it));
-        peers.filter(|peer| !self.has_answered(*peer, namespace))
+    /// The peers for which that does not hold.
+    pub(super) fn unanswered_peers(&'a self, namespace: &'a Namespace) -> impl Iterator<Item = ClusterId> {
+        namespace.peers(self.topology).filter(|peer| !self.has_answered(*peer, namespace))
     }
 
-    /// A peer's open streams on which its last writes before the failover have not arrived.
-    pub(crate) fn unanswered_streams(&self, peer: &ClusterName, namespace: &Namespace) -> BTreeSet<StreamKey> {
-        let (peer, id) = (self.topology.id_of(peer), namespace.id);
-        let open = self.receiver.targets().filter(|target| target.is_open && Some(target.key.cluster) == peer);
-        let awaited =
-            open.filter(|it| !it.is_quiesced(id, namespace.failover_version) || self.is_resync_pending(it.key, id));
+    /// The open streams of these peers on which their last writes before these versions have not arrived.
+    pub(crate) fn unanswered_streams(
+        &self,
+        peers: &BTreeSet<ClusterName>,
+        id: NamespaceId,
+        versions: &VersionMap,
+    ) -> BTreeSet<StreamKey> {
+        let is_peer = |cluster| self.topology.name_of(cluster).is_some_and(|name| peers.contains(name));
+        let open = self.receiver.targets().filter(|target| target.is_open && is_peer(target.key.cluster));
+        let awaited = open.filter(|it| {
+            !it.quiesced(id).is_some_and(|announced| announced.covers(versions)) || self.is_resync_pending(it.key, id)
+        });
         awaited.map(|target| target.key).collect()
     }
 
-    /// The namespace's other clusters, except the active one, that have not announced it as quiesced.
+    /// The namespace's other clusters that have not announced the workflows outside their share as quiesced.
     pub(crate) fn unquiesced_peers(&self, namespace: &Namespace) -> BTreeSet<ClusterName> {
         let is_quiesced = |peer| self.topology.id_of(peer).is_some_and(|peer| self.is_quiesced(peer, namespace));
-        let others = namespace.members().filter(|name| *name != self.topology.current() && **name != namespace.active);
+        let others =
+            namespace.members().filter(|name| *name != self.topology.current() && !namespace.is_active_in(name));
         others.filter(|peer| !is_quiesced(peer)).cloned().collect()
     }
 }
@@ -77,8 +105,11 @@ impl<'a> WorkflowStreams<'a> {
 }
 
 impl Quiescence for WorkflowStreams<'_> {
-    fn is_quiesced(&self, peer: ClusterId, namespace: &Namespace) -> bool {
-        !self.is_quarantined && self.streams.has_answered(peer, namespace)
+    fn is_quiesced(&self, peer: ClusterId, namespace: &Namespace, workflow: &WorkflowId) -> bool {
+        let version = namespace.assignment(workflow).version;
+        !self.is_quarantined
+            && self.streams.has_announced(peer, namespace.id, |announced| version <= *announced.get(workflow))
+            && !self.streams.is_resyncing_from(peer, namespace.id)
     }
 
     fn is_connected(&self, peer: ClusterId) -> bool {
@@ -102,24 +133,13 @@ impl Quiescence for WorkflowStreams<'_> {
             && self.sender.has_received(peer, &state.run.workflow, state.local.close_replication_task_id, self.meta)
     }
 
-    fn are_former_members_quiesced(&self, namespace: &Namespace) -> bool {
+    fn are_former_members_quiesced(&self, namespace: &Namespace, workflow: &WorkflowId) -> bool {
         let is_member = |cluster: &ClusterId| namespace.peers(self.streams.topology).any(|peer| peer == *cluster);
         // Nobody requests a resync from a former member, so what it has dropped stays missing.
         let has_sent_all = |cluster| {
-            self.is_quiesced(cluster, namespace) && self.streams.receiver.losses().backlog_dropped(cluster).is_none()
+            self.is_quiesced(cluster, namespace, workflow)
+                && self.streams.receiver.losses().backlog_dropped(cluster).is_none()
         };
         self.sender.known_members(namespace.id).all(|cluster| is_member(&cluster) || has_sent_all(cluster))
-    }
-}
-
-impl Quiescence for InboundStreams<'_> {
-    fn is_quiesced(&self, cluster: ClusterId, namespace: &Namespace) -> bool {
-        let mut shards = self.topology.overlapping_shards(self.shard, cluster).peekable();
-        // A peer's shard count is known as soon as it connects.
-        shards.peek().is_some()
-            && shards.all(|shard| {
-                let target = self.receiver.target(StreamKey { cluster, shard, role: StreamRole::Target });
-                target.is_some_and(|target| target.is_quiesced(namespace.id, namespace.failover_version))
-            })
     }
 }

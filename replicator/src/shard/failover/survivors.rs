@@ -20,20 +20,20 @@ use crate::{
     defects::{Defect, planted},
     ids::{ClusterId, NamespaceId},
     namespace::Namespace,
+    placement::VersionMap,
     shard::{
         metadata::Metadata,
         timers::{Timer, Timers},
     },
     time::Timestamp,
     version::{FailoverVersion, Topology},
-    workflow::transaction::draft::Quiescence,
 };
 
 /// How far a shard has the writes of third clusters, for the namespaces that have any.
 #[derive(Debug, Default)]
 pub(crate) struct EarlierWrites {
     /// The writes under lower versions are here, or will be when the pending resyncs end.
-    complete: BTreeMap<NamespaceId, FailoverVersion>,
+    complete: BTreeMap<NamespaceId, VersionMap>,
     /// Since when an announcement has been missing.
     missing_since: BTreeMap<NamespaceId, Timestamp>,
     /// The namespaces that have failed over, and may lack such writes.
@@ -41,15 +41,18 @@ pub(crate) struct EarlierWrites {
 }
 
 impl EarlierWrites {
-    /// The record has the pending resyncs too, so a restart neither forgets nor repeats one.
+    /// The record has the pending resyncs too, so a restart neither forgets nor repeats one. Of several versions it has
+    /// the lowest, so a split namespace may repeat one.
     pub(crate) fn save(&self, record: &mut ShardRecord) {
-        record.complete_versions = self.complete.iter().map(|(id, version)| (id.to_string(), version.0)).collect();
+        record.complete_versions =
+            self.complete.iter().map(|(id, versions)| (id.to_string(), versions.lowest().0)).collect();
     }
 
     pub(crate) fn restore(&mut self, record: &ShardRecord) {
         let stored = record.complete_versions.iter();
-        self.complete =
-            stored.filter_map(|(id, it)| Some((NamespaceId::parse(id).ok()?, FailoverVersion(*it)))).collect();
+        self.complete = stored
+            .filter_map(|(id, it)| Some((NamespaceId::parse(id).ok()?, VersionMap::uniform(FailoverVersion(*it)))))
+            .collect();
     }
 
     /// Whether the namespace has third clusters, and has been checked.
@@ -73,11 +76,7 @@ impl EarlierWrites {
 
     /// Returns the scheduled namespaces of which a third cluster has not quiesced, with their versions. Only the quorum knows
     /// whether a synchronous replica has all writes already, so it polls such namespaces itself.
-    pub(crate) fn take_due(
-        &mut self,
-        streams: &InboundStreams<'_>,
-        meta: &Metadata,
-    ) -> Vec<(NamespaceId, FailoverVersion)> {
+    pub(crate) fn take_due(&mut self, streams: &InboundStreams<'_>, meta: &Metadata) -> Vec<(NamespaceId, VersionMap)> {
         let mut due = Vec::new();
         for id in core::mem::take(&mut self.unchecked) {
             let Some(namespace) = meta.namespaces.get(&id).filter(|it| !streams.unquiesced_peers(it).is_empty()) else {
@@ -85,7 +84,7 @@ impl EarlierWrites {
                 continue;
             };
             if namespace.is_on(meta.topology.current()) && namespace.sync_replica.is_none() {
-                due.push((id, namespace.failover_version));
+                due.push((id, namespace.placement.versions()));
             }
         }
         due
@@ -98,23 +97,25 @@ impl EarlierWrites {
         now: Timestamp,
         namespace: &Namespace,
         in_sync_at: Option<FailoverVersion>,
-        peers: &impl Quiescence,
+        peers: &InboundStreams<'_>,
         topology: &Topology,
     ) -> Completeness {
-        let (id, version) = (namespace.id, namespace.failover_version);
+        let (id, versions) = (namespace.id, namespace.placement.versions());
         if namespace.clusters.len() < 3 || namespace.is_removed() || planted(Defect::ReplicaLacksEarlierWrites) {
             self.complete.remove(&id);
-            return Completeness::Unchanged(Some(version));
+            return Completeness::Unchanged(Some(versions));
         }
-        let complete = self.complete.get(&id).copied();
-        if complete == Some(version) {
+        let complete = self.complete.get(&id).cloned();
+        if complete.as_ref() == Some(&versions) {
             return Completeness::Unchanged(complete);
         }
-        let active = topology.id_of(&namespace.active);
+        let active = topology.id_of(&namespace.home().cluster).filter(|_| !namespace.placement.is_split());
         let is_present = |peer: &ClusterId| Some(*peer) == active || peers.is_quiesced(*peer, namespace);
         let (present, absent): (Vec<_>, Vec<_>) = namespace.peers(topology).partition(is_present);
-        let may_lack_writes = in_sync_at != Some(version)
-            && absent.iter().any(|peer| may_have_written(topology, *peer, namespace, complete));
+        let may_lack_writes = in_sync_at.is_none_or(|version| versions != VersionMap::uniform(version))
+            && absent
+                .iter()
+                .any(|peer| may_have_written(topology, *peer, namespace, complete.as_ref().map(|it| *it.lowest())));
         if may_lack_writes {
             let since = *self.missing_since.entry(id).or_insert(now);
             if now.since(since) < ANNOUNCEMENT_TIMEOUT || present.is_empty() {
@@ -122,15 +123,15 @@ impl EarlierWrites {
             }
         }
         self.missing_since.remove(&id);
-        self.complete.insert(id, version);
+        self.complete.insert(id, versions);
         Completeness::AfterResyncs(if may_lack_writes { present } else { Vec::new() })
     }
 }
 
 /// What a check of the earlier writes has found.
 pub(crate) enum Completeness {
-    /// The writes under versions below this one are here.
-    Unchanged(Option<FailoverVersion>),
+    /// The writes under versions below these are here.
+    Unchanged(Option<VersionMap>),
     /// The writes before the present version are here once these peers have resynced the namespace. The record must be written.
     AfterResyncs(Vec<ClusterId>),
 }
@@ -143,7 +144,7 @@ fn may_have_written(
     since: Option<FailoverVersion>,
 ) -> bool {
     let first = topology.name_of(peer).and_then(|name| topology.next_version(name, since.unwrap_or_default()));
-    !namespace.failover_history.is_empty() && first.is_none_or(|first| first < namespace.failover_version)
+    !namespace.failover_history.is_empty() && first.is_none_or(|first| first < namespace.placement.highest().version)
 }
 
 /// A connected cluster announces within this time that it has quiesced.

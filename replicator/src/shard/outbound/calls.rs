@@ -13,19 +13,19 @@ use core::time::Duration;
 use super::dispatcher::Dispatcher;
 use crate::{
     defects::{Defect, planted},
-    ids::RunKey,
+    ids::{ClusterId, RunKey},
     io::{CallId, Output},
-    namespace::Namespace,
+    shard::metadata::Metadata,
     time::Timestamp,
     workflow::{MutableState, external::external_request},
 };
 
-/// The calls of a shard. They share one lane.
+/// The calls of a shard. Each destination cluster has a lane, so that one which is down delays no other call.
 #[derive(Debug, Default)]
 pub(super) struct Calls {
     /// By the calling run.
     runs: BTreeMap<RunKey, BTreeMap<CallId, State>>,
-    dispatcher: Dispatcher<(), RunKey, MAX_IN_FLIGHT>,
+    dispatcher: Dispatcher<Option<ClusterId>, RunKey, MAX_IN_FLIGHT>,
 }
 
 impl Calls {
@@ -35,29 +35,31 @@ impl Calls {
         now: Timestamp,
         state: &MutableState,
         current: Option<&MutableState>,
-        namespace: &Namespace,
+        meta: &Metadata,
     ) -> Vec<Output> {
         let mut calls = Vec::new();
-        if planted(Defect::CallsAreForgotten) && state.last_write_version() < namespace.failover_version {
+        let (namespace, version) = (&meta.namespaces[&state.run.workflow.namespace], meta.version(&state.run.workflow));
+        if planted(Defect::CallsAreForgotten) && state.last_write_version() < version {
             return calls;
         }
-        if state.execution.is_zombie() || state.newest_version() > namespace.failover_version {
+        if state.execution.is_zombie() || state.newest_version() > version {
             return calls;
         }
         for (event, external) in state.pending_externals.needing_call() {
             let known = self.runs.get(&state.run);
             let id = CallId { run: state.run.clone(), event: *event, is_after_close: external.is_after_close };
             let failures = match known.and_then(|known| known.get(&id)) {
-                Some(State::InFlight(_) | State::Backoff(..)) => continue,
+                Some(State::InFlight(..) | State::Backoff(..)) => continue,
                 Some(State::Ready(failures)) => *failures,
                 None if known.is_some_and(|known| known.len() >= MAX_PER_RUN) => break,
                 None => 0,
             };
-            if !self.dispatcher.try_acquire(now, (), &state.run) {
+            let request = external_request::build_request(state, current, namespace, *event, external);
+            let lane = meta.topology.owner(meta.version(&request.workflow));
+            if !self.dispatcher.try_acquire(now, lane, &state.run) {
                 break;
             }
-            self.runs.entry(state.run.clone()).or_default().insert(id.clone(), State::InFlight(failures));
-            let request = external_request::build_request(state, current, namespace, *event, external);
+            self.runs.entry(state.run.clone()).or_default().insert(id.clone(), State::InFlight(lane, failures));
             calls.push(Output::Call(id, Box::new(request)));
         }
         calls
@@ -67,7 +69,7 @@ impl Calls {
     pub(super) fn end(&mut self, id: &CallId) {
         let Some(calls) = self.runs.get_mut(&id.run) else { return };
         match calls.remove(id) {
-            Some(State::InFlight(_)) => self.dispatcher.release(&()),
+            Some(State::InFlight(lane, _)) => self.dispatcher.release(&lane),
             // Calls of a run that are retried at the same time share one wake-up.
             Some(State::Backoff(until, _)) if !calls.values().any(|other| other.retry_time() == Some(until)) => {
                 self.dispatcher.cancel_retry(until, id.run.clone());
@@ -83,10 +85,10 @@ impl Calls {
     pub(super) fn retry(&mut self, now: Timestamp, id: CallId) {
         // The call may be from before the shard was reacquired.
         let Some(state) = self.runs.get_mut(&id.run).and_then(|calls| calls.get_mut(&id)) else { return };
-        let State::InFlight(failures) = *state else { return };
+        let State::InFlight(lane, failures) = *state else { return };
         let until = now + (INITIAL_BACKOFF * 2u32.pow(failures.min(10))).min(MAX_BACKOFF);
         *state = State::Backoff(until, failures + 1);
-        self.dispatcher.release(&());
+        self.dispatcher.release(&lane);
         self.dispatcher.retry_at(until, id.run);
     }
 
@@ -110,16 +112,17 @@ impl Calls {
         self.dispatcher.next_due()
     }
 
-    /// The next run that found the shard at its limit, if there is capacity now.
+    /// The next run that found its lane at its limit, if there is capacity now.
     pub(super) fn next_waiter(&mut self) -> Option<RunKey> {
-        self.dispatcher.next_waiter(&())
+        self.dispatcher.next_waiter_of_any_lane()
     }
 }
 
 /// The state of a call, with its number of failed attempts.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 enum State {
-    InFlight(u32),
+    /// In this lane.
+    InFlight(Option<ClusterId>, u32),
     /// Until this time.
     Backoff(Timestamp, u32),
     /// The backoff is over.
@@ -134,7 +137,7 @@ impl State {
 
 /// Calls of one run that are in flight or wait for a retry.
 const MAX_PER_RUN: usize = 20;
-/// Calls of a shard that are in flight.
+/// Calls of a shard that are in flight to one cluster.
 const MAX_IN_FLIGHT: usize = 200;
 const INITIAL_BACKOFF: Duration = Duration::from_millis(50);
 const MAX_BACKOFF: Duration = Duration::from_secs(10);

@@ -47,6 +47,15 @@ impl<L: Ord, W: Clone + Ord, const LIMIT: usize> Dispatcher<L, W, LIMIT> {
         waiter
     }
 
+    /// The same for the first lane that has both a waiter and capacity.
+    pub(super) fn next_waiter_of_any_lane(&mut self) -> Option<W>
+    where
+        L: Copy,
+    {
+        let (&name, _) = self.lanes.iter().find(|(_, lane)| !lane.queue.is_empty() && lane.capacity(LIMIT) > 0)?;
+        self.next_waiter(&name)
+    }
+
     /// The waiter's request failed, and the lane admits nothing before `until`. A backoff that has begun is not extended.
     /// The waiter is queued when the backoff ends, behind those that have not been tried.
     pub(super) fn back_off(&mut self, lane: L, until: Timestamp, waiter: W) {

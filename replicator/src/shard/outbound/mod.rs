@@ -14,7 +14,7 @@ use self::{calls::Calls, nexus::NexusRequests};
 use crate::{
     ids::RunKey,
     io::{CallId, OutboundId, Output},
-    namespace::Namespace,
+    shard::metadata::Metadata,
     time::Timestamp,
     workflow::MutableState,
 };
@@ -33,11 +33,10 @@ impl Outbound {
         now: Timestamp,
         runs: impl Iterator<Item = &'a MutableState> + Clone,
         current: Option<&MutableState>,
-        namespace: &Namespace,
+        meta: &Metadata,
     ) -> Vec<Output> {
-        let mut outputs: Vec<Output> =
-            runs.clone().flat_map(|run| self.calls.begin(now, run, current, namespace)).collect();
-        outputs.extend(runs.flat_map(|run| self.nexus.begin(now, run, namespace)));
+        let mut outputs: Vec<Output> = runs.clone().flat_map(|run| self.calls.begin(now, run, current, meta)).collect();
+        outputs.extend(runs.flat_map(|run| self.nexus.begin(now, run, &meta.namespaces[&run.run.workflow.namespace])));
         outputs
     }
 

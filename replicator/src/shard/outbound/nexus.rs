@@ -31,8 +31,9 @@ impl NexusRequests {
     pub(super) fn begin(&mut self, now: Timestamp, state: &MutableState, namespace: &Namespace) -> Vec<Output> {
         let mut requests = Vec::new();
         for pending in nexus::pending_outbound(state) {
-            let may_send = !state.execution.is_zombie() && state.newest_version() <= namespace.failover_version;
-            if !may_send || planted(Defect::OutboundIsForgotten) && pending.version < namespace.failover_version {
+            let version = namespace.assignment(&state.run.workflow.workflow).version;
+            let may_send = !state.execution.is_zombie() && state.newest_version() <= version;
+            if !may_send || planted(Defect::OutboundIsForgotten) && pending.version < version {
                 break;
             }
             let id = OutboundId { run: state.run.clone(), purpose: pending.purpose, version: pending.version };

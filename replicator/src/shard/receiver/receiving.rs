@@ -8,7 +8,7 @@ use alloc::{
 use core::time::Duration;
 
 use proto::{
-    meridian::replication::v1::{AckExtension, Seeded, Settled, Wanted as WantedWire},
+    meridian::replication::v1::{AckExtension, Seeded, Wanted as WantedWire},
     temporal::server::api::{enums::v1::TaskPriority, replication::v1 as wire},
 };
 
@@ -20,6 +20,7 @@ use crate::{
     defects::{Defect, planted},
     ids::{NamespaceId, RunId, StoreIncarnation, TaskId, WorkflowId},
     io::{Frame, Output, Report, StreamKey},
+    placement::VersionMap,
     shard::{
         metadata::Metadata,
         quarantine::Quarantine,
@@ -35,7 +36,6 @@ use crate::{
         temporal,
     },
     time::Timestamp,
-    version::FailoverVersion,
 };
 
 /// What to do with a task of a frame.
@@ -53,7 +53,7 @@ pub(crate) enum Received {
 #[derive(Debug)]
 pub(crate) enum Announcement {
     /// The peer has stopped writing for a namespace.
-    Quiesced(NamespaceId, FailoverVersion),
+    Quiesced(NamespaceId, VersionMap),
     /// Pages of resyncs are complete.
     Pages(Vec<ResyncProgress>),
 }
@@ -181,7 +181,11 @@ impl Receiver {
         }
         for quiesced in extension.settled {
             if let Ok(namespace) = NamespaceId::parse(&quiesced.namespace_id) {
-                target.on_quiesced(high, namespace, FailoverVersion(quiesced.failover_version));
+                target.on_quiesced(
+                    high,
+                    namespace,
+                    VersionMap::from_wire(quiesced.failover_version, &quiesced.version_map),
+                );
             }
         }
         rejoined.into_iter().for_each(|id| self.on_rejoined(now, key, id, meta, timers));
@@ -259,9 +263,7 @@ impl Receiver {
                 };
                 // The watermarks are in the record.
                 target.failed_over = meta.is_record_loaded.then(Default::default);
-                let failover_versions = failed_over
-                    .iter()
-                    .map(|it| Settled { namespace_id: it.id.to_string(), failover_version: it.failover_version.0 });
+                let failover_versions = failed_over.iter().map(|it| it.placement.versions().to_announcement(it.id));
                 let state = wire::SyncReplicationState {
                     inclusive_low_watermark: new_watermark.unwrap_or_else(|| target.low_watermark()).0,
                     meridian: Some(AckExtension {

@@ -238,7 +238,7 @@ impl Recoveries {
             it.is_on(me) && topology.clusters().any(|(name, _)| !it.is_on(name) && topology.is_connected(name))
         };
         let is_resumed =
-            |it: &Namespace| it.resumed_in == meta.store_incarnation || !it.is_active_in(me) && !may_lack_members(it);
+            |it: &Namespace| it.resumed_in == meta.store_incarnation || !it.has_share_in(me) && !may_lack_members(it);
         (is_swept && meta.namespaces.get(&id).is_some_and(is_resumed), due)
     }
 

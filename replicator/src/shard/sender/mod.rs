@@ -26,10 +26,11 @@ use self::{features::SourceFeatures, frontier::OwnFrontier, memberships::Members
 use crate::{
     ids::{ClusterId, NamespaceId, ShardId, TaskId},
     io::{BacklogTask, Frame, Output, StreamKey, StreamRole},
+    placement::VersionMap,
     stream::{BacklogLimit, ReplicationQueue, Source},
     tables::TablePool,
     time::Timestamp,
-    version::{AnnouncedFeatures, FailoverVersion, Feature, Topology},
+    version::{AnnouncedFeatures, Feature, Topology},
 };
 
 pub(super) use self::{
@@ -221,8 +222,8 @@ impl Sender {
 
     /// Queues an announcement to every peer, behind all tasks below `end`, that this shard has stopped writing for a
     /// namespace.
-    pub(crate) fn announce_quiesced(&mut self, end: TaskId, id: NamespaceId, version: FailoverVersion) {
-        self.sources.values_mut().for_each(|source| source.unannounced_quiesced.push((end, id, version)));
+    pub(crate) fn announce_quiesced(&mut self, end: TaskId, id: NamespaceId, versions: &VersionMap) {
+        self.sources.values_mut().for_each(|source| source.unannounced_quiesced.push((end, id, versions.clone())));
     }
 
     /// Withdraws that announcement from the streams that have not sent it yet.

@@ -1,13 +1,9 @@
 //! Sends frames on the outbound streams, and handles their acknowledgements.
 
-use alloc::{
-    boxed::Box,
-    string::{String, ToString},
-    vec::Vec,
-};
+use alloc::{boxed::Box, string::String, vec::Vec};
 
 use proto::{
-    meridian::replication::v1::{AckExtension, Settled, StreamExtension},
+    meridian::replication::v1::{AckExtension, StreamExtension},
     temporal::server::api::replication::v1 as wire,
 };
 
@@ -16,6 +12,7 @@ use crate::{
     defects::{Defect, planted},
     ids::{NamespaceId, TaskId},
     io::{BacklogTask, Frame, Load, LoadId, Loaded, Output, Report, StreamKey},
+    placement::VersionMap,
     shard::{
         metadata::Metadata,
         restore::Restore,
@@ -26,7 +23,6 @@ use crate::{
     stream::{Source, lanes, outgoing, window},
     task::{ReplicationTask, TaskKind},
     time::Timestamp,
-    version::FailoverVersion,
 };
 
 /// What frames say of the shard's state.
@@ -48,7 +44,7 @@ impl Sender {
         &mut self,
         now: Timestamp,
         key: StreamKey,
-        active_elsewhere: Vec<(NamespaceId, FailoverVersion)>,
+        active_elsewhere: Vec<(NamespaceId, VersionMap)>,
         meta: &Metadata,
         storage: &mut Storage,
     ) {
@@ -233,15 +229,12 @@ impl Sender {
         let is_due = |watermark: TaskId| watermark.0 <= sent.0 + 1;
         let (due, later) = source.unannounced_quiesced.drain(..).partition(|(watermark, _, _)| is_due(*watermark));
         source.unannounced_quiesced = later;
-        let due: Vec<(TaskId, NamespaceId, FailoverVersion)> = due;
+        let due: Vec<(TaskId, NamespaceId, VersionMap)> = due;
         let resync_pages = self.resyncs.take_sent_pages(key, sent);
         if due.is_empty() && resync_pages.is_empty() {
             return;
         }
-        let quiesced = due.into_iter().map(|(_, namespace, version)| Settled {
-            namespace_id: namespace.to_string(),
-            failover_version: version.0,
-        });
+        let quiesced = due.into_iter().map(|(_, namespace, versions)| versions.to_announcement(namespace));
         let extension =
             StreamExtension { settled: quiesced.collect(), seeded: resync_pages, ..StreamExtension::default() };
         let messages = wire::WorkflowReplicationMessages {

@@ -4,6 +4,7 @@ use super::world::{A, B, World, name, signal_call, workflow};
 use crate::{
     ids::ClusterId,
     io::{Failure, Request},
+    placement::Placement,
     shard::PeerReplicationStatus,
     version::FailoverVersion,
 };
@@ -58,8 +59,7 @@ fn callers_at_a_gate_are_redirected_when_the_namespace_fails_over_again() {
 
 /// `b` learns in which cluster the namespace is active. No time passes.
 fn set_active_in_b(world: &mut World, to: usize, version: i64) {
-    world.namespace.active = name(to).into();
-    world.namespace.failover_version = FailoverVersion(version);
+    world.namespace.placement = Placement::whole(name(to).into(), FailoverVersion(version));
     let namespace = world.namespace.clone();
     world.clusters[B].shard.handle_namespace(world.now, namespace);
     world.run_outputs(B);

@@ -15,6 +15,7 @@ use crate::{
         Reply, Report, Request, RequestId, Response,
     },
     namespace::{Pause, ReplicationState},
+    placement::IdSet,
     stream::BacklogLimit,
 };
 
@@ -248,7 +249,7 @@ fn a_host_that_acquires_a_paused_shard_flushes_buffered_events() {
     let (mut world, run) = world();
     world.poll(A);
     world.signal(A, "kept");
-    let pause = Pause { to: Some("b".into()), until: world.now + core::time::Duration::from_secs(15) };
+    let pause = Pause { to: Some("b".into()), until: world.now + core::time::Duration::from_secs(15), ids: IdSet::ALL };
     world.namespace.replication_state = ReplicationState::Handover(pause);
     world.restart_before_load(A);
     world.exchange();

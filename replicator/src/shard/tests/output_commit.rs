@@ -219,7 +219,7 @@ fn a_late_write_of_a_third_cluster_is_shown_only_once_the_replica_has_it() {
     world.failover(A, &[A, B]);
     world.tick(300);
     world.set_sync_replica(Some(B));
-    let (id, version) = (world.namespace.id, world.namespace.failover_version);
+    let (id, version) = (world.namespace.id, world.namespace.home().version);
     assert_eq!(world.clusters[A].shard.poll_earlier_writes(world.now, id, Some(version)), Some(version));
     let deliver = |world: &mut World, link: (usize, usize)| {
         world.tick(50);

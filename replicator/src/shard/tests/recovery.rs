@@ -17,7 +17,7 @@ use crate::{
 pub(super) fn resume_namespace(world: &mut World, cluster: usize, backup: &(Store, Namespace)) -> Namespace {
     let store_incarnation = world.clusters[cluster].store.store_incarnation();
     let federation = Federation::standalone(super::world::topology(cluster, world.clusters.len()));
-    let known = if world.namespace.failover_version > backup.1.failover_version { &world.namespace } else { &backup.1 };
+    let known = if world.namespace.home().version > backup.1.home().version { &world.namespace } else { &backup.1 };
     let resumed = resume(known, store_incarnation, world.now, &federation).expect("it rests").namespace;
     // Peers do not receive the fields that are local to this cluster.
     let replicated = Namespace { resumed_in: None, version_floor: Default::default(), ..resumed.clone() };

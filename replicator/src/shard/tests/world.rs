@@ -41,6 +41,7 @@ use crate::{
         StreamRole, Transaction,
     },
     namespace::Namespace,
+    placement::Placement,
     shard::Shard,
     stream::outgoing::versions_to_wire,
     time::{Timestamp, proto_duration},
@@ -862,7 +863,7 @@ fn namespace(count: usize) -> Namespace {
     Namespace {
         is_global: true,
         clusters: (0..count).map(|index| name(index).into()).collect(),
-        failover_version: FailoverVersion(1),
+        placement: Placement::whole("a".into(), FailoverVersion(1)),
         ..Namespace::local(id, "shop", "a".into(), Duration::from_secs(86_400))
     }
 }

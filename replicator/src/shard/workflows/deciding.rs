@@ -211,10 +211,8 @@ impl Turn {
             IncomingKind::Activity { .. } | IncomingKind::Deletion { .. } => return true,
         };
         if !batches.is_empty() || !tombstones.has_expired_branch(&incoming.run, remote.last().version) {
-            let start = VersionHistory::new(VersionHistoryItem {
-                event_id: EventId::FIRST,
-                version: draft.namespace.failover_version,
-            });
+            let start =
+                VersionHistory::new(VersionHistoryItem { event_id: EventId::FIRST, version: draft.assignment.version });
             let local = draft.runs.get(&run).map_or(start, |run| run.state.histories.current().versions.clone());
             self.decisions.expired_branches.push((
                 run,
@@ -664,7 +662,7 @@ impl Turn {
 ///
 /// Returns the tasks that send them unflushed, if a lost store had buffered them.
 fn flush_buffered_events(draft: &mut Draft<'_>, run: RunId) -> Vec<BacklogTask> {
-    let is_still_active = draft.require_active().is_ok() && draft.namespace.replication_state.pause().is_none();
+    let is_still_active = draft.require_active().is_ok() && !draft.namespace.pauses(&draft.key.workflow);
     let Some(state) = draft.runs.get(&run).map(|run| &run.state).filter(|_| !is_still_active) else {
         return Vec::new();
     };
@@ -703,7 +701,7 @@ fn version_of_expired_runs(
     // Half the period allows for clock skew.
     let is_old = draft.now.since(written) >= draft.namespace.retention / 2;
     let is_intact = !draft.peers.is_restored() && existed_since < written;
-    (is_old && is_intact && draft.require_active().is_ok()).then_some(draft.namespace.failover_version)
+    (is_old && is_intact && draft.require_active().is_ok()).then_some(draft.assignment.version)
 }
 
 /// The run of the fetch that blocks a run's tasks, if any.

@@ -181,7 +181,10 @@ fn implied_removal(
     let incoming = &task.incoming;
     let namespace = meta.namespaces.get(&incoming.run.workflow.namespace)?;
     let is_of_temporal = meta.topology.is_temporal(task.stream.cluster)
-        && meta.topology.follows_removals_of_temporal(namespace.failover_version, incoming.version());
+        && meta.topology.follows_removals_of_temporal(
+            namespace.assignment(&incoming.run.workflow.workflow).version,
+            incoming.version(),
+        );
     let is_expired = is_unknown && namespace.retention <= now.since(incoming.written_at);
     if !incoming.hides_run && (!is_of_temporal && !is_expired || has_restored_peer) {
         return None;

@@ -1,6 +1,8 @@
 //! The operations that other components of the shard perform on workflows' parked work and waiting callers.
 
-use crate::{ids::RunKey, io::Call, shard::timers::RETRY_DELAY, workflow::kinds::schedules::temporal};
+use crate::{
+    ids::RunKey, io::Call, placement::IdSet, shard::timers::RETRY_DELAY, workflow::kinds::schedules::temporal,
+};
 use alloc::{collections::BTreeSet, vec::Vec};
 
 use super::{
@@ -32,11 +34,12 @@ impl Workflows {
         parked.map(|(key, _)| key.clone()).collect()
     }
 
-    /// Whether the namespace has no write in flight and no pending flush of buffered events.
-    pub(crate) fn is_quiescent(&self, namespace: NamespaceId) -> bool {
+    /// Whether these workflows have no write in flight and no pending flush of buffered events.
+    pub(crate) fn is_quiescent(&self, namespace: NamespaceId, ids: &IdSet) -> bool {
         let is_busy =
             |slot: &Slot| slot.is_writing() || slot.parked.iter().any(|work| matches!(work, Work::FlushBuffer(..)));
-        self.of_namespace(namespace).all(|(_, slot)| planted(Defect::SettledTooEarly) || !is_busy(slot))
+        self.of_namespace(namespace)
+            .all(|(key, slot)| planted(Defect::SettledTooEarly) || !is_busy(slot) || !ids.contains(&key.workflow))
     }
 
     /// The write of a workflow that is in flight.
@@ -110,9 +113,9 @@ impl Workflows {
         runs.flat_map(|run| run.take_callers()).collect()
     }
 
-    /// Drops the namespace's queries and updates that exist only in memory, and returns their callers.
-    pub(crate) fn take_callers_in(&mut self, namespace: NamespaceId) -> Vec<RequestId> {
-        let slots = self.slots.iter_mut().filter(|(key, _)| key.namespace == namespace);
+    /// Drops these workflows' queries and updates that exist only in memory, and returns their callers.
+    pub(crate) fn take_callers_in(&mut self, namespace: NamespaceId, ids: &IdSet) -> Vec<RequestId> {
+        let slots = self.slots.iter_mut().filter(|(key, _)| key.namespace == namespace && ids.contains(&key.workflow));
         let callers = slots.flat_map(|(_, slot)| slot.runs.values_mut()).flat_map(|run| {
             let updates = core::mem::take(&mut run.updates).callers.into_iter().map(|caller| caller.request);
             updates.chain(core::mem::take(&mut run.queries).into_values().map(|query| query.request))
@@ -120,10 +123,13 @@ impl Workflows {
         callers.collect()
     }
 
-    /// Takes the namespace's parked requests. All other work stays parked.
-    pub(crate) fn take_requests_in(&mut self, namespace: NamespaceId) -> Vec<RequestId> {
+    /// Takes these workflows' parked requests. All other work stays parked.
+    pub(crate) fn take_requests_in(&mut self, namespace: NamespaceId, ids: &IdSet) -> Vec<RequestId> {
         let keys = self.with_parked_work_in(namespace);
-        keys.iter().flat_map(|key| self.get_mut(key).expect("work is parked at its slot").take_requests()).collect()
+        keys.iter()
+            .filter(|key| ids.contains(&key.workflow))
+            .flat_map(|key| self.get_mut(key).expect("work is parked at its slot").take_requests())
+            .collect()
     }
 
     /// Parks work at its slot. The caller advances the slot.

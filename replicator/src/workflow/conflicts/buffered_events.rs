@@ -153,7 +153,7 @@ impl Draft<'_> {
                 !self.has_all_writes_of(version) && losing.all(|event| request_id(event) != request_id(signal))
             }
         };
-        run.state.lacks(signal) && (self.namespace.is_active_in(self.topology.current()) || is_awaited())
+        run.state.lacks(signal) && (self.is_active() || is_awaited())
     }
 }
 

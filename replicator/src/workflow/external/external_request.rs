@@ -86,7 +86,10 @@ pub fn build_request(
         ExternalKind::Child(child) if external.is_after_close => {
             let asks = child.attributes.parent_close_policy() == ParentClosePolicy::RequestCancel;
             let run = child.started.map_or_else(Default::default, |(_, run)| run.to_string());
-            let close = state.execution.close().filter(|_| state.last_write_version() < namespace.failover_version);
+            let close = state
+                .execution
+                .close()
+                .filter(|_| state.last_write_version() < namespace.assignment(&state.run.workflow.workflow).version);
             let request = CloseChild { asks, parent_close_time: close.map(|close| close.time.into()) };
             (execution(&child.attributes.workflow_id, &run), errand::What::CloseChild(request))
         }

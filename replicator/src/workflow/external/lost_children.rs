@@ -7,12 +7,15 @@
 use alloc::{sync::Arc, vec::Vec};
 use core::time::Duration;
 
+use proto::temporal::api::history::v1::StartChildWorkflowExecutionInitiatedEventAttributes;
+
 use super::pending::{ExternalKind, PendingExternal};
 use crate::{
     history::event::{self, HistoryEvent},
     ids::{EventId, NamespaceId, RunId},
     namespace::Namespace,
     time::Timestamp,
+    version::FailoverVersion,
     workflow::{
         chains::reset,
         transaction::draft::{Draft, Need},
@@ -27,11 +30,19 @@ pub fn recheck(draft: &mut Draft<'_>, id: RunId) {
     let may_be_lost = |(initiated, started): &(EventId, EventId)| {
         let since = state.histories.current().versions.version_of(*started).unwrap_or_default();
         let child = state.pending_externals.child(*initiated);
-        child.is_some_and(|child| draft.may_have_lost(target_of(draft, &child.attributes.namespace_id), since))
+        child.is_some_and(|child| may_have_lost(draft, &child.attributes, since))
     };
     for (initiated, _) in state.pending_externals.started_children().filter(may_be_lost).collect::<Vec<_>>() {
         draft.runs.get_mut(&id).expect("it was just read").recheck_child(initiated);
     }
+}
+
+fn may_have_lost(
+    draft: &Draft<'_>,
+    child: &StartChildWorkflowExecutionInitiatedEventAttributes,
+    since: FailoverVersion,
+) -> bool {
+    draft.may_have_lost(target_of(draft, &child.namespace_id), &child.workflow_id, since)
 }
 
 /// The namespace of a child.
@@ -57,9 +68,9 @@ pub enum Postponed {
 pub(super) fn restart(draft: &mut Draft<'_>, id: RunId, initiated: EventId) -> Result<bool, Postponed> {
     let run = &draft.runs[&id];
     let has_failed_over = |external: &PendingExternal| {
-        external.version < draft.namespace.failover_version
+        external.version < draft.assignment.version
             || matches!(&external.kind, ExternalKind::Child(child)
-                if draft.may_have_lost(target_of(draft, &child.attributes.namespace_id), external.version))
+                if may_have_lost(draft, &child.attributes, external.version))
     };
     if !run.state.pending_externals.table.get(&initiated).is_some_and(has_failed_over) {
         return Ok(false);

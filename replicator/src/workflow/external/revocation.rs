@@ -33,7 +33,7 @@ pub(super) fn is_revocable(
     is_by_policy
         && current == Some(child.run.run)
         && child.is_visible()
-        && child.newest_version() < namespace.failover_version
+        && child.newest_version() < namespace.assignment(&child.run.workflow.workflow).version
         && child.execution.close().is_some_and(|close| {
             child.lineage.resets().last().map_or(EventId::FIRST, |reset| reset.event) < close.batch
         })

@@ -57,7 +57,9 @@ pub fn recheck(draft: &mut Draft<'_>, id: RunId) {
     let ask = |(scheduled, operation): (EventId, &Operation)| {
         let handler = handler_of(operation).filter(|_| !operation.is_restarting)?;
         let target = draft.namespaces.values().find(|namespace| namespace.name == handler.namespace)?;
-        if !draft.may_have_lost(target, operation.version) || planted(Defect::LostHandlerIsAwaited) {
+        if !draft.may_have_lost(target, &handler.workflow_id, operation.version)
+            || planted(Defect::LostHandlerIsAwaited)
+        {
             return None;
         }
         let attached_request_id = match &handler.reference {

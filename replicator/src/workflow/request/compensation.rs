@@ -142,7 +142,7 @@ pub(super) fn retract_close(
     let Some(id) = parent else { return wait_for_writer(draft, message, from).map(Handled::Replied) };
     let run = &draft.runs[&id];
     let state = &run.state;
-    let is_unwritten = state.newest_version() < draft.namespace.failover_version && state.local.buffered.is_empty();
+    let is_unwritten = state.newest_version() < draft.assignment.version && state.local.buffered.is_empty();
     if !state.execution.is_running() || !is_unwritten || draft.require_feature(Feature::ChainConflicts).is_err() {
         return done;
     }
@@ -157,7 +157,13 @@ pub(super) fn retract_close(
     let range = reset::required_range(run);
     let read = draft.loaded_ranges;
     let Some(batches) = read.get(&range) else { return Ok(Handled::Needs(Need::Events(range))) };
-    if let Some(shared) = batches_before_close(state, batches, initiated.event_id, FailoverVersion(from.version)) {
+    // After a split, the cluster that wrote the child's close may have recorded it here under another of its versions.
+    let lost = FailoverVersion(from.version);
+    let is_lost = |version| {
+        version == lost
+            || draft.namespace.was_split_since(lost) && draft.topology.owner(version) == draft.topology.owner(lost)
+    };
+    if let Some(shared) = batches_before_close(state, batches, initiated.event_id, is_lost) {
         revocation::fork(draft, id, shared)?;
     }
     done
@@ -193,17 +199,17 @@ fn repeat_close_policy(draft: &mut Draft<'_>, parent: RunId, from: &Sender) -> R
     Ok(Handled::Replied(Response::Done))
 }
 
-/// The batches before the one that recorded the child's close under `version`, if the run can continue from there.
+/// The batches before the one that recorded the child's close under a lost version, if the run can continue from there.
 fn batches_before_close<'a>(
     state: &MutableState,
     batches: &'a [HistoryBatch],
     initiated: EventId,
-    version: FailoverVersion,
+    is_lost: impl Fn(FailoverVersion) -> bool,
 ) -> Option<&'a [HistoryBatch]> {
     let is_close = |event: &HistoryEvent| {
         event.attributes.as_ref().and_then(event::external_event) == Some((initiated, ExternalEvent::ChildClosed))
     };
-    let index = batches.iter().position(|batch| batch.version() == version && batch.events().iter().any(is_close))?;
+    let index = batches.iter().position(|batch| is_lost(batch.version()) && batch.events().iter().any(is_close))?;
     let first = batches[index].first();
     let is_after_reset = state.lineage.resets().last().is_none_or(|reset| reset.event < first);
     (state.workflow_task.last_completed < first && is_after_reset).then_some(&batches[..index])

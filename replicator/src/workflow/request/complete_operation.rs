@@ -51,10 +51,10 @@ fn may_still_arrive(draft: &Draft<'_>, request: &Request, reference: &Reference,
         .is_some_and(|state| !state.execution.is_zombie() && state.histories.current().versions.contains(scheduled));
     let is_recent =
         completion.close_time.is_none_or(|closed| draft.now < Timestamp::from(closed) + REPLICATION_WAIT_TIMEOUT);
-    let has_failed_over = scheduled.version != draft.namespace.failover_version;
-    let has_all_writes = scheduled.version < draft.namespace.failover_version
-        && draft.namespace.peers(draft.topology).all(|peer| draft.peers.is_quiesced(peer, draft.namespace))
-        && draft.peers.are_former_members_quiesced(draft.namespace);
+    let has_failed_over = scheduled.version != draft.assignment.version;
+    let has_all_writes = scheduled.version < draft.assignment.version
+        && draft.namespace.peers(draft.topology).all(|peer| draft.is_quiesced(peer))
+        && draft.peers.are_former_members_quiesced(draft.namespace, &draft.key.workflow);
     has_failed_over && !has_all_writes && !is_known && is_recent && !planted(Defect::EarlyCompletionIsRefused)
 }
 

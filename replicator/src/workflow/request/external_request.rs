@@ -322,7 +322,7 @@ fn child_closed(
         version: FailoverVersion(closed.initiated_event_version),
     };
     // The parent ran in a cluster that this cluster does not yet know to be active. The child must retry.
-    if draft.namespace.failover_version < initiated_at.version {
+    if draft.assignment.version < initiated_at.version {
         return Err(Failure::Unavailable("this cluster has not yet received the namespace's latest failover".into()));
     }
     let is_sender =

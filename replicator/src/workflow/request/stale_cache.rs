@@ -26,7 +26,7 @@ use crate::{
 
 /// Whether a worker, named by sticky queue or identity, may have cached events that are not on the current branch.
 pub(super) fn is_suspect(draft: &Draft<'_>, run: RunId, worker: &str) -> bool {
-    let (state, version) = (&draft.runs[&run].state, draft.namespace.failover_version);
+    let (state, version) = (&draft.runs[&run].state, draft.assignment.version);
     if version <= state.start_clock().0 || planted(Defect::StaleCacheIsTrusted) {
         return false;
     }

@@ -53,7 +53,7 @@ pub(super) fn change(
         draft.check_override(options.versioning_override.as_ref(), state.execution.start.task_queue())?;
     }
     // After a failover, the same value is recorded again: it must override a change that the old cluster has not sent.
-    let (stamps, version) = (state.setting_versions(), draft.namespace.failover_version);
+    let (stamps, version) = (state.setting_versions(), draft.assignment.version);
     let has_failed_over = state.execution.start.version < version || state.chain.has_runs_before(version);
     let is_named = |field: &str| mask.iter().flat_map(|mask| &mask.paths).any(|path| path.starts_with(field));
     let confirms = |field, stamp| has_failed_over && stamp < version.0 && is_named(field) && draft.may_lack_writes();

@@ -163,7 +163,7 @@ impl Draft<'_> {
             event: EventId::FIRST,
             batch: EventId::FIRST,
             time: self.now,
-            version: self.namespace.failover_version,
+            version: self.assignment.version,
         };
         let attributes = Attributes::WorkflowExecutionStartedEventAttributes(started);
         let event = new_event(at, self.task_ids.next(), attributes, meta);

@@ -120,7 +120,7 @@ pub fn fire(draft: &mut Draft<'_>, task: &HistoryTask) -> TimerOutcome {
 pub fn retry_lost_tasks(draft: &mut Draft<'_>, run: RunId) {
     let may_decide = draft.require_active_for(run).is_ok() && !draft.namespace.is_removed();
     let Some(entry) = draft.runs.get(&run).filter(|it| may_decide && it.state.execution.is_running()) else { return };
-    let (version, activities) = (draft.namespace.failover_version, &entry.state.activities.table);
+    let (version, activities) = (draft.assignment.version, &entry.state.activities.table);
     let failure = failure::server(LOST_ATTEMPT.into());
     let can_retry = |it: &Activity| matches!(request::decide_activity(it, &failure, draft.now), Decision::Retry(_));
     let is_lost = |key: &EventId| activities.get(key).is_some_and(|it| is_attempt_lost(draft, it) && can_retry(it));
@@ -143,12 +143,10 @@ fn is_attempt_lost(draft: &Draft<'_>, activity: &Activity) -> bool {
     let cluster = draft.topology.owner(activity.version).filter(|it| *it != draft.topology.current_id());
     draft.namespace.retries_lost_activities()
         && activity.started.is_some()
-        && activity.version < draft.namespace.failover_version
+        && activity.version < draft.assignment.version
         && activity.cancel_requested.is_none()
         && !activity.is_closing
-        && cluster.is_some_and(|cluster| {
-            !draft.peers.is_quiesced(cluster, draft.namespace) && !draft.peers.is_connected(cluster)
-        })
+        && cluster.is_some_and(|cluster| !draft.is_quiesced(cluster) && !draft.peers.is_connected(cluster))
 }
 
 fn time_out_workflow_task(

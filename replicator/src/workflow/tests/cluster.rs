@@ -29,9 +29,10 @@ use proto::temporal::api::{
 use crate::{
     entropy::Entropy,
     history::{LoadedRanges, event::Attributes},
-    ids::{ClusterId, EventId, NamespaceId, RangeId, RecordVersion, RunId, WorkflowKey},
+    ids::{ClusterId, EventId, NamespaceId, RangeId, RecordVersion, RunId, WorkflowId, WorkflowKey},
     io::{ItemKey, RunChange, StoredRun},
     namespace::Namespace,
+    placement::Placement,
     task::{Category, HistoryTask, TaskKey, TaskKind, TimerTask},
     time::{Timestamp, proto_duration},
     version::{AnnouncedFeatures, FailoverVersion, Feature, Topology},
@@ -99,6 +100,7 @@ impl Cluster {
         let mut draft = Draft {
             key: &self.key,
             namespace: &self.namespace,
+            assignment: self.namespace.home(),
             namespaces: &Default::default(),
             topology: &self.topology,
             peer_features: &self.announced,
@@ -539,12 +541,12 @@ pub(super) fn namespace() -> Namespace {
             ..crate::namespace::ExtraConfig::default()
         },
         is_global: true,
-        active: "a".into(),
+        placement: Placement::whole("a".into(), FailoverVersion(1)),
         clusters: ["a".into(), "b".into()].into(),
         replication_state: crate::namespace::ReplicationState::Normal,
         config_version: 0,
         stamps: crate::namespace::Stamps::default(),
-        failover_version: FailoverVersion(1),
+        split_version: FailoverVersion::EMPTY,
         failover_history: Vec::new(),
     }
 }
@@ -582,7 +584,7 @@ pub(super) fn event_summary(closed: &ClosedDraft) -> String {
 struct Quiesced;
 
 impl crate::workflow::transaction::draft::Quiescence for Quiesced {
-    fn is_quiesced(&self, _: crate::ids::ClusterId, _: &Namespace) -> bool {
+    fn is_quiesced(&self, _: crate::ids::ClusterId, _: &Namespace, _: &WorkflowId) -> bool {
         true
     }
 }

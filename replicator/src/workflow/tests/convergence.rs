@@ -11,6 +11,7 @@ use super::cluster::{Cluster, namespace, start};
 use crate::{
     history::HistoryBatch,
     ids::EventId,
+    placement::Placement,
     task::{ReplicationTask, TaskKind},
     version::FailoverVersion,
     workflow::{
@@ -108,8 +109,9 @@ fn take(cluster: &mut Cluster, step: &Step) -> ClosedDraft {
     match step {
         Step::Wait(seconds) => cluster.now = cluster.now + Duration::from_secs((*seconds).into()),
         Step::Failover => {
-            let version = cluster.namespace.failover_version;
-            cluster.namespace.failover_version = FailoverVersion(version.0 + 10);
+            let version = cluster.namespace.home().version;
+            cluster.namespace.placement =
+                Placement::whole(cluster.namespace.home().cluster.clone(), FailoverVersion(version.0 + 10));
         }
         _ => {}
     }

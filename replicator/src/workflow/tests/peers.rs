@@ -17,6 +17,7 @@ use crate::{
     entropy::Entropy,
     history::event::Attributes,
     ids::EventId,
+    placement::Placement,
     task::{ReplicationTask, TaskKind},
     time::Timestamp,
     version::{FailoverVersion, VersionHistoryItem},
@@ -26,7 +27,7 @@ use crate::{
 #[test]
 fn a_local_namespace_replicates_nothing() {
     let mut local = namespace();
-    (local.is_global, local.failover_version) = (false, FailoverVersion::EMPTY);
+    (local.is_global, local.placement) = (false, Placement::whole("a".into(), FailoverVersion::EMPTY));
     let mut cluster = Cluster::new(local, 1);
     assert_eq!(replicated(&cluster.start(start(0, 0))), "");
 }

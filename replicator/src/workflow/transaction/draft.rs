@@ -20,10 +20,11 @@ use crate::{
     defects::{Defect, planted},
     entropy::Entropy,
     history::{EventRange, HistoryBatch, LoadedRanges, event::HistoryEvent},
-    ids::{ClusterId, EventId, RunId, TaskId, WorkflowKey},
+    ids::{ClusterId, EventId, RunId, TaskId, WorkflowId, WorkflowKey},
     io::{Failure, Reply, Report, RequestId},
     namespace::{Namespace, NamespaceSnapshot},
     nexus::Endpoints,
+    placement::Assignment,
     queue::Backlogs,
     routing::Routing,
     stability::Horizon,
@@ -42,6 +43,8 @@ pub struct Draft<'a> {
     pub key: &'a WorkflowKey,
     /// The workflow's namespace, as this shard currently knows it.
     pub namespace: &'a Namespace,
+    /// The workflow's active cluster and failover version.
+    pub assignment: &'a Assignment,
     /// All namespaces that this shard knows.
     pub namespaces: &'a NamespaceSnapshot,
     /// The clusters.
@@ -104,12 +107,12 @@ pub struct Draft<'a> {
 
 /// Tells whether a peer's writes have all arrived.
 pub trait Quiescence: core::fmt::Debug {
-    /// Whether the peer has stopped writing for the namespace as of its present failover version, and this shard has
+    /// Whether the peer has stopped writing for a workflow as of its present failover version, and this shard has
     /// everything that the peer wrote for it.
-    fn is_quiesced(&self, peer: ClusterId, namespace: &Namespace) -> bool;
+    fn is_quiesced(&self, peer: ClusterId, namespace: &Namespace, workflow: &WorkflowId) -> bool;
 
     /// Whether that is also so for every cluster that has left the namespace.
-    fn are_former_members_quiesced(&self, _namespace: &Namespace) -> bool {
+    fn are_former_members_quiesced(&self, _namespace: &Namespace, _workflow: &WorkflowId) -> bool {
         true
     }
 
@@ -350,7 +353,8 @@ impl Transition<'_> {
 #[must_use]
 pub fn was_restored(namespace: &Namespace, topology: &Topology) -> bool {
     let lowest = topology.version_after_restore(topology.current(), FailoverVersion::EMPTY);
-    namespace.resumed_in.is_some() || lowest.is_some_and(|lowest| lowest.0 / 2 < namespace.failover_version.0)
+    namespace.resumed_in.is_some()
+        || lowest.is_some_and(|lowest| lowest.0 / 2 < namespace.placement.highest().version.0)
 }
 
 fn cluster_lacking(
@@ -406,13 +410,25 @@ impl Draft<'_> {
         refusal.map_or(Ok(()), |text| Err(Failure::FailedPrecondition(text)))
     }
 
-    /// Require that this cluster may write for the namespace.
+    /// Whether the workflow is active in this cluster.
+    #[must_use]
+    pub fn is_active(&self) -> bool {
+        self.namespace.may_write(self.assignment, self.topology.current())
+    }
+
+    /// See [`Quiescence::is_quiesced`].
+    #[must_use]
+    pub fn is_quiesced(&self, peer: ClusterId) -> bool {
+        self.peers.is_quiesced(peer, self.namespace, &self.key.workflow)
+    }
+
+    /// Require that this cluster may write for the workflow.
     ///
     /// # Errors
     ///
     /// [`Failure::NotActive`], naming the active cluster.
     pub fn require_active(&self) -> Result<(), Failure> {
-        if self.namespace.is_active_in(self.topology.current()) || planted(Defect::StandbyDecides) {
+        if self.is_active() || planted(Defect::StandbyDecides) {
             return Ok(());
         }
         if self.namespace.is_importing() {
@@ -421,7 +437,7 @@ impl Draft<'_> {
                 "namespace {name} runs nothing until `meridian import --activate`"
             )));
         }
-        Err(self.not_active(self.namespace.active.as_str().into()))
+        Err(self.not_active(self.assignment.cluster.as_str().into()))
     }
 
     /// Require that this cluster may write to a run. The namespace must be active here, and neither the run's last
@@ -434,7 +450,7 @@ impl Draft<'_> {
     pub fn require_active_for(&self, run: RunId) -> Result<(), Failure> {
         self.require_active()?;
         let last = self.runs.get(&run).map(|run| run.state.newest_version());
-        let ours = self.namespace.failover_version;
+        let ours = self.assignment.version;
         let is_newer = |last: &FailoverVersion| *last > ours && !planted(Defect::NewerRunIsWrittenTo);
         let Some(last) = last.filter(is_newer) else { return Ok(()) };
         let owner = self.topology.owner(last).and_then(|owner| self.topology.name_of(owner));
@@ -453,7 +469,7 @@ impl Draft<'_> {
     pub fn has_all_writes_of(&self, version: FailoverVersion) -> bool {
         let mut writers =
             self.namespace.peers(self.topology).filter(|peer| self.topology.owner(version) == Some(*peer));
-        writers.all(|peer| self.peers.is_quiesced(peer, self.namespace))
+        writers.all(|peer| self.is_quiesced(peer))
     }
 
     /// The members that may have been active after a failover version and before the present one, and have not quiesced. For
@@ -463,33 +479,35 @@ impl Draft<'_> {
         let later = namespace
             .members()
             .filter_map(move |name| topology.next_version(name, FailoverVersion(version.0.saturating_add(1))));
-        let owners = later.filter(|it| *it < namespace.failover_version).filter_map(|it| topology.owner(it));
-        owners.filter(|peer| *peer != topology.current_id() && !self.peers.is_quiesced(*peer, namespace))
+        let owners = later.filter(|it| *it < self.assignment.version).filter_map(|it| topology.owner(it));
+        owners.filter(|peer| *peer != topology.current_id() && !self.is_quiesced(*peer))
     }
 
     /// Whether events may have been written under an earlier version that this shard does not have.
     #[must_use]
     pub fn may_lack_writes(&self) -> bool {
-        self.may_lack_writes_in(self.namespace)
+        self.may_lack_writes_of(self.namespace, &self.key.workflow)
     }
 
-    fn may_lack_writes_in(&self, namespace: &Namespace) -> bool {
-        let active = self.topology.id_of(&namespace.active);
+    fn may_lack_writes_of(&self, namespace: &Namespace, workflow: &WorkflowId) -> bool {
+        let active = self.topology.id_of(&namespace.assignment(workflow).cluster);
         let mut standbys = namespace.peers(self.topology).filter(|peer| Some(*peer) != active);
         self.peers.is_restored()
             || self.peers.has_restored_peer()
-            || standbys.any(|peer| !self.peers.is_quiesced(peer, namespace))
-            || !self.peers.are_former_members_quiesced(namespace)
+            || standbys.any(|peer| !self.peers.is_quiesced(peer, namespace, workflow))
+            || !self.peers.are_former_members_quiesced(namespace, workflow)
     }
 
     /// Whether a failover may have lost a workflow in `target`, or its reply, which a run has been waiting for since an
     /// event of version `since`.
     #[must_use]
-    pub fn may_have_lost(&self, target: &Namespace, since: FailoverVersion) -> bool {
-        let may_lack = |namespace| self.may_lack_writes_in(namespace);
-        let has_failed_over = target.id != self.namespace.id && !target.failover_history.is_empty();
-        since < self.namespace.failover_version && may_lack(self.namespace)
-            || has_failed_over && (may_lack(target) || was_restored(target, self.topology))
+    pub fn may_have_lost(&self, target: &Namespace, workflow: &str, since: FailoverVersion) -> bool {
+        let may_have_moved_alone =
+            target.id != self.namespace.id || target.was_split_since(since) && !planted(Defect::ChildMovesWithParent);
+        let has_failed_over = may_have_moved_alone && !target.failover_history.is_empty();
+        since < self.assignment.version && self.may_lack_writes()
+            || has_failed_over
+                && (self.may_lack_writes_of(target, &workflow.into()) || was_restored(target, self.topology))
     }
 
     fn not_active(&self, active: String) -> Failure {
@@ -501,7 +519,7 @@ impl Draft<'_> {
     pub fn transition(&mut self, run: RunId) -> Option<Transition<'_>> {
         let run = self.runs.get_mut(&run)?;
         Some(Transition {
-            version: self.namespace.failover_version.max(run.state.last_write_version()),
+            version: self.assignment.version.max(run.state.last_write_version()),
             run,
             now: self.now,
             namespace: self.namespace,

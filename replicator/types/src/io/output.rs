@@ -8,7 +8,7 @@ use super::{
     CallId, Frame, Load, LoadId, Outbound, OutboundId, Reply, Report, Request, RequestId, StreamKey, Transaction,
 };
 use crate::{
-    ids::{ClusterId, EventId, NamespaceId, RunKey, TaskId},
+    ids::{ClusterId, EventId, NamespaceId, RunKey, TaskId, WorkflowKey},
     routing::DispatchDirective,
     task::{DispatchQueue, HistoryTask, Offer, TaskKey},
     time::Timestamp,
@@ -47,7 +47,7 @@ pub enum Output {
     Handover(NamespaceId, HandoverProgress),
     /// A peer has sent back events that a lost store of this cluster wrote under this version, which is above the namespace's.
     /// See [`crate::namespace::recovery::reinstate_failover`].
-    ReinstateFailover(NamespaceId, FailoverVersion),
+    ReinstateFailover(WorkflowKey, FailoverVersion),
     /// A peer has a newer record of a namespace; fetch it from that peer.
     RefreshNamespace {
         /// The namespace.

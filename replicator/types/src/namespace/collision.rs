@@ -49,14 +49,14 @@ impl NameClaim {
     #[must_use]
     pub fn from_namespace(namespace: &Namespace, by: &ClusterName) -> Self {
         let clusters = if namespace.is_global { namespace.members().cloned().collect() } else { Vec::new() };
-        Self { by: by.clone(), id: Some(namespace.id), clusters, active: namespace.active.clone() }
+        Self { by: by.clone(), id: Some(namespace.id), clusters, active: namespace.home().cluster.clone() }
     }
 
     /// A namespace of cluster `by` after a change, but with its current active cluster. A namespace that is not
     /// registered yet has no id, so that users do not search for one.
     #[must_use]
     pub fn after_change(old: Option<&Namespace>, new: &Namespace, by: &ClusterName) -> Self {
-        let active = old.map_or(by, |old| &old.active).clone();
+        let active = old.map_or(by, |old| &old.home().cluster).clone();
         Self { id: old.map(|old| old.id), active, ..Self::from_namespace(new, by) }
     }
 
@@ -120,7 +120,7 @@ pub fn between(name: &str, one: &NameClaim, another: &NameClaim) -> Option<Colli
 pub fn affected_clusters(old: Option<&Namespace>, new: &Namespace, here: &ClusterName) -> Vec<ClusterName> {
     let is_affected = |cluster: &ClusterName| {
         old.is_none_or(|old| {
-            let is_promoted = new.active == *cluster && old.active != *cluster;
+            let is_promoted = new.has_share_in(cluster) && !old.has_share_in(cluster);
             !old.is_global || !old.is_on(cluster) || is_promoted
         })
     };
@@ -148,9 +148,12 @@ mod tests {
     use alloc::string::ToString;
 
     use super::*;
-    use crate::namespace::{
-        replication::describe,
-        tests::{days, global, id},
+    use crate::{
+        namespace::{
+            replication::describe,
+            tests::{days, global, id},
+        },
+        placement::Placement,
     };
 
     fn local(by: &str, number: u128) -> Namespace {
@@ -204,7 +207,7 @@ mod tests {
             assert_eq!(found.iter().map(ClusterName::as_str).collect::<Vec<_>>(), expected);
         };
         let (one, two) = (global(&["a"], 1), global(&["a", "b"], 1));
-        let moved = Namespace { active: "b".into(), ..two.clone() };
+        let moved = Namespace { placement: Placement::whole("b".into(), two.home().version), ..two.clone() };
         check(None, &two, &["b"]);
         check(None, &local("a", 1), &[]);
         check(Some(&local("a", 1)), &one, &[]);

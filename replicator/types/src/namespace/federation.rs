@@ -60,18 +60,23 @@ impl Federation {
     /// Validates the clusters of `new`. The clusters of `old` are always allowed: a dead cluster that was disconnected
     /// must not block the failover away from it.
     pub(super) fn check_clusters(&self, new: &Namespace, old: Option<&Namespace>) -> Result<(), Refusal> {
-        if old.is_none_or(|old| old.active != new.active) {
-            self.check_cluster(&new.active)?;
-        }
+        let is_promoted = |cluster: &&ClusterName| {
+            old.is_none_or(|old| !new.placement.share_of(cluster).without(&old.placement.share_of(cluster)).is_empty())
+        };
+        new.active_clusters().filter(is_promoted).try_for_each(|cluster| self.check_cluster(cluster))?;
         for cluster in &new.clusters {
             if old.is_none_or(|old| !old.clusters.contains(cluster)) {
                 self.check_cluster(cluster)?;
             }
         }
         match new.is_global {
-            true if !new.clusters.contains(&new.active) => invalid("Active cluster is not contained in all clusters."),
-            false if new.active != *self.topology.current() => invalid("Invalid local namespace active cluster"),
-            false if new.clusters != [new.active.clone()] => invalid("Invalid local namespace clusters"),
+            true if new.active_clusters().any(|active| !new.clusters.contains(active)) => {
+                invalid("Active cluster is not contained in all clusters.")
+            }
+            false if new.home().cluster != *self.topology.current() => {
+                invalid("Invalid local namespace active cluster")
+            }
+            false if new.clusters != [new.home().cluster.clone()] => invalid("Invalid local namespace clusters"),
             _ => Ok(()),
         }
     }

@@ -5,7 +5,7 @@
 //!
 //! ```text
 //!   settings   of each field the greater stamp, and the later state
-//!   failover   the greater (failover version, then the history of failovers)
+//!   failover   for each workflow ID the greater failover version
 //! ```
 //!
 //! Temporal and earlier releases send no stamps, and replace all settings by those with a greater config version. Such
@@ -37,6 +37,7 @@ use super::{
 use crate::{
     defects::{Defect, planted},
     ids::NamespaceId,
+    placement::Placement,
     version::{ClusterName, FailoverVersion},
 };
 
@@ -92,7 +93,7 @@ pub fn overridden(old: &Namespace, task: &NamespaceTaskAttributes) -> Vec<Overri
 /// Whether a merged record must be forwarded to the other clusters, and as which operation. New settings are forwarded
 /// although their author sends them to all clusters: the author may lose its store before all have them, and a cluster
 /// that the settings add has ignored the failovers that the author did not know of. So is another time of a known
-/// failover: replication streams reveal only a newer version.
+/// failover: replication streams reveal only a newer version. The history after a partial move may be the union of two.
 #[must_use]
 pub fn operation_to_forward(old: Option<&Namespace>, new: &Namespace) -> Option<NamespaceOperation> {
     // A namespace that is deleted only here is not replicated.
@@ -100,7 +101,8 @@ pub fn operation_to_forward(old: Option<&Namespace>, new: &Namespace) -> Option<
     let has_newer_settings =
         old.is_some_and(|old| compare_settings(old, new) == Ordering::Less || old.stamps != new.stamps);
     let has_other_history = old.is_some_and(|old| {
-        old.failover_version == new.failover_version && old.failover_history != new.failover_history
+        let is_partial = !new.placement.ahead_of(&old.placement).is_all();
+        is_partial && (&old.failover_history, old.split_version) != (&new.failover_history, new.split_version)
     });
     (is_public && (has_newer_settings || has_other_history)).then_some(NamespaceOperation::Update)
 }
@@ -109,13 +111,19 @@ pub fn operation_to_forward(old: Option<&Namespace>, new: &Namespace) -> Option<
 fn merge_parts(old: &Namespace, received: Namespace, has_stamps: bool) -> Namespace {
     let (mut new, _) = merge_settings(old, &received, has_stamps);
     new.min_next_version = old.min_next_version.max(received.min_next_version);
-    if old.failover_version < received.failover_version && !planted(Defect::FailoverIsNotBelieved) {
+    new.split_version = old.split_version.max(received.split_version);
+    let (ours, theirs) = (old.placement.versions(), received.placement.versions());
+    if !ours.covers(&theirs) && !planted(Defect::FailoverIsNotBelieved) {
         new.is_global = true;
-        new.active = received.active;
-        new.replication_state = received.replication_state;
-        new.failover_version = received.failover_version;
+        new.set_placement(old.placement.merge(&received.placement));
         new.failover_history = received.failover_history;
-    } else if old.failover_version == received.failover_version && old.failover_history < received.failover_history {
+        if !theirs.covers(&ours) {
+            new.failover_history.extend(&old.failover_history);
+            new.failover_history.sort();
+            new.failover_history.dedup();
+            new.trim_failover_history();
+        }
+    } else if ours == theirs && old.failover_history < received.failover_history {
         // Two clusters failed over to the same third one. They agree on everything but the time.
         new.failover_history = received.failover_history;
     }
@@ -200,6 +208,11 @@ fn parse(task: &NamespaceTaskAttributes) -> Result<Namespace, Refusal> {
     if replication.active_cluster_name.is_empty() || clusters.is_empty() {
         return malformed("replication config");
     }
+    let version_map = task.meridian.as_ref().map_or(&[][..], |ours| &ours.version_map);
+    let Some(placement) = Placement::from_wire(&replication.active_cluster_name, task.failover_version, version_map)
+    else {
+        return malformed("version map");
+    };
     Ok(Namespace {
         id,
         name: info.name.clone(),
@@ -210,12 +223,12 @@ fn parse(task: &NamespaceTaskAttributes) -> Result<Namespace, Refusal> {
         retention,
         extra_config: parse_extra_config(config),
         is_global: true,
-        active: ClusterName::from(replication.active_cluster_name.as_str()),
+        placement,
         clusters,
         replication_state: ReplicationState::Normal,
         config_version: task.config_version,
         stamps: Stamps::from_wire(task.meridian.as_ref(), task.config_version),
-        failover_version: FailoverVersion(task.failover_version),
+        split_version: FailoverVersion(task.meridian.as_ref().map_or(0, |ours| ours.split_version)),
         failover_history: parse_failover_history(&task.failover_history),
         resumed_in: None,
         version_floor: Default::default(),
@@ -281,7 +294,7 @@ mod tests {
     #[test]
     fn each_part_is_merged_by_its_own_version() {
         let here = received(&global(&["a", "b"], 2), |n| {
-            n.active = "b".into();
+            n.placement = Placement::whole("b".into(), n.home().version);
             n.config_version = 3;
         });
         let same = here.clone();
@@ -289,8 +302,7 @@ mod tests {
         let old = global(&["a", "b"], 1);
         check("all older", Some(&here), &old, Ok("nothing"));
         let failover = received(&here, |n| {
-            n.active = "a".into();
-            n.failover_version = FailoverVersion(11);
+            n.placement = Placement::whole("a".into(), FailoverVersion(11));
             n.config_version = 1;
             n.description = "older".into();
         });
@@ -302,7 +314,7 @@ mod tests {
     #[test]
     fn a_cluster_that_takes_over_stays_a_member() {
         // `a` removes `b` while `b` takes over.
-        let here = received(&global(&["a", "b"], 2), |n| n.active = "b".into());
+        let here = received(&global(&["a", "b"], 2), |n| n.placement = Placement::whole("b".into(), n.home().version));
         let removal = received(&global(&["a"], 1), |n| n.config_version = 1);
         let merged =
             merge(ExistingNamespaces { by_id: Some(&here), by_name: Some(&here) }, &attributes(&removal), &"b".into());
@@ -508,7 +520,7 @@ mod tests {
                 }
             };
             if let Ok(Change { namespace, publish }) = update(&self.records[by], &request, now, &self.federations[by]) {
-                assert!(namespace.failover_version >= self.records[by].failover_version, "versions only grow");
+                assert!(namespace.home().version >= self.records[by].home().version, "versions only grow");
                 assert!(publish.is_some());
                 self.received[by].push(attributes(&namespace));
                 self.records[by] = namespace;
@@ -519,7 +531,7 @@ mod tests {
             let old = &self.records[by];
             let known = ExistingNamespaces { by_id: Some(old), by_name: Some(old) };
             if let Some(new) = merge(known, task, &self.names[by]).unwrap() {
-                assert!(new.failover_version >= old.failover_version, "versions only grow");
+                assert!(new.home().version >= old.home().version, "versions only grow");
                 self.received[by].extend(operation_to_forward(Some(old), &new).map(|_| attributes(&new)));
                 self.records[by] = new;
             }

@@ -17,6 +17,7 @@ pub mod settings;
 
 pub mod collision;
 
+pub mod moves;
 pub mod register;
 pub mod removal;
 pub mod update;

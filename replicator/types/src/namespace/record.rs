@@ -10,12 +10,14 @@ use proto::temporal::api::{
 
 use super::{ClosedRuns, Stamps};
 use crate::{
-    ids::{ClusterId, NamespaceId, StoreIncarnation},
+    defects::{Defect, planted},
+    ids::{ClusterId, NamespaceId, StoreIncarnation, WorkflowId},
+    placement::{Assignment, IdSet, Placement},
     time::Timestamp,
     version::{ClusterName, FailoverVersion, Topology},
 };
 
-/// A namespace. Clusters merge its settings by `stamps`, and its active cluster by `failover_version`.
+/// A namespace. Clusters merge its settings by `stamps`, and its placement by failover version.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Namespace {
     /// The same in every cluster.
@@ -36,9 +38,9 @@ pub struct Namespace {
     pub extra_config: ExtraConfig,
     /// Whether the namespace may be in several clusters. The failover version is 0 if and only if it is local.
     pub is_global: bool,
-    /// The cluster that may write.
-    pub active: ClusterName,
-    /// The configured clusters. Two concurrent changes can leave `active` out: see [`Self::members`].
+    /// The active cluster and the failover version of each workflow ID.
+    pub placement: Placement,
+    /// The configured clusters. Two concurrent changes can leave an active one out: see [`Self::members`].
     pub clusters: Vec<ClusterName>,
     /// Whether the active cluster accepts writes.
     pub replication_state: ReplicationState,
@@ -46,8 +48,8 @@ pub struct Namespace {
     pub config_version: i64,
     /// Orders the changes of each setting.
     pub stamps: Stamps,
-    /// Identifies `active`, and increases with each change of it.
-    pub failover_version: FailoverVersion,
+    /// The highest version that a move has given to only some workflow IDs; zero if there was none.
+    pub split_version: FailoverVersion,
     /// The latest failovers, oldest first; at most [`Self::MAX_FAILOVER_HISTORY`].
     pub failover_history: Vec<(Timestamp, FailoverVersion)>,
     /// The store incarnation in which this cluster last resumed the namespace after a restore, having asked the other
@@ -118,13 +120,63 @@ pub struct Pause {
     pub to: Option<ClusterName>,
     /// The active cluster resumes writes at this time, even if the requester of the pause is gone.
     pub until: Timestamp,
+    /// The workflows whose writes are paused.
+    pub ids: IdSet,
 }
 
 impl Namespace {
-    /// The version from which that of the next failover is counted.
+    /// The assignment of whatever has no workflow ID. Temporal's API shows it as that of the namespace.
+    #[must_use]
+    pub fn home(&self) -> &Assignment {
+        self.placement.home()
+    }
+
+    /// The assignment of a workflow.
+    #[must_use]
+    pub fn assignment(&self, workflow: &WorkflowId) -> &Assignment {
+        self.placement.get(workflow)
+    }
+
+    /// The record of an ordinary namespace that has the highest assignment of these IDs. It is for code that routes or
+    /// judges one share, and must not be stored.
+    #[must_use]
+    pub fn view_of(&self, ids: &IdSet) -> Self {
+        let assignments = self.placement.zip(ids, |it, is_included| is_included.then(|| it.clone()));
+        Self {
+            placement: Placement::uniform(assignments.highest().as_ref().unwrap_or(self.home()).clone()),
+            ..self.clone()
+        }
+    }
+
+    /// The entry of the data that shows callers the shares of a split namespace. It is computed, and never stored.
+    pub const SHARES_KEY: &str = "meridian.shares";
+
+    /// The entry of the data that, if it is `false`, keeps the tasks of each share from the workers of other clusters.
+    pub const BORROW_WORKERS_KEY: &str = "meridian.borrow-workers";
+
+    /// Whether, in a namespace with this data, a share without workers borrows those of other clusters.
+    #[must_use]
+    pub fn borrows_workers(data: &BTreeMap<String, String>) -> bool {
+        data.get(Self::BORROW_WORKERS_KEY).is_none_or(|value| value != "false")
+    }
+
+    /// Whether two workflows may have had different versions at any time since one of them had this one.
+    #[must_use]
+    pub fn was_split_since(&self, version: FailoverVersion) -> bool {
+        self.split_version != FailoverVersion::EMPTY && version <= self.split_version
+    }
+
+    /// Whether the record pauses a workflow's writes.
+    #[must_use]
+    pub fn pauses(&self, workflow: &WorkflowId) -> bool {
+        self.replication_state.pause().is_some_and(|pause| pause.ids.contains(workflow))
+    }
+
+    /// The version from which that of the next failover is counted. IDs that do not move count too, so a later move
+    /// never has a lower version, and a rebuilt cluster never gets one that it has had.
     #[must_use]
     pub fn failover_base(&self) -> FailoverVersion {
-        self.failover_version.max(self.min_next_version)
+        self.placement.highest().version.max(self.min_next_version)
     }
 
     /// The entry of the data for [`Self::retries_lost_activities`]. It is not in the quorum's log, because a forced
@@ -153,12 +205,12 @@ impl Namespace {
             retention,
             extra_config: ExtraConfig::default(),
             is_global: false,
-            active: cluster.clone(),
+            placement: Placement::whole(cluster.clone(), FailoverVersion::EMPTY),
             clusters: alloc::vec![cluster],
             replication_state: ReplicationState::Normal,
             config_version: 0,
             stamps: Stamps::default(),
-            failover_version: FailoverVersion::EMPTY,
+            split_version: FailoverVersion::EMPTY,
             failover_history: Vec::new(),
             resumed_in: None,
             version_floor: Default::default(),
@@ -186,25 +238,59 @@ impl Namespace {
         assert!(version > FailoverVersion::EMPTY, "version {version} is that of local namespaces");
         let mut namespace = Self::local(id, name, clusters[0].clone(), retention);
         namespace.is_global = true;
+        namespace.placement = Placement::whole(clusters[0].clone(), version);
         namespace.clusters = clusters;
-        namespace.failover_version = version;
         namespace
     }
 
-    /// Appends the current version to the failover history, unless it is already the last entry.
-    pub(super) fn record_failover(&mut self, now: Timestamp) {
-        let history = &mut self.failover_history;
-        if history.last().is_none_or(|(_, version)| *version != self.failover_version) {
-            history.push((now, self.failover_version));
+    /// Assigns those of the IDs that have a lower version, and records that as a failover.
+    pub(super) fn assign(&mut self, ids: &IdSet, to: &Assignment, now: Timestamp) {
+        let is_moved = |old: &Assignment| old.version < to.version || planted(Defect::VersionGoesBack);
+        let moved = self.placement.map(is_moved).intersection(ids);
+        if moved.is_empty() {
+            return;
         }
-        let surplus = history.len().saturating_sub(Self::MAX_FAILOVER_HISTORY);
-        history.drain(..surplus);
+        if !moved.is_all() {
+            self.split_version = self.split_version.max(to.version);
+        }
+        self.set_placement(self.placement.zip(&moved, |old, is_moved| if *is_moved { to } else { old }.clone()));
+        self.failover_history.push((now, to.version));
+        self.trim_failover_history();
     }
 
-    /// The member clusters: the configured ones, plus the active one if a concurrent change left it out.
+    /// Replaces the placement. A handover ends if any of its workflows has moved.
+    pub(super) fn set_placement(&mut self, placement: Placement) {
+        let moved = placement.zip(&self.placement, PartialEq::ne);
+        if self.replication_state.pause().is_some_and(|pause| !pause.ids.intersection(&moved).is_empty()) {
+            self.replication_state = ReplicationState::Normal;
+        }
+        self.placement = placement;
+    }
+
+    /// Appends the highest version to the failover history, unless it is there.
+    pub(super) fn record_failover(&mut self, now: Timestamp) {
+        let highest = self.placement.highest().version;
+        if self.failover_history.iter().all(|(_, version)| *version != highest) {
+            self.failover_history.push((now, highest));
+        }
+        self.trim_failover_history();
+    }
+
+    pub(super) fn trim_failover_history(&mut self) {
+        self.failover_history.drain(..self.failover_history.len().saturating_sub(Self::MAX_FAILOVER_HISTORY));
+    }
+
+    /// The clusters that have a share, each once.
+    pub fn active_clusters(&self) -> impl Iterator<Item = &ClusterName> {
+        let all = self.placement.values().map(|assignment| &assignment.cluster);
+        all.clone()
+            .enumerate()
+            .filter_map(move |(index, cluster)| all.clone().take(index).all(|it| it != cluster).then_some(cluster))
+    }
+
+    /// The member clusters: the configured ones, plus any active one that a concurrent change left out.
     pub fn members(&self) -> impl Iterator<Item = &ClusterName> {
-        let unlisted = (!self.clusters.contains(&self.active)).then_some(&self.active);
-        self.clusters.iter().chain(unlisted)
+        self.clusters.iter().chain(self.active_clusters().filter(|active| !self.clusters.contains(active)))
     }
 
     /// The ids of its other clusters, as far as `topology` knows them.
@@ -237,10 +323,34 @@ impl Namespace {
         self.is_global && self.members().any(|member| member != cluster)
     }
 
-    /// Whether `cluster` may write to the namespace. A local namespace is active in its cluster, except while it is imported.
+    /// The workflows that `cluster` may write to.
+    #[must_use]
+    pub fn share_of(&self, cluster: &ClusterName) -> IdSet {
+        self.placement.map(|it| self.may_write(it, cluster))
+    }
+
+    /// Whether `cluster` may write to any workflow.
+    #[must_use]
+    pub fn has_share_in(&self, cluster: &ClusterName) -> bool {
+        self.placement.values().any(|it| self.may_write(it, cluster))
+    }
+
+    /// Whether `cluster` may write to every workflow.
     #[must_use]
     pub fn is_active_in(&self, cluster: &ClusterName) -> bool {
-        if self.is_global { self.active == *cluster } else { !self.is_importing() }
+        self.placement.values().all(|it| self.may_write(it, cluster))
+    }
+
+    /// Whether `cluster` may write to a workflow.
+    #[must_use]
+    pub fn is_active_for(&self, workflow: &WorkflowId, cluster: &ClusterName) -> bool {
+        self.may_write(self.assignment(workflow), cluster)
+    }
+
+    /// Whether an assignment lets `cluster` write. A local namespace is active in its cluster, except while it is imported.
+    #[must_use]
+    pub fn may_write(&self, assignment: &Assignment, cluster: &ClusterName) -> bool {
+        if self.is_global { assignment.cluster == *cluster } else { !self.is_importing() }
     }
 
     /// Whether runs are being imported from a server that still runs them. The namespace is like a standby meanwhile.

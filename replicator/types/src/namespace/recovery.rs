@@ -10,7 +10,8 @@ use proto::temporal::server::api::enums::v1::NamespaceOperation;
 
 use super::{Change, Federation, Namespace};
 use crate::{
-    ids::{FailoverVersion, StoreIncarnation},
+    ids::{FailoverVersion, StoreIncarnation, WorkflowId},
+    placement::Assignment,
     time::Timestamp,
     version::ClusterName,
 };
@@ -28,8 +29,8 @@ pub fn needs_shard_recovery(namespace: &Namespace, store_incarnation: StoreIncar
     namespace.is_global && needs_recovery(namespace, store_incarnation)
 }
 
-/// Resumes a namespace after every other cluster was asked in this store incarnation, under a new version if it is
-/// active here. Returns `None` if there is nothing to resume.
+/// Resumes a namespace after every other cluster was asked in this store incarnation, with a new version for this
+/// cluster's share. Returns `None` if there is nothing to resume.
 #[must_use]
 pub fn resume(
     old: &Namespace,
@@ -46,10 +47,11 @@ pub fn resume(
     let offset = i64::from(store_incarnation.random_part() % RANDOM_ROUNDS) * federation.topology.increment();
     let version =
         federation.topology.version_after_restore(me, FailoverVersion(old.failover_base().0.saturating_add(offset)))?;
-    if old.is_active_in(me) {
-        (change.namespace.failover_version, change.namespace.version_floor) = (version, version);
-        change.namespace.record_failover(now);
-    } else {
+    if old.has_share_in(me) {
+        change.namespace.assign(&old.share_of(me), &Assignment { version, cluster: me.clone() }, now);
+        change.namespace.version_floor = version;
+    }
+    if !old.is_active_in(me) {
         change.namespace.min_next_version = version;
     }
     change.namespace.resumed_at = Some(now);
@@ -61,7 +63,7 @@ pub fn resume(
 pub fn resume_unchanged(old: &Namespace, store_incarnation: StoreIncarnation) -> Change {
     let namespace = Namespace {
         resumed_in: Some(store_incarnation),
-        version_floor: old.failover_version,
+        version_floor: old.placement.highest().version,
         resumed_at: None,
         ..super::handover::change::release(old).namespace
     };
@@ -71,34 +73,40 @@ pub fn resume_unchanged(old: &Namespace, store_incarnation: StoreIncarnation) ->
 }
 
 /// Records a failover to this cluster that is known only from the events written under it, and suspends the namespace so that it
-/// resumes above that version. No cluster may write to a run whose version is above the namespace's.
+/// resumes above that version. No cluster may write to a run whose version is above the namespace's. Which other IDs
+/// moved with the workflow is unknown, so all do that have its version.
 #[must_use]
 pub fn reinstate_failover(
     old: &Namespace,
+    workflow: &WorkflowId,
     version: FailoverVersion,
     now: Timestamp,
     federation: &Federation,
 ) -> Option<Change> {
-    let topology = &federation.topology;
-    if version <= old.failover_version || !topology.is_mine(version) || old.is_removed() {
+    let (topology, known) = (&federation.topology, old.assignment(workflow));
+    if version <= known.version || !topology.is_mine(version) || old.is_removed() {
         return None;
     }
-    let mut namespace = Namespace {
-        active: topology.current().clone(),
-        failover_version: version,
-        resumed_in: None,
-        ..super::handover::change::release(old).namespace
-    };
-    namespace.record_failover(now);
+    let mut namespace = Namespace { resumed_in: None, ..super::handover::change::release(old).namespace };
+    namespace.assign(
+        &old.placement.map(|it| it == known),
+        &Assignment { version, cluster: topology.current().clone() },
+        now,
+    );
     Some(Change { namespace, publish: None })
 }
 
 /// Suspends a namespace again if a failover to this cluster arrives that is older than its recovery. A lost store may
 /// have written under that version. A failover that uses the recovery's minimum is newer, whatever the clocks say.
 pub(super) fn suspend_if_outdated(old: &Namespace, mut new: Namespace, here: &ClusterName) -> Namespace {
-    let failed_over_at = new.failover_history.last().map(|(time, _)| *time);
-    let is_foreign = ![old.failover_version, old.min_next_version].contains(&new.failover_version);
-    if new.is_active_in(here) && is_foreign && failed_over_at < old.resumed_at {
+    let is_outdated = |version: FailoverVersion| {
+        let failed_over_at = new.failover_history.iter().find(|(_, it)| *it == version).map(|(time, _)| *time);
+        version < old.version_floor || version != old.min_next_version && failed_over_at < old.resumed_at
+    };
+    let outdated = new
+        .placement
+        .zip(&old.placement, |now, before| now != before && now.cluster == *here && is_outdated(now.version));
+    if !outdated.is_empty() {
         new.resumed_in = None;
     }
     new
@@ -110,7 +118,10 @@ const RANDOM_ROUNDS: u32 = 1_000_000;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::namespace::tests::{abc, at, global, summary};
+    use crate::{
+        namespace::tests::{abc, at, global, summary},
+        placement::Placement,
+    };
 
     #[test]
     fn an_active_namespace_resumes_far_above_any_lost_version() {
@@ -141,7 +152,8 @@ mod tests {
             resume(&global(&["b", "a"], 12), StoreIncarnation::from_number(2), at(9), &abc()).unwrap().namespace;
         assert_eq!(standby.failover_base(), FailoverVersion(10_021));
         for (seconds, is_suspended) in [(8, true), (10, false)] {
-            let mut late = Namespace { active: "a".into(), failover_version: FailoverVersion(21), ..standby.clone() };
+            let mut late =
+                Namespace { placement: Placement::whole("a".into(), FailoverVersion(21)), ..standby.clone() };
             late.record_failover(at(seconds));
             assert_eq!(suspend_if_outdated(&standby, late, &"a".into()).resumed_in.is_none(), is_suspended);
         }
@@ -151,17 +163,19 @@ mod tests {
     fn a_failover_that_only_events_show_is_reinstated_and_resumed() {
         let incarnation = StoreIncarnation::from_number(2);
         let standby = resume(&global(&["b", "a"], 12), incarnation, at(9), &abc()).unwrap().namespace;
-        let reinstate = |version| reinstate_failover(&standby, FailoverVersion(version), at(10), &abc());
+        let reinstate =
+            |version| reinstate_failover(&standby, &"order".into(), FailoverVersion(version), at(10), &abc());
         assert!(reinstate(11).is_none() && reinstate(50_012).is_none());
         let resumed = resume(&reinstate(50_011).unwrap().namespace, incarnation, at(10), &abc()).unwrap().namespace;
-        assert_eq!((resumed.active.as_str(), resumed.failover_version), ("a", FailoverVersion(60_011)));
+        assert_eq!((resumed.home().cluster.as_str(), resumed.home().version), ("a", FailoverVersion(60_011)));
     }
 
     #[test]
     fn the_version_of_an_earlier_restore_is_not_used_again() {
         let active =
             resume(&global(&["a", "b"], 11), StoreIncarnation::from_number(2), at(9), &abc()).unwrap().namespace;
-        let mut earlier = Namespace { failover_version: FailoverVersion(50_011), ..active.clone() };
+        let mut earlier =
+            Namespace { placement: Placement::whole("a".into(), FailoverVersion(50_011)), ..active.clone() };
         earlier.record_failover(at(5));
         assert_eq!(suspend_if_outdated(&active, earlier, &"a".into()).resumed_in, None);
     }

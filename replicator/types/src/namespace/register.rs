@@ -9,6 +9,7 @@ use super::{
 };
 use crate::{
     ids::NamespaceId,
+    placement::Placement,
     version::{ClusterName, FailoverVersion},
 };
 
@@ -56,11 +57,12 @@ pub fn register(
     namespace.description.clone_from(&request.description);
     namespace.owner_email.clone_from(&request.owner_email);
     namespace.data.clone_from(&request.data);
+    namespace.data.remove(Namespace::SHARES_KEY);
     namespace.extra_config.history_archival = history_archival;
     namespace.extra_config.visibility_archival = visibility_archival;
     if namespace.is_global {
         let first = federation.topology.next_version(&active, FailoverVersion::EMPTY);
-        namespace.failover_version = first.expect("the active cluster was found to be known");
+        namespace.placement = Placement::whole(active, first.expect("the active cluster was found to be known"));
     }
     let publish = namespace.is_replicated().then_some(NamespaceOperation::Create);
     Ok(Change { namespace, publish })

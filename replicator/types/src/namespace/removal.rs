@@ -32,10 +32,11 @@ pub fn remove(
     if old.is_removed() {
         return Ok(None);
     }
-    if old.is_global && !old.is_active_in(federation.topology.current()) {
+    if old.is_global && old.home().cluster != *federation.topology.current() {
         return Err(Refusal::FailedPrecondition(format!(
             "namespace {} is active in cluster {}: delete it there, or fail it over to this cluster first",
-            old.name, old.active
+            old.name,
+            old.home().cluster
         )));
     }
     if old.replication_state.pause().is_some() {
@@ -91,9 +92,12 @@ const MIN_ID_PREFIX_LENGTH: usize = 5;
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::namespace::{
-        Pause, ReplicationState,
-        tests::{abc, at, days, global, id, summary},
+    use crate::{
+        namespace::{
+            Pause, ReplicationState,
+            tests::{abc, at, days, global, id, summary},
+        },
+        placement::IdSet,
     };
 
     fn removed(old: &Namespace) -> Result<Option<Change>, Refusal> {
@@ -133,7 +137,7 @@ mod tests {
         let text = "namespace n is active in cluster b: delete it there, or fail it over to this cluster first";
         assert_eq!(refusal, Refusal::FailedPrecondition(text.into()));
         let mut paused = global(&["a", "b"], 1);
-        paused.replication_state = ReplicationState::Handover(Pause { to: None, until: at(10) });
+        paused.replication_state = ReplicationState::Handover(Pause { to: None, until: at(10), ids: IdSet::ALL });
         assert!(matches!(removed(&paused), Err(Refusal::FailedPrecondition(_))));
     }
 }

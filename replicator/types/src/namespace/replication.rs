@@ -74,10 +74,15 @@ pub fn describe(namespace: &Namespace) -> GetNamespaceResponse {
         config: Some(config(namespace)),
         replication_config: Some(replication_config(namespace)),
         config_version: namespace.config_version,
-        failover_version: namespace.failover_version.0,
+        failover_version: namespace.home().version.0,
         failover_history: failover_history(&namespace.failover_history),
         is_global_namespace: namespace.is_global,
-        meridian: Some(SettingStamps { min_next_version: namespace.min_next_version.0, ..namespace.stamps.to_wire() }),
+        meridian: Some(SettingStamps {
+            min_next_version: namespace.min_next_version.0,
+            version_map: namespace.placement.to_wire(),
+            split_version: namespace.split_version.0,
+            ..namespace.stamps.to_wire()
+        }),
     }
 }
 
@@ -108,7 +113,7 @@ pub fn config(namespace: &Namespace) -> NamespaceConfig {
 #[must_use]
 pub fn replication_config(namespace: &Namespace) -> NamespaceReplicationConfig {
     NamespaceReplicationConfig {
-        active_cluster_name: namespace.active.to_string(),
+        active_cluster_name: namespace.home().cluster.to_string(),
         clusters: namespace
             .clusters
             .iter()
@@ -166,13 +171,16 @@ mod tests {
     use proto::temporal::server::api::adminservice::v1::GetNamespaceReplicationMessagesResponse;
 
     use super::*;
-    use crate::namespace::{
-        Pause, ReplicationState,
-        merge::{ExistingNamespaces, merge},
+    use crate::{
+        namespace::{
+            Pause, ReplicationState,
+            merge::{ExistingNamespaces, merge},
+        },
+        placement::IdSet,
     };
 
     fn paused() -> ReplicationState {
-        ReplicationState::Handover(Pause { to: None, until: Timestamp(9) })
+        ReplicationState::Handover(Pause { to: None, until: Timestamp(9), ids: IdSet::ALL })
     }
 
     /// A Meridian cluster forwards what a Temporal cluster sent, and adds only its extension.

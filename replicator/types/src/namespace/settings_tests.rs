@@ -100,7 +100,7 @@ fn clusters_that_remove_each_other_leave_the_later_list() {
     let a = edited(&first(), 0, 1, &[Edit::Clusters(&["a"])]);
     let b = edited(&first(), 1, 2, &[Edit::Failover("b"), Edit::Clusters(&["b"])]);
     for both in [merged(&a, &b), merged(&b, &a)] {
-        assert_eq!((both.active, both.clusters), ("b".into(), ["b".into()].into()));
+        assert_eq!((both.home().cluster.clone(), both.clusters), ("b".into(), ["b".into()].into()));
     }
 }
 

@@ -85,10 +85,10 @@ impl Stamps {
             reassignments: stamp.reassignments,
         };
         SettingStamps {
-            min_next_version: 0,
             base: self.base,
             fields: self.fields.iter().map(stamp).collect(),
             seen: self.seen.iter().map(|(cluster, time)| (cluster.to_string(), time.0)).collect(),
+            ..SettingStamps::default()
         }
     }
 

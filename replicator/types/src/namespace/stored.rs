@@ -12,6 +12,7 @@ use super::{
 };
 use crate::{
     ids::{NamespaceId, StoreIncarnation},
+    placement::{IdSet, Placement},
     time::{Timestamp, proto_duration},
     version::{ClusterName, FailoverVersion},
 };
@@ -33,10 +34,12 @@ pub fn encode(namespace: &Namespace) -> Vec<u8> {
         id: namespace.id.as_bytes().to_vec().into(),
         name: namespace.name.clone(),
         is_global: namespace.is_global,
-        active_cluster: namespace.active.to_string(),
+        active_cluster: namespace.home().cluster.to_string(),
         config_version: namespace.config_version,
         stamps: Some(namespace.stamps.to_wire()),
-        failover_version: namespace.failover_version.0,
+        failover_version: namespace.home().version.0,
+        version_map: namespace.placement.to_wire(),
+        split_version: namespace.split_version.0,
         failover_history: failover_history(&namespace.failover_history),
         version_floor: namespace.version_floor.0,
         min_next_version: namespace.min_next_version.0,
@@ -52,6 +55,7 @@ pub fn encode(namespace: &Namespace) -> Vec<u8> {
         pause: namespace.replication_state.pause().map(|pause| rows::Pause {
             to_cluster: pause.to.as_ref().map(ToString::to_string).unwrap_or_default(),
             until: Some(pause.until.into()),
+            ids: pause.ids.to_wire(),
         }),
         ..settings(namespace)
     }
@@ -94,12 +98,13 @@ pub fn decode(bytes: &[u8]) -> Result<Namespace, Corrupt> {
         retention: crate::time::duration(row.retention.as_ref()),
         extra_config: parse_extra_config(extra_config),
         is_global: row.is_global,
-        active: ClusterName::from(row.active_cluster),
+        placement: Placement::from_wire(&row.active_cluster, row.failover_version, &row.version_map)
+            .ok_or(Corrupt("version map"))?,
         clusters: row.clusters.into_iter().map(ClusterName::from).collect(),
         replication_state: replication_state(row.replication_state, row.pause).ok_or(Corrupt("replication state"))?,
         config_version: row.config_version,
         stamps: Stamps::from_wire(row.stamps.as_ref(), row.config_version),
-        failover_version: FailoverVersion(row.failover_version),
+        split_version: FailoverVersion(row.split_version),
         failover_history: parse_failover_history(&row.failover_history),
         version_floor: FailoverVersion(row.version_floor),
         min_next_version: FailoverVersion(row.min_next_version),
@@ -119,7 +124,7 @@ fn replication_state(number: i32, pause: Option<rows::Pause>) -> Option<Replicat
             let pause = pause.unwrap_or_default();
             let to = (!pause.to_cluster.is_empty()).then(|| ClusterName::from(pause.to_cluster));
             let until = pause.until.as_ref().map_or(Timestamp::ZERO, Timestamp::from);
-            Some(ReplicationState::Handover(Pause { to, until }))
+            Some(ReplicationState::Handover(Pause { to, until, ids: IdSet::from_wire(&pause.ids)? }))
         }
         enums::ReplicationState::Unspecified => None,
     }

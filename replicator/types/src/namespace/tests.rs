@@ -19,6 +19,7 @@ use super::{
 };
 use crate::{
     ids::{ClusterId, NamespaceId},
+    placement::{IdSet, Placement},
     time::Timestamp,
     version::{ClusterName, FailoverVersion, Topology},
 };
@@ -78,14 +79,18 @@ pub(super) fn any_namespace() -> impl Strategy<Value = Namespace> {
             stamps: stamps(counters.0, data.keys(), Timestamp(counters.1)),
             data,
             is_global: counters.1 > 0,
-            active: clusters[0].as_str().into(),
+            placement: Placement::whole(clusters[0].as_str().into(), FailoverVersion(counters.1)),
             clusters: clusters.iter().map(|name| name.as_str().into()).collect(),
             replication_state: match states.1 {
                 1 => ReplicationState::Normal,
-                _ => ReplicationState::Handover(Pause { to: Some("b".into()), until: Timestamp(counters.1) }),
+                _ => ReplicationState::Handover(Pause {
+                    to: Some("b".into()),
+                    until: Timestamp(counters.1),
+                    ids: IdSet::ALL,
+                }),
             },
             config_version: counters.0,
-            failover_version: FailoverVersion(counters.1),
+            split_version: FailoverVersion(counters.1 / 2),
             failover_history: failovers.into_iter().map(|(time, v)| (Timestamp(time), FailoverVersion(v))).collect(),
             version_floor: crate::ids::FailoverVersion(i64::from(states.1 == 1)),
             min_next_version: Default::default(),
@@ -131,7 +136,7 @@ pub(super) fn summary(change: &Change) -> String {
     }
     parts.push(if namespace.is_global { "global" } else { "local" }.to_string());
     let clusters: Vec<_> = namespace.clusters.iter().map(ClusterName::as_str).collect();
-    parts.push(format!("active {} of {}", namespace.active, clusters.join(" ")));
+    parts.push(format!("active {} of {}", namespace.home().cluster, clusters.join(" ")));
     if namespace.config_version > 0 {
         parts.push(format!("config {}", namespace.config_version));
     }
@@ -141,7 +146,7 @@ pub(super) fn summary(change: &Change) -> String {
         .map(|(time, version)| format!("{}s: {version}", time.0 / 1_000_000_000))
         .collect();
     let failovers = if failovers.is_empty() { String::new() } else { format!(" ({})", failovers.join(", ")) };
-    parts.push(format!("version {}{failovers}", namespace.failover_version));
+    parts.push(format!("version {}{failovers}", namespace.home().version));
     if change.publish.is_some() {
         parts.push("told".to_string());
     }

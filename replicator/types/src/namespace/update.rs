@@ -20,10 +20,15 @@ use proto::temporal::{
 use super::{
     Change, ClosedRuns, Federation, Namespace, NamespaceState, Pause, ReplicationState,
     federation::distinct,
+    moves,
     refusal::{Refusal, invalid},
     settings,
 };
-use crate::{time::Timestamp, version::ClusterName};
+use crate::{
+    placement::{IdSet, Placement},
+    time::Timestamp,
+    version::ClusterName,
+};
 
 /// Applies an update request to a namespace.
 ///
@@ -62,7 +67,7 @@ pub fn update(
         clusters_changed = set_clusters(&mut new, config)?;
         settings_changed |= clusters_changed;
         settings_changed |= set_replication_state(&mut new, old, config, now)?;
-        failover = set_active(&mut new, config);
+        failover = set_active(&mut new, config, now, federation)?;
     }
 
     federation.check_clusters(&new, Some(old))?;
@@ -77,12 +82,12 @@ pub fn update(
         if settings_changed && failover {
             return invalid("Cannot set active cluster to current cluster when other parameters are set.");
         }
-        let promotion = !old.is_global;
-        if promotion || failover {
-            let base = if new.active == old.active { old.failover_version } else { old.failover_base() };
-            let next = federation.topology.next_version(&new.active, base);
-            let Some(next) = next else { return invalid(format!("Invalid cluster name: {}", new.active)) };
-            new.failover_version = next;
+        if !old.is_global {
+            let active = new.home().cluster.clone();
+            let Some(first) = federation.topology.next_version(&active, old.failover_base()) else {
+                return invalid(format!("Invalid cluster name: {active}"));
+            };
+            new.placement = Placement::whole(active, first);
         }
         if (settings_changed || failover) && request.replication_config.is_some() {
             new.record_failover(now);
@@ -134,6 +139,7 @@ fn set_info(namespace: &mut Namespace, info: &UpdateNamespaceInfo) -> Result<boo
     if !info.data.is_empty() {
         ClosedRuns::check(&info.data)?;
         namespace.data.extend(info.data.clone());
+        namespace.data.remove(Namespace::SHARES_KEY);
         changed = true;
     }
     if info.state != i32::from(enums::NamespaceState::Unspecified) {
@@ -230,7 +236,9 @@ fn set_replication_state(
     let state = match enums::ReplicationState::try_from(config.state) {
         Ok(enums::ReplicationState::Unspecified) => return Ok(false),
         Ok(enums::ReplicationState::Normal) => ReplicationState::Normal,
-        Ok(enums::ReplicationState::Handover) => ReplicationState::Handover(Pause { to: None, until: now + MAX_PAUSE }),
+        Ok(enums::ReplicationState::Handover) => {
+            ReplicationState::Handover(Pause { to: None, until: now + MAX_PAUSE, ids: IdSet::ALL })
+        }
         Err(_) => return invalid("Invalid replication state update."),
     };
     if state.to_wire() == namespace.replication_state.to_wire() {
@@ -254,14 +262,25 @@ fn set_replication_state(
     Ok(true)
 }
 
-/// Setting the active cluster is a failover, even if that cluster is already active. It ends a handover.
-fn set_active(namespace: &mut Namespace, config: &NamespaceReplicationConfig) -> bool {
+/// Setting the active cluster is a failover of all workflows, even if that cluster is already active. It ends a handover.
+fn set_active(
+    namespace: &mut Namespace,
+    config: &NamespaceReplicationConfig,
+    now: Timestamp,
+    federation: &Federation,
+) -> Result<bool, Refusal> {
     if config.active_cluster_name.is_empty() {
-        return false;
+        return Ok(false);
     }
-    namespace.active = ClusterName::from(config.active_cluster_name.as_str());
+    moves::apply(
+        namespace,
+        &IdSet::ALL,
+        &ClusterName::from(config.active_cluster_name.as_str()),
+        now,
+        &federation.topology,
+    )?;
     namespace.replication_state = ReplicationState::Normal;
-    true
+    Ok(true)
 }
 
 const INVALID_STATE_UPDATE: &str = "Invalid namespace state update.";
@@ -326,7 +345,7 @@ mod tests {
             let mut request = UpdateNamespaceRequest::default();
             clusters(&mut request).active_cluster_name = if round % 2 == 0 { "b".into() } else { "a".into() };
             namespace = update(&namespace, &request, at(round), &abc()).unwrap().namespace;
-            versions.push(namespace.failover_version.0);
+            versions.push(namespace.home().version.0);
         }
         assert_eq!(versions, [2, 11, 12, 21, 22, 31, 32, 41, 42, 51, 52, 61]);
         let remembered: Vec<_> = namespace.failover_history.iter().map(|(_, version)| version.0).collect();
@@ -480,7 +499,7 @@ mod tests {
         check("deprecated", &namespace, handover, Err(refusal));
 
         let mut namespace = global(&["a", "b"], 1);
-        namespace.replication_state = ReplicationState::Handover(Pause { to: None, until: at(20) });
+        namespace.replication_state = ReplicationState::Handover(Pause { to: None, until: at(20), ids: IdSet::ALL });
         let refusal = "cannot update namespace state while its replication state in REPLICATION_STATE_HANDOVER";
         check("no change of state meanwhile", &namespace, |r| info(r).state = 2, Err(refusal));
         let over = Ok("global, active b of a b, version 2 (9s: 2), told");

@@ -44,11 +44,13 @@ pub enum Feature {
     InSyncSets = 15,
     /// Barriers, hidden runs, and the termination of zombies whose writer is gone.
     CausalStability = 16,
+    /// Namespaces whose workflow IDs have different failover versions.
+    Shares = 17,
 }
 
 impl Feature {
     /// The features that this release supports.
-    pub const ALL: [Self; 16] = [
+    pub const ALL: [Self; 17] = [
         Self::OtherWorkflows,
         Self::Updates,
         Self::ActivityControl,
@@ -65,6 +67,7 @@ impl Feature {
         Self::BufferedSignals,
         Self::InSyncSets,
         Self::CausalStability,
+        Self::Shares,
     ];
 
     /// The features of Temporal, which announces none.
@@ -111,6 +114,7 @@ impl fmt::Display for Feature {
             Self::BufferedSignals => "replication of buffered signals",
             Self::InSyncSets => "in-sync sets",
             Self::CausalStability => "causal stability",
+            Self::Shares => "split namespaces",
         })
     }
 }

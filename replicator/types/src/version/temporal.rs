@@ -34,7 +34,8 @@ impl TemporalServer {
             | Feature::Resharding
             | Feature::BufferedSignals
             | Feature::InSyncSets
-            | Feature::CausalStability => false,
+            | Feature::CausalStability
+            | Feature::Shares => false,
         }
     }
 

@@ -9,6 +9,7 @@ use replicator::{
         Handover, HandoverParams, Step,
         handover::{AbandonReason, Outcome, Stage},
     },
+    placement::IdSet,
     time::Timestamp,
     version::FailoverVersion,
 };
@@ -35,6 +36,7 @@ enum Input {
 /// Runs one handover to completion, and a little beyond.
 pub(super) fn run(random: &mut Random) -> Verdict {
     let params = HandoverParams {
+        ids: IdSet::ALL,
         to: "b".into(),
         version: INITIAL_VERSION,
         shards: 2,

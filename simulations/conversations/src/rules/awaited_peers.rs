@@ -81,7 +81,8 @@ impl Rule for AwaitedPeers {
                 }
             }
             ClusterEvent::Idle => {
-                let active = here.records.get(&FIRST_NAMESPACE).and_then(|record| number(record.active.as_str()));
+                let active =
+                    here.records.get(&FIRST_NAMESPACE).and_then(|record| number(record.home().cluster.as_str()));
                 self.previous_active.extend(active.filter(|active| *active != at).map(|active| (at, active)));
                 context.testbed.peers(at).into_iter().for_each(|peer| _ = self.unconnected.remove(&(at, peer)));
                 if here.shard.is_ready() {
@@ -107,10 +108,10 @@ impl AwaitedPeers {
             let Some(peer) = number(member.as_str()) else { continue };
             // The clusters have announced the first version to each other before a conversation starts.
             let announced = self.quiesced.get(&(peer, at, record.id)).copied();
-            let has_announced = Some(record.failover_version)
+            let has_announced = Some(record.home().version)
                 <= announced.max((record.id == FIRST_NAMESPACE).then_some(FailoverVersion(1)));
             require(
-                has_announced || *member == record.active || unquiesced.contains(member),
+                has_announced || *member == record.home().cluster || unquiesced.contains(member),
                 "it names the clusters that may still write",
             )?;
             if self.unconnected.contains(&(at, peer)) && topology.is_connected(member) && !is_resumed {

@@ -66,7 +66,7 @@ impl Rule for Handovers {
                 {
                     let (other, me) = (Context { at: *from, ..context }, here.federation.topology.current());
                     require(
-                        other.here().records.get(&FIRST_NAMESPACE).is_some_and(|it| *version <= it.failover_version),
+                        other.here().records.get(&FIRST_NAMESPACE).is_some_and(|it| *version <= it.home().version),
                         "it waits until the previously active cluster has stopped",
                     )?;
                     let mut runs = other.here().states().filter(|run| run.run.workflow.namespace == FIRST_NAMESPACE);
@@ -82,7 +82,8 @@ impl Rule for Handovers {
                 }
             }
             ClusterEvent::Idle => {
-                let active = here.records.get(&FIRST_NAMESPACE).and_then(|record| number(record.active.as_str()));
+                let active =
+                    here.records.get(&FIRST_NAMESPACE).and_then(|record| number(record.home().cluster.as_str()));
                 self.previous_active.extend(active.filter(|active| *active != at).map(|active| (at, active)));
                 self.drained.retain(|(of, id)| {
                     *of != at || here.records.get(id).is_some_and(|record| context.pause(record.id).is_some())
@@ -109,7 +110,7 @@ impl Rule for Handovers {
                         "it reports when the target cluster has everything",
                     )?;
                     let is_watched =
-                        record.id == FIRST_NAMESPACE && record.active == *here.federation.topology.current();
+                        record.id == FIRST_NAMESPACE && record.home().cluster == *here.federation.topology.current();
                     require(
                         !is_watched || self.watched.get(&at).is_none_or(|to| !is_member(record, to)),
                         "it reports when the target cluster has nearly caught up",

@@ -63,7 +63,7 @@ impl Rule for InboundTaskReports {
                 _ => {}
             },
             ClusterEvent::Emitted(Output::RefreshNamespace { namespace, .. }) => {
-                let version = |cluster: &Cluster| cluster.records.get(namespace).map(|record| record.failover_version);
+                let version = |cluster: &Cluster| cluster.records.get(namespace).map(|record| record.home().version);
                 let is_behind = context.testbed.clusters.iter().any(|other| version(context.here()) < version(other));
                 let may_err =
                     context.past.had(&[Disturbance::Corruption, Disturbance::InjectedRecord, Disturbance::Restore]);

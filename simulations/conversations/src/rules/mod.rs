@@ -292,7 +292,7 @@ impl<'a> Context<'a> {
     fn writable_runs(self) -> impl Iterator<Item = &'a MutableState> {
         self.here().states().filter(move |run| {
             let record = self.writable_namespace(run.run.workflow.namespace);
-            record.is_some_and(|record| run.newest_version() <= record.failover_version) && !run.execution.is_zombie()
+            record.is_some_and(|record| run.newest_version() <= record.home().version) && !run.execution.is_zombie()
         })
     }
 

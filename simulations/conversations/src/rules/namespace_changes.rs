@@ -19,6 +19,7 @@ use replicator::{
         settings::values,
         stamps::Field,
     },
+    placement::Placement,
     time::duration,
     version::ClusterName,
 };
@@ -63,12 +64,12 @@ impl Rule for NamespaceChanges {
         if let Some((old, new)) = old.zip(change.map(|change| &change.namespace)) {
             require(
                 old.id == new.id
-                    && old.failover_version <= new.failover_version
+                    && old.home().version <= new.home().version
                     && old.config_version <= new.config_version,
                 "its versions never decrease",
             )?;
             require(
-                old.active == new.active || old.failover_version < new.failover_version,
+                old.home().cluster == new.home().cluster || old.home().version < new.home().version,
                 "it fails over under a new version",
             )?;
             require(new.failover_history.len() <= 10, "it keeps at most ten failovers")?;
@@ -163,10 +164,10 @@ fn is_valid(context: Context<'_>, new: &Namespace, has_retention: bool) -> bool 
     let is_placed = match new.is_global {
         true => {
             federation.global_namespaces
-                && new.clusters.contains(&new.active)
+                && new.clusters.contains(&new.home().cluster)
                 && new.clusters.iter().all(|it| federation.topology.is_connected(it))
         }
-        false => new.active == *federation.topology.current() && new.clusters == [new.active.clone()],
+        false => new.home().cluster == *federation.topology.current() && new.clusters == [new.home().cluster.clone()],
     };
     let closed_runs = new.data.get("meridian.closed-runs").is_none_or(|it| it == "stay" || it == "reset");
     is_placed && closed_runs && (!has_retention || least <= new.retention)
@@ -209,15 +210,12 @@ fn check_register(context: Context<'_>, request: &RegisterNamespaceRequest, chan
     let new = &change.namespace;
     same(
         "its owner",
-        federation.topology.owner(new.failover_version).filter(|_| 0 < new.failover_version.0),
-        federation.topology.id_of(&new.active).filter(|_| new.is_global),
+        federation.topology.owner(new.home().version).filter(|_| 0 < new.home().version.0),
+        federation.topology.id_of(&new.home().cluster).filter(|_| new.is_global),
     )?;
     same("whether it is replicated to peers", change.publish.is_some(), new.is_global && 1 < new.clusters.len())?;
-    same(
-        "its record",
-        new,
-        &Namespace { id: new.id, failover_version: new.failover_version, config_version: 0, ..expected },
-    )
+    let placement = Placement::whole(expected.home().cluster.clone(), new.home().version);
+    same("its record", new, &Namespace { id: new.id, placement, config_version: 0, ..expected })
 }
 
 fn check_update(
@@ -237,8 +235,9 @@ fn check_update(
     expected.retention = config.workflow_execution_retention_ttl.map_or(old.retention, |time| duration(Some(&time)));
     let is_failover_request = !replication.active_cluster_name.is_empty();
     expected.clusters = distinct(&replication.clusters).unwrap_or(expected.clusters);
-    expected.active =
-        if is_failover_request { replication.active_cluster_name.as_str().into() } else { expected.active };
+    if is_failover_request {
+        expected.placement = Placement::whole(replication.active_cluster_name.as_str().into(), old.home().version);
+    }
     let archives = expected_archival(
         &federation.history_archival,
         &old.extra_config.history_archival,
@@ -291,8 +290,8 @@ fn check_update(
     };
     same(
         "its data, retention and clusters",
-        (&new.data, new.retention, &new.clusters, &new.active, new.is_global),
-        (&expected.data, expected.retention, &expected.clusters, &expected.active, expected.is_global),
+        (&new.data, new.retention, &new.clusters, &new.home().cluster, new.is_global),
+        (&expected.data, expected.retention, &expected.clusters, &expected.home().cluster, expected.is_global),
     )?;
     same(
         "its archival configuration",
@@ -315,17 +314,17 @@ fn check_update(
         settings(old) == settings(new) || old.config_version < new.config_version,
         "new settings have a new version",
     )?;
-    let is_failover = new.is_global && (old.active != new.active || !old.is_global);
-    same("whether it has a new version", old.failover_version < new.failover_version, is_failover)?;
+    let is_failover = new.is_global && (old.home().cluster != new.home().cluster || !old.is_global);
+    same("whether it has a new version", old.home().version < new.home().version, is_failover)?;
     require(
-        !is_failover || federation.topology.owner(new.failover_version) == federation.topology.id_of(&new.active),
+        !is_failover || federation.topology.owner(new.home().version) == federation.topology.id_of(&new.home().cluster),
         "the version is its cluster's",
     )?;
     require(
         !is_failover_request
             || !new.is_global
             || settings(old) == settings(new)
-                && new.failover_history.last() == Some(&(context.testbed.now, new.failover_version)),
+                && new.failover_history.last() == Some(&(context.testbed.now, new.home().version)),
         "a failover is recorded, and changes nothing else",
     )?;
     require(!is_failover_request || new.replication_state.pause().is_none(), "a failover ends a handover")?;
@@ -366,7 +365,7 @@ fn check_merge(old: &Namespace, theirs: &NamespaceTaskAttributes, change: Option
         0 <= theirs.config_version && 0 < theirs.failover_version && !duration(retention.as_ref()).is_zero();
     require(is_whole && has_numbers, "an incomplete record is refused")?;
     let new = change.map_or(old, |change| &change.namespace);
-    same("its failover version", new.failover_version.0, old.failover_version.0.max(theirs.failover_version))?;
+    same("its failover version", new.home().version.0, old.home().version.0.max(theirs.failover_version))?;
     let is_by_field = theirs.meridian.as_ref().is_some_and(|stamps| {
         stamps.base == old.stamps.base && !(stamps.fields.is_empty() && old.stamps.fields.is_empty())
     });
@@ -380,15 +379,15 @@ fn check_merge(old: &Namespace, theirs: &NamespaceTaskAttributes, change: Option
     let active = |config: &Option<proto::temporal::api::replication::v1::NamespaceReplicationConfig>| {
         config.clone().map(|it| it.active_cluster_name)
     };
-    if old.failover_version.0 != theirs.failover_version {
-        let winner = if old.failover_version.0 < theirs.failover_version {
+    if old.home().version.0 != theirs.failover_version {
+        let winner = if old.home().version.0 < theirs.failover_version {
             (active(&theirs.replication_config), &theirs.failover_history)
         } else {
             (active(&was.replication_config), &was.failover_history)
         };
         same("where it is active", (active(&is.replication_config), &is.failover_history), winner)?;
     }
-    if old.failover_version.0 == theirs.failover_version {
+    if old.home().version.0 == theirs.failover_version {
         let times = |all: &[proto::temporal::api::replication::v1::FailoverStatus]| {
             Vec::from_iter(
                 all.iter().map(|it| (it.failover_time.map(|time| (time.seconds, time.nanos)), it.failover_version)),
@@ -423,38 +422,40 @@ fn check_merge(old: &Namespace, theirs: &NamespaceTaskAttributes, change: Option
 fn check_other(context: Context<'_>, old: &Namespace, verb: &str, rest: &str, change: Option<&Change>) -> Verdict {
     let (topology, words) = (&context.here().federation.topology, Vec::from_iter(rest.split_whitespace()));
     let (is_active, pause) = (old.is_active_in(topology.current()), old.replication_state.pause());
-    let is_now = |version: &str| version == old.failover_version.0.to_string();
+    let is_now = |version: &str| version == old.home().version.0.to_string();
     let may_fail_over = |to: &str, version| {
         let to = to.into();
         old.is_global
             && old.state != NamespaceState::Deleted
             && is_active
-            && old.active != to
+            && old.home().cluster != to
             && old.is_on(&to)
             && topology.is_connected(&to)
             && is_now(version)
     };
     let (is_made, to, is_published) = match (verb, &words[..]) {
-        ("stop", &[to, version, _]) => (may_fail_over(to, version), old.active.as_str(), false),
+        ("stop", &[to, version, _]) => (may_fail_over(to, version), old.home().cluster.as_str(), false),
         ("switch", &[to, version, time]) => {
             let is_held = pause.is_some_and(|pause| pause.to == Some(to.into())) && !time.starts_with('0');
             (may_fail_over(to, version) && is_held, to, true)
         }
         ("take-back", &[version]) => (is_now(version), topology.current().as_str(), true),
-        ("release", _) => (true, old.active.as_str(), false),
+        ("release", _) => (true, old.home().cluster.as_str(), false),
         ("decided", &[to, version]) => {
-            (version.parse().is_ok_and(|it: i64| old.failover_version.0 < it), to, to == topology.current().as_str())
+            (version.parse().is_ok_and(|it: i64| old.home().version.0 < it), to, to == topology.current().as_str())
         }
-        ("remove", _) => (is_active && pause.is_none() && !old.is_removed(), old.active.as_str(), old.is_global),
+        ("remove", _) => {
+            (is_active && pause.is_none() && !old.is_removed(), old.home().cluster.as_str(), old.is_global)
+        }
         ("resume", _) => {
             let is_new = old.is_global
                 && context.past.restored.contains(&context.at)
                 && old.resumed_in != Some(context.here().store.store_incarnation());
             require(
-                change.is_none_or(|it| (old.failover_version < it.namespace.failover_version) == is_active),
+                change.is_none_or(|it| (old.home().version < it.namespace.home().version) == is_active),
                 "it resumes under a new version",
             )?;
-            (is_new, old.active.as_str(), old.is_replicated())
+            (is_new, old.home().cluster.as_str(), old.is_replicated())
         }
         ("pair", sync_replica) => {
             let sync_replica = sync_replica.first().map(|name| ClusterName::from(*name));
@@ -495,7 +496,7 @@ fn check_other(context: Context<'_>, old: &Namespace, verb: &str, rest: &str, ch
     };
     same(
         "what is changed",
-        change.map(|it| (it.namespace.active.as_str(), it.publish.is_some())),
+        change.map(|it| (it.namespace.home().cluster.as_str(), it.publish.is_some())),
         is_made.then_some((to, is_published)),
     )?;
     let Some(new) = change.map(|change| &change.namespace) else { return Ok(()) };
@@ -507,8 +508,8 @@ fn check_other(context: Context<'_>, old: &Namespace, verb: &str, rest: &str, ch
     let fails_over = matches!(verb, "switch" | "take-back" | "decided");
     require(
         !fails_over
-            || new.failover_history.last() == Some(&(context.testbed.now, new.failover_version))
-                && old.failover_version < new.failover_version,
+            || new.failover_history.last() == Some(&(context.testbed.now, new.home().version))
+                && old.home().version < new.home().version,
         "a failover is recorded",
     )
 }

@@ -116,11 +116,11 @@ fn check_refusal(context: Context<'_>, named: &Reference, completion: &Completio
         run.is_some_and(|run| !run.execution.is_zombie() && run.histories.current().versions.contains(scheduled));
     let is_recent =
         completion.close_time.is_none_or(|end| context.testbed.now < Timestamp::from(end) + Duration::from_hours(72));
-    let may_come = scheduled.version != record.failover_version && !is_here && is_recent;
+    let may_come = scheduled.version != record.home().version && !is_here && is_recent;
     let is_retried = matches!(exchange.reply, Err(Refusal::WorkflowNotReady(_)));
     // Once all peers have quiesced, only a quarantine, a resync or a former member can still bring it.
     let is_quiesced =
-        scheduled.version < record.failover_version && context.here().shard.unquiesced_peers(record.id).is_empty();
+        scheduled.version < record.home().version && context.here().shard.unquiesced_peers(record.id).is_empty();
     let shard = &context.here().shard;
     let has_all_writes = shard.quarantined().next().is_none()
         && shard.quarantined_in_store() == 0

@@ -113,7 +113,7 @@ fn check_run(context: Context<'_>, run: &MutableState) -> Verdict {
         other.records.values().all(|it| {
             context
                 .writable_namespace(it.id)
-                .is_some_and(|ours| ours.failover_version == it.failover_version && ours.sync_replica.is_none())
+                .is_some_and(|ours| ours.home().version == it.home().version && ours.sync_replica.is_none())
         })
     });
     // For 30 seconds after a restore, a child that is not found may still arrive, and the question is repeated.

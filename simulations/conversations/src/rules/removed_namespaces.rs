@@ -32,7 +32,7 @@ impl Rule for RemovedNamespaces {
         let Some(before) = pending.before.as_deref() else { return Ok(()) };
         let after = here.state(&before.run);
         match request.call {
-            Call::Delete if context.is_active(record.id) && before.newest_version() <= record.failover_version => {
+            Call::Delete if context.is_active(record.id) && before.newest_version() <= record.home().version => {
                 same("whether it succeeds", reply.is_ok(), true)?;
                 same("whether the run stays", after.is_some(), is_needed(context, before))?;
                 require(after.is_none_or(|after| !after.is_open()), "the run is closed")

@@ -73,7 +73,7 @@ fn check_switched(old: &MutableState, run: &MutableState) -> Verdict {
 
 /// No event is buffered behind a task that a worker started before a failover. That worker cannot complete it here.
 fn check_buffered(context: Context<'_>, old: &MutableState, run: &MutableState) -> Verdict {
-    let version = context.here().records.get(&run.run.workflow.namespace).map(|record| record.failover_version);
+    let version = context.here().records.get(&run.run.workflow.namespace).map(|record| record.home().version);
     let has_grown = old.local.buffered.len() < run.local.buffered.len() && has_started_task(run);
     let task = run.workflow_task.pending.as_ref().filter(|_| has_grown);
     require(
@@ -159,7 +159,7 @@ fn check_retention(
         return Ok(());
     }
     let record = context.here().records.get(&old.run.workflow.namespace);
-    let Some(record) = record.filter(|it| !it.is_removed() && old.newest_version() <= it.failover_version) else {
+    let Some(record) = record.filter(|it| !it.is_removed() && old.newest_version() <= it.home().version) else {
         return Ok(());
     };
     let may_notify = context.is_active(record.id) || now < close.time + Duration::from_secs(120);

@@ -267,7 +267,7 @@ fn check_caught_up(context: Context<'_>) -> Verdict {
         record.is_replicated()
             && record.is_on(me)
             && all.all(|it| {
-                it.is_some_and(|it| (it.failover_version, &it.clusters) == (record.failover_version, &record.clusters))
+                it.is_some_and(|it| (it.home().version, &it.clusters) == (record.home().version, &record.clusters))
             })
     };
     for record in context.here().records.values().filter(is_agreed) {

@@ -162,7 +162,7 @@ fn check_failed(context: Context<'_>, old: &MutableState, run: &MutableState) ->
     });
     let Some(record) = context.here().records.get(&run.run.workflow.namespace) else { return Ok(()) };
     let is_held = context.pause(record.id).is_some();
-    let has_failed_over = old.last_write_version() != record.failover_version || !context.is_active(record.id);
+    let has_failed_over = old.last_write_version() != record.home().version || !context.is_active(record.id);
     let may_be_late = context.past.had(&[Disturbance::ChannelFault, Disturbance::Partition, Disturbance::Restore]);
     require(!is_taken || is_held || has_failed_over || may_be_late, "a task fails for a failover only if there is one")
 }

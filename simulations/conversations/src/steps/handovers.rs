@@ -7,6 +7,7 @@ use anyhow::{Context, Result, bail};
 use replicator::{
     ids::ShardId,
     namespace::{Handover, HandoverParams, Step},
+    placement::IdSet,
     version::FailoverVersion,
 };
 
@@ -22,8 +23,9 @@ impl Actors {
         if verb == "begin" {
             let (catch_up, max_pause) = (Duration::from_secs(30), Duration::from_secs(2));
             let params = HandoverParams {
+                ids: IdSet::ALL,
                 to: "b".into(),
-                version: self.record()?.failover_version,
+                version: self.record()?.home().version,
                 shards: 2,
                 catch_up,
                 max_pause,

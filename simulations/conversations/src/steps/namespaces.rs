@@ -18,6 +18,7 @@ use replicator::{
         register::register,
         removal, replication, search_attributes, stored, update,
     },
+    placement::IdSet,
     version::{ClusterName, FailoverVersion},
 };
 use simulations::trace::name;
@@ -105,13 +106,15 @@ impl Actors {
             }
             ("resume", _) => Ok(recovery::resume(old, here.store.store_incarnation(), now, federation)),
             ("stop", &[to, from, time]) => {
-                handover::pause_writes(old, &to.into(), version(from)?, now + duration(time)?, federation).map(Some)
+                handover::pause_writes(old, &IdSet::ALL, &to.into(), version(from)?, now + duration(time)?, federation)
+                    .map(Some)
             }
             ("switch", &[to, from, time]) => {
-                handover::switch(old, &to.into(), version(from)?, now, now + duration(time)?, federation).map(Some)
+                handover::switch(old, &IdSet::ALL, &to.into(), version(from)?, now, now + duration(time)?, federation)
+                    .map(Some)
             }
             ("release", _) => Ok(Some(handover::release(old))),
-            ("take-back", &[from]) => handover::take_back(old, version(from)?, now, federation).map(Some),
+            ("take-back", &[from]) => handover::take_back(old, &IdSet::ALL, version(from)?, now, federation).map(Some),
             ("decided", &[to, under]) => {
                 Ok(handover::quorum_failover(old, &to.into(), version(under)?, now, federation))
             }

@@ -107,7 +107,8 @@ impl Testbed {
             Output::Archive(key, run) => here.shard.handle_archived(now, run.workflow.namespace, key, fault.is_none()),
             Output::Call(id, _) if fault.as_deref() == Some("") => here.shard.handle_call_outcome(now, id, None),
             Output::Call(id, request) => {
-                let active = here.records.get(&request.workflow.namespace).and_then(|to| number(to.active.as_str()));
+                let active =
+                    here.records.get(&request.workflow.namespace).and_then(|to| number(to.home().cluster.as_str()));
                 // With any other fault the call is delivered, and its response is lost.
                 if fault.is_some() {
                     here.shard.handle_call_outcome(now, id.clone(), None);

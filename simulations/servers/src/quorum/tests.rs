@@ -29,8 +29,12 @@ async fn prepared(durability: Durability) -> World {
 async fn the_plan_of_a_forced_failover_does_not_wait_for_a_silent_cluster() {
     let world = prepared(Durability::Unspecified).await;
     world.network.cut(Site::Host(0, 0), Site::Host(1, 0), Duration::from_secs(60));
-    let request =
-        PlanFailoverRequest { namespace: crate::client::NAMESPACE.into(), to_cluster: "b".into(), is_urgent: true };
+    let request = PlanFailoverRequest {
+        namespace: crate::client::NAMESPACE.into(),
+        to_cluster: "b".into(),
+        is_urgent: true,
+        ids: Vec::new(),
+    };
     let began = Instant::now();
     let plan = FailoverServiceClient::new(world.calls.0[1].clone()).plan_failover(request).await.expect("a plan");
     assert_eq!((plan.into_inner().outage.is_some(), began.elapsed().as_secs()), (true, 1));

@@ -20,6 +20,7 @@ use replicator::{
         Transaction,
     },
     namespace::Namespace,
+    placement::Placement,
     shard::Shard,
     task::{Category, HistoryTask, TaskKey},
     time::Timestamp,
@@ -201,9 +202,8 @@ impl World {
     pub fn fail_over(&mut self, cluster: &str) {
         let cluster = ClusterName::from(cluster);
         for mut namespace in self.namespaces.clone().into_values() {
-            let Some(version) = topology().next_version(&cluster, namespace.failover_version) else { continue };
-            namespace.failover_version = version;
-            namespace.active = cluster.clone();
+            let Some(version) = topology().next_version(&cluster, namespace.home().version) else { continue };
+            namespace.placement = Placement::whole(cluster.clone(), version);
             self.namespace(Some(namespace));
         }
     }

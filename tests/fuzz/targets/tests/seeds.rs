@@ -266,7 +266,11 @@ fn extremes(seeds: &mut Seeds) {
             exclusive_high_watermark: number,
             replication_tasks: vec![ReplicationTask { source_task_id: number, ..ReplicationTask::default() }],
             meridian: Some(StreamExtension {
-                settled: vec![Settled { namespace_id: world::namespace().id.to_string(), failover_version: number }],
+                settled: vec![Settled {
+                    namespace_id: world::namespace().id.to_string(),
+                    failover_version: number,
+                    ..Settled::default()
+                }],
                 ..StreamExtension::default()
             }),
             ..WorkflowReplicationMessages::default()

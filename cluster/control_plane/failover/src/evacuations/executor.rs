@@ -15,7 +15,7 @@ use proto::{
     temporal::api::{replication::v1::NamespaceReplicationConfig, workflowservice::v1::UpdateNamespaceRequest},
 };
 use quorum_driver::Author;
-use replicator::{namespace::Namespace, time::duration};
+use replicator::{namespace::Namespace, placement::IdSet, time::duration};
 use tokio::{
     select,
     sync::mpsc,
@@ -102,7 +102,7 @@ impl Evacuator {
             // A handover that an earlier attempt began may have ended during this one.
             let has_moved = || {
                 let namespace = self.failovers.driver.metadata.namespaces().get(&planned.namespace);
-                namespace.is_some_and(|it| it.active.as_str() == planned.to_cluster)
+                namespace.is_some_and(|it| unmoved_ids(&it, &planned).is_empty())
             };
             let may_pass = result.as_ref().is_err_and(|status| !is_final(status) || has_moved());
             if !may_pass
@@ -144,25 +144,37 @@ impl Evacuator {
     async fn attempt(&self, terms: &Terms, planned: &Move) -> Result<Move, Status> {
         let namespace = self.failovers.driver.metadata.namespaces().get(&planned.namespace);
         // A cluster that has just come back may believe that it is still active.
-        let Some(namespace) = namespace.filter(|it| planned.old_version <= it.failover_version.0) else {
+        let Some(namespace) = namespace.filter(|it| planned.old_version <= it.placement.highest().version.0) else {
             return Err(Status::unavailable(format!(
                 "cluster {} lacks the latest record of the namespace",
                 planned.to_cluster
             )));
         };
-        let moved = Move { reason: String::new(), new_version: namespace.failover_version.0, ..planned.clone() };
-        let active = namespace.active.as_str();
-        if active == planned.to_cluster {
-            return Ok(moved);
-        }
-        if !terms.request.is_failback && active != terms.request.cluster {
-            return Ok(Move { reason: format!("another failover has moved it to {active}"), ..moved });
+        let moved =
+            Move { reason: String::new(), new_version: namespace.placement.highest().version.0, ..planned.clone() };
+        let unmoved = unmoved_ids(&namespace, planned);
+        let ids = if terms.request.is_failback {
+            unmoved.clone()
+        } else {
+            namespace.share_of(&terms.request.cluster.as_str().into())
+        };
+        if ids.is_empty() {
+            let reason = namespace
+                .placement
+                .clusters_of(&unmoved)
+                .first()
+                .map(|active| format!("another failover has moved it to {active}"));
+            return Ok(Move { reason: reason.unwrap_or_default(), ..moved });
         }
         if self.is_stopped(terms) {
             return Err(Status::aborted(ABORTED));
         }
         if !terms.request.is_forced {
-            return self.hand_over(terms, &namespace, moved).await;
+            return self.hand_over(terms, &namespace.view_of(&ids), &ids, moved).await;
+        }
+        if !ids.is_all() {
+            let forced = self.failovers.force_move(&namespace.name, &ids, &planned.to_cluster).await?;
+            return Ok(Move { new_version: forced.placement.version_of(&ids).0, ..moved });
         }
         let replication_config =
             Some(NamespaceReplicationConfig { active_cluster_name: planned.to_cluster.clone(), ..Default::default() });
@@ -172,11 +184,11 @@ impl Evacuator {
         Ok(Move { new_version: updated.failover_version, ..moved })
     }
 
-    async fn hand_over(&self, terms: &Terms, namespace: &Namespace, moved: Move) -> Result<Move, Status> {
+    async fn hand_over(&self, terms: &Terms, namespace: &Namespace, ids: &IdSet, moved: Move) -> Result<Move, Status> {
         let mut without_clusters = terms.request.without_clusters.clone();
         without_clusters.retain(|it| {
             namespace.is_on(&it.as_str().into())
-                && ![namespace.active.as_str(), &moved.to_cluster].contains(&it.as_str())
+                && ![namespace.home().cluster.as_str(), &moved.to_cluster].contains(&it.as_str())
         });
         let request = HandOverRequest {
             namespace: namespace.name.clone(),
@@ -184,6 +196,7 @@ impl Evacuator {
             max_pause: terms.request.max_pause,
             catch_up: terms.request.catch_up,
             without_clusters,
+            ids: ids.to_wire(),
         };
         let mut progress = self.failovers.hand_over(terms.author.attach_to(Request::new(request))).await?.into_inner();
         let mut is_aborting = false;
@@ -261,6 +274,11 @@ fn advance(evacuation: &mut Evacuation, here: &str, is_running: impl Fn(usize) -
         }
     }
     starting
+}
+
+/// The workflows of a move that are not in its target.
+fn unmoved_ids(namespace: &Namespace, planned: &Move) -> IdSet {
+    IdSet::from_wire(&planned.ids).unwrap_or_default().without(&namespace.share_of(&planned.to_cluster.as_str().into()))
 }
 
 fn has_ended(planned: &Move) -> bool {

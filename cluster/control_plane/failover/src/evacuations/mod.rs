@@ -8,7 +8,7 @@ mod executor;
 mod planning;
 mod survey;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use documents::document::Document;
 use futures_util::future::{join, join_all};
@@ -51,11 +51,11 @@ impl Evacuator {
 
     async fn plan(&self, request: &EvacuationRequest) -> Result<Evacuation, Status> {
         self.validate(request)?;
-        let mut absent = BTreeSet::new();
+        let mut absent = BTreeMap::new();
         if request.is_failback {
             // A survey makes the cluster log the handovers that it has just made.
             let (asked, view) = (
-                GetSurveyRequest { request: Some(request.clone()), namespaces: Vec::new() },
+                GetSurveyRequest { request: Some(request.clone()), ..GetSurveyRequest::default() },
                 self.failovers.driver.metadata.clusters().view(),
             );
             match view.peers.get(&request.cluster.as_str().into()) {
@@ -64,10 +64,17 @@ impl Evacuator {
             }
             // This may be the cluster that was away.
             join(self.document.synchronize(), self.log.synchronize()).await;
-            absent
-                .extend(health::departed(&request.cluster, &self.document.get(), &self.log.get()).into_iter().cloned());
+            absent.extend(
+                health::departed_ids(&request.cluster, &self.document.get(), &self.log.get())
+                    .into_iter()
+                    .map(|(name, ids)| (name.clone(), ids)),
+            );
         }
-        let asked = GetSurveyRequest { request: Some(request.clone()), namespaces: absent.into_iter().collect() };
+        let asked = GetSurveyRequest {
+            request: Some(request.clone()),
+            namespaces: absent.keys().cloned().collect(),
+            shares: planning::partial_shares(absent),
+        };
         let view = self.failovers.driver.metadata.clusters().view();
         let peers = view.peers.values().filter(|peer| peer.temporal.is_none());
         let (own, others) =

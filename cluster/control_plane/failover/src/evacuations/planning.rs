@@ -4,8 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use documents::evacuations::evacuated_clusters;
 use proto::meridian::evacuation::v1::{
-    Evacuation, EvacuationRequest, Evacuations, Move, MoveState, Selector, Survey, SurveyedNamespace,
+    Evacuation, EvacuationRequest, Evacuations, Move, MoveState, Selector, Share, Survey, SurveyedNamespace,
 };
+use replicator::placement::IdSet;
 
 use super::survey::names;
 
@@ -46,13 +47,15 @@ impl<'a> Planner<'a> {
 
     /// The plan, without its number, time and author.
     pub(super) fn plan(&self) -> Evacuation {
-        let mut newest: BTreeMap<&str, &SurveyedNamespace> = BTreeMap::new();
-        for namespace in self.index.values() {
-            let known = newest.entry(&namespace.name).or_insert(namespace);
-            *known = if known.failover_version < namespace.failover_version { namespace } else { known };
+        let mut newest: BTreeMap<&str, &[SurveyedNamespace]> = BTreeMap::new();
+        for shares in
+            self.surveys.values().flat_map(|survey| survey.namespaces.chunk_by(|one, other| one.name == other.name))
+        {
+            let known = newest.entry(&shares[0].name).or_insert(shares);
+            *known = if known[0].failover_version < shares[0].failover_version { shares } else { known };
         }
         let (mut replicated, unreplicated): (Vec<_>, Vec<_>) =
-            newest.into_values().partition(|it| 1 < it.clusters.len());
+            newest.into_values().flatten().partition(|it| 1 < it.clusters.len());
         replicated.sort_by_key(|it| (it.group.is_empty(), &it.group, it.position));
         let units = replicated.chunk_by(|one, other| !one.group.is_empty() && one.group == other.group);
         let moves: Vec<Move> = units.flat_map(|unit| self.moves_of(unit)).collect();
@@ -69,8 +72,15 @@ impl<'a> Planner<'a> {
                 .collect(),
             false => &absent | &moving,
         };
+        let mut shares = BTreeMap::<String, IdSet>::new();
+        let planned = moves.iter().map(|it| (&it.namespace, IdSet::from_wire(&it.ids).unwrap_or_default()));
+        for (name, ids) in health::evacuated_ids(&last).filter(|(name, _)| evacuated.contains(name)).chain(planned) {
+            let known = shares.entry(name.clone()).or_default();
+            *known = known.union(&ids);
+        }
         Evacuation {
             request: Some(self.request.clone()),
+            shares: partial_shares(shares),
             evacuated_namespaces: evacuated.into_iter().cloned().collect(),
             is_cluster_evacuated: !self.request.is_failback && (is_whole || last.is_cluster_evacuated),
             unreplicated_namespaces: unreplicated.into_iter().map(|it| it.name.clone()).collect(),
@@ -100,6 +110,7 @@ impl<'a> Planner<'a> {
                 from_cluster: from.clone(),
                 group: namespace.group.clone(),
                 old_version: namespace.failover_version,
+                ids: namespace.ids.clone(),
                 ..Move::default()
             };
             let Some(to) = target else {
@@ -145,6 +156,15 @@ impl<'a> Planner<'a> {
         let unknown = || vec![format!("cluster {to} lacks the latest record of the namespace")];
         self.index.get(&(to, namespace.name.as_str())).map_or_else(unknown, |it| it.blockers.clone())
     }
+}
+
+/// The shares that are not a whole namespace.
+pub(super) fn partial_shares(shares: BTreeMap<String, IdSet>) -> BTreeMap<String, Share> {
+    shares
+        .into_iter()
+        .filter(|(_, ids)| !ids.is_all())
+        .map(|(name, ids)| (name, Share { ids: ids.to_wire() }))
+        .collect()
 }
 
 #[cfg(test)]

@@ -16,6 +16,7 @@ use readiness::{
 };
 use replicator::{
     namespace::{GroupMembership, Namespace, NamespaceState},
+    placement::{IdSet, NamedPlacement},
     version::ClusterName,
 };
 use tokio::time::{sleep, timeout};
@@ -35,7 +36,20 @@ impl Failovers {
         };
         let surveyed =
             Vec::from_iter(selected.iter().map(|namespace| self.survey_namespace(namespace, &lags, &waivers)));
-        let namespaces = stream::iter(surveyed).buffered(CONCURRENCY).collect().await;
+        let surveyed: Vec<_> = stream::iter(surveyed).buffered(CONCURRENCY).collect().await;
+        let namespaces = selected
+            .iter()
+            .zip(surveyed)
+            .flat_map(|(namespace, whole)| {
+                let ids = moving_ids(namespace, asked);
+                Vec::from_iter(namespace.placement.shares_of(&ids).map(|(from, ids)| SurveyedNamespace {
+                    active_cluster: from.to_string(),
+                    clusters: in_order_of_placement(whole.clusters.clone(), namespace, &ids),
+                    ids: ids.to_wire(),
+                    ..whole.clone()
+                }))
+            })
+            .collect();
         let contacts = lags.iter().map(|(peer, lag)| (peer.to_string(), outage::outage(lag))).collect();
         Survey { namespaces, contacts }
     }
@@ -67,14 +81,13 @@ impl Failovers {
             GroupMembership::of(&namespace.data).unwrap_or(GroupMembership { group: String::new(), position: 0 });
         let mut surveyed = SurveyedNamespace {
             name: namespace.name.clone(),
-            active_cluster: namespace.active.to_string(),
-            failover_version: namespace.failover_version.0,
+            failover_version: namespace.placement.highest().version.0,
             clusters: self.preferred_clusters(namespace).iter().map(ToString::to_string).collect(),
             group,
             position,
             ..SurveyedNamespace::default()
         };
-        if namespace.is_active_in(&here) {
+        if namespace.has_share_in(&here) {
             for (peer, lag) in lags.iter().filter(|(peer, _)| namespace.is_on(&ClusterName::from(&***peer))) {
                 let unreplicated = lag.unreplicated.get(&namespace.id).cloned().unwrap_or_default();
                 let is_complete = lag.is_complete && !lag.has_gap && !lag.resyncing.contains(&namespace.id);
@@ -82,7 +95,8 @@ impl Failovers {
                     .exposures
                     .insert(peer.to_string(), self.exposure(&(&**peer).into(), &unreplicated, is_complete));
             }
-        } else {
+        }
+        if !namespace.is_active_in(&here) {
             let target = &self.driver.inspector().local(namespace).await;
             surveyed.blockers =
                 requirements::blockers(&Takeover { namespace, to: &here, target, active: None, waivers }.unmet());
@@ -107,7 +121,9 @@ fn select(mut all: Vec<Arc<Namespace>>, request: &EvacuationRequest, absent: &[S
     let (cluster, selector) =
         (ClusterName::from(request.cluster.as_str()), request.selector.clone().unwrap_or_default());
     all.retain(|it| {
-        it.state != NamespaceState::Deleted && it.is_on(&cluster) && (it.active == cluster) != request.is_failback
+        it.state != NamespaceState::Deleted
+            && it.is_on(&cluster)
+            && it.active_clusters().any(|active| (*active == cluster) != request.is_failback)
     });
     let absent = BTreeSet::from_iter(absent);
     let is_chosen = |it: &Namespace| matches(&selector, it) && (!request.is_failback || absent.contains(&it.name));
@@ -115,6 +131,23 @@ fn select(mut all: Vec<Arc<Namespace>>, request: &EvacuationRequest, absent: &[S
     let groups = BTreeSet::from_iter(all.iter().filter(|it| is_chosen(it)).filter_map(|it| group(it)));
     all.retain(|it| is_chosen(it) || group(it).is_some_and(|group| groups.contains(&group)));
     all
+}
+
+/// Puts first the clusters that the first named placement among these IDs prefers.
+fn in_order_of_placement(mut clusters: Vec<String>, namespace: &Namespace, ids: &IdSet) -> Vec<String> {
+    let mut named = NamedPlacement::all(&namespace.data).map(|(_, it)| it).filter(|_| !ids.is_all());
+    if let Some(NamedPlacement { order, .. }) = named.find(|it| !it.ids().intersection(ids).is_empty()) {
+        clusters.sort_by_key(|cluster| order.iter().position(|it| it == cluster).unwrap_or(usize::MAX));
+    }
+    clusters
+}
+
+/// The share that leaves the cluster, or what has yet to return of it.
+fn moving_ids(namespace: &Namespace, asked: &GetSurveyRequest) -> IdSet {
+    let Some(request) = &asked.request else { return IdSet::NONE };
+    let there = namespace.placement.share_of(&request.cluster.as_str().into());
+    let left = asked.shares.get(&namespace.name).map_or(IdSet::ALL, |it| IdSet::from_wire(&it.ids).unwrap_or_default());
+    if request.is_failback { left.without(&there) } else { there }
 }
 
 fn matches(selector: &Selector, namespace: &Namespace) -> bool {

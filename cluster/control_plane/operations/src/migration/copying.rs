@@ -107,8 +107,7 @@ impl Operations {
     /// Removes a run that Temporal lacks, if that proves its removal. Before 1.32 Temporal replicates no deletion.
     async fn follow_removal(&self, source: &Source, run: &RunKey) -> Result<(), Status> {
         let Some(state) = self.stored_state(run).await? else { return Ok(()) };
-        let (view, active) =
-            (self.metadata.clusters().view(), self.namespace(&source.namespace.name)?.failover_version);
+        let (view, active) = (self.metadata.clusters().view(), self.namespace(&source.namespace.name)?.home().version);
         if view.federation.topology.follows_removals_of_temporal(active, state.last_write_version()) {
             self.history.apply(&run.workflow, source.id, removal_task(&state)).await.map_err(not_applied)?;
         }

@@ -151,7 +151,7 @@ impl Comparison {
     fn unsent(&self, ours: &MutableState, theirs: &WorkflowMutableState) -> Option<String> {
         let view = self.here.metadata.clusters().view();
         let topology = &view.federation.topology;
-        if topology.is_of_temporal(self.source.namespace.failover_version) {
+        if topology.is_of_temporal(self.source.namespace.home().version) {
             return None;
         }
         if !theirs.buffered_events.is_empty() {

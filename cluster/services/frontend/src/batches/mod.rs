@@ -108,7 +108,7 @@ impl Frontend {
     async fn process_page(&self, key: &WorkflowKey) -> Result<Step, Error> {
         let Some(namespace) = self.namespaces.by_id(key.namespace) else { return Ok(Step::Finished) };
         let Some(job) = self.open_job(key).await? else { return Ok(Step::Finished) };
-        if !namespace.is_active_in(&self.cluster_info.cluster) {
+        if !namespace.is_active_for(&key.workflow, &self.cluster_info.cluster) {
             return Ok(Step::NotActive);
         }
         let (targets, mut progress, is_done) =

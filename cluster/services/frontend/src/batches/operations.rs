@@ -191,7 +191,10 @@ impl Frontend {
         let (headers, origin) = (MetadataMap::new(), Origin::default());
         let deadline = Some(self.now() + CALL_TIMEOUT);
         let caller = Caller { rpc, request, headers, origin, deadline, is_internal: false };
-        self.serve_locally(&caller, namespace).await
+        match namespace.placement.is_split() {
+            true => self.route_to_cluster(&caller, namespace).await,
+            false => self.serve_locally(&caller, namespace).await,
+        }
     }
 
     /// Returns the id of the event to which a run is reset.

@@ -46,8 +46,8 @@ pub(crate) async fn dispatch(
         }
         Some(request::Variant::CancelOperation(_)) => {}
     }
-    if !call.namespace.is_active_in(&frontend.cluster_info.cluster) {
-        let (current, active) = (frontend.cluster_info.cluster.to_string(), call.namespace.active.to_string());
+    if !frontend.is_active_for(call.caller, call.namespace) {
+        let (current, active) = (frontend.cluster_info.cluster.to_string(), call.namespace.home().cluster.to_string());
         return Err(Failure::NotActive { namespace: call.namespace.name.clone(), current, active }.into());
     }
     let _waiting = frontend.long_polls.enter(call.namespace, call.caller.rpc.name)?;

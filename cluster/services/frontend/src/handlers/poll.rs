@@ -1,6 +1,6 @@
 //! Code shared by the polls of workers, which wait both locally and wherever else there may be tasks.
 
-use std::time::Duration;
+use std::{pin::pin, time::Duration};
 
 use bytes::Bytes;
 use hosts::{HostCallError, Hosts, Owner, wire};
@@ -13,12 +13,19 @@ use proto::{
     temporal::api::taskqueue::v1::PollerScalingDecision,
 };
 use replicator::{ids::RunKey, io::Failure, routing::Version, time::Timestamp, version::ClusterName};
-use tokio::{select, time::sleep};
+use tokio::{
+    select,
+    time::{sleep, timeout},
+};
 use tonic::transport::Channel;
 use uuid::Uuid;
 
 use super::{Call, build_ids, deployment, worker};
-use crate::{caller::FORWARDED_BY_HOST, errors::Error, frontend::Frontend};
+use crate::{
+    caller::{Caller, FORWARDED_BY_HOST},
+    errors::Error,
+    frontend::Frontend,
+};
 
 type HostClient = HostServiceClient<Channel>;
 
@@ -60,6 +67,8 @@ pub(super) fn deadline(frontend: &Frontend, call: Call<'_>) -> Result<Timestamp,
 /// wait: no poll returns because of it, no task is delayed, and workers do not notice.
 ///
 /// If the other cluster dispatches a task just as that wait ends, the task is offered again there.
+///
+/// In a split namespace both could have a task for it, so there the poll waits in one cluster at a time.
 pub(super) async fn wait(
     frontend: &Frontend,
     call: Call<'_>,
@@ -83,27 +92,104 @@ pub(super) async fn wait(
         }
         _ => {}
     }
+    let wait_here = || wait_locally(frontend, call, queue.clone(), poller.clone(), instance, until);
+    if !frontend.may_forward(call.caller, call.namespace) {
+        return wait_here().await;
+    }
+    if call.namespace.placement.is_split() {
+        return Box::pin(wait_or_lend(frontend, call, &queue, until, wait_here)).await;
+    }
+    let mut remote = pin!(poll_active_cluster(frontend, call));
+    let response = select! {
+        biased;
+        // The other cluster is about to end its wait, and may have started a task already.
+        () = until_split_is(frontend, call, true) => timeout(LOAN_TIMEOUT, remote).await.ok().flatten(),
+        outcome = wait_here() => return outcome,
+        response = &mut remote => response,
+    };
+    Ok(response.map_or(PollOutcome::Empty, PollOutcome::Forwarded))
+}
+
+async fn wait_locally(
+    frontend: &Frontend,
+    call: Call<'_>,
+    queue: QueueKey,
+    poller: Poller,
+    instance: &str,
+    until: Timestamp,
+) -> Result<PollOutcome, Error> {
+    let loan = async {
+        until_split_is(frontend, call, true).await;
+        sleep(LOAN_TIME).await;
+    };
     let ended = async {
         select! {
             biased;
             () = wait_for_forwarder_shutdown(frontend, call) => {}
             () = wait_for_worker_shutdown(frontend, call, instance) => {}
             () = frontend.outlooks.until_unavailable(call.id()) => {}
+            () = loan, if call.caller.was_forwarded() => {}
         }
     };
-    select! {
-        biased;
-        found = frontend.matching.poll(queue, poller, until, ended) => match found {
-            Ok(Some(found)) => Ok(PollOutcome::Local(found)),
-            Ok(None) => Ok(PollOutcome::Empty),
-            Err(PollRefused::Moved) => Err(Failure::ShardMoved.into()),
-            Err(PollRefused::Redirected(host)) => Err(Error::PollRedirect(Uuid::from_u128(host.0))),
-            Err(PollRefused::BadName) => Err(Error::invalid("missing task queue name")),
-            Err(PollRefused::TooMany) => {
-                Err(Error::TooManyWaiting("namespace concurrent poller limit exceeded".into()))
+    match frontend.matching.poll(queue, poller, until, ended).await {
+        Ok(Some(found)) => {
+            if let Match::Task(task) = &found {
+                frontend
+                    .shares
+                    .on_dispatched(call.namespace, || frontend.now().since(task.dispatched().scheduled_time));
             }
-        },
-        response = poll_active_cluster(frontend, call) => Ok(PollOutcome::Forwarded(response)),
+            Ok(PollOutcome::Local(found))
+        }
+        Ok(None) => Ok(PollOutcome::Empty),
+        Err(PollRefused::Moved) => Err(Failure::ShardMoved.into()),
+        Err(PollRefused::Redirected(host)) => Err(Error::PollRedirect(Uuid::from_u128(host.0))),
+        Err(PollRefused::BadName) => Err(Error::invalid("missing task queue name")),
+        Err(PollRefused::TooMany) => Err(Error::TooManyWaiting("namespace concurrent poller limit exceeded".into())),
+    }
+}
+
+/// Waits here, except while another cluster has work in this queue and no workers. A poll that is lent to it is not
+/// cancelled, because a task that it has started would be lost until its timeout.
+async fn wait_or_lend<F: Future<Output = Result<PollOutcome, Error>>>(
+    frontend: &Frontend,
+    call: Call<'_>,
+    queue: &QueueKey,
+    until: Timestamp,
+    wait_here: impl Fn() -> F,
+) -> Result<PollOutcome, Error> {
+    let _polling = frontend.shares.begin_poll(queue);
+    // Every other poll tries the borrower first, so that a backlog here does not starve it.
+    let mut first = frontend.shares.borrower_in_turn(queue);
+    while frontend.now() + LOAN_TIMEOUT < until {
+        let cluster = match first.take() {
+            Some(cluster) => cluster,
+            None => select! {
+                biased;
+                outcome = wait_here() => return outcome,
+                () = until_split_is(frontend, call, false) => return Ok(PollOutcome::Empty),
+                cluster = frontend.shares.next_borrower(queue) => cluster,
+            },
+        };
+        if until <= frontend.now() + LOAN_TIMEOUT {
+            return Ok(PollOutcome::Empty);
+        }
+        let lent = Caller { deadline: Some(frontend.now() + LOAN_TIMEOUT), ..call.caller.clone() };
+        match timeout(LOAN_TIMEOUT, frontend.forward(&lent, &cluster, call.id())).await {
+            Ok(Ok(response)) if has_task(&response) => return Ok(PollOutcome::Forwarded(response)),
+            _ => frontend.shares.withdraw_demand(queue, &cluster),
+        }
+    }
+    wait_here().await
+}
+
+/// Waits until the namespace is split, or until it is not.
+async fn until_split_is(frontend: &Frontend, call: Call<'_>, is_split: bool) {
+    let mut namespace = call.namespace.clone();
+    while namespace.placement.is_split() != is_split {
+        match frontend.namespaces.changed(&namespace).await {
+            Some(changed) => namespace = changed,
+            None => std::future::pending().await,
+        }
     }
 }
 
@@ -127,13 +213,10 @@ async fn wait_for_forwarder_shutdown(frontend: &Frontend, call: Call<'_>) {
 }
 
 /// Polls the active cluster whenever that is a different one. Errors from there are not returned, since the worker
-/// could only poll again.
-async fn poll_active_cluster(frontend: &Frontend, call: Call<'_>) -> Bytes {
-    if !frontend.may_forward(call.caller, call.namespace) {
-        return std::future::pending().await;
-    }
+/// could only poll again. Returns `None` once the namespace is split.
+async fn poll_active_cluster(frontend: &Frontend, call: Call<'_>) -> Option<Bytes> {
     let mut namespace = call.namespace.clone();
-    loop {
+    while !namespace.placement.is_split() {
         let Some(cluster) = frontend.forwarding_target(call.caller, &namespace) else {
             match frontend.namespaces.changed(&namespace).await {
                 Some(changed) => namespace = changed,
@@ -148,7 +231,9 @@ async fn poll_active_cluster(frontend: &Frontend, call: Call<'_>) -> Bytes {
                     Some(changed) => namespace = changed,
                     None => std::future::pending().await,
                 }
-                if frontend.forwarding_target(call.caller, &namespace).as_ref() != Some(&cluster) {
+                if !namespace.placement.is_split()
+                    && frontend.forwarding_target(call.caller, &namespace).as_ref() != Some(&cluster)
+                {
                     return;
                 }
             }
@@ -159,23 +244,25 @@ async fn poll_active_cluster(frontend: &Frontend, call: Call<'_>) -> Bytes {
             () = failed_over => {}
         }
     }
+    None
 }
 
-/// Polls another cluster until it returns a task.
-async fn poll_cluster(frontend: &Frontend, call: Call<'_>, cluster: &ClusterName) -> Bytes {
+/// Polls another cluster until it returns a task, or the namespace is split.
+async fn poll_cluster(frontend: &Frontend, call: Call<'_>, cluster: &ClusterName) -> Option<Bytes> {
     let caller = call.caller;
     loop {
         let left = caller.deadline.map_or(Duration::ZERO, |deadline| deadline.since(frontend.now()));
         if left < MIN_POLL_TIMEOUT {
-            return std::future::pending().await;
+            until_split_is(frontend, call, true).await;
+            return None;
         }
         match frontend.forward(caller, cluster, call.id()).await {
-            Ok(response) if has_task(&response) => return response,
+            Ok(response) if has_task(&response) => return Some(response),
             // The remote poll ended slightly before this one, or that cluster is shutting down.
             Ok(_) => {}
             Err(status) => tracing::debug!(%cluster, %status, "a poll forwarded to the active cluster failed"),
         }
-        sleep(FORWARD_RETRY_INTERVAL).await;
+        timeout(FORWARD_RETRY_INTERVAL, until_split_is(frontend, call, true)).await.err()?;
     }
 }
 
@@ -300,6 +387,12 @@ const MIN_POLL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A poll returns this long before the caller's deadline.
 const DEADLINE_MARGIN: Duration = Duration::from_secs(1);
+
+/// How long another cluster's poll waits for a task of a split namespace.
+const LOAN_TIME: Duration = Duration::from_millis(50);
+
+/// The deadline of that poll. It must allow for a redirection to another host.
+const LOAN_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// Delay before polling another cluster again.
 const FORWARD_RETRY_INTERVAL: Duration = Duration::from_millis(500);

@@ -44,7 +44,7 @@ pub(crate) async fn poll(
         deployment: deployment.cloned(),
         version: version.cloned(),
         normal: None,
-        share: frontend.hosts.as_ref().map(|hosts| hosts.rate_share(call.id(), name)),
+        share: Some(rate_share(frontend, call, name)),
     };
     loop {
         let key = QueueKey::new(call.id(), QueueKind::Activity, name);
@@ -65,6 +65,12 @@ pub(crate) async fn poll(
             }
         }
     }
+}
+
+/// This host's part of a task queue's rate limits. They protect other systems, so the active clusters divide them too.
+fn rate_share(frontend: &Frontend, call: Call<'_>, queue: &str) -> f64 {
+    frontend.hosts.as_ref().map_or(1.0, |hosts| hosts.rate_share(call.id(), queue))
+        / call.namespace.active_clusters().count() as f64
 }
 
 /// Starts an activity for the worker. Returns `None` if it can no longer be started.

@@ -60,7 +60,7 @@ pub(crate) async fn poll(
         match poll::wait(frontend, call, key, poller.clone(), &request.worker_instance_key, until).await? {
             PollOutcome::Empty => return Ok(RawResponse::default()),
             PollOutcome::Forwarded(response) => return Ok(RawResponse(response)),
-            PollOutcome::Local(Match::Query(query)) => return deliver_query(frontend, query).await,
+            PollOutcome::Local(Match::Query(query)) => return deliver_query(frontend, call, query).await,
             PollOutcome::Local(Match::Task(task)) => {
                 let started = match poll::hosts_if_remote(frontend, &task) {
                     Some(hosts) => start_remotely(frontend, hosts, task, call).await?,
@@ -201,9 +201,14 @@ pub(super) async fn workflow_task(
 }
 
 /// Builds the worker's response for a query.
-async fn deliver_query(frontend: &Frontend, task: QueryTask) -> Result<RawResponse, Error> {
+async fn deliver_query(frontend: &Frontend, call: Call<'_>, task: QueryTask) -> Result<RawResponse, Error> {
     let normal = task.request().normal().to_owned();
-    let token = QueryToken { namespace: task.queue().namespace, task_queue: normal, query: task.id().0.to_string() };
+    // Earlier releases cannot read the name of the cluster, and know no split namespaces.
+    let query = match call.namespace.placement.is_split() {
+        true => format!("{}@{}", task.id().0, frontend.cluster_info.cluster),
+        false => task.id().0.to_string(),
+    };
+    let token = QueryToken { namespace: task.queue().namespace, task_queue: normal, query };
     let token = PollWorkflowTaskQueueResponse { task_token: token.encode(), ..Default::default() };
     let response = match task.request() {
         WorkerQuery::Run(query, direct) => encode_query_task(frontend, query, direct, task.queue().kind).await?,

@@ -187,11 +187,19 @@ pub(crate) async fn completed(
         Err(Malformed) if TaskToken::decode(&request.task_token).is_ok() => return Err(expired()),
         Err(Malformed) => return Err(Error::invalid("Error deserializing task token.")),
     };
-    let id = token.query.parse().map_err(|_| Error::invalid("Error deserializing task token."))?;
-    if frontend.matching.respond_to_query(token.namespace, QueryId(id), enforce_size_limit(request, call.sizes)) {
+    let (id, named) =
+        token.query.split_once('@').map_or((&*token.query, None), |(id, cluster)| (id, Some(cluster.into())));
+    let elsewhere = named.filter(|cluster| *cluster != frontend.cluster_info.cluster);
+    let id = id.parse().map_err(|_| Error::invalid("Error deserializing task token."))?;
+    if elsewhere.is_none()
+        && frontend.matching.respond_to_query(token.namespace, QueryId(id), enforce_size_limit(request, call.sizes))
+    {
         return Ok(RespondQueryTaskCompletedResponse::default());
     }
-    match frontend.forwarding_target(call.caller, call.namespace) {
+    match elsewhere
+        .filter(|_| !call.caller.was_forwarded())
+        .or_else(|| frontend.forwarding_target(call.caller, call.namespace))
+    {
         Some(cluster) => {
             frontend.forward(call.caller, &cluster, call.id()).await?;
             Ok(RespondQueryTaskCompletedResponse::default())

@@ -22,6 +22,8 @@ pub(crate) async fn start(
     mut request: StartWorkflowExecutionRequest,
 ) -> Result<StartResponse, Error> {
     validation::start(&mut request, call.sizes)?;
+    // A share's tasks are for its own workers first.
+    request.request_eager_execution &= !(call.namespace.placement.is_split() && call.caller.was_forwarded());
     validation::callbacks(&mut request.completion_callbacks, &frontend.allowed_destinations, &call.namespace.name)?;
     // SDKs send a callback's links twice, for servers that read only one of the two fields.
     request.links.retain(|link| !request.completion_callbacks.iter().any(|callback| callback.links.contains(link)));

@@ -81,7 +81,7 @@ pub(super) async fn describe_remote(
 
 /// Merges two hosts' descriptions of a queue.
 #[allow(deprecated, reason = "tools still use both modes")]
-pub(super) fn merged(one: DescribeTaskQueueResponse, other: DescribeTaskQueueResponse) -> DescribeTaskQueueResponse {
+pub(crate) fn merged(one: DescribeTaskQueueResponse, other: DescribeTaskQueueResponse) -> DescribeTaskQueueResponse {
     let mut versions_info = one.versions_info;
     for (version, info) in other.versions_info {
         let known = versions_info.entry(version).or_default();

@@ -118,8 +118,8 @@ pub(super) async fn call_with_timeout(
             frontend.call_shard(workflow.clone(), run, non_blocking).await
         }
     };
-    let is_served_locally = call.namespace.is_active_in(&frontend.cluster_info.cluster)
-        && !frontend.may_forward(call.caller, call.namespace);
+    let is_served_locally =
+        frontend.is_active_for(call.caller, call.namespace) && !frontend.may_forward(call.caller, call.namespace);
     match (response, sent) {
         (Ok(Response::Updated(updated)), _) => Ok(*updated),
         (Ok(other), _) => Err(unexpected(&other)),

@@ -518,6 +518,14 @@ impl TaskQueues {
             .map(|(key, _)| &**key)
     }
 
+    /// The namespace's queues in which work waits for a poll.
+    pub fn awaiting_polls(&self, namespace: NamespaceId) -> impl Iterator<Item = &QueueKey> {
+        self.queues
+            .iter()
+            .filter(move |(key, queue)| key.namespace == namespace && 0 < queue.poller_demand())
+            .map(|(key, _)| &**key)
+    }
+
     /// Fires the timers that are due.
     pub fn handle_timeout(&mut self, now: Timestamp) {
         while let Some(((until, _), _)) = self.deferred.first_key_value()

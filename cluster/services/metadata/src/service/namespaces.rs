@@ -17,6 +17,7 @@ use replicator_types::{
         replication::{config, failover_history, info, replication_config},
         update,
     },
+    placement::IdSet,
     version::{ClusterName, FailoverVersion},
 };
 use tonic::Status;
@@ -99,7 +100,7 @@ impl NamespaceCalls {
             .namespaces
             .add(name, move |taken, id, federation| register::register(&request, taken, id, federation))
             .await?;
-        tracing::info!(namespace = added.name, id = %added.id, version = %added.failover_version, "namespace registered");
+        tracing::info!(namespace = added.name, id = %added.id, version = %added.home().version, "namespace registered");
         Ok(RegisterNamespaceResponse::default())
     }
 
@@ -184,26 +185,29 @@ impl NamespaceCalls {
         let new = match self.delegate_failover(&request, by).await? {
             Some(failed_over) => failed_over,
             None => {
-                let update = move |old: &Namespace, now, federation: &_| update::update(old, &request, now, federation);
+                let update = move |old: &Namespace, now, federation: &_| {
+                    let change = update::update(old, &request, now, federation)?;
+                    check_new_members(old, &change.namespace).map(|()| change)
+                };
                 self.namespaces.change(name, update).await?
             }
         };
         tracing::info!(
             namespace = new.name,
             config = new.config_version,
-            active = %new.active,
-            version = %new.failover_version,
+            active = %new.home().cluster,
+            version = %new.home().version,
             "namespace updated"
         );
         // An operator ends an outage by changing the active cluster or the list of clusters, so those never wait.
-        if old.is_some_and(|old| (&old.active, &old.clusters) == (&new.active, &new.clusters)) {
+        if old.is_some_and(|old| (&old.placement, &old.clusters) == (&new.placement, &new.clusters)) {
             self.confirm(new.id).await?;
         }
         Ok(UpdateNamespaceResponse {
             namespace_info: Some(self.info(&new)),
             config: Some(config(&new)),
             replication_config: Some(replication_config(&new)),
-            failover_version: new.failover_version.0,
+            failover_version: new.home().version.0,
             is_global_namespace: new.is_global,
         })
     }
@@ -218,7 +222,7 @@ impl NamespaceCalls {
         let Some(failover_handler) = self.failover_handler.as_ref().filter(|_| !to.is_empty()) else { return Ok(None) };
         let mut namespace = self.namespaces.resolve(&request.namespace)?;
         let Some(version) = failover_handler(namespace.clone(), to.into(), by).await? else { return Ok(None) };
-        while namespace.failover_version < version {
+        while namespace.home().version < version {
             let changed = self.namespaces.changed(&namespace).await;
             namespace = changed.ok_or_else(|| namespace_not_found(&request.namespace))?;
         }
@@ -243,7 +247,7 @@ impl NamespaceCalls {
             namespace_info: Some(self.info(namespace)),
             config: Some(config(namespace)),
             replication_config: Some(replication_config(namespace)),
-            failover_version: namespace.failover_version.0,
+            failover_version: namespace.home().version.0,
             is_global_namespace: namespace.is_global,
             failover_history: failover_history(&namespace.failover_history),
             ..Default::default()
@@ -251,11 +255,30 @@ impl NamespaceCalls {
     }
 
     fn info(&self, namespace: &Namespace) -> NamespaceInfo {
+        let mut info = info(namespace);
+        if namespace.placement.is_split() {
+            let shares = Vec::from_iter(
+                namespace.placement.shares_of(&IdSet::ALL).map(|(cluster, ids)| format!("{cluster} has {ids}")),
+            );
+            info.data.insert(Namespace::SHARES_KEY.into(), shares.join("; "));
+        }
         NamespaceInfo {
             capabilities: Some(self.features.capabilities),
             supports_schedules: self.features.schedules,
-            ..info(namespace)
+            ..info
         }
+    }
+}
+
+/// A cluster that does not know version maps would take the version of home for that of all workflow IDs.
+fn check_new_members(old: &Namespace, new: &Namespace) -> Result<(), Refusal> {
+    match new.members().find(|cluster| old.placement.as_uniform().is_none() && !old.is_on(cluster)) {
+        None => Ok(()),
+        Some(cluster) => Err(Refusal::FailedPrecondition(format!(
+            "cluster {cluster} cannot join namespace {} while its workflow IDs have different failover versions: move \
+             them to one cluster, and run `meridian placement --coalesce`",
+            old.name
+        ))),
     }
 }
 

@@ -53,8 +53,8 @@ async fn two_clusters_on_files_survive_a_restart() {
     b.start();
     appeared(&b, "beta").await;
     let alpha = b.namespaces().get("alpha").unwrap();
-    let alpha = if alpha.failover_version.0 == 2 { alpha } else { b.namespaces().changed(&alpha).await.unwrap() };
-    assert_eq!((alpha.active.as_str(), alpha.failover_version.0), ("b", 2));
+    let alpha = if alpha.home().version.0 == 2 { alpha } else { b.namespaces().changed(&alpha).await.unwrap() };
+    assert_eq!((alpha.home().cluster.as_str(), alpha.home().version.0), ("b", 2));
     assert_eq!(b.namespaces().list(), expected);
 }
 

@@ -8,6 +8,7 @@ use proto::temporal::{
 };
 use replicator_types::{
     namespace::{Namespace, handover::change},
+    placement::{IdSet, VersionMap},
     time::Timestamp,
     version::{ClusterName, FailoverVersion},
 };
@@ -26,7 +27,7 @@ async fn a_global_namespace_is_replicated_immediately() {
     a.register("only-here", &["a"]).await.unwrap();
     a.register("later", &["b", "a"]).await.unwrap();
     let later = b.wait("later", |_| true).await;
-    assert_eq!((later.active.as_str(), later.failover_version), ("b", FailoverVersion(2)));
+    assert_eq!((later.home().cluster.as_str(), later.home().version), ("b", FailoverVersion(2)));
     assert!(b.metadata.namespaces().get("local").is_none() && b.metadata.namespaces().get("only-here").is_none());
 }
 
@@ -38,8 +39,8 @@ async fn failover_works_from_either_side_and_counts_up() {
     for (by, other, to, version) in [(&a, &b, "b", 2), (&b, &a, "a", 11), (&b, &a, "b", 12), (&a, &b, "a", 21)] {
         let response = by.fail_over("alpha", to).await.unwrap();
         assert_eq!(response.failover_version, version);
-        let there = other.wait("alpha", |namespace| namespace.failover_version.0 == version).await;
-        assert_eq!(there.active.as_str(), to);
+        let there = other.wait("alpha", |namespace| namespace.home().version.0 == version).await;
+        assert_eq!(there.home().cluster.as_str(), to);
     }
     assert_eq!(a.metadata.namespaces().list(), b.metadata.namespaces().list());
 }
@@ -50,13 +51,14 @@ async fn a_failover_is_confirmed_once_the_peer_has_received_it() {
     a.register("alpha", &["a", "b"]).await.unwrap();
     let id = b.wait("alpha", |_| true).await.id;
     let asked = a.metadata.clone();
-    let confirmed = tokio::spawn(async move { asked.confirmed(id, &"b".into(), FailoverVersion(2)).await });
+    let confirmed =
+        tokio::spawn(async move { asked.confirmed(id, &"b".into(), &VersionMap::uniform(FailoverVersion(2))).await });
     a.describe("alpha", "another text").await.unwrap();
     b.wait("alpha", |namespace| namespace.config_version == 1).await;
     assert!(!confirmed.is_finished(), "it is not about that");
     a.fail_over("alpha", "b").await.unwrap();
     confirmed.await.unwrap();
-    assert_eq!(b.metadata.namespaces().get("alpha").unwrap().failover_version, FailoverVersion(2));
+    assert_eq!(b.metadata.namespaces().get("alpha").unwrap().home().version, FailoverVersion(2));
 }
 
 #[tokio::test]
@@ -65,8 +67,9 @@ async fn a_write_pause_is_local_to_one_cluster() {
     a.register("alpha", &["a", "b"]).await.unwrap();
     b.wait("alpha", |_| true).await;
     let until = Timestamp::from_millis(20_000);
-    let stop =
-        move |old: &Namespace, _, all: &_| change::pause_writes(old, &"b".into(), FailoverVersion(1), until, all);
+    let stop = move |old: &Namespace, _, all: &_| {
+        change::pause_writes(old, &IdSet::ALL, &"b".into(), FailoverVersion(1), until, all)
+    };
     let stopped = a.metadata.namespaces().change("alpha".into(), stop).await.unwrap();
     assert!(stopped.replication_state.pause().is_some());
     // An edit during the pause is replicated; the pause is not.
@@ -80,7 +83,7 @@ async fn a_write_pause_is_local_to_one_cluster() {
     assert!(here.replication_state.pause().is_some());
     // A failover ends it, wherever it comes from.
     b.fail_over("alpha", "b").await.unwrap();
-    let moved = a.wait("alpha", |namespace| namespace.failover_version.0 == 2).await;
+    let moved = a.wait("alpha", |namespace| namespace.home().version.0 == 2).await;
     assert!(moved.replication_state.pause().is_none());
 }
 
@@ -96,9 +99,9 @@ async fn a_namespace_that_becomes_global_is_replicated() {
     a.calls.update(request).await.unwrap();
     let there = b.wait("grown", |_| true).await;
     assert_eq!(there, a.metadata.namespaces().get("grown").unwrap());
-    assert!(there.is_global && there.failover_version == FailoverVersion(1));
+    assert!(there.is_global && there.home().version == FailoverVersion(1));
     a.fail_over("grown", "b").await.unwrap();
-    b.wait("grown", |namespace| namespace.active.as_str() == "b").await;
+    b.wait("grown", |namespace| namespace.home().cluster.as_str() == "b").await;
 }
 
 #[tokio::test]
@@ -121,7 +124,7 @@ async fn concurrent_changes_on_both_sides_converge() {
     b.wait("end-of-a", |_| true).await;
     a.wait("end-of-b", |_| true).await;
     assert_eq!(a.metadata.namespaces().list(), b.metadata.namespaces().list());
-    assert_eq!(a.metadata.namespaces().get("alpha").unwrap().failover_version, FailoverVersion(2));
+    assert_eq!(a.metadata.namespaces().get("alpha").unwrap().home().version, FailoverVersion(2));
 }
 
 #[tokio::test]
@@ -141,7 +144,7 @@ async fn a_restarted_cluster_resumes_at_its_position() {
         b.restart().await
     };
     b.wait("two", |_| true).await;
-    b.wait("one", |namespace| namespace.failover_version.0 == 2).await;
+    b.wait("one", |namespace| namespace.home().version.0 == 2).await;
 
     // The source restarts: the peer reconnects, and unread messages are still there.
     let a = a.restart().await;

@@ -15,7 +15,7 @@ async fn a_peer_without_updates_does_not_delay_recovery() {
     a.store.restore();
     let a = a.restart().await;
     a.wait("alpha", has_resumed).await;
-    b.wait("alpha", |namespace| MIN_RESUMED_VERSION <= namespace.failover_version).await;
+    b.wait("alpha", |namespace| MIN_RESUMED_VERSION <= namespace.home().version).await;
 }
 
 /// The backup is older than the namespace, which `b` replicated long ago.
@@ -41,7 +41,7 @@ async fn a_cluster_resumes_when_its_only_peer_is_removed() {
     assert_eq!(a.awaiting_recovery(), [("alpha".into(), vec!["b".into()])]);
     a.set_clusters("alpha", &["a"]).await.unwrap();
     let alpha = a.wait("alpha", has_resumed).await;
-    assert!(MIN_RESUMED_VERSION <= alpha.failover_version && alpha.clusters.len() == 1, "{alpha:?}");
+    assert!(MIN_RESUMED_VERSION <= alpha.home().version && alpha.clusters.len() == 1, "{alpha:?}");
     let a = a.restart().await;
     assert!(a.awaiting_recovery().is_empty());
     assert_eq!(a.metadata.namespaces().get("alpha").unwrap(), alpha);
@@ -66,14 +66,14 @@ async fn a_namespace_that_the_backup_has_alone_waits_for_every_peer() {
 async fn a_standby_takes_over_and_resumes_alone() {
     let (a, b) = shared().await;
     a.fail_over("alpha", "b").await.unwrap();
-    b.wait("alpha", |namespace| namespace.failover_version.0 == 2).await;
+    b.wait("alpha", |namespace| namespace.home().version.0 == 2).await;
     b.stopped().await;
     a.store.restore();
     let a = a.restart().await;
     a.fail_over("alpha", "a").await.unwrap();
     a.set_clusters("alpha", &["a"]).await.unwrap();
     let alpha = a.wait("alpha", has_resumed).await;
-    assert!(alpha.active.as_str() == "a" && FailoverVersion(10_011) <= alpha.failover_version, "{alpha:?}");
+    assert!(alpha.home().cluster.as_str() == "a" && FailoverVersion(10_011) <= alpha.home().version, "{alpha:?}");
 }
 
 #[tokio::test]

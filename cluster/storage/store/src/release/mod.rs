@@ -76,7 +76,11 @@ const THIS: Release = Release {
     steps: &[],
     formats: &[
         Format { number: 1, features: &[], backfills: &[] },
-        Format { number: 2, features: &[Feature::InSyncSets, Feature::CausalStability], backfills: &[] },
+        Format {
+            number: 2,
+            features: &[Feature::InSyncSets, Feature::CausalStability, Feature::Shares],
+            backfills: &[],
+        },
     ],
 };
 

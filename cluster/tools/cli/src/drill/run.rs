@@ -33,6 +33,9 @@ pub struct Run {
     /// Use a forced failover, which does not coordinate with the active cluster. Failback is always graceful.
     #[arg(long)]
     forced: bool,
+    /// Move only this percentage of each namespace's workflow IDs.
+    #[arg(long, conflicts_with = "evacuate", value_parser = clap::value_parser!(u32).range(1..100))]
+    percent: Option<u32>,
     /// Number of waves to split the namespaces into. They fail over one after another.
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..))]
     waves: u16,
@@ -128,6 +131,7 @@ impl Run {
             selector: Some(self.selection.selector()),
             to_cluster: self.to.clone().unwrap_or_default(),
             is_forced: self.forced,
+            percent: self.percent.unwrap_or_default(),
             waves: self.waves.into(),
             stay: Some(proto_duration(self.stay)),
             max_pause: Some(proto_duration(self.max_pause)),

@@ -33,6 +33,7 @@ impl Failover {
             max_pause: Some(proto_duration(self.limits.max_pause)),
             catch_up: Some(proto_duration(self.limits.catch_up)),
             without_clusters: self.without.clone(),
+            ids: self.ids.to_wire(),
         };
         let stream = client.hand_over(request).await.map_err(|status| {
             let failed = self.address.failed(&doing, &status);
@@ -46,15 +47,10 @@ impl Failover {
         let ended = self.follow(client, stream.into_inner(), to).await?;
         let paused = replicator_types::time::duration(ended.writes_paused.as_ref());
         let moved = FailoverResult {
-            namespace: self.namespace.as_str().into(),
-            from: from.into(),
             to: to.into(),
-            old_version: ended.old_version,
             new_version: ended.new_version,
-            forced: false,
             writes_paused_seconds: Some(paused.as_secs_f64()),
-            lost: None,
-            missing: Vec::new(),
+            ..self.unchanged(from.into(), ended.old_version)
         };
         match ended.result() {
             HandoverResult::Moved => Ok(moved),

@@ -3,6 +3,7 @@
 mod graceful;
 mod missing;
 mod plan;
+mod shares;
 
 use std::{fmt, process::ExitCode, time::Duration};
 
@@ -20,7 +21,7 @@ use proto::{
         },
     },
 };
-use replicator_types::namespace::GroupMembership;
+use replicator_types::{namespace::GroupMembership, placement::IdSet};
 use reports::{
     text::{Text, some_names},
     time,
@@ -65,12 +66,17 @@ pub struct Failover {
     /// cluster. Waits until all leases have expired.
     #[arg(long, requires = "force")]
     without_quorum: bool,
-    /// Abort a graceful failover that is in progress. The namespace stays in its current cluster.
+    /// Abort a graceful failover or a canary that is in progress. The namespace stays in its current cluster.
     #[arg(long, conflicts_with = "to")]
     abort: bool,
     /// Leave the other namespaces of its group where they are.
     #[arg(long, conflicts_with = "abort")]
     alone: bool,
+    #[command(flatten)]
+    shares: ShareOptions,
+    /// The workflows that move from one cluster.
+    #[arg(skip = IdSet::ALL)]
+    ids: IdSet,
     #[command(flatten)]
     limits: HandoverLimits,
     /// A third cluster that is lost: do not wait for the target to receive all of its writes. May be repeated.
@@ -78,6 +84,33 @@ pub struct Failover {
     without: Vec<String>,
     #[command(flatten)]
     address: Address,
+}
+
+/// The options that move a part of a namespace.
+#[derive(Clone, Debug, Default, clap::Args)]
+struct ShareOptions {
+    /// Move only the workflows whose ID begins with this. May be repeated.
+    #[arg(long, conflicts_with_all = ["abort", "without_quorum"], value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    prefix: Vec<String>,
+    /// Move only this percentage of the workflow IDs, chosen by a hash. A higher one includes the IDs of a lower one.
+    #[arg(long, conflicts_with_all = ["abort", "without_quorum"], value_parser = clap::value_parser!(u32).range(1..=100))]
+    percent: Option<u32>,
+    /// Move only the workflows of this named placement of the policy file.
+    #[arg(long, value_name = "NAME", conflicts_with_all = ["abort", "without_quorum", "prefix", "percent"])]
+    placement: Option<String>,
+    /// A canary failover: move these rising percentages in turn, such as 1,10,50,100. Hands back and exits with 3 unless
+    /// the target's tasks do as well as the source's at each.
+    #[arg(long, value_delimiter = ',', conflicts_with_all = ["abort", "force", "plan", "prefix", "percent", "placement"])]
+    steps: Vec<u32>,
+    /// How long each step is observed before it can pass. The default is a minute.
+    #[arg(long, value_name = "TIME", requires = "steps", value_parser = time::parse)]
+    observe: Option<Duration>,
+    /// How long a step may take to pass. The default is five times --observe.
+    #[arg(long, value_name = "TIME", requires = "steps", value_parser = time::parse)]
+    max_observe: Option<Duration>,
+    /// How many tasks the target must finish in each step. The default is 20.
+    #[arg(long, value_name = "COUNT", requires = "steps", value_parser = clap::value_parser!(u32).range(1..))]
+    min_tasks: Option<u32>,
 }
 
 /// How long the phases of a graceful failover may take.
@@ -95,6 +128,9 @@ pub(crate) struct HandoverLimits {
 #[derive(Debug, PartialEq, Serialize)]
 pub(crate) struct FailoverResult {
     namespace: Text,
+    /// The workflow IDs that moved, unless all did.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    ids: Option<Text>,
     from: Text,
     to: Text,
     old_version: i64,
@@ -120,6 +156,10 @@ impl Failover {
     pub async fn run(&self, output: Output) -> Result<ExitCode, Failed> {
         let channel = self.address.connect().await?;
         let Some(to) = self.to.as_deref() else {
+            if self.abort_canary(&channel).await? {
+                write_note("meridian: canary aborted; it hands back what it has moved");
+                return Ok(ExitCode::SUCCESS);
+            }
             self.abort_failover(channel).await?;
             write_note(&format!(
                 "meridian: failover aborted; namespace {} stays in its active cluster",
@@ -127,15 +167,24 @@ impl Failover {
             ));
             return Ok(ExitCode::SUCCESS);
         };
+        if !self.shares.steps.is_empty() {
+            return self.run_canary(channel, to, output).await;
+        }
         let mut pending = Vec::new();
         for member in self.members(&channel, to).await? {
             let before = member.describe(&channel, to).await?;
-            pending.push((member.check(to, &before)?.to_owned(), before, member));
+            pending.extend(member.by_source(&channel, to, &before).await?);
         }
-        if self.plan && pending.iter().any(|(from, _, member)| from != to && member.namespace == self.namespace) {
-            let plan = self.fetch_plan(channel, to).await.map_err(|status| self.failed(to, &status))?;
-            plan.write(output)?;
-            return Ok(if plan.safe { ExitCode::SUCCESS } else { ExitCode::from(EXIT_UNSAFE) });
+        let planned =
+            Vec::from_iter(pending.iter().filter(|(from, _, member)| from != to && member.namespace == self.namespace));
+        if self.plan && !planned.is_empty() {
+            let mut is_safe = true;
+            for (_, _, member) in planned {
+                let plan = member.fetch_plan(channel.clone(), to).await.map_err(|status| self.failed(to, &status))?;
+                plan.write(output)?;
+                is_safe &= plan.safe;
+            }
+            return Ok(if is_safe { ExitCode::SUCCESS } else { ExitCode::from(EXIT_UNSAFE) });
         }
         let mut losses = Vec::new();
         for (from, _, member) in pending.iter().filter(|(from, ..)| self.force && from != to) {
@@ -145,9 +194,9 @@ impl Failover {
             self.confirm(from, to, output)?;
         }
         let (mut losses, mut results) = (losses.into_iter(), Vec::new());
-        for (from, before, member) in pending {
+        for (from, version, member) in pending {
             let result = if from == to || self.plan {
-                member.unchanged(from.into(), &before)
+                member.unchanged(from.into(), version)
             } else if let Some((lost, missing)) = losses.next() {
                 let (new_version, to) = (member.force(channel.clone(), to).await?, to.into());
                 FailoverResult {
@@ -156,7 +205,7 @@ impl Failover {
                     forced: true,
                     lost,
                     missing,
-                    ..member.unchanged(from.into(), &before)
+                    ..member.unchanged(from.into(), version)
                 }
             } else {
                 member.hand_over(channel.clone(), from, to).await?
@@ -191,7 +240,9 @@ impl Failover {
 
     /// Returns the new failover version.
     async fn force(&self, channel: Connection, to: &str) -> Result<i64, Failed> {
-        let new_version = if self.without_quorum {
+        let new_version = if !self.ids.is_all() {
+            self.force_share(channel, to).await
+        } else if self.without_quorum {
             let request = TakeOverRequest { namespace: self.namespace.clone() };
             QuorumServiceClient::new(channel).take_over(request).await.map(|it| it.into_inner().failover_version)
         } else {
@@ -223,6 +274,8 @@ impl Failover {
             without_quorum: false,
             abort: false,
             alone: true,
+            shares: ShareOptions::default(),
+            ids: IdSet::ALL,
             limits,
             without: Vec::new(),
             address: address.clone(),
@@ -295,13 +348,14 @@ impl Failover {
         }
     }
 
-    fn unchanged(&self, from: Text, before: &DescribeNamespaceResponse) -> FailoverResult {
+    fn unchanged(&self, from: Text, version: i64) -> FailoverResult {
         FailoverResult {
             namespace: self.namespace.as_str().into(),
+            ids: (!self.ids.is_all()).then(|| self.ids.to_string().into()),
             to: from.clone(),
             from,
-            old_version: before.failover_version,
-            new_version: before.failover_version,
+            old_version: version,
+            new_version: version,
             forced: false,
             writes_paused_seconds: None,
             lost: None,
@@ -320,6 +374,7 @@ impl FailoverResult {
 impl fmt::Display for FailoverResult {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { namespace, from, to, old_version, new_version, forced, writes_paused_seconds, .. } = self;
+        let namespace = self.ids.as_ref().map_or_else(|| namespace.to_string(), |ids| format!("{namespace} ({ids})"));
         if from == to {
             return write!(f, "Namespace {namespace} is already active in {to}, at failover version {new_version}.");
         }
@@ -339,8 +394,12 @@ impl fmt::Display for FailoverResult {
 impl Failover {
     /// Request the failover plan from the server.
     pub(crate) async fn fetch_plan(&self, channel: Connection, to: &str) -> Result<Plan, Status> {
-        let request =
-            PlanFailoverRequest { namespace: self.namespace.clone(), to_cluster: to.to_owned(), is_urgent: self.force };
+        let request = PlanFailoverRequest {
+            namespace: self.namespace.clone(),
+            to_cluster: to.to_owned(),
+            is_urgent: self.force,
+            ids: self.ids.to_wire(),
+        };
         let plan = FailoverServiceClient::new(channel).plan_failover(request).await?;
         Ok(Plan::of(plan.into_inner()))
     }
@@ -373,6 +432,8 @@ mod tests {
             without_quorum: false,
             abort: false,
             alone: true,
+            shares: ShareOptions::default(),
+            ids: IdSet::ALL,
             limits: HandoverLimits { max_pause: Duration::from_secs(10), catch_up: Duration::from_secs(60) },
             without: Vec::new(),
             address: Address::from("h:1"),
@@ -419,7 +480,7 @@ mod tests {
 
     #[test]
     fn text_and_json() {
-        let unchanged = command("a").unchanged("a".into(), &namespace(true));
+        let unchanged = command("a").unchanged("a".into(), 1);
         let text = "Namespace orders is already active in a, at failover version 1.\n";
         assert_eq!(unchanged.render(Output::Text), text);
         let outcome =

@@ -159,6 +159,7 @@ impl Survey {
                 "has left the first cluster of its order. The scenario begins there.",
             ),
             (GroupMembership::of(&info.data).is_some(), "is in a group. The scenario has no groups."),
+            (info.data.contains_key(Namespace::SHARES_KEY), "is split. The scenario has all of it in one cluster."),
         ];
         self.notes.extend(differences.iter().filter(|(differs, _)| *differs).map(|(_, text)| format!("{name} {text}")));
         let retries_activities = info.data.get(Namespace::RETRY_ACTIVITIES_KEY).is_some_and(|it| it == "true");

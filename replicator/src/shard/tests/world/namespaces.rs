@@ -9,12 +9,14 @@ use crate::{
     ids::{NamespaceId, WorkflowKey},
     io::HandoverProgress,
     namespace::{Namespace, Pause, ReplicationState},
+    placement::{IdSet, Placement},
 };
 
 impl World {
     /// Pauses writes for a handover to a cluster, for at most `seconds`. `a` learns of it.
     pub(in crate::shard::tests) fn pause(&mut self, to: usize, seconds: u64) {
-        let pause = Pause { to: Some(name(to).into()), until: self.now + Duration::from_secs(seconds) };
+        let pause =
+            Pause { to: Some(name(to).into()), until: self.now + Duration::from_secs(seconds), ids: IdSet::ALL };
         self.namespace.replication_state = ReplicationState::Handover(pause);
         self.deliver_namespace_to_a();
     }
@@ -83,9 +85,8 @@ impl World {
     /// The namespace fails over to a cluster, and these clusters learn of it.
     pub(in crate::shard::tests) fn failover(&mut self, to: usize, known_to: &[usize]) {
         let name = name(to);
-        let version = self.topology.next_version(&name.into(), self.namespace.failover_version).unwrap();
-        self.namespace.active = name.into();
-        self.namespace.failover_version = version;
+        let version = self.topology.next_version(&name.into(), self.namespace.home().version).unwrap();
+        self.namespace.placement = Placement::whole(name.into(), version);
         self.namespace.replication_state = ReplicationState::Normal;
         self.deliver_namespace(known_to);
     }

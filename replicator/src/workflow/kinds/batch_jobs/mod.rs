@@ -68,13 +68,12 @@ pub(in crate::workflow) fn record_progress(
     if progress.complete + progress.failed < before.complete + before.failed {
         return Ok(Response::Done);
     }
-    let progress = if planted(Defect::BatchBeginsAnew)
-        && draft.runs[&run].state.last_write_version() < draft.namespace.failover_version
-    {
-        &Progress { total: progress.total, ..Progress::default() }
-    } else {
-        progress
-    };
+    let progress =
+        if planted(Defect::BatchBeginsAnew) && draft.runs[&run].state.last_write_version() < draft.assignment.version {
+            &Progress { total: progress.total, ..Progress::default() }
+        } else {
+            progress
+        };
     let mut transition = draft.transition(run).expect("the run is loaded");
     transition.upsert_memo(BatchJobState::encode_progress(progress));
     if is_done {

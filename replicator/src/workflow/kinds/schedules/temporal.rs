@@ -50,7 +50,7 @@ pub(crate) fn adopt(draft: &mut Draft<'_>) -> Result<bool, Need> {
     let Some((id, run)) = draft.current.and_then(|id| Some((id, draft.runs.get(&id)?))) else { return Ok(false) };
     let state = &run.state;
     let is_foreign = is_in_temporal_form(state) && !run.changes.is_touched() && own_state(state).is_none();
-    let is_paused = draft.namespace.replication_state.pause().is_some();
+    let is_paused = draft.namespace.pauses(&draft.key.workflow);
     if !is_foreign || is_paused || draft.require_active_for(id).is_err() {
         return Ok(false);
     }

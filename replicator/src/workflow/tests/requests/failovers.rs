@@ -7,6 +7,7 @@ use proto::temporal::api::enums::v1::WorkflowTaskFailedCause as Cause;
 use super::{signals::cause, world::*};
 use crate::{
     io::{Call, Failure},
+    placement::Placement,
     version::FailoverVersion,
     workflow::conflicts::failover,
 };
@@ -65,8 +66,7 @@ fn an_activity_continues_across_a_failover() {
 fn buffered_events_are_flushed_before_another_cluster_takes_over() {
     let mut world = World::taken();
     world.signal("1").unwrap();
-    world.cluster.namespace.active = "b".into();
-    world.cluster.namespace.failover_version = FailoverVersion(12);
+    world.cluster.namespace.placement = Placement::whole("b".into(), FailoverVersion(12));
     let run = world.run(0);
     world.step(|draft| {
         let mut transition = draft.transition(run).unwrap();
@@ -81,7 +81,7 @@ fn buffered_events_are_flushed_before_another_cluster_takes_over() {
 fn a_cluster_that_is_not_active_refuses_to_write_and_answers_readers() {
     let mut world = World::taken();
     world.complete([]).unwrap();
-    world.cluster.namespace.active = "b".into();
+    world.cluster.namespace.placement = Placement::whole("b".into(), world.cluster.namespace.home().version);
     let refusal =
         Failure::NotActive { namespace: "shop".to_string(), current: "a".to_string(), active: "b".to_string() };
     assert_eq!(world.signal("1"), Err(refusal.clone()));

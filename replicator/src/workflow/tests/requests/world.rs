@@ -39,6 +39,7 @@ use crate::{
         ActivityClaim, Call, Failure, Reply, Report, Request, RequestId, Response, StartedActivity,
         StartedWorkflowTask, TaskClaim,
     },
+    placement::Placement,
     task::Category,
     time::proto_duration,
     version::FailoverVersion,
@@ -274,8 +275,9 @@ impl World {
 
     /// The namespace fails over to a later version of this cluster.
     pub(super) fn raise_version(&mut self) {
-        let version = self.cluster.namespace.failover_version.0;
-        self.cluster.namespace.failover_version = FailoverVersion(version + 10);
+        let version = self.cluster.namespace.home().version.0;
+        self.cluster.namespace.placement =
+            Placement::whole(self.cluster.namespace.home().cluster.clone(), FailoverVersion(version + 10));
     }
 
     /// The number of the last request.

@@ -7,28 +7,30 @@ use proto::temporal::server::api::enums::v1::NamespaceOperation;
 
 use crate::{
     namespace::{
-        Change, Federation, Namespace, NamespaceState, Pause, ReplicationState,
+        Change, Federation, Namespace, Pause, ReplicationState, moves,
         refusal::{Refusal, invalid},
     },
+    placement::{Assignment, IdSet},
     time::Timestamp,
     version::{ClusterName, FailoverVersion},
 };
 
-/// Pauses writes until `until`, so that `to` can take over. The change is local to this cluster and is not replicated.
+/// Pauses the writes of some workflows until `until`, so that `to` can take over. The change is local to this cluster and is not replicated.
 ///
 /// # Errors
 ///
 /// If the namespace is not active here under `version`, or cannot be handed over.
 pub fn pause_writes(
     old: &Namespace,
+    ids: &IdSet,
     to: &ClusterName,
     version: FailoverVersion,
     until: Timestamp,
     federation: &Federation,
 ) -> Result<Change, Refusal> {
-    check(old, to, federation)?;
-    check_version(old, version)?;
-    let pause = Pause { to: Some(to.clone()), until };
+    check(old, ids, to, federation)?;
+    check_version(old, ids, version)?;
+    let pause = Pause { to: Some(to.clone()), until, ids: ids.clone() };
     let namespace = Namespace { replication_state: ReplicationState::Handover(pause), ..old.clone() };
     Ok(Change { namespace, publish: None })
 }
@@ -40,21 +42,22 @@ pub fn pause_writes(
 /// If the deadline has passed, writes are not paused for `to`, or `to` cannot take over.
 pub fn switch(
     old: &Namespace,
+    ids: &IdSet,
     to: &ClusterName,
     version: FailoverVersion,
     now: Timestamp,
     before: Timestamp,
     federation: &Federation,
 ) -> Result<Change, Refusal> {
-    check(old, to, federation)?;
-    check_version(old, version)?;
-    if old.replication_state.pause().and_then(|pause| pause.to.as_ref()) != Some(to) {
+    check(old, ids, to, federation)?;
+    check_version(old, ids, version)?;
+    if old.replication_state.pause().is_none_or(|pause| pause.to.as_ref() != Some(to) || pause.ids != *ids) {
         return invalid("writes are no longer paused");
     }
     if before <= now {
         return invalid("the deadline for the switch has passed");
     }
-    Ok(failed_over(old, to, now, federation))
+    failed_over(old, ids, to, now, federation)
 }
 
 /// Resumes writes, if they are paused.
@@ -71,12 +74,13 @@ pub fn release(old: &Namespace) -> Change {
 /// If another failover happened in the meantime.
 pub fn take_back(
     old: &Namespace,
+    ids: &IdSet,
     version: FailoverVersion,
     now: Timestamp,
     federation: &Federation,
 ) -> Result<Change, Refusal> {
-    check_version(old, version)?;
-    Ok(failed_over(old, federation.topology.current(), now, federation))
+    check_version(old, ids, version)?;
+    failed_over(old, ids, federation.topology.current(), now, federation)
 }
 
 /// Applies a failover that the quorum decided: `to` is active under `version`, since `at`. Returns `None` if it is
@@ -89,16 +93,11 @@ pub fn quorum_failover(
     at: Timestamp,
     federation: &Federation,
 ) -> Option<Change> {
-    if version <= old.failover_version {
+    if version <= old.placement.lowest().version {
         return None;
     }
-    let mut namespace = Namespace {
-        active: to.clone(),
-        replication_state: ReplicationState::Normal,
-        failover_version: version,
-        ..old.clone()
-    };
-    namespace.record_failover(at);
+    let mut namespace = old.clone();
+    namespace.assign(&IdSet::ALL, &Assignment { version, cluster: to.clone() }, at);
     // Every cluster with a quorum member writes this itself. The others receive it from the new active cluster.
     let publish = (to == federation.topology.current()).then_some(NamespaceOperation::Update);
     Some(Change { namespace, publish })
@@ -115,52 +114,43 @@ pub fn set_sync_replica(
     (namespace != *old).then_some(Change { namespace, publish: None })
 }
 
-/// Checks that this cluster can hand a namespace over to `to`.
+/// Checks that this cluster can hand some workflows over to `to`.
 ///
 /// # Errors
 ///
 /// The reason why it cannot.
-pub fn check(namespace: &Namespace, to: &ClusterName, federation: &Federation) -> Result<(), Refusal> {
-    let name = &namespace.name;
-    if !namespace.is_global {
-        return invalid(format!("namespace {name} is local to its cluster and cannot be failed over"));
-    }
-    if namespace.state == NamespaceState::Deleted {
-        return invalid(format!("namespace {name} is being deleted"));
-    }
-    if namespace.active == *to {
+pub fn check(namespace: &Namespace, ids: &IdSet, to: &ClusterName, federation: &Federation) -> Result<(), Refusal> {
+    moves::check_movable(namespace)?;
+    let (name, sources) = (&namespace.name, namespace.placement.clusters_of(ids));
+    if sources.iter().all(|source| source == to) {
         return invalid(format!("namespace {name} is active in {to} already"));
     }
-    if !namespace.is_active_in(federation.topology.current()) {
-        return invalid(format!("namespace {name} is active in {}, which alone can hand it over", namespace.active));
+    match sources.iter().find(|source| *source != federation.topology.current()) {
+        Some(other) => invalid(format!("namespace {name} is active in {other}, which alone can hand it over")),
+        None => moves::check(namespace, ids, to, &federation.topology),
     }
-    if !namespace.is_on(to) {
-        return invalid(format!("namespace {name} is not in cluster {to}"));
-    }
-    if !federation.topology.is_connected(to) {
-        return invalid(format!("cluster {to} is not known here, or not connected"));
-    }
-    Ok(())
 }
 
-fn check_version(namespace: &Namespace, version: FailoverVersion) -> Result<(), Refusal> {
-    if namespace.failover_version == version {
-        return Ok(());
+fn check_version(namespace: &Namespace, ids: &IdSet, version: FailoverVersion) -> Result<(), Refusal> {
+    let now = namespace.placement.version_of(ids);
+    match namespace.placement.values().find(|it| it.version == now && now != version) {
+        Some(Assignment { cluster, .. }) => {
+            invalid(format!("the namespace was failed over in the meantime, to {cluster} under version {now}"))
+        }
+        None => Ok(()),
     }
-    let (active, now) = (&namespace.active, namespace.failover_version);
-    invalid(format!("the namespace was failed over in the meantime, to {active} under version {now}"))
 }
 
-fn failed_over(old: &Namespace, to: &ClusterName, now: Timestamp, federation: &Federation) -> Change {
-    let version = federation.topology.next_version(to, old.failover_base()).expect("a known cluster");
-    let mut namespace = Namespace {
-        active: to.clone(),
-        replication_state: ReplicationState::Normal,
-        failover_version: version,
-        ..old.clone()
-    };
-    namespace.record_failover(now);
-    Change { namespace, publish: Some(NamespaceOperation::Update) }
+fn failed_over(
+    old: &Namespace,
+    ids: &IdSet,
+    to: &ClusterName,
+    now: Timestamp,
+    federation: &Federation,
+) -> Result<Change, Refusal> {
+    let mut namespace = old.clone();
+    moves::apply(&mut namespace, ids, to, now, &federation.topology)?;
+    Ok(Change { namespace, publish: Some(NamespaceOperation::Update) })
 }
 
 #[cfg(test)]
@@ -173,22 +163,22 @@ mod tests {
     const V1: FailoverVersion = FailoverVersion(1);
 
     fn paused() -> Namespace {
-        pause_writes(&global(&["a", "b"], 1), &"b".into(), V1, at(20), &abc()).unwrap().namespace
+        pause_writes(&global(&["a", "b"], 1), &IdSet::ALL, &"b".into(), V1, at(20), &abc()).unwrap().namespace
     }
 
     #[test]
     fn what_each_step_writes() {
         let old = global(&["a", "b"], 1);
         check(
-            pause_writes(&old, &"b".into(), V1, at(20), &abc()),
+            pause_writes(&old, &IdSet::ALL, &"b".into(), V1, at(20), &abc()),
             Ok("paused for b until 20s, global, active a of a b, version 1"),
         );
         let failed_over = "global, active b of a b, version 2 (9s: 2), told";
-        check(switch(&paused(), &"b".into(), V1, at(9), at(10), &abc()), Ok(failed_over));
+        check(switch(&paused(), &IdSet::ALL, &"b".into(), V1, at(9), at(10), &abc()), Ok(failed_over));
         check(Ok(release(&paused())), Ok("global, active a of a b, version 1"));
-        let failed_over = switch(&paused(), &"b".into(), V1, at(9), at(10), &abc()).unwrap().namespace;
+        let failed_over = switch(&paused(), &IdSet::ALL, &"b".into(), V1, at(9), at(10), &abc()).unwrap().namespace;
         let back = "global, active a of a b, version 11 (9s: 2, 11s: 11), told";
-        check(take_back(&failed_over, FailoverVersion(2), at(11), &abc()), Ok(back));
+        check(take_back(&failed_over, &IdSet::ALL, FailoverVersion(2), at(11), &abc()), Ok(back));
     }
 
     #[test]
@@ -204,7 +194,7 @@ mod tests {
 
     #[test]
     fn what_cannot_be_handed_over() {
-        let stop = |old: &Namespace, to: &str| pause_writes(old, &to.into(), V1, at(20), &abc());
+        let stop = |old: &Namespace, to: &str| pause_writes(old, &IdSet::ALL, &to.into(), V1, at(20), &abc());
         let local = Namespace::local(id(1), "n", "a".into(), core::time::Duration::from_secs(1));
         check(stop(&local, "b"), Err("namespace n is local to its cluster and cannot be failed over"));
         check(stop(&global(&["a", "b"], 1), "a"), Err("namespace n is active in a already"));
@@ -217,7 +207,8 @@ mod tests {
 
     #[test]
     fn a_switch_requires_a_pause_for_its_target_and_meets_its_deadline() {
-        let switch = |old: &Namespace, now, before| switch(old, &"b".into(), V1, at(now), at(before), &abc());
+        let switch =
+            |old: &Namespace, now, before| switch(old, &IdSet::ALL, &"b".into(), V1, at(now), at(before), &abc());
         check(switch(&global(&["a", "b"], 1), 9, 10), Err("writes are no longer paused"));
         check(switch(&paused(), 10, 10), Err("the deadline for the switch has passed"));
     }

@@ -32,6 +32,7 @@ use core::time::Duration;
 
 use crate::{
     ids::ShardId,
+    placement::IdSet,
     time::Timestamp,
     version::{ClusterName, FailoverVersion},
 };
@@ -41,7 +42,9 @@ use crate::{
 pub struct HandoverParams {
     /// The target cluster.
     pub to: ClusterName,
-    /// The namespace's version when the handover began.
+    /// The workflows that move. A version of the namespace means the highest of theirs.
+    pub ids: IdSet,
+    /// Their version when the handover began.
     pub version: FailoverVersion,
     /// The number of shards of the active cluster. Shard ids start at 1.
     pub shards: u32,

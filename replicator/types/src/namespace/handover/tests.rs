@@ -19,6 +19,7 @@ impl World {
     /// A handover from version 1 to `b`, with two shards, 60 seconds to catch up and 10 to drain. Starts at second 0.
     fn new() -> Self {
         let terms = HandoverParams {
+            ids: IdSet::ALL,
             to: "b".into(),
             version: FailoverVersion(1),
             shards: 2,

@@ -1,0 +1,251 @@
+//! Canary failovers: a namespace moves in steps, and returns unless the target proves itself at each.
+//!
+//! One host of the source carries a canary out. It keeps nothing but the record: after a restart, it observes the
+//! present step again.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use futures_util::{StreamExt as _, future::join, stream::FuturesUnordered};
+use proto::meridian::{
+    failover::v1::{
+        HandOverRequest, HandoverResult, failover_service_server::FailoverService as _, handover_progress::Stage,
+    },
+    shares::v1::{Canaries, Canary, CanaryState, CanaryStep, StartCanaryRequest},
+};
+use quorum_driver::Author;
+use replicator::{
+    placement::{BUCKETS, IdSet},
+    time::{duration, proto_duration},
+    version::ClusterName,
+};
+use tokio::{
+    select,
+    time::{Instant, sleep},
+};
+use tonic::{Request, Status};
+
+use super::{
+    Shares,
+    verdict::{self, Verdict},
+    workload::without_workers,
+};
+use crate::{DEFAULT_CATCH_UP, DEFAULT_MAX_PAUSE, bounded};
+
+impl Shares {
+    pub(super) async fn begin_canary(&self, author: Author, request: StartCanaryRequest) -> Result<Canary, Status> {
+        let request = validated(request)?;
+        let (name, namespace) = (&request.namespace, self.failovers.resolve(&request.namespace)?);
+        let source = namespace.placement.highest();
+        if namespace.placement.is_split() || source.cluster.as_str() == request.to_cluster {
+            return Err(Status::failed_precondition(format!(
+                "a canary needs all of namespace {name} to be active in one cluster other than {}",
+                request.to_cluster
+            )));
+        }
+        self.failovers.check_split(name, &IdSet::select("", request.steps[0]), &request.to_cluster).await?;
+        self.canaries.synchronize().await;
+        let start = |all: &mut Canaries| {
+            let last = all.by_namespace.entry(name.clone()).or_default();
+            if last.request.is_some() && is_running(last) && last.from_cluster == source.cluster.as_str() {
+                return Err(Status::failed_precondition(format!("a canary of namespace {name} is in progress")));
+            }
+            *last = Canary {
+                request: Some(request.clone()),
+                from_cluster: source.cluster.to_string(),
+                start_time: Some((self.failovers.driver.clock)().into()),
+                author: author.as_str().into(),
+                // The name may have belonged to a namespace that was removed.
+                failover_version: source.version.0.max(last.failover_version),
+                ..Canary::default()
+            };
+            Ok(last.clone())
+        };
+        self.canaries.change(start).await
+    }
+
+    pub(super) async fn abort(&self, name: &str) -> Result<Canary, Status> {
+        let running = self.canary(name).filter(is_running);
+        let running = running
+            .ok_or_else(|| Status::failed_precondition(format!("namespace {name} has no canary in progress")))?;
+        let aborted = with_state(&running, CanaryState::HandingBack, "an operator aborted it");
+        self.store(name, aborted.clone()).await.map(|()| aborted)
+    }
+
+    /// Runs for as long as the process does.
+    pub(super) async fn run_canaries(self) {
+        let here = self.failovers.driver.metadata.clusters().own().name.to_string();
+        let (mut changes, mut running, mut work) =
+            (self.canaries.subscribe(), BTreeSet::new(), FuturesUnordered::new());
+        loop {
+            let all = changes.borrow_and_update().clone();
+            for (name, canary) in &all.by_namespace {
+                if canary.from_cluster == here && is_running(canary) && running.insert(name.clone()) {
+                    work.push(self.advance(name.clone(), canary.clone()));
+                }
+            }
+            select! {
+                biased;
+                Some(name) = work.next() => {
+                    running.remove(&name);
+                }
+                _ = changes.changed() => {}
+            }
+        }
+    }
+
+    /// Takes a canary one step further, or waits before another attempt. Returns its namespace.
+    async fn advance(&self, name: String, canary: Canary) -> String {
+        let next = if self.canaries.is_owner() { self.next_record(&canary).await } else { None };
+        match next {
+            Some(next) if self.store(&name, next.clone()).await.is_ok() => {
+                tracing::info!(namespace = name, state = ?next.state(), steps = next.steps.len(), reason = next.reason, "a canary has advanced");
+            }
+            _ => sleep(INTERVAL).await,
+        }
+        name
+    }
+
+    async fn next_record(&self, canary: &Canary) -> Option<Canary> {
+        let request = canary.request.as_ref()?;
+        let ids_of = |step: Option<&u32>| IdSet::select("", step.copied().unwrap_or(0));
+        let passed = ids_of(canary.steps.last().map(|it| &it.percent));
+        let next = ids_of(request.steps.get(canary.steps.len())).union(&passed);
+        // An operator who fails all of it over while the canary hands back has the last word.
+        let is_returning = canary.state() == CanaryState::HandingBack;
+        let is_expected =
+            |moved: &IdSet| next.covers(moved) && if is_returning { !moved.is_all() } else { moved.covers(&passed) };
+        let Some(moved) = self.moved_ids(canary).filter(is_expected) else { return Some(superseded(canary)) };
+        if is_returning {
+            if moved.is_empty() {
+                return Some(with_state(canary, CanaryState::HandedBack, &canary.reason));
+            }
+            let Err(why) = self.hand_over(canary, &moved, &canary.from_cluster).await else { return None };
+            tracing::warn!(namespace = request.namespace, why, "a canary cannot hand back yet");
+            return None;
+        }
+        if moved != next
+            && let Err(why) = self.hand_over(canary, &next, &request.to_cluster).await
+        {
+            return Some(with_state(canary, CanaryState::HandingBack, &why));
+        }
+        match request.steps.get(canary.steps.len()) {
+            None | Some(&BUCKETS) => Some(with_state(canary, CanaryState::Passed, "")),
+            Some(percent) => self.observe(canary, *percent).await,
+        }
+    }
+
+    /// Compares the two sides until there is a verdict. `None` if the record has changed meanwhile.
+    async fn observe(&self, canary: &Canary, percent: u32) -> Option<Canary> {
+        let (request, began) = (canary.request.as_ref()?, Instant::now());
+        let (name, [from, to]) =
+            (&request.namespace, [&canary.from_cluster, &request.to_cluster].map(|it| ClusterName::from(it.as_str())));
+        let (mut first, mut step) = (None, CanaryStep { percent, ..CanaryStep::default() });
+        let mut judged = loop {
+            self.canary(name).filter(|it| it == canary && self.canaries.is_owner())?;
+            if self.moved_ids(canary) != Some(IdSet::select("", percent)) {
+                return Some(superseded(canary));
+            }
+            let (ours, theirs) = join(self.workload(name, &from), self.workload(name, &to)).await;
+            let verdict = ours.zip(theirs).map_or(Verdict::Unknown(format!("cluster {to} does not respond")), |now| {
+                let first = first.get_or_insert_with(|| now.clone());
+                let (source, target) = (verdict::between(&first.0, &now.0), verdict::between(&first.1, &now.1));
+                (step.source, step.target) = (Some(source), Some(target));
+                match (
+                    verdict::judge(&source, &target, request.min_tasks),
+                    without_workers(&now.1).find(|it| now.0.polled.contains(it)),
+                ) {
+                    (verdict @ Verdict::Worse(_), _) | (verdict, None) => verdict,
+                    (_, Some(queue)) => {
+                        Verdict::Unknown(format!("no worker of {to} polls task queue {:?}", queue.name))
+                    }
+                }
+            });
+            let has_lasted = |time: Option<_>| duration(time.as_ref()) <= began.elapsed();
+            match verdict {
+                Verdict::Pass if has_lasted(request.observe) => break canary.clone(),
+                Verdict::Worse(why) => break with_state(canary, CanaryState::HandingBack, &why),
+                Verdict::Unknown(why) if has_lasted(request.max_observe) => {
+                    break with_state(canary, CanaryState::HandingBack, &why);
+                }
+                Verdict::Pass | Verdict::Unknown(_) => sleep(INTERVAL).await,
+            }
+        };
+        judged.steps.push(step);
+        Some(judged)
+    }
+
+    /// The target's share, if the source has all the rest.
+    fn moved_ids(&self, canary: &Canary) -> Option<IdSet> {
+        let request = canary.request.as_ref()?;
+        let namespace = self.failovers.resolve(&request.namespace).ok()?;
+        let [kept, moved] =
+            [&canary.from_cluster, &request.to_cluster].map(|it| namespace.share_of(&it.as_str().into()));
+        kept.union(&moved).is_all().then_some(moved)
+    }
+
+    async fn hand_over(&self, canary: &Canary, ids: &IdSet, to: &str) -> Result<(), String> {
+        let StartCanaryRequest { namespace, max_pause, catch_up, without_clusters, .. } =
+            canary.request.clone().unwrap_or_default();
+        let request = HandOverRequest {
+            namespace,
+            to_cluster: to.into(),
+            max_pause,
+            catch_up,
+            without_clusters,
+            ids: ids.to_wire(),
+        };
+        let request = Author::named(Some(canary.author.clone())).attach_to(Request::new(request));
+        let mut progress =
+            self.failovers.hand_over(request).await.map_err(|status| status.message().to_owned())?.into_inner();
+        while let Some(Ok(next)) = progress.next().await {
+            if let Some(Stage::Ended(ended)) = next.stage {
+                return if ended.result() == HandoverResult::Moved { Ok(()) } else { Err(ended.reason) };
+            }
+        }
+        Err("the outcome of the handover is unknown".into())
+    }
+
+    async fn store(&self, name: &str, canary: Canary) -> Result<(), Status> {
+        self.canaries.merge(Canaries { by_namespace: [(name.into(), canary)].into() }).await
+    }
+}
+
+/// The request with its defaults.
+fn validated(request: StartCanaryRequest) -> Result<StartCanaryRequest, Status> {
+    let steps = &request.steps;
+    if !steps.first().is_some_and(|first| (1..BUCKETS).contains(first))
+        || !steps.is_sorted_by(|one, next| one < next && *next <= BUCKETS)
+    {
+        return Err(Status::invalid_argument("steps must be rising percentages, the first from 1 to 99"));
+    }
+    bounded("catch_up", request.catch_up.as_ref(), DEFAULT_CATCH_UP)?;
+    bounded("max_pause", request.max_pause.as_ref(), DEFAULT_MAX_PAUSE)?;
+    let observe = bounded("observe", request.observe.as_ref(), DEFAULT_OBSERVE)?;
+    let max_observe = bounded("max_observe", request.max_observe.as_ref(), 5 * observe)?;
+    if max_observe < observe {
+        return Err(Status::invalid_argument("max_observe must not be shorter than observe"));
+    }
+    let min_tasks = if request.min_tasks == 0 { DEFAULT_MIN_TASKS } else { request.min_tasks };
+    Ok(StartCanaryRequest {
+        observe: Some(proto_duration(observe)),
+        max_observe: Some(proto_duration(max_observe)),
+        min_tasks,
+        ..request
+    })
+}
+
+fn is_running(canary: &Canary) -> bool {
+    canary.state() <= CanaryState::HandingBack
+}
+
+fn superseded(canary: &Canary) -> Canary {
+    with_state(canary, CanaryState::Superseded, "another failover happened in the meantime")
+}
+
+fn with_state(canary: &Canary, state: CanaryState, reason: &str) -> Canary {
+    Canary { state: state.into(), reason: reason.into(), ..canary.clone() }
+}
+
+const INTERVAL: Duration = Duration::from_millis(500);
+const DEFAULT_OBSERVE: Duration = Duration::from_secs(60);
+const DEFAULT_MIN_TASKS: u32 = 20;

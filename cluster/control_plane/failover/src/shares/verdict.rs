@@ -1,0 +1,88 @@
+//! Whether the target of a canary does worse than its source.
+
+use proto::meridian::shares::v1::{TaskCounts, Workload};
+
+/// What a step's counts show so far.
+#[derive(Debug, Eq, PartialEq)]
+pub(super) enum Verdict {
+    /// The target is not worse.
+    Pass,
+    /// It is, for this reason.
+    Worse(String),
+    /// There is no evidence for either, for this reason.
+    Unknown(String),
+}
+
+/// The tasks between two workloads of a cluster. Those of a process that has ended in between are missing.
+pub(super) fn between(before: &Workload, after: &Workload) -> TaskCounts {
+    let sum = |count: fn(&TaskCounts) -> u64| {
+        let added = after
+            .tasks
+            .iter()
+            .map(|(process, now)| count(now).saturating_sub(before.tasks.get(process).map_or(0, count)));
+        added.fold(0, u64::saturating_add)
+    };
+    TaskCounts {
+        started: sum(|it| it.started),
+        completed: sum(|it| it.completed),
+        failed: sum(|it| it.failed),
+        wait_micros: sum(|it| it.wait_micros),
+    }
+}
+
+/// Compares the two sides. A source without tasks counts as faultless.
+pub(super) fn judge(source: &TaskCounts, target: &TaskCounts, min_tasks: u32) -> Verdict {
+    let finished = |it: &TaskCounts| it.completed.saturating_add(it.failed);
+    if finished(target) < min_tasks.into() {
+        return Verdict::Unknown(format!(
+            "the target has finished {} of the {min_tasks} tasks that a verdict needs",
+            finished(target)
+        ));
+    }
+    let [ours, theirs] = [source, target].map(|it| it.failed.saturating_mul(100) / finished(it).max(1));
+    if ours + FAILURE_MARGIN < theirs {
+        return Verdict::Worse(format!("{theirs} % of the target's tasks failed, and {ours} % of the source's"));
+    }
+    let [ours, theirs] = [source, target].map(|it| it.wait_micros / it.started.max(1) / 1_000);
+    if 2 * ours + WAIT_MARGIN < theirs {
+        return Verdict::Unknown(format!(
+            "the target's tasks waited {theirs} ms for a worker, and the source's {ours} ms"
+        ));
+    }
+    // No worker reports a task that times out.
+    let [ours, theirs] =
+        [source, target].map(|it| it.started.saturating_sub(finished(it)).saturating_mul(100) / it.started.max(1));
+    if ours + UNFINISHED_MARGIN < theirs {
+        return Verdict::Unknown(format!(
+            "{theirs} % of the target's tasks have no result, and {ours} % of the source's"
+        ));
+    }
+    Verdict::Pass
+}
+
+/// In percentage points.
+const FAILURE_MARGIN: u64 = 5;
+const UNFINISHED_MARGIN: u64 = 20;
+/// In milliseconds.
+const WAIT_MARGIN: u64 = 250;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_enough_good_tasks_pass() {
+        let counts = |[started, completed, failed, wait]: [u64; 4]| TaskCounts {
+            started,
+            completed,
+            failed,
+            wait_micros: started * wait * 1_000,
+        };
+        let verdict = |target| judge(&counts([1_000, 900, 100, 100]), &counts(target), 20);
+        assert_eq!(verdict([100, 85, 15, 450]), Verdict::Pass);
+        assert!(matches!(verdict([100, 84, 16, 0]), Verdict::Worse(_)));
+        for unproven in [[0, 0, 0, 0], [19, 19, 0, 0], [100, 100, 0, 451], [100, 79, 0, 0]] {
+            assert!(matches!(verdict(unproven), Verdict::Unknown(_)), "{unproven:?}");
+        }
+    }
+}
