@@ -28,6 +28,8 @@ class Network:
         self.process_ids = process_ids
         self.cuts: set[Direction] = set()
         self.stalls: set[Direction] = set()
+        # The least time, in seconds, that bytes take in each direction.
+        self.latency = 0.0
         self.connections: dict[asyncio.StreamWriter, Direction] = {}
 
     async def listen(self, owner: Owner, port: int, server: str, server_port: int) -> None:
@@ -70,6 +72,8 @@ class Network:
         with contextlib.closing(sink), contextlib.suppress(OSError):
             while True:
                 data = await source.read(1 << 16)
+                if self.latency:
+                    await asyncio.sleep(self.latency)
                 while direction in self.stalls:
                     await asyncio.sleep(0.05)
                 if not data or sink.is_closing():
