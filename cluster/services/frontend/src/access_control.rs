@@ -181,6 +181,10 @@ mod tests {
             "RecordStep",
             "FinalizeUpgrade",
             "RetireCluster",
+            "ForceMove",
+            "Coalesce",
+            "StartCanary",
+            "AbortCanary",
             "HandOver",
             "AbortHandover",
         ];
