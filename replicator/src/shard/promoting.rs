@@ -108,7 +108,10 @@ impl Shard {
 
     /// Handles the completion of a namespace's resync on one stream.
     pub(super) fn on_resync_complete(&mut self, now: Timestamp, stream: StreamKey, id: NamespaceId) {
-        if let Some(versions) = self.receiver.target(stream).and_then(|target| target.quiesced(id)).cloned() {
+        let Some(namespace) = self.meta.namespaces.get(&id) else { return };
+        if let Some(announced) = self.receiver.target(stream).and_then(|target| target.quiesced(id)) {
+            // A newer version has caused a refresh when it was announced.
+            let versions = announced.zip(&namespace.placement, |theirs, ours| ours.version.min(*theirs));
             self.on_peer_quiesced(now, stream, id, &versions);
         }
     }
