@@ -16,7 +16,7 @@ use proto::temporal::api::{
     workflowservice::v1 as api,
 };
 
-use super::world::{A, B, World, done, workflow};
+use super::world::{A, B, World, continue_as_new, done, workflow};
 use crate::{
     ids::RunId,
     io::{Call, Failure, Reply, Request, RequestId, Response, StartedWorkflowTask, UpdateStage},
@@ -29,16 +29,17 @@ fn wait(stage: Stage) -> Option<WaitPolicy> {
 
 /// Sends an update. The reply comes once a worker has accepted it.
 fn update(world: &mut World, cluster: usize, id: &str) -> RequestId {
+    update_until(world, cluster, id, Stage::Accepted)
+}
+
+fn update_until(world: &mut World, cluster: usize, id: &str, stage: Stage) -> RequestId {
     let asked = Asked {
         meta: Some(Meta { update_id: id.to_string(), ..Default::default() }),
         input: Some(Input { name: "add".to_string(), ..Default::default() }),
         ..Default::default()
     };
-    let request = api::UpdateWorkflowExecutionRequest {
-        request: Some(asked),
-        wait_policy: wait(Stage::Accepted),
-        ..Default::default()
-    };
+    let request =
+        api::UpdateWorkflowExecutionRequest { request: Some(asked), wait_policy: wait(stage), ..Default::default() };
     world.send(cluster, Request { workflow: workflow(), run: None, call: Call::Update(request.into()) })
 }
 
@@ -183,6 +184,22 @@ fn late_events_resolve_waiting_callers() {
     world.deliver_all();
     world.assert_converged();
     assert_eq!(world.story(B, run).matches("UpdateAccepted").count(), 2, "{}", world.story(B, run));
+}
+
+/// `a` learns from the events of `b` that the run has continued as new, before it learns of the failover.
+#[test]
+fn an_update_that_will_be_reapplied_is_not_refused() {
+    let (mut world, _) = idle(2);
+    world.failover(B, &[B]);
+    let asked = update_until(&mut world, A, "lost", Stage::Completed);
+    assert_eq!(work(&mut world, A, false), "lost");
+    world.signal(B, "won");
+    world.work(B, vec![continue_as_new()]);
+    world.deliver_all();
+    let reply = world.reply(A, asked);
+    assert!(matches!(reply, Some(Err(Failure::Unavailable(_)))), "{reply:?}");
+    world.tick(1_000);
+    assert_eq!(work(&mut world, B, true), "lost");
 }
 
 #[test]

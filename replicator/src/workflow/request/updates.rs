@@ -197,13 +197,17 @@ pub(super) fn release_update_callers(draft: &mut Draft<'_>, run: RunId) {
     }
     let in_memory = core::mem::take(&mut entry.updates);
     let has_next_run = entry.state.execution.close().is_some_and(|close| close.next_run.is_some());
-    for caller in in_memory.callers {
+    for caller in &in_memory.callers {
         let reply = match status(entry, &caller.update) {
-            Some((UpdateStage::Completed, outcome)) => Ok(response(run, &caller, UpdateStage::Completed, outcome)),
+            Some((UpdateStage::Completed, outcome)) => Ok(response(run, caller, UpdateStage::Completed, outcome)),
+            // A worker has accepted it on a branch or in a run that has lost, so it may be reapplied.
+            None | Some((UpdateStage::Accepted, _)) if in_memory.get(&caller.update).is_none() => {
+                Err(Failure::Unavailable("the workflow failed over during the update; the outcome is unknown".into()))
+            }
             _ if has_next_run => Err(closing()),
             _ => Err(Failure::NotFound("workflow update was aborted by closing workflow".into())),
         };
-        let reply = reply.map_err(|failure| update_error(&caller, failure));
+        let reply = reply.map_err(|failure| update_error(caller, failure));
         draft.replies.push((caller.request, reply));
     }
 }
