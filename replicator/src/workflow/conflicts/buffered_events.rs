@@ -178,9 +178,13 @@ pub(crate) fn deliver(draft: &mut Draft<'_>) -> Option<Delivery> {
     for &holder in &holders {
         let run = draft.runs.get_mut(&holder).expect("it was just read");
         let end = (Some(holder) == current).then_some(run.state.next_event_id().0);
-        events.extend(
-            run.state.local.peer_events.drain(..).filter(|it| request_id(it).is_some() || Some(it.event_id) == end),
-        );
+        // A restored store gets back the events that its backup has in the buffer.
+        let local = &mut run.state.local;
+        let is_buffered = |it: &HistoryEvent| {
+            local.buffered.iter().any(|own| own.event_time == it.event_time && own.attributes == it.attributes)
+        };
+        let is_due = |it: &HistoryEvent| request_id(it).is_some() || Some(it.event_id) == end && !is_buffered(it);
+        events.extend(local.peer_events.drain(..).filter(is_due));
         run.changes.changed = true;
     }
     let Some(current) = current.filter(|run| draft.runs[run].state.execution.is_running()) else {
@@ -194,11 +198,10 @@ pub(crate) fn deliver(draft: &mut Draft<'_>) -> Option<Delivery> {
         failover::on_version_change(&mut transition);
         match is_signal {
             true => transition.record_or_buffer(attributes, meta),
-            false
-                if matches!(attributes, Attributes::WorkflowExecutionPausedEventAttributes(_))
-                    && transition.run.state.pause().is_none() =>
-            {
-                request::record_pause(&mut transition, attributes, meta)
+            false if matches!(attributes, Attributes::WorkflowExecutionPausedEventAttributes(_)) => {
+                if transition.run.state.pause().is_none() {
+                    request::record_pause(&mut transition, attributes, meta);
+                }
             }
             false => transition.record_if_valid(event.event_time.map(Timestamp::from), attributes, meta),
         }
