@@ -142,9 +142,9 @@ impl Engine {
             metadata: Some(metadata.clone()),
             hand_over: {
                 let (handover_service, spawn) = (handover_service.clone(), ports.spawn.clone());
-                Arc::new(move |namespace, to| {
+                Arc::new(move |namespace, ids, to| {
                     if let Some(failovers) = handover_service.get().cloned() {
-                        spawn(Box::pin(async move { failovers.hand_over_for_quorum(namespace, to).await }));
+                        spawn(Box::pin(async move { failovers.hand_over_for_quorum(namespace, ids, to).await }));
                     }
                 })
             },

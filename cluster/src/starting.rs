@@ -12,7 +12,7 @@ use network::access_control;
 use notifications::Notifications;
 use ports::Ports;
 use quorum_driver::{Author, FailoverKind, Quorum};
-use replicator::{entropy::Entropy, version::ClusterName};
+use replicator::{entropy::Entropy, placement::IdSet, version::ClusterName};
 use store::Store;
 
 use crate::{
@@ -152,7 +152,10 @@ fn failover_hook(quorum: Quorum) -> FailoverHandler {
             if !quorum.controls_failover(namespace.id) {
                 return Ok(None);
             }
-            quorum.fail_over(&namespace, &to, Author::named(by).as_str(), FailoverKind::Forced).await.map(Some)
+            quorum
+                .fail_over((&namespace, &IdSet::ALL), &to, Author::named(by).as_str(), FailoverKind::Forced)
+                .await
+                .map(Some)
         })
     })
 }

@@ -105,7 +105,7 @@ pub async fn start_on(
         seed: entropy.next_u64(),
         transport: transport.clone(),
         metadata: None,
-        hand_over: Arc::new(|_, _| {}),
+        hand_over: Arc::new(|_, _, _| {}),
     };
     let service = Service {
         quorum: quorum_driver::start_witness(parts).await?,

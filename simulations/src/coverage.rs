@@ -115,6 +115,7 @@ pub const EXPECTED: &[&str] = &[
     "path: request withdrawn",
     "path: replication gap announced",
     "path: quorum asked to hand over",
+    "path: quorum asked to move a share",
     "path: quorum failover",
     "path: quorum rejected a proposal",
     "path: quorum survives a lost member",

@@ -13,6 +13,7 @@ from .steps import ROOT, Finished, Outcome, Step, by_exit_code
 
 SEEDS = 2_000
 SPLIT_SEEDS = 500
+QUORUM_SPLIT_SEEDS = 200
 OPEN_FAILURES = Path("simulations/open-failures")
 
 
@@ -24,6 +25,8 @@ def fixed(build: Build) -> Iterator[Step]:
     yield Step("swarm worlds", command, read, "simulate")
     command = [simulate, "run", "--no-conversations", "--from=7500000000000001", f"--seeds={SPLIT_SEEDS}"]
     yield Step("split worlds", command, read, "simulate")
+    command = [simulate, "run", "--no-conversations", "--from=8500000000000001", f"--seeds={QUORUM_SPLIT_SEEDS}"]
+    yield Step("split worlds with a quorum", command, read, "simulate")
     if plans := sorted(file.stem for file in (ROOT / OPEN_FAILURES).glob("*.json")):
         command = [simulate, "run", f"--corpus={OPEN_FAILURES}", "--seeds=0", "--keep-going", "--format=json"]
         yield Step("open failures", command, partial(read_open_failures, plans), "simulate")

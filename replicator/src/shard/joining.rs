@@ -4,7 +4,7 @@ use alloc::{boxed::Box, collections::BTreeSet, vec::Vec};
 
 use super::failover::{Completeness, InboundStreams};
 use crate::{
-    ids::{ClusterId, FailoverVersion, NamespaceId, RunKey, TaskId, WorkflowKey},
+    ids::{ClusterId, NamespaceId, RunKey, TaskId, WorkflowKey},
     io::{LoadId, Loaded, Output, Report, StreamKey, StreamRole},
     placement::{IdSet, VersionMap},
     shard::{Shard, sender::MembershipChange, timers::Timer, work::Work},
@@ -238,28 +238,20 @@ impl Shard {
     pub(super) fn check_earlier_writes(&mut self, now: Timestamp) {
         for (id, versions) in self.earlier_writes.take_due(&InboundStreams::new(&self.meta, &self.receiver), &self.meta)
         {
-            if self.complete_versions(now, id, None) != Some(versions) {
+            if self.poll_earlier_writes(now, id, None) != Some(versions) {
                 self.earlier_writes.retry(now, id, &mut self.timers);
             }
         }
     }
 
-    /// Returns a failover version before which this shard has the writes of third clusters, and requests those that
-    /// no stream will deliver. `in_sync_at`: the version under which this cluster is the synchronous replica.
+    /// Returns the failover versions before which this shard has the writes of third clusters, and requests those that
+    /// no stream will deliver. `in_sync_at`: the versions of the workflow IDs of which this cluster is the synchronous
+    /// replica.
     pub fn poll_earlier_writes(
         &mut self,
         now: Timestamp,
         id: NamespaceId,
-        in_sync_at: Option<FailoverVersion>,
-    ) -> Option<FailoverVersion> {
-        self.complete_versions(now, id, in_sync_at).map(|versions| *versions.lowest())
-    }
-
-    fn complete_versions(
-        &mut self,
-        now: Timestamp,
-        id: NamespaceId,
-        in_sync_at: Option<FailoverVersion>,
+        in_sync_at: Option<&VersionMap>,
     ) -> Option<VersionMap> {
         let namespace = self.meta.namespaces.get(&id).filter(|_| self.is_ready() && self.is_synced(id))?;
         let streams = InboundStreams::new(&self.meta, &self.receiver);

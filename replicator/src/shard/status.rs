@@ -16,7 +16,7 @@ use crate::{
     stream::PeerContact,
     task::{ReplicationTask, TaskKind},
     time::Timestamp,
-    version::{ClusterName, FailoverVersion},
+    version::ClusterName,
 };
 
 /// The statistics of a shard's workflow cache.
@@ -168,6 +168,6 @@ pub struct ReplicaStatus {
     pub confirmation: ConfirmationStatus,
     /// An upper bound on the lag of each peer for which one is known.
     pub lags: BTreeMap<ClusterName, Duration>,
-    /// The shard has the writes that third clusters made before this failover version.
-    pub complete_version: Option<FailoverVersion>,
+    /// The shard has the writes that third clusters made before these failover versions.
+    pub complete_versions: Option<VersionMap>,
 }

@@ -108,6 +108,10 @@ defects! {
     ChildMovesWithParent,
     /// The tasks of all shares wait in one window.
     StandbyTasksFillWindow,
+    /// A poll waits for the tasks of two shares at once, and the slower one is dropped.
+    PollWaitsInTwoShares,
+    /// The replica of a share counts at once for the workflow IDs that move into it.
+    MovedIdsCountAsConfirmed,
     /// Events that are buffered behind a started workflow task are not flushed when the namespace fails over.
     KeptBackIsForgotten,
     /// A failover picks a version below the previous one.

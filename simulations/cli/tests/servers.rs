@@ -37,6 +37,14 @@ fn a_few_worlds_with_a_quorum_violate_no_invariant() {
 }
 
 #[test]
+fn a_few_worlds_with_a_quorum_and_a_split_namespace_violate_no_invariant() {
+    let text = passed(&simulate(&["--quorum", "--from", "7500000000000001", "--seeds", "6"]));
+    for what in ["operator: moved a share", "audit: failover checked"] {
+        assert!(text.contains(what), "{what}: {text}");
+    }
+}
+
+#[test]
 fn the_same_seed_twice_gives_the_same_bytes_on_the_wire() {
     let [first, second] = [(), ()].map(|()| passed(&simulate(&["--seed", "4", "--log"])));
     assert_eq!(first, second);

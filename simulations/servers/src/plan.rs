@@ -31,6 +31,8 @@ pub struct Plan {
     pub task_fault_rate: u32,
     /// The region that has no workers, if any.
     pub without_workers: Option<usize>,
+    /// Whether the clients start after the namespace was split, and nothing else happens. No task may then time out.
+    pub is_calm: bool,
     /// The clients' workload.
     pub clients: Vec<ClientPlan>,
     /// Failovers.
@@ -169,6 +171,7 @@ impl Plan {
             disk_profile: disk_profile(&mut random),
             task_fault_rate: *random.pick(&[0, 10_000, 60_000]),
             without_workers: None,
+            is_calm: false,
             clients: clients(&mut random, duration),
             failovers: failovers(&mut random, duration),
             faults: faults(&mut random, duration, hosts),
@@ -198,6 +201,14 @@ impl Plan {
         self.without_workers = random.chance(300_000).then(|| random.index(CLUSTERS));
         // A cluster that has a share cannot be retired.
         self.retirement = None;
+        if Random::of(self.seed, "calm servers", 0).chance(150_000) {
+            (self.faults, self.maintenance, self.task_fault_rate) = Default::default();
+            (self.disk_profile.refused, self.disk_profile.unknown_outcome) = (0, 0);
+            self.failovers.truncate(1);
+            self.failovers[0].scope = Scope::Percent(50);
+            self.clients.iter_mut().for_each(|client| client.at = CALM_FROM + client.at / 10);
+            self.is_calm = true;
+        }
     }
 
     /// Whether both sides of a failover may write.
@@ -206,6 +217,9 @@ impl Plan {
         self.failovers.iter().any(|failover| failover.is_forced)
     }
 }
+
+/// The first move has ended by then.
+const CALM_FROM: Duration = Duration::from_secs(6);
 
 fn disk_profile(random: &mut Random) -> DiskProfile {
     DiskProfile {

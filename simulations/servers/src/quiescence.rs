@@ -135,6 +135,10 @@ pub(crate) async fn check_results(callers: &Callers, plan: &Plan) {
         if seen.iter().any(|history| *history != seen[0]) {
             return callers.ledger.report_violation("histories are the same everywhere", workflow);
         }
+        if let Some(event) = lost_task(&seen[0]).filter(|_| plan.is_calm) {
+            let text = format!("event {event} of {workflow} shows a task that has timed out");
+            return callers.ledger.report_violation("without a fault, every started task reaches a worker", text);
+        }
         let expected = client.signals.len().to_string();
         let result = result(&seen[0]);
         if result != expected {
@@ -185,6 +189,17 @@ async fn history(callers: &Callers, cluster: usize, workflow: &str) -> Vec<u8> {
         }
         request.next_page_token = page.next_page_token;
     }
+}
+
+/// The ID of an event that shows a task which was started and never ended.
+fn lost_task(history: &[u8]) -> Option<i64> {
+    let is_lost = |attributes: &Attributes| match attributes {
+        Attributes::WorkflowTaskTimedOutEventAttributes(timed_out) => timed_out.started_event_id != 0,
+        Attributes::ActivityTaskStartedEventAttributes(started) => 1 < started.attempt,
+        _ => false,
+    };
+    let events = History::decode(history).unwrap_or_default().events;
+    events.iter().find(|event| event.attributes.as_ref().is_some_and(is_lost)).map(|event| event.event_id)
 }
 
 /// The result of a workflow.

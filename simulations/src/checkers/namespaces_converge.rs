@@ -44,6 +44,7 @@ fn agrees(ours: &Namespace, theirs: Option<&Namespace>) -> bool {
 pub fn replicated_part(namespace: &Namespace) -> Namespace {
     Namespace {
         resumed_in: None,
+        largest_version_step: None,
         version_floor: Default::default(),
         min_next_version: Default::default(),
         resumed_at: None,

@@ -2,6 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    ops::Range,
     sync::Arc,
     time::Duration,
 };
@@ -14,11 +15,12 @@ use quorum::{
 use replicator::{
     ids::{ClusterId, NamespaceId},
     namespace::GroupMembership,
+    placement::Placement,
     time::Timestamp,
     version::{ClusterName, FailoverVersion},
 };
 
-use super::{BEGIN, drifted_time, namespace, plan::Plan, writes::Writes};
+use super::{BEGIN, drifted_time, namespace, parts::position_of, plan::Plan, writes::Writes};
 use crate::random::Random;
 
 pub(super) struct Host {
@@ -47,8 +49,9 @@ pub(super) struct Host {
     /// The extra delay of packets to this host.
     pub(super) lag: Duration,
     pub(super) unhealthy_since: Option<Timestamp>,
-    /// Each namespace's active cluster and failover version, as this cluster knows them. Durable.
-    pub(super) records: Vec<(ClusterName, FailoverVersion)>,
+    /// Where each namespace is active, as this cluster knows it. Durable.
+    pub(super) records: Vec<Placement>,
+    parts: Range<usize>,
     /// The cluster's writes, by namespace. Durable.
     pub(super) writes: Vec<Writes>,
     clusters: Vec<ClusterName>,
@@ -81,7 +84,8 @@ impl Host {
             cut: BTreeSet::new(),
             lag: Duration::ZERO,
             unhealthy_since: None,
-            records: vec![(name(0), FailoverVersion(1)); plan.namespaces],
+            records: vec![Placement::whole(name(0), FailoverVersion(1)); plan.namespaces],
+            parts: plan.parts(),
             writes: vec![Writes::new(plan.clusters); plan.namespaces],
             clusters: (0..plan.clusters).map(name).collect(),
             evacuated: plan.evacuated.map(name),
@@ -182,7 +186,7 @@ impl Host {
                     NamespaceStatus {
                         group,
                         evacuated,
-                        complete_version: self.records[number].1,
+                        complete_versions: self.records[number].versions(),
                         ..writes.status(now, &self.clusters)
                     },
                 );
@@ -194,8 +198,10 @@ impl Host {
             member.handle_time(monotonic_now, now);
         });
         for number in 0..self.writes.len() {
-            if self.can_write() && self.serving_version(number, now).is_some() {
-                self.writes[number].write(now, &self.clusters);
+            let served =
+                Vec::from_iter(self.parts.clone().filter(|part| self.serving_version(number, *part, now).is_some()));
+            if self.can_write() && !served.is_empty() {
+                self.writes[number].write(now, &served, &self.clusters);
             }
         }
     }
@@ -233,35 +239,40 @@ impl Host {
     }
 
     /// Applies a namespace record from another cluster or from the quorum.
-    pub(super) fn learn(&mut self, number: usize, record: (ClusterName, FailoverVersion)) {
-        if self.records[number].1 < record.1 {
+    pub(super) fn learn(&mut self, number: usize, record: &Placement) {
+        if !self.records[number].covers(record) {
+            let record = self.records[number].merge(record);
             self.records[number] = record.clone();
             self.with(|member| member.handle_record(namespace(number), Some(record)));
         }
     }
 
     /// Applies the quorum's decisions to the namespace records. Returns the records that changed.
-    pub(super) fn follow(&mut self, decisions: &Decisions) -> Vec<(usize, (ClusterName, FailoverVersion))> {
+    pub(super) fn follow(&mut self, decisions: &Decisions) -> Vec<(usize, Placement)> {
         if self.versions.is_none() {
             return Vec::new();
         }
         let mut changed = Vec::new();
         for number in 0..self.records.len() {
             let Some(governed) = decisions.namespaces.get(&namespace(number)) else { continue };
-            if self.records[number].1 < governed.version {
-                let record = (governed.active_cluster.clone(), governed.version);
-                self.learn(number, record.clone());
-                changed.push((number, record));
+            if !self.records[number].covers(&governed.placement) {
+                self.learn(number, &governed.placement);
+                changed.push((number, self.records[number].clone()));
             }
         }
         changed
     }
 
-    /// The failover version under which this cluster serves a namespace, if it does.
-    pub(super) fn serving_version(&self, number: usize, now: Timestamp) -> Option<FailoverVersion> {
-        let (active, version) = &self.records[number];
-        let may = self.lease_state.check(&self.name, namespace(number), *version, self.clock(now)).is_ok();
-        (self.is_up && !self.is_asleep && *active == self.name && may).then_some(*version)
+    /// The failover version under which this cluster serves a part of a namespace, if it does.
+    pub(super) fn serving_version(&self, number: usize, part: usize, now: Timestamp) -> Option<FailoverVersion> {
+        let active = self.records[number].value_at(position_of(part));
+        let is_serving = self.is_up && !self.is_asleep && active.cluster == self.name;
+        (is_serving && self.check_lease(number, part, now).is_ok()).then_some(active.version)
+    }
+
+    fn check_lease(&self, number: usize, part: usize, now: Timestamp) -> Result<(), quorum::Denied> {
+        let record = (namespace(number), &self.records[number]);
+        self.lease_state.check(&self.name, record, Some(position_of(part)), self.clock(now))
     }
 
     pub(super) fn id(&self) -> Option<MemberId> {
@@ -291,11 +302,10 @@ impl Host {
     }
 
     /// Explains why this cluster does not serve a namespace.
-    pub(super) fn explain_unserved(&self, number: usize, now: Timestamp) -> String {
+    pub(super) fn explain_unserved(&self, number: usize, part: usize, now: Timestamp) -> String {
         let Some(member) = &self.member else { return format!("{} is dead", self.name) };
-        let (active, version) = &self.records[number];
-        let may = self.lease_state.check(&self.name, namespace(number), *version, self.clock(now));
+        let (active, may) = (self.records[number].value_at(position_of(part)), self.check_lease(number, part, now));
         let leader = member.leader().map(|leader| leader.name.to_string());
-        format!("{}: {active} is active under {version}, {may:?}, {leader:?} leads, {:?}", self.name, member.findings())
+        format!("{}: {active:?}, {may:?}, {leader:?} leads, {:?}", self.name, member.findings())
     }
 }

@@ -6,6 +6,8 @@
 //! of it: its namespace records, and which namespaces it may serve.
 
 mod host;
+mod liveness;
+mod parts;
 mod plan;
 mod regions;
 mod writes;
@@ -14,16 +16,22 @@ use std::time::Duration;
 
 use proto::meridian::quorum::v1::packet::Body;
 use quorum::{
-    Action, Command, Durability, Kind, MemberId, Mode, MonotonicTime, Output, Ownership, Policy, command::Failover,
+    Accept, Action, Command, Durability, Kind, MemberId, Mode, MonotonicTime, Output, Policy, command::Failover,
 };
 use replicator::{
     ids::NamespaceId,
+    placement::{IdSet, Placement},
     time::Timestamp,
     version::{ClusterName, FailoverVersion},
 };
 
 pub use self::plan::Plan;
-use self::{host::Host, plan::Fault, writes::Writes};
+use self::{
+    host::Host,
+    parts::{PARTS, ids_of, position_of},
+    plan::Fault,
+    writes::Writes,
+};
 use crate::{
     checkers::{Finding, Violation},
     coverage::Coverage,
@@ -42,7 +50,7 @@ enum Event {
     /// A disk write of the given process incarnation completes.
     Written(usize, u64, bytes::Bytes),
     /// A cluster receives another cluster's record of a namespace.
-    Record(usize, usize, (ClusterName, FailoverVersion)),
+    Record(usize, usize, Placement),
     /// A cluster receives another cluster's writes, by namespace.
     Replicated(usize, usize, Vec<u64>),
     /// The writing cluster receives the confirmation.
@@ -57,8 +65,8 @@ enum Event {
     /// A cluster's store fails permanently. Its process keeps running.
     StoreDies(usize),
     /// Checks liveness once the member or its store has been down long enough. Holds the number of consecutive checks
-    /// at which each namespace was not served.
-    CheckLiveness(Vec<u32>),
+    /// at which each part of each namespace was not served.
+    CheckLiveness(Vec<[u32; PARTS]>),
 }
 
 /// A quorum and its simulated environment.
@@ -73,8 +81,8 @@ pub struct QuorumWorld {
     end: Timestamp,
     trace: Trace,
     coverage: Coverage,
-    /// For each namespace, the highest failover version under which a cluster could serve it.
-    highest_served: Vec<FailoverVersion>,
+    /// For each part of each namespace, the highest failover version under which a cluster could serve it.
+    highest_served: Vec<[FailoverVersion; PARTS]>,
     /// The decisions at each log index, as the first member to reach it had them.
     decided: std::collections::BTreeMap<u64, std::sync::Arc<quorum::Decisions>>,
     failovers: u64,
@@ -95,7 +103,7 @@ impl QuorumWorld {
         let random = Random::of(seed, "quorum", 1);
         let hosts = (0..plan.members).map(|number| Host::new(number, &plan, seed)).collect();
         let mut world = Self {
-            highest_served: vec![FailoverVersion(0); plan.namespaces],
+            highest_served: vec![[FailoverVersion(0); PARTS]; plan.namespaces],
             random,
             link_random: Random::of(seed, "quorum's links", 0),
             replication_random: Random::of(seed, "quorum's copies", 0),
@@ -151,7 +159,7 @@ impl QuorumWorld {
         self.events.put(BEGIN + OPERATOR_START, Event::Operator);
         self.events.put(BEGIN + self.plan.duration, Event::LastFault);
         let first_check = BEGIN + self.plan.duration + FINAL_PHASE - LIVENESS_CHECKS * LIVENESS_INTERVAL;
-        self.events.put(first_check, Event::CheckLiveness(vec![0; self.plan.namespaces]));
+        self.events.put(first_check, Event::CheckLiveness(vec![[0; PARTS]; self.plan.namespaces]));
     }
 
     fn start(&mut self, host: usize) {
@@ -192,7 +200,7 @@ impl QuorumWorld {
             }
             Event::Record(host, number, record) => {
                 if self.hosts[host].can_write() {
-                    self.hosts[host].learn(number, record);
+                    self.hosts[host].learn(number, &record);
                     self.drain_outputs(host);
                 }
             }
@@ -252,10 +260,13 @@ impl QuorumWorld {
     /// After a failover, the new active cluster has every write that the old one acknowledged, if the quorum guaranteed
     /// that.
     fn check_sync_replica(&mut self, before: &quorum::Decisions, after: &quorum::Decisions) {
-        for number in 0..self.plan.namespaces {
-            let id = namespace(number);
+        for (number, part) in self.all_parts() {
+            let (id, position) = (namespace(number), position_of(part));
             let Some((old, new)) = before.namespaces.get(&id).zip(after.namespaces.get(&id)) else { continue };
-            let since = after.journal.iter().filter(|entry| before.index < entry.index && entry.subject == old.name);
+            let since = after.journal.iter().filter(|entry| {
+                before.index < entry.index && entry.subject == old.name && *entry.ids.value_at(position)
+            });
+            let (source, target) = (old.share_at(position), new.share_at(position));
             let (failovers, others): (Vec<_>, Vec<_>) =
                 since.partition(|entry| matches!(entry.kind, Kind::FailedOver { .. }));
             let (is_guaranteed, is_plain) = match before.has_in_sync_sets() {
@@ -268,9 +279,9 @@ impl QuorumWorld {
                             .all(|it| it.requester == "the quorum" || !it.reason.contains("may be lost")),
                     failovers.len() == 1 && old.governed_from == new.governed_from,
                 ),
-                false => (old.sync_replica.is_some(), others.is_empty()),
+                false => (source.sync_replica.is_some(), others.is_empty()),
             };
-            if old.active_cluster == new.active_cluster || !is_guaranteed {
+            if source.cluster == target.cluster || !is_guaranteed {
                 continue;
             }
             if !is_plain {
@@ -278,10 +289,10 @@ impl QuorumWorld {
                 continue;
             }
             let place = |name: &ClusterName| self.hosts.iter().position(|host| host.name == *name);
-            let Some((from, to)) = place(&old.active_cluster).zip(place(&new.active_cluster)) else { continue };
+            let Some((from, to)) = place(&source.cluster).zip(place(&target.cluster)) else { continue };
             self.coverage.hit("path: quorum failover with sync replica");
             let (acknowledged, has) =
-                (self.hosts[from].writes[number].acknowledged, self.hosts[to].writes[number].received[from]);
+                (self.hosts[from].writes[number].acknowledged[part], self.hosts[to].writes[number].received[from]);
             if has < acknowledged {
                 self.fail(
                     SYNC_REPLICA_HAS_WRITES,
@@ -289,6 +300,12 @@ impl QuorumWorld {
                 );
             }
         }
+    }
+
+    /// The number of each namespace, with each of its parts.
+    fn all_parts(&self) -> impl Iterator<Item = (usize, usize)> + use<> {
+        let parts = self.plan.parts();
+        (0..self.plan.namespaces).flat_map(move |number| parts.clone().map(move |part| (number, part)))
     }
 
     /// The leader probes the address of a silent member: the process there may have lost its state.
@@ -336,11 +353,11 @@ impl QuorumWorld {
                     let incarnation = self.hosts[host].incarnation;
                     self.events.put(self.now + takes, Event::SyncReplicaSet(host, incarnation, number, sync_replica));
                 }
-                Output::HandOver { namespace, to, reason } => {
+                Output::HandOver { namespace, ids, to, reason } => {
                     self.coverage.hit("path: quorum asked to hand over");
                     self.note(host, "hands over", &format!("{namespace} to {to}: {reason}"));
                     self.check_target(&to);
-                    self.request_failover(host, namespace, &to, true);
+                    self.request_failover(host, (namespace, &ids), &to, true);
                 }
             }
         }
@@ -369,7 +386,7 @@ impl QuorumWorld {
     fn check_acceptance(&mut self, from: usize, packet: &proto::meridian::quorum::v1::Packet) {
         // A relayed proposal was checked when its author sent it.
         let Some(Body::Wish(proposal)) = packet.body.as_ref().filter(|_| !packet.is_relayed) else { return };
-        if let Some(Ok(Command { action: Action::Accept { namespace, revision, .. }, .. })) =
+        if let Some(Ok(Command { action: Action::Accept(Accept { namespace, revision, .. }), .. })) =
             proposal.order.as_ref().map(Command::try_from)
             && !self.hosts[from].has_stored_lease_requirement(namespace, revision)
         {
@@ -409,7 +426,7 @@ impl QuorumWorld {
     }
 
     /// Replicates a namespace record to the connected clusters.
-    fn replicate_record(&mut self, from: usize, number: usize, record: &(ClusterName, FailoverVersion)) {
+    fn replicate_record(&mut self, from: usize, number: usize, record: &Placement) {
         for to in 0..self.plan.clusters {
             if to != from && !self.is_cut(from, to) {
                 let takes = self.link_random.duration(self.plan.latency);
@@ -432,13 +449,13 @@ impl QuorumWorld {
             self.fail(LEASE_ENDS_FIRST, format!("the lease of {} lasts longer", host.name));
         }
         let newest = self.decided.last_key_value().map(|(_, decisions)| decisions.clone()).unwrap_or_default();
-        for number in 0..self.plan.namespaces {
+        for (number, part) in self.all_parts() {
             // Operators manage the other namespaces, as they would without a quorum.
             if !newest.namespaces.get(&namespace(number)).is_some_and(|governed| newest.is_leased(governed)) {
                 continue;
             }
             let serving: Vec<(usize, FailoverVersion)> = (0..self.plan.clusters)
-                .filter_map(|cluster| Some((cluster, self.hosts[cluster].serving_version(number, self.now)?)))
+                .filter_map(|cluster| Some((cluster, self.hosts[cluster].serving_version(number, part, self.now)?)))
                 .collect();
             if let [(one, under), (other, too), ..] = serving[..] {
                 self.fail(
@@ -447,7 +464,7 @@ impl QuorumWorld {
                 );
             }
             if let [(cluster, version)] = serving[..] {
-                let highest = &mut self.highest_served[number];
+                let highest = &mut self.highest_served[number][part];
                 if version < *highest {
                     let text = format!("cluster {cluster} serves namespace {number} under {version}, after {highest}");
                     self.fail(ONE_SERVING_CLUSTER, text);
@@ -564,9 +581,23 @@ impl QuorumWorld {
                 let without = self.plan.drains.filter(|_| governed.policy.order.len() == self.plan.clusters);
                 self.set_policy(asked, number, Mode::Automatic, without);
             }
+            (Some(governed), 3..6 | 8..) if self.plan.splits && !decisions.is_paused => {
+                let (parts, is_graceful) = (1 + self.random.index(7), self.random.chance(600_000));
+                let ids =
+                    (0..PARTS).filter(|it| parts >> it & 1 == 1).fold(IdSet::NONE, |ids, it| ids.union(&ids_of(it)));
+                let to = self.hosts[self.random.index(self.plan.clusters)].name.clone();
+                for (from, ids) in governed.placement.shares_of(&ids) {
+                    let source = self.hosts.iter().position(|host| host.name == from && !host.is_asleep);
+                    self.coverage.hit("path: quorum asked to move a share");
+                    match source.filter(|_| is_graceful) {
+                        Some(source) => self.request_failover(source, (id, &ids), &to, true),
+                        None => self.request_failover(asked, (id, &ids), &to, false),
+                    }
+                }
+            }
             (Some(_), 3..6) => {
                 let to = self.hosts[self.random.index(self.plan.clusters)].name.clone();
-                self.request_failover(asked, id, &to, false);
+                self.request_failover(asked, (id, &IdSet::ALL), &to, false);
             }
             _ if decisions.is_paused => self.submit(asked, Action::Pause { namespace: None, is_paused: false }),
             _ => {}
@@ -575,7 +606,7 @@ impl QuorumWorld {
 
     fn set_policy(&mut self, asked: usize, number: usize, mode: Mode, without: Option<usize>) {
         let clusters = (0..self.plan.clusters).filter(|cluster| Some(*cluster) != without);
-        let (active_cluster, version) = self.hosts[asked].records[number].clone();
+        let placement = self.hosts[asked].records[number].clone();
         let policy = Policy {
             mode,
             order: clusters.map(|cluster| self.hosts[cluster].name.clone()).collect(),
@@ -586,7 +617,7 @@ impl QuorumWorld {
             ..Policy::default()
         };
         let (namespace, name) = (namespace(number), format!("n{number}"));
-        self.submit(asked, Action::SetPolicy { namespace, name, policy, active_cluster, version });
+        self.submit(asked, Action::SetPolicy { namespace, name, policy, placement });
     }
 
     fn submit(&mut self, host: usize, action: Action) {
@@ -596,19 +627,28 @@ impl QuorumWorld {
     }
 
     /// `has_stepped_down`: the active cluster steps down first.
-    fn request_failover(&mut self, host: usize, id: NamespaceId, to: &ClusterName, has_stepped_down: bool) {
+    fn request_failover(
+        &mut self,
+        host: usize,
+        (id, ids): (NamespaceId, &IdSet),
+        to: &ClusterName,
+        has_stepped_down: bool,
+    ) {
         let governed = self.hosts[host].decisions().and_then(|decisions| decisions.namespaces.get(&id).cloned());
-        let Some(governed) = governed.filter(|governed| governed.active_cluster != *to) else { return };
-        if has_stepped_down && governed.active_cluster != self.hosts[host].name {
+        let Some(governed) = governed else { return };
+        let Some(share) = governed.part(ids).filter(|share| share.cluster != *to) else { return };
+        if has_stepped_down && share.cluster != self.hosts[host].name {
             return;
         }
         if has_stepped_down && !self.hand_over(host, id, to) {
             return;
         }
         self.requested_failovers += 1;
-        let (revision, from, to, version) = (governed.revision, governed.active_cluster, to.clone(), governed.version);
+        let (revision, from, to, version) =
+            (share.revision, share.cluster, to.clone(), governed.placement.highest().version);
         let failover = Failover {
             namespace: id,
+            ids: share.ids,
             revision,
             from,
             to,
@@ -661,86 +701,6 @@ impl QuorumWorld {
         self.events.put(self.now + HEALTHY_PERIOD, Event::StoreDies(victim));
     }
 
-    /// One of at least three members has been down for a while, so every namespace with automatic failover must be
-    /// served.
-    fn check_liveness(&mut self, mut silent: Vec<u32>) {
-        // The majority is that of the newest configuration: a member that is behind counts too few voters.
-        let writable = self.hosts.iter().filter(|host| host.can_write());
-        let living = writable.rev().max_by_key(|host| host.decisions().map(|decisions| decisions.index));
-        let Some(decisions) = living.and_then(Host::decisions) else {
-            return self.coverage.exemptions.hit(Exemption::QuorumWithoutMajority);
-        };
-        // Members that lost their disks do not count, even if their processes are up.
-        let votes = |id| living.is_some_and(|host| host.knows_voter(id));
-        let present = self.hosts.iter().filter(|host| host.can_write() && host.id().is_some_and(votes)).count();
-        let has_majority = decisions.members.keys().filter(|id| votes(**id)).count() < 2 * present;
-        self.coverage.exemptions.hit_if(!has_majority, Exemption::QuorumWithoutMajority);
-        if !has_majority || !living.is_some_and(Host::has_leader) {
-            if has_majority {
-                self.fail(IS_SERVED, "the quorum has no leader, though a majority of its members is up".into());
-            }
-            return;
-        }
-        for (number, silent) in silent.iter_mut().enumerate() {
-            let Some(governed) = decisions.namespaces.get(&namespace(number)) else { continue };
-            // If the store with the only current copy was replaced, the namespace waits for an operator.
-            let is_in_sync = |host: &Host| host.id().is_some_and(|id| governed.in_sync.contains(&id));
-            let has_lost_writes = decisions
-                .cluster(&governed.active_cluster)
-                .is_some_and(|it| decisions.has_lost_writes(governed, it.id));
-            // The same if the final sleep has taken the replica out of the in-sync set before the store died.
-            let death = BEGIN + self.plan.duration + HEALTHY_PERIOD;
-            let died_unprotected = governed.policy.is_lossless()
-                && governed
-                    .unprotected_since
-                    .zip(self.plan.store_dies)
-                    .is_some_and(|(since, later)| since <= death && death.since(since) <= later)
-                && self.hosts.iter().any(|it| it.name == governed.active_cluster && it.has_lost_store);
-            let is_lost = (has_lost_writes || died_unprotected)
-                && !self
-                    .hosts
-                    .iter()
-                    .any(|it| it.can_write() && is_in_sync(it) && governed.policy.order.contains(&it.name));
-            let may_wait = governed.policy.durability == Durability::RemoteOrWait
-                || self.needs_evacuated(&decisions, governed, has_lost_writes)
-                || is_lost;
-            if !decisions.is_leased(governed) || governed.ownership == Ownership::Unleased || may_wait {
-                self.coverage.exemptions.hit_if(decisions.is_leased(governed), Exemption::QuorumNamespaceMayWait);
-                continue;
-            }
-            self.coverage.hit("path: quorum survives a lost member");
-            let stray = governed.sync_replica.as_ref().filter(|replica| !governed.policy.order.contains(replica));
-            let is_served = (0..self.plan.clusters).any(|cluster| {
-                let host = &self.hosts[cluster];
-                host.can_write()
-                    && host.serving_version(number, self.now).is_some()
-                    && host.writes[number].is_served(self.now)
-            });
-            let is_apart = self.is_apart_from_group(&decisions, governed);
-            *silent = if is_served && stray.is_none() && !is_apart { 0 } else { *silent + 1 };
-            // A namespace that is failing over is served a moment later.
-            if let Some(stray) = stray.filter(|_| LIVENESS_CHECKS <= *silent) {
-                self.fail(
-                    REPLICA_IS_IN_ORDER,
-                    format!("{stray} confirms the writes of namespace {number}: {governed:?}"),
-                );
-            } else if is_apart && LIVENESS_CHECKS <= *silent {
-                self.fail(
-                    regions::GROUP_MOVES_AS_ONE,
-                    format!("namespace {number} is not with its group: {decisions:?}"),
-                );
-            } else if LIVENESS_CHECKS <= *silent {
-                let why: Vec<String> = self.hosts.iter().map(|host| host.explain_unserved(number, self.now)).collect();
-                self.fail(IS_SERVED, format!("no cluster serves namespace {number}: {governed:?}; {why:?}"));
-            }
-        }
-        if self.plan.faults.is_empty() && self.failovers > self.requested_failovers + self.plan.namespaces as u64 {
-            let text = format!("{} failovers, of which {} were requested", self.failovers, self.requested_failovers);
-            self.fail(NO_NEEDLESS_FAILOVER, text);
-        }
-        self.events.put(self.now + LIVENESS_INTERVAL, Event::CheckLiveness(silent));
-    }
-
     /// Ends the run and returns its outcome.
     #[must_use]
     pub fn end(mut self) -> Outcome {
@@ -771,9 +731,6 @@ const SYNC_REPLICA_HAS_WRITES: &str =
     "the synchronous replica has every acknowledged write when the quorum fails a namespace over";
 const SAME_LOG_SAME_STATE: &str = "members that applied the same log prefix have the same state";
 const PACKETS_DECODE: &str = "members of the quorum can decode each other's packets";
-const IS_SERVED: &str = "a namespace with automatic failover is served while a majority of the members is up";
-const REPLICA_IS_IN_ORDER: &str = "a cluster that leaves a policy stops being its synchronous replica";
-const NO_NEEDLESS_FAILOVER: &str = "no namespace fails over without a reason";
 
 const BEGIN: Timestamp = Timestamp::from_millis(1_800_000_000_000);
 /// When operators start sending commands.

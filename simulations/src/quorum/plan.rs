@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     random::{Random, Range},
+    swarm::QUORUM_SPLITS,
     written::time,
 };
 
@@ -32,6 +33,9 @@ pub struct Plan {
     /// Whether the namespaces are a group.
     #[serde(default)]
     pub(super) is_grouped: bool,
+    /// Whether the operator moves parts of namespaces.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) splits: bool,
     pub(super) latency: Range,
     pub(super) disk: Range,
     /// Lost and duplicated packets, per million.
@@ -119,6 +123,9 @@ impl Plan {
         if self.evacuated.is_some_and(|cluster| clusters <= cluster) {
             return Err("quorum.evacuated: it must be a cluster".into());
         }
+        if self.splits && self.is_grouped {
+            return Err("quorum.splits: the namespaces of a group cannot be split".into());
+        }
         let is_valid = |fault: &Fault| match *fault {
             Fault::Crash(one, _) | Fault::Sleep(one, _) | Fault::Restore(one, _) | Fault::Congest(one, _) => {
                 one < members
@@ -202,10 +209,12 @@ impl Plan {
         let store_dies = last.chance(400_000).then(|| last.duration(Range::millis(0, 5_000)));
         let mut drains = Random::of(seed, "quorum's drained cluster", 0);
         let mut regions = Random::of(seed, "quorum's regions", 0);
+        let splits = QUORUM_SPLITS <= seed;
         Self {
             seed,
+            splits,
             evacuated: regions.chance(200_000).then(|| regions.index(clusters)),
-            is_grouped: regions.chance(if is_faultless { 700_000 } else { 300_000 }),
+            is_grouped: regions.chance(if is_faultless { 700_000 } else { 300_000 }) && !splits,
             drains: (2 < clusters && drains.chance(400_000)).then(|| drains.index(clusters)),
             store_dies,
             members,

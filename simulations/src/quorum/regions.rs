@@ -1,6 +1,6 @@
 //! Checks what the quorum does about evacuated clusters and groups of namespaces.
 
-use quorum::{Decisions, Durability, Governed, Kind};
+use quorum::{Decisions, Durability, Governed, Kind, Share};
 use replicator::version::ClusterName;
 
 use super::{QuorumWorld, namespace};
@@ -26,15 +26,20 @@ impl QuorumWorld {
     }
 
     /// Whether the cluster of a namespace is lost, and only the evacuated one could take it over, or what its group needs.
-    pub(super) fn needs_evacuated(&self, decisions: &Decisions, governed: &Governed, has_lost_writes: bool) -> bool {
+    pub(super) fn needs_evacuated(
+        &self,
+        decisions: &Decisions,
+        (governed, share): (&Governed, &Share),
+        has_lost_writes: bool,
+    ) -> bool {
         let Some(evacuated) = self.plan.evacuated.map(|cluster| &self.hosts[cluster].name) else { return false };
         let is_up = |name: &ClusterName| self.hosts.iter().any(|host| host.name == *name && host.can_write());
         let mut targets = governed
             .policy
             .order
             .iter()
-            .filter(|it| *it != evacuated && is_up(it) && decisions.may_promote(governed, it));
-        (has_lost_writes || !is_up(&governed.active_cluster)) && targets.all(|it| *it == governed.active_cluster)
+            .filter(|it| *it != evacuated && is_up(it) && decisions.may_promote(governed, share, it));
+        (has_lost_writes || !is_up(&share.cluster)) && targets.all(|it| *it == share.cluster)
     }
 
     /// Whether a namespace is in another cluster than its group, although nothing keeps it from there.
@@ -42,14 +47,14 @@ impl QuorumWorld {
         let Some(first) = decisions.namespaces.get(&namespace(0)).filter(|_| self.plan.is_grouped) else {
             return false;
         };
-        let to = &first.active_cluster;
+        let to = &first.home().cluster;
         let is_open = self
             .hosts
             .iter()
             .enumerate()
             .any(|(number, host)| host.name == *to && host.can_write() && Some(number) != self.plan.evacuated);
         let may_follow = decisions.is_leased(first) && is_open && governed.policy.order.contains(to);
-        may_follow && governed.policy.durability == Durability::Local && governed.active_cluster != *to
+        may_follow && governed.policy.durability == Durability::Local && governed.home().cluster != *to
     }
 }
 

@@ -5,6 +5,8 @@ use std::collections::BTreeSet;
 use quorum::{Enforced, NamespaceStatus};
 use replicator::{time::Timestamp, version::ClusterName};
 
+use super::parts::PARTS;
+
 /// The writes of one namespace in one cluster. Writes are numbered, and other clusters receive them in order.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Writes {
@@ -13,10 +15,10 @@ pub(super) struct Writes {
     /// The number of writes made before the synchronous replica was set.
     written_before_sync: u64,
     written: u64,
-    /// The number of acknowledged writes.
-    pub(super) acknowledged: u64,
-    /// When the last write was acknowledged, or no caller was waiting.
-    acknowledged_at: Timestamp,
+    /// For each part of the namespace, the number of writes that were acknowledged while the cluster served it.
+    pub(super) acknowledged: [u64; PARTS],
+    /// When the last of them was acknowledged.
+    acknowledged_at: [Timestamp; PARTS],
     /// The number of writes that each other cluster has confirmed, by cluster number.
     confirmed: Vec<u64>,
     /// The number of writes at the last status check.
@@ -32,12 +34,14 @@ impl Writes {
         Self { confirmed: vec![0; clusters], received: vec![0; clusters], ..Self::default() }
     }
 
-    /// Makes one write, and acknowledges the writes that are confirmed.
-    pub(super) fn write(&mut self, now: Timestamp, names: &[ClusterName]) {
+    /// Makes one write to some parts, and acknowledges the writes that are confirmed.
+    pub(super) fn write(&mut self, now: Timestamp, parts: &[usize], names: &[ClusterName]) {
         self.written += 1;
         let confirmed = self.confirmed_by_replicas(names);
-        if self.acknowledged < confirmed {
-            (self.acknowledged, self.acknowledged_at) = (confirmed, now);
+        for part in parts.iter().copied() {
+            if self.acknowledged[part] < confirmed {
+                (self.acknowledged[part], self.acknowledged_at[part]) = (confirmed, now);
+            }
         }
     }
 
@@ -64,8 +68,8 @@ impl Writes {
     }
 
     /// Whether a write was acknowledged recently.
-    pub(super) fn is_served(&self, now: Timestamp) -> bool {
-        now.since(self.acknowledged_at).as_millis() < 3_000
+    pub(super) fn is_served(&self, part: usize, now: Timestamp) -> bool {
+        now.since(self.acknowledged_at[part]).as_millis() < 3_000
     }
 
     pub(super) fn status(&mut self, now: Timestamp, names: &[ClusterName]) -> NamespaceStatus {

@@ -29,6 +29,9 @@ pub const SPLITS: u64 = 7_500_000_000_000_000;
 /// Every seed from here on generates a quorum. Of the lower seeds one in ten does.
 pub const QUORUMS: u64 = 8_000_000_000_000_000;
 
+/// From here up to [`LARGE`], the quorum's operator also moves parts of namespaces.
+pub const QUORUM_SPLITS: u64 = 8_500_000_000_000_000;
+
 /// Every seed from here on generates a large world. Of the lower seeds only a few do.
 pub const LARGE: u64 = 9_000_000_000_000_000;
 

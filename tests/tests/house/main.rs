@@ -335,6 +335,7 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
             "config",
             "membership",
             "proto",
+            "quorum",
             "replicator",
             "scenario",
             "scenario-runner",

@@ -8,7 +8,7 @@ use std::{
 };
 
 use documents::document::Documents;
-use frontend::{Frontend, NoLease, Outlook, Policy};
+use frontend::{Frontend, LeaseScope, NoLease, Outlook, Policy};
 use health::{Contact, Observations, Route};
 use metadata::Metadata;
 use multi_host::missing_service;
@@ -75,7 +75,10 @@ impl Monitor {
                 |it: &&Arc<Namespace>| !matches!(seen.route(it), Route::Unavailable(_) | Route::FailingOver(_));
             let shares =
                 seen.namespaces.chunk_by(|one, other| one.id == other.id).filter(|shares| 1 < shares.len()).flatten();
-            shares.filter(is_served).for_each(|it| _ = outlooks.remove(&it.id));
+            for it in shares.filter(is_served) {
+                outlooks.remove(&it.id);
+                outlooks.extend(self.quorum.controls_failover(it.id).then_some((it.id, Outlook::Automatic)));
+            }
             let serves_nothing = seen.all_namespaces().all(|it| outlooks.get(&it.id) == Some(&Outlook::Unavailable));
             if serves_nothing && !seen.namespaces.is_empty() && next_go_away <= Instant::now() {
                 self.go_away.notify_waiters();
@@ -123,11 +126,11 @@ impl Monitor {
         let (mut namespaces, before) = (self.metadata.namespaces().list(), std::mem::take(&mut state.refused));
         namespaces.retain(|it| it.state != NamespaceState::Deleted && it.is_on(view.current()));
         namespaces.sort_by(|one, other| one.name.cmp(&other.name));
-        for mut namespace in namespaces.into_iter().flat_map(views_of_shares) {
-            match Some(&namespace)
-                .filter(|it| it.is_active_in(view.current()))
-                .and_then(|it| (self.frontend.lease)(it).err())
-            {
+        let shares =
+            namespaces.iter().flat_map(|it| views_of_shares(it.clone()).into_iter().map(move |share| (it, share)));
+        for (record, mut namespace) in shares {
+            let is_own = namespace.is_active_in(view.current());
+            match is_own.then(|| (self.frontend.lease)(record, &|| LeaseScope::AnyWorkflow).err()).flatten() {
                 // The quorum knows it before the record does, which needs a write.
                 Some(NoLease { active: Some(active), .. }) => {
                     Arc::make_mut(&mut namespace).placement = Placement::whole(active, namespace.home().version);

@@ -12,6 +12,7 @@ use ports::Clock;
 use quorum_driver::{Author, FailoverKind, Quorum};
 use readiness::{Inspector, requirements::Waivers};
 use replicator::{
+    ids::NamespaceId,
     io::HandoverProgress,
     namespace::{
         Change, Federation, Handover, HandoverParams, Namespace, Outcome, Refusal, Step,
@@ -19,7 +20,7 @@ use replicator::{
     },
     placement::{IdSet, VersionMap},
     time::Timestamp,
-    version::ClusterName,
+    version::{ClusterName, FailoverVersion},
 };
 use store::Spawner;
 use tokio::sync::{mpsc, watch};
@@ -134,26 +135,12 @@ impl Driver {
         let is_decided_elsewhere = self.quorum.controls_failover(id);
         match step {
             Step::Switch { before } if is_decided_elsewhere => self.fail_over_via_quorum(context, to, Some(before)),
-            Step::TakeBack { version } if is_decided_elsewhere && self.quorum.is_accepted(id, version) => {
+            Step::TakeBack { version } if is_decided_elsewhere && self.quorum.is_accepted(id, &ids, version) => {
                 self.running.inbox(id).into_iter().for_each(|inbox| _ = inbox.send(Event::TakeBackRefused));
             }
             Step::TakeBack { .. } if is_decided_elsewhere => {
                 let here = self.metadata.clusters().view().current().clone();
                 self.fail_over_via_quorum(context, here, None);
-            }
-            Step::Confirm { version } if is_decided_elsewhere => {
-                let Some(inbox) = self.running.inbox(id) else { return };
-                let quorum = self.quorum.clone();
-                (self.spawn)(Box::pin(async move {
-                    tokio::select! {
-                        biased;
-                        () = quorum.wait_until_accepted(id, version) => {
-                            // The handover may be over.
-                            let _ = inbox.send(Event::Confirmed);
-                        }
-                        () = inbox.closed() => {}
-                    }
-                }));
             }
             Step::Watch => self.shards.watch_handover(id, &to),
             Step::PauseWrites { until } => {
@@ -184,11 +171,11 @@ impl Driver {
             }
             Step::Confirm { version } => {
                 let Some(inbox) = self.running.inbox(id) else { return };
-                let (metadata, versions) = (self.metadata.clone(), VersionMap::uniform(version).only(&ids));
+                let driver = self.clone();
                 (self.spawn)(Box::pin(async move {
                     tokio::select! {
                         biased;
-                        () = metadata.confirmed(id, &to, &versions) => {
+                        () = driver.confirmed((id, &ids), &to, version, is_decided_elsewhere) => {
                             // The handover may be over.
                             let _ = inbox.send(Event::Confirmed);
                         }
@@ -200,20 +187,37 @@ impl Driver {
         }
     }
 
-    /// Has the quorum fail the namespace over. `paused_until`: this cluster is the active one, and writes nothing
+    /// Waits until the new side is known to be active.
+    async fn confirmed(
+        &self,
+        (id, ids): (NamespaceId, &IdSet),
+        to: &ClusterName,
+        version: FailoverVersion,
+        is_governed: bool,
+    ) {
+        if is_governed {
+            self.quorum.wait_until_accepted(id, ids, version).await;
+        }
+        // A cluster that has a share already accepts further IDs without a log entry.
+        if !is_governed || !ids.is_all() {
+            self.metadata.confirmed(id, to, &VersionMap::uniform(version).only(ids)).await;
+        }
+    }
+
+    /// Has the quorum fail the workflows over. `paused_until`: this cluster is the active one, and writes nothing
     /// before that time.
     fn fail_over_via_quorum(&self, context: &HandoverContext, to: ClusterName, paused_until: Option<Timestamp>) {
         let Some(inbox) = self.running.inbox(context.namespace.id) else { return };
         let (quorum, namespaces, id) = (self.quorum.clone(), self.metadata.namespaces().clone(), context.namespace.id);
-        let (author, clock) = (context.author.clone(), self.clock.clone());
+        let (author, clock, ids) = (context.author.clone(), self.clock.clone(), context.terms.ids.clone());
         (self.spawn)(Box::pin(async move {
             let Some(mut namespace) = namespaces.get_by_id(id) else { return };
             let result = match paused_until {
-                Some(until) => quorum.hand_over(&namespace, &to, author.as_str(), || clock() < until).await,
-                None => quorum.fail_over(&namespace, &to, author.as_str(), FailoverKind::TakeBack).await,
+                Some(until) => quorum.hand_over((&namespace, &ids), &to, author.as_str(), || clock() < until).await,
+                None => quorum.fail_over((&namespace, &ids), &to, author.as_str(), FailoverKind::TakeBack).await,
             };
             if let Ok(version) = result {
-                while namespace.home().version < version {
+                while namespace.placement.version_of(&ids) < version {
                     let Some(changed) = namespaces.changed(&namespace).await else { return };
                     namespace = changed;
                 }

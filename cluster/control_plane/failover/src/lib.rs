@@ -36,6 +36,7 @@ use replicator::{
         HandoverParams, Namespace,
         handover::{Stage, change},
     },
+    placement::IdSet,
     version::ClusterName,
 };
 use tokio::{sync::mpsc, time::timeout};
@@ -100,11 +101,12 @@ impl Failovers {
         }
     }
 
-    /// Hands a namespace over at the quorum's request, and logs the outcome.
-    pub async fn hand_over_for_quorum(&self, namespace: NamespaceId, to: ClusterName) {
+    /// Hands workflow IDs over at the quorum's request, and logs the outcome.
+    pub async fn hand_over_for_quorum(&self, namespace: NamespaceId, ids: IdSet, to: ClusterName) {
         let Some(namespace) = self.driver.metadata.namespaces().get_by_id(namespace) else { return };
-        let to_cluster = to.to_string();
-        let request = HandOverRequest { namespace: namespace.name.clone(), to_cluster, ..HandOverRequest::default() };
+        let (to_cluster, ids) = (to.to_string(), ids.to_wire());
+        let request =
+            HandOverRequest { namespace: namespace.name.clone(), to_cluster, ids, ..HandOverRequest::default() };
         match self.hand_over(Author::quorum().attach_to(Request::new(request))).await {
             Ok(response) => {
                 let mut progress = response.into_inner();

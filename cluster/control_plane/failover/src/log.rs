@@ -20,7 +20,7 @@ use proto::meridian::{
     doctor::v1::ClusterState,
     timeline::v1::{FailoverEntry, FailoverLog},
 };
-use quorum::{Decisions, journal::Kind};
+use quorum::{Decisions, Governed, journal::Kind};
 use quorum_driver::{Author, Quorum};
 use replicator::{
     ids::{ClusterId, NamespaceId},
@@ -39,13 +39,17 @@ use tracing::warn;
 /// Notes whether the quorum made a failover because of a fault, and whether its rules excluded a loss.
 fn add_decision(entry: &mut FailoverEntry, decisions: &Decisions) {
     let is_this = |kind: &Kind| matches!(kind, Kind::FailedOver { version, .. } if version.0 == entry.failover_version);
-    let decided = decisions.journal.iter().rfind(|it| it.subject == entry.namespace && is_this(&it.kind));
+    let ids = IdSet::from_wire(&entry.ids).unwrap_or_default();
+    let decided = decisions
+        .journal
+        .iter()
+        .rfind(|it| it.subject == entry.namespace && is_this(&it.kind) && it.ids.overlaps(&ids));
     let governed = decisions.namespaces.values().find(|it| it.name == entry.namespace);
-    if let Some(policy) =
-        decided.filter(|it| it.requester == Author::quorum().as_str()).and(governed).map(|it| &it.policy)
+    if let Some(governed @ Governed { policy, .. }) =
+        decided.filter(|it| it.requester == Author::quorum().as_str()).and(governed)
     {
-        entry.is_automatic =
-            !policy.fails_back || policy.order.first().is_none_or(|it| it.as_str() != entry.to_cluster);
+        let returned = governed.preferred().map(|it| it.as_ref().is_some_and(|it| it.as_str() == entry.to_cluster));
+        entry.is_automatic = !policy.fails_back || !returned.includes(&ids);
         entry.is_lossless = policy.is_lossless() && decisions.has_in_sync_sets();
     }
 }

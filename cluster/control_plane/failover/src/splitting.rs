@@ -6,7 +6,7 @@ use proto::meridian::{
     failover::v1::{AbortHandoverRequest, AbortHandoverResponse, failover_service_client::FailoverServiceClient},
     placement::v1::IdRange,
 };
-use quorum::Mode;
+use quorum_driver::{Author, FailoverKind};
 use replicator::{
     namespace::{GroupMembership, Namespace, moves},
     placement::IdSet,
@@ -48,6 +48,9 @@ impl Failovers {
         if let Some(obstacle) = self.split_obstacle(&namespace).filter(|_| !namespace.placement.is_split()) {
             return refuse(obstacle);
         }
+        if let Some(obstacle) = self.driver.quorum.obstacle_to_split(namespace.id).await {
+            return refuse(obstacle);
+        }
         // No cluster joins while the map has several entries, so the members are asked only before it gets them.
         let is_first = namespace.placement.as_uniform().is_some();
         for peer in Vec::from_iter(namespace.members().filter(|it| is_first && *it != view.current())) {
@@ -68,10 +71,6 @@ impl Failovers {
 
     /// What this cluster has against a split, as a clause.
     pub(crate) fn split_obstacle(&self, namespace: &Namespace) -> Option<String> {
-        if self.driver.quorum.decisions().namespaces.get(&namespace.id).is_some_and(|it| it.policy.mode != Mode::Manual)
-        {
-            return Some("the quorum governs only whole namespaces, so its failover mode must be manual".into());
-        }
         if let Some(GroupMembership { group, .. }) = GroupMembership::of(&namespace.data) {
             return Some(format!("it belongs to group {group}, which moves as a whole"));
         }
@@ -81,22 +80,28 @@ impl Failovers {
     }
 
     /// Makes a cluster active for some IDs, without asking the clusters that have them.
-    pub(crate) async fn force_move(&self, name: &str, ids: &IdSet, to: &str) -> Result<Arc<Namespace>, Status> {
+    pub(crate) async fn force_move(
+        &self,
+        name: &str,
+        ids: &IdSet,
+        to: &str,
+        author: &Author,
+    ) -> Result<Arc<Namespace>, Status> {
         self.check_split(name, ids, to).await?;
-        let (namespace, to) = (self.resolve(name)?, ClusterName::from(to));
-        if self.driver.quorum.controls_failover(namespace.id) {
-            return Err(Status::failed_precondition(format!(
-                "the quorum governs namespace {name}: fail over all of it"
-            )));
-        }
+        let (mut namespace, to, ids) = (self.resolve(name)?, ClusterName::from(to), ids.clone());
+        let (namespaces, quorum) = (self.driver.metadata.namespaces(), &self.driver.quorum);
         self.driver.metadata.check_name(&namespace, &to).await?;
         tracing::info!(namespace = name, %ids, %to, "moving workflows by force");
-        let ids = ids.clone();
-        self.driver
-            .metadata
-            .namespaces()
-            .change(name.into(), move |old, now, all| moves::force(old, &ids, &to, now, all))
-            .await
+        if !quorum.controls_failover(namespace.id) {
+            return namespaces.change(name.into(), move |old, now, all| moves::force(old, &ids, &to, now, all)).await;
+        }
+        quorum.fail_over((&namespace, &ids), &to, author.as_str(), FailoverKind::Forced).await?;
+        let decided = quorum.decisions().namespaces.get(&namespace.id).map(|it| it.placement.clone());
+        while decided.as_ref().is_some_and(|decided| !namespace.placement.covers(decided)) {
+            let changed = namespaces.changed(&namespace).await;
+            namespace = changed.ok_or_else(|| Status::not_found(format!("namespace {name} no longer exists")))?;
+        }
+        Ok(namespace)
     }
 
     /// Aborts a handover of a split namespace that this cluster does not drive.

@@ -262,10 +262,20 @@ impl Notifier {
         for entry in decisions.journal.iter().filter(|entry| seen < entry.index) {
             let (name, why, index) = (&entry.subject, &entry.reason, entry.index);
             // The cluster that was active then reports a lost replica: the source of the next failover, if there was one.
-            let later = decisions.journal.iter().filter(|it| index < it.index && it.subject == *name);
+            let later = decisions
+                .journal
+                .iter()
+                .filter(|it| index < it.index && it.subject == *name && it.ids.overlaps(&entry.ids));
             let mut active = later
                 .filter_map(|it| if let Kind::FailedOver { from, .. } = &it.kind { Some(from) } else { None })
-                .chain(decisions.namespaces.values().filter(|it| it.name == *name).map(|it| &it.active_cluster));
+                .chain(
+                    decisions
+                        .namespaces
+                        .values()
+                        .filter(|it| it.name == *name)
+                        .filter_map(|it| Some(&it.share_at(entry.ids.first()?).cluster)),
+                );
+            let subject = if entry.ids.is_all() { name.clone() } else { format!("{name} ({})", entry.ids) };
             let about_entry = |id, event, text, to: Option<&ClusterName>| Message {
                 id,
                 event,
@@ -282,7 +292,7 @@ impl Notifier {
                     self.failover_message(namespace, Some(from), *version, entry.at, Some(entry))
                 }
                 Kind::Advised(to) if *to == self.parts.cluster => {
-                    let text = format!("Namespace {name} should be moved to {to}, because {why}.");
+                    let text = format!("Namespace {subject} should be moved to {to}, because {why}.");
                     about_entry(format!("advised-{index}"), "should-move", text, Some(to))
                 }
                 Kind::Blocked(to) if *to == self.parts.cluster => {
@@ -290,7 +300,7 @@ impl Notifier {
                     about_entry(format!("blocked-{index}"), "blocked", text, Some(to))
                 }
                 Kind::SyncReplicaCleared if active.next() == Some(&self.parts.cluster) => {
-                    let text = format!("Namespace {name} has lost its synchronous replica.");
+                    let text = format!("Namespace {subject} has lost its synchronous replica.");
                     about_entry(format!("unprotected-{index}-{name}"), "unprotected", text, None)
                 }
                 _ => continue,

@@ -2,14 +2,19 @@
 
 use replicator_types::{
     ids::NamespaceId,
+    placement::{IdSet, Placement, VersionMap},
     time::Timestamp,
     version::{ClusterName, FailoverVersion},
 };
 
 use crate::{
+    governed::Share,
     peer::{MemberId, Peer, Rules},
     policy::Policy,
 };
+
+/// The requester of automatic decisions.
+pub(crate) const QUORUM: &str = "the quorum";
 
 /// A command in the log. Every member applies it with the same result ([`crate::Decisions`]).
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -37,40 +42,16 @@ pub enum Action {
         name: String,
         /// The policy.
         policy: Policy,
-        /// The active cluster, according to the cluster that received the request.
-        active_cluster: ClusterName,
-        /// The failover version.
-        version: FailoverVersion,
+        /// Where it is active, according to the cluster that received the request.
+        placement: Placement,
     },
-    /// A cluster starts serving a namespace, for as long as it holds a lease.
-    Accept {
-        /// The namespace.
-        namespace: NamespaceId,
-        /// The expected revision. If there is a newer one, the command has no effect.
-        revision: u64,
-        /// The cluster.
-        by: ClusterName,
-        /// Its member, which fills this in. Release 0.3 does not.
-        member: Option<MemberId>,
-        /// The cluster's process incarnation.
-        incarnation: u64,
-        /// The cluster's failover version for the namespace.
-        version: FailoverVersion,
-    },
-    /// Fails a namespace over to another cluster.
+    /// A cluster starts serving its share of a namespace, for as long as it holds a lease.
+    Accept(Accept),
+    /// Fails workflow IDs over to another cluster.
     Failover(Failover),
-    /// Sets the synchronous replica of a namespace: a cluster that has every acknowledged write, and receives every
-    /// later write before it is acknowledged.
-    SetSyncReplica {
-        /// The namespace.
-        namespace: NamespaceId,
-        /// The expected revision. If there is a newer one, the command has no effect.
-        revision: u64,
-        /// The replica; `None` if from here on no other cluster is guaranteed to have every write.
-        sync_replica: Option<ClusterName>,
-        /// The member of that cluster whose store has the writes. Release 0.3 names none.
-        member: Option<MemberId>,
-    },
+    /// Sets the synchronous replica of a share: a cluster that has every acknowledged write, and receives every later
+    /// write before it is acknowledged.
+    SetSyncReplica(SetSyncReplica),
     /// Pauses or resumes automatic failover for one namespace or for all.
     Pause {
         /// `None` for all namespaces.
@@ -90,17 +71,64 @@ pub enum Action {
     Advise {
         /// The namespace.
         namespace: NamespaceId,
+        /// The workflow IDs that should move.
+        ids: IdSet,
         /// The target cluster.
         to: ClusterName,
     },
 }
 
-/// The failover of a namespace to another cluster.
+/// A cluster's acceptance of its share.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct Accept {
+    /// The namespace.
+    pub namespace: NamespaceId,
+    /// The expected revision ([`crate::Governed::revision_of`]). If there is a newer one, the command has no effect.
+    pub revision: u64,
+    /// The cluster.
+    pub by: ClusterName,
+    /// Its member, which fills this in. Release 0.3 does not.
+    pub member: Option<MemberId>,
+    /// The cluster's process incarnation.
+    pub incarnation: u64,
+    /// The failover versions in the cluster's record, and zero outside its share.
+    pub versions: VersionMap,
+}
+
+/// The change of a share's synchronous replica.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct SetSyncReplica {
+    /// The namespace.
+    pub namespace: NamespaceId,
+    /// The cluster whose share it is; `None` unless the namespace is split.
+    pub cluster: Option<ClusterName>,
+    /// The expected revision. If there is a newer one, the command has no effect.
+    pub revision: u64,
+    /// The replica; `None` if from here on no other cluster is guaranteed to have every write.
+    pub sync_replica: Option<ClusterName>,
+    /// The member of that cluster whose store has the writes. Release 0.3 names none.
+    pub member: Option<MemberId>,
+    /// Whether the present replica has by now the earlier writes of the IDs that have moved into the share.
+    pub confirms_moved_ids: bool,
+}
+
+impl SetSyncReplica {
+    /// The command that leaves a share without a replica.
+    #[must_use]
+    pub fn none(namespace: NamespaceId, share: &Share) -> Self {
+        let (cluster, revision) = (Some(share.cluster.clone()).filter(|_| !share.ids.is_all()), share.revision);
+        Self { namespace, cluster, revision, sync_replica: None, member: None, confirms_moved_ids: false }
+    }
+}
+
+/// The failover of a share, or of a part of it, to another cluster.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Failover {
     /// The namespace.
     pub namespace: NamespaceId,
-    /// The expected revision. If there is a newer one, the command has no effect.
+    /// The workflow IDs.
+    pub ids: IdSet,
+    /// The expected revision of their share. If there is a newer one, the command has no effect.
     pub revision: u64,
     /// The active cluster.
     pub from: ClusterName,

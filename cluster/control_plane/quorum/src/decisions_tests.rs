@@ -1,10 +1,19 @@
+//! The state machine, entry by entry.
+
 use std::time::Duration;
 
 use proto::meridian::quorum::v1 as wire;
-use replicator_types::ids::ClusterId;
+use replicator_types::{
+    ids::{ClusterId, NamespaceId},
+    placement::{IdSet, Placement, VersionMap},
+    time::Timestamp,
+    version::FailoverVersion,
+};
 
-use super::*;
-use crate::{peer::Versions, pending_failover::Cause};
+use crate::{
+    Accept, Action, Command, Decisions, Durability, Governed, Kind, MemberId, Mode, Ownership, Peer, Policy, Rules,
+    SetSyncReplica, Share, command::Failover, peer::Versions, pending_failover::Cause, transitions::Refusal,
+};
 
 fn id() -> NamespaceId {
     NamespaceId::from_bytes([1; 16])
@@ -31,7 +40,9 @@ impl Log {
     /// Appends and applies a command, and checks that command and state survive a round trip through the wire format.
     fn append(&mut self, action: Action) -> Result<(), Refusal> {
         self.index += 1;
-        let command = Command { at: Timestamp(7), requester: "who".into(), reason: "why".into(), ticket: 9, action };
+        let is_takeover = matches!(action, Action::Failover(Failover { is_forced_takeover: true, .. }));
+        let requester = if is_takeover { crate::command::QUORUM } else { "who" }.into();
+        let command = Command { at: Timestamp(7), requester, reason: "why".into(), ticket: 9, action };
         assert_eq!(Command::try_from(&wire::Order::from(&command)), Ok(command.clone()));
         let verdict = self.decisions.apply(self.index, &command);
         assert_eq!(Decisions::try_from(&wire::Decisions::from(&self.decisions)).as_ref(), Ok(&self.decisions));
@@ -40,48 +51,63 @@ impl Log {
 
     fn policy(&mut self, mode: Mode) -> Result<(), Refusal> {
         let policy = Policy { mode, order: vec!["a".into(), "b".into()], ..Policy::default() };
-        let (name, active_cluster, version) = ("shop".into(), "a".into(), FailoverVersion(1));
-        self.append(Action::SetPolicy { namespace: id(), name, policy, active_cluster, version })
+        let placement = Placement::whole("a".into(), FailoverVersion(1));
+        self.append(Action::SetPolicy { namespace: id(), name: "shop".into(), policy, placement })
     }
 
     fn accept(&mut self, by: &str, revision: u64, version: i64) -> Result<(), Refusal> {
-        let version = FailoverVersion(version);
+        let versions = VersionMap::uniform(FailoverVersion(version));
         let member = self.decisions.cluster(&by.into()).map(|peer| peer.id);
-        self.append(Action::Accept { namespace: id(), revision, by: by.into(), member, incarnation: 5, version })
+        self.append(Action::Accept(Accept {
+            namespace: id(),
+            revision,
+            by: by.into(),
+            member,
+            incarnation: 5,
+            versions,
+        }))
     }
 
     fn fail_over(&mut self, to: &str, is_forced_takeover: bool) -> Result<(), Refusal> {
-        let Governed { revision, active_cluster: from, version, .. } = self.shop().clone();
-        let to = to.into();
+        self.move_ids(&IdSet::ALL, to, if is_forced_takeover { Cause::Fault } else { Cause::Force })
+    }
+
+    fn move_ids(&mut self, ids: &IdSet, to: &str, cause: Cause) -> Result<(), Refusal> {
+        let Share { revision, cluster: from, ids, .. } = self.governed().part(ids).unwrap();
         self.append(Action::Failover(Failover {
             namespace: id(),
+            ids,
             revision,
             from,
-            to,
-            version,
-            is_forced_takeover,
-            is_complete: false,
-            is_automatic: is_forced_takeover,
+            to: to.into(),
+            version: FailoverVersion(1),
+            is_forced_takeover: cause == Cause::Fault,
+            is_complete: cause == Cause::Handover,
+            is_automatic: cause != Cause::Force,
         }))
     }
 
     fn set_sync_replica(&mut self, revision: u64, sync_replica: Option<&str>) -> Result<(), Refusal> {
         let member = sync_replica.and_then(|name| self.decisions.cluster(&name.into())).map(|peer| peer.id);
-        self.append(Action::SetSyncReplica {
-            namespace: id(),
-            revision,
-            member,
-            sync_replica: sync_replica.map(Into::into),
-        })
+        let (sync_replica, none) = (sync_replica.map(Into::into), SetSyncReplica::none(id(), self.shop()));
+        self.append(Action::SetSyncReplica(SetSyncReplica { revision, member, sync_replica, ..none }))
     }
 
-    fn shop(&self) -> &Governed {
+    fn governed(&self) -> &Governed {
         &self.decisions.namespaces[&id()]
+    }
+
+    fn shop(&self) -> &Share {
+        self.governed().home()
+    }
+
+    fn share(&self, cluster: &str) -> Share {
+        self.governed().shares[&cluster.into()].clone()
     }
 
     fn place(&self) -> (&str, i64, Ownership) {
         let shop = self.shop();
-        (shop.active_cluster.as_str(), shop.version.0, shop.ownership)
+        (shop.cluster.as_str(), self.governed().placement.home().version.0, shop.ownership)
     }
 }
 
@@ -99,7 +125,7 @@ fn a_namespace_is_taken_over_only_from_a_cluster_that_needs_a_lease() {
     assert_eq!(log.place(), ("b", 2, Ownership::Vacant));
     assert_eq!(log.decisions.last_takeover[&"a".into()], log.index);
     let late = log.accept("a", revision, 1).unwrap_err();
-    assert_eq!(late, "another decision about the namespace was made in the meantime");
+    assert_eq!(late, "the namespace is active in cluster b");
 }
 
 #[test]
@@ -139,12 +165,12 @@ fn a_cluster_gets_a_namespace_only_if_it_knows_that_it_needs_a_lease() {
     let mut log = Log::new();
     for mode in [Mode::Automatic, Mode::Manual, Mode::Automatic] {
         log.policy(mode).unwrap();
-        assert_eq!(log.shop().governed_from, log.index);
+        assert_eq!(log.governed().governed_from, log.index);
     }
     for namespace in [None, Some(id())] {
         log.append(Action::Pause { namespace, is_paused: true }).unwrap();
         log.append(Action::Pause { namespace, is_paused: false }).unwrap();
-        assert_eq!(log.shop().governed_from, log.index);
+        assert_eq!(log.governed().governed_from, log.index);
     }
 }
 
@@ -187,9 +213,9 @@ fn after_a_dropped_replica(rules: Rules, allows_data_loss: bool) -> Log {
         log.append(Action::Upgrade(rules)).unwrap();
     }
     log.policy(Mode::Automatic).unwrap();
-    let Governed { name, policy, active_cluster, version, .. } = log.shop().clone();
+    let Governed { name, policy, placement, .. } = log.governed().clone();
     let policy = Policy { durability: Durability::Remote, allows_data_loss, ..policy };
-    log.append(Action::SetPolicy { namespace: id(), name, policy, active_cluster, version }).unwrap();
+    log.append(Action::SetPolicy { namespace: id(), name, policy, placement }).unwrap();
     log.accept("a", log.shop().revision, 1).unwrap();
     for replica in [Some("b"), None] {
         log.set_sync_replica(log.shop().revision, replica).unwrap();
@@ -213,18 +239,17 @@ fn a_dropped_replica_is_promoted_only_by_choice_and_the_journal_records_the_risk
 #[test]
 fn only_force_may_lose_writes() {
     let log = after_a_dropped_replica(Rules::IN_SYNC_SETS, false);
-    let allows = |cause: Cause, governed: &Governed| {
-        cause.check(&log.decisions, governed, &"b".into(), cause == Cause::Handover).is_ok()
+    let allows = |cause: Cause, share: &Share| {
+        cause.check(&log.decisions, (log.governed(), share), &"b".into(), cause == Cause::Handover).is_ok()
     };
-    let allowed =
-        |governed| [Cause::Fault, Cause::TakeBack, Cause::Handover, Cause::Force].map(|it| allows(it, governed));
+    let allowed = |share| [Cause::Fault, Cause::TakeBack, Cause::Handover, Cause::Force].map(|it| allows(it, share));
     assert_eq!(allowed(log.shop()), [false, false, true, true]);
-    let restored = Governed { in_sync: Default::default(), ..log.shop().clone() };
+    let restored = Share { in_sync: Default::default(), ..log.shop().clone() };
     assert_eq!(allowed(&restored), [false, false, false, true]);
     let in_sync = ["a", "b"].map(|name| log.decisions.cluster(&name.into()).unwrap().id).into();
-    let accepted = Governed { in_sync, ..log.shop().clone() };
+    let accepted = Share { in_sync, ..log.shop().clone() };
     assert_eq!(allowed(&accepted), [true, false, true, true]);
-    assert!(allows(Cause::TakeBack, &Governed { ownership: Ownership::Vacant, ..accepted.clone() }));
+    assert!(allows(Cause::TakeBack, &Share { ownership: Ownership::Vacant, ..accepted.clone() }));
 }
 
 #[test]
@@ -260,4 +285,89 @@ fn a_cluster_that_is_restored_before_its_first_lease_serves_its_backup_only_by_c
     assert_eq!(log.accept("a", log.shop().revision, 10_001), Err("cluster a may lack acknowledged writes".into()));
     pause_and_resume(&mut log);
     log.accept("a", log.shop().revision, 10_001).unwrap();
+}
+
+fn europe() -> IdSet {
+    IdSet::select("eu-", 100)
+}
+
+/// With durability `remote`, `a` has handed the prefix `eu-` over to `b`. Each is the replica of the other.
+fn split() -> Log {
+    let mut log = after_a_dropped_replica(Rules::SHARES, false);
+    log.set_sync_replica(log.shop().revision, Some("b")).unwrap();
+    log.move_ids(&europe(), "b", Cause::Handover).unwrap();
+    assert_eq!((log.share("a").ownership, log.share("b").ownership), (Ownership::Held(5), Ownership::Vacant));
+    log.accept("b", log.share("b").revision, 0).unwrap();
+    log
+}
+
+#[test]
+fn a_move_drops_the_replica_of_neither_side() {
+    let mut log = split();
+    log.move_ids(&IdSet::select("", 5).without(&europe()), "b", Cause::Handover).unwrap();
+    for (cluster, replica) in [("a", "b"), ("b", "a")] {
+        let share = log.share(cluster);
+        assert_eq!((share.complete_replica(), share.ownership), (Some(&replica.into()), Ownership::Held(5)));
+    }
+}
+
+#[test]
+fn a_takeover_leaves_the_surviving_share_with_its_lease_and_remembers_the_split() {
+    let mut log = split();
+    let placed = log.governed().placed.clone();
+    log.move_ids(&europe(), "a", Cause::Fault).unwrap();
+    assert_eq!((log.place(), log.governed().placement.version_of(&europe()).0), (("a", 1, Ownership::Held(5)), 11));
+    assert_eq!(log.shop().unconfirmed, europe(), "b may return without writes that it has sent to a");
+    assert_eq!(log.governed().failbacks(log.shop()), [("b".into(), log.shop().only(&europe()))]);
+    log.move_ids(&europe(), "b", Cause::Handover).unwrap();
+    assert_eq!(log.governed().placed, placed);
+    log.accept("b", log.share("b").revision, 0).unwrap();
+    log.move_ids(&europe(), "a", Cause::Handover).unwrap();
+    assert_eq!(log.governed().failbacks(log.shop()), [], "an operator has ended the split");
+}
+
+/// Another decision has voided the step-down, so the leader has asked for one itself.
+#[test]
+fn a_handover_that_is_not_known_to_be_complete_still_places_its_ids() {
+    let mut log = after_a_dropped_replica(Rules::SHARES, true);
+    log.move_ids(&europe(), "b", Cause::TakeBack).unwrap();
+    assert_eq!(log.governed().failbacks(&log.share("b")), []);
+}
+
+#[test]
+fn a_replica_takes_moved_ids_only_when_it_has_their_earlier_writes() {
+    let mut log = split();
+    log.move_ids(&europe(), "a", Cause::Fault).unwrap();
+    assert_eq!(log.move_ids(&IdSet::ALL, "b", Cause::Fault), Err("cluster b may lack acknowledged writes".into()));
+    log.set_sync_replica(log.shop().revision, Some("b")).unwrap();
+    assert_eq!(log.shop().unconfirmed, europe(), "that entry only fences");
+    let (sync_replica, none) = (Some("b".into()), SetSyncReplica::none(id(), log.shop()));
+    log.append(Action::SetSyncReplica(SetSyncReplica { sync_replica, confirms_moved_ids: true, ..none })).unwrap();
+    log.move_ids(&IdSet::ALL, "b", Cause::Fault).unwrap();
+    assert_eq!(log.governed().placement, Placement::whole("b".into(), FailoverVersion(12)));
+}
+
+#[test]
+fn a_restored_cluster_gets_no_further_ids_unless_an_operator_accepts_the_loss() {
+    let mut log = split();
+    let restored = Peer { id: MemberId(4), ..log.decisions.members[&MemberId(1)].clone() };
+    log.append(Action::Join(restored)).unwrap();
+    log.append(Action::Leave(MemberId(1))).unwrap();
+    assert_eq!(log.move_ids(&europe(), "a", Cause::Handover), Err("cluster a may lack acknowledged writes".into()));
+    log.move_ids(&europe(), "a", Cause::Force).unwrap();
+    let moved = log.decisions.journal.iter().rfind(|it| matches!(it.kind, Kind::FailedOver { .. })).unwrap();
+    assert!(moved.reason.ends_with("acknowledged writes may be lost"));
+    log.accept("a", log.shop().revision, 10_001).unwrap();
+}
+
+#[test]
+fn a_split_that_races_with_the_policy_enters_the_log() {
+    let mut log = Log::new();
+    log.append(Action::Upgrade(Rules::SHARES)).unwrap();
+    log.policy(Mode::Automatic).unwrap();
+    let (member, versions) = (Some(MemberId(2)), VersionMap::uniform(FailoverVersion(2)).only(&europe()));
+    let accept = Accept { namespace: id(), revision: log.index, by: "b".into(), member, incarnation: 6, versions };
+    log.append(Action::Accept(accept)).unwrap();
+    assert_eq!((log.share("b").ids, log.share("b").ownership), (europe(), Ownership::Held(6)));
+    assert_eq!((log.share("a").ids, log.share("a").ownership), (europe().complement(), Ownership::Unleased));
 }

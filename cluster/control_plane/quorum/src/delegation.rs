@@ -17,9 +17,9 @@ use replicator_types::{
 };
 
 use crate::{
-    lease_state::LeaseState,
+    lease_state::{LeaseState, StepDown},
     timing::{DRIFT, LEASE, MonotonicTime},
-    wire::{Malformed, namespace_bytes, namespace_of},
+    wire::{Malformed, namespace_bytes, namespace_of, placement_of},
 };
 
 /// What limits the namespaces that a cluster may serve, apart from its lease.
@@ -27,8 +27,7 @@ use crate::{
 pub(crate) struct Restrictions {
     /// The applied log index.
     pub(crate) index: u64,
-    /// The revision at which the cluster has stepped down, by namespace.
-    pub(crate) stepped_down: BTreeMap<NamespaceId, u64>,
+    pub(crate) stepped_down: BTreeMap<NamespaceId, StepDown>,
 }
 
 /// The member's record of the copies that hosts hold.
@@ -94,10 +93,6 @@ impl Delegations {
 impl LeaseState {
     /// Encodes a copy for a host. `has_decisions`: the host has these decisions already.
     pub(crate) fn to_wire(&self, has_decisions: bool, now: MonotonicTime) -> internal::RenewLeaseResponse {
-        let stepped_down = |(id, revision): (&NamespaceId, &u64)| wire::Yield {
-            namespace_id: namespace_bytes(*id),
-            revision: *revision,
-        };
         let forced = |(id, version): (&NamespaceId, &FailoverVersion)| wire::Accept {
             namespace_id: namespace_bytes(*id),
             failover_version: version.0,
@@ -108,12 +103,16 @@ impl LeaseState {
             is_awaiting_readmission: self.is_awaiting_readmission,
             incarnation: self.incarnation,
             lease: self.lease.map(|until| proto_duration(until.since(now))),
-            stepped_down: self.stepped_down.iter().map(stepped_down).collect(),
+            stepped_down: self.stepped_down.iter().map(|(id, it)| it.to_wire(*id)).collect(),
             forced: self.forced.iter().map(forced).collect(),
             moved: self
                 .moved
                 .iter()
-                .map(|(id, (by, version))| wire::Accept { by: by.to_string(), ..forced((id, version)) })
+                .map(|(id, it)| wire::Accept {
+                    by: it.home().cluster.to_string(),
+                    version_map: it.to_wire(),
+                    ..forced((id, &it.home().version))
+                })
                 .collect(),
             sync_replicated_namespace_ids: self.sync_replicated.iter().copied().map(namespace_bytes).collect(),
             ..internal::RenewLeaseResponse::default()
@@ -127,11 +126,11 @@ impl LeaseState {
     /// If the response is malformed.
     pub fn renewed(&self, response: &internal::RenewLeaseResponse, asked_at: MonotonicTime) -> Result<Self, Malformed> {
         let decisions = response.decisions.as_ref().map(TryFrom::try_from).transpose()?;
-        let stepped_down = response.stepped_down.iter().map(|it| Ok((namespace_of(&it.namespace_id)?, it.revision)));
+        let stepped_down = response.stepped_down.iter().map(StepDown::from_wire);
         let forced = response.forced.iter();
         let forced = forced.map(|it| Ok((namespace_of(&it.namespace_id)?, FailoverVersion(it.failover_version))));
         let moved = response.moved.iter().map(|it| {
-            Ok((namespace_of(&it.namespace_id)?, (it.by.as_str().into(), FailoverVersion(it.failover_version))))
+            Ok((namespace_of(&it.namespace_id)?, placement_of(&it.by, it.failover_version, &it.version_map)?))
         });
         let sync_replicated = response.sync_replicated_namespace_ids.iter().map(|id| namespace_of(id));
         Ok(Self {
@@ -206,7 +205,8 @@ mod tests {
         let original = LeaseState { lease: Some(at(902_000)), ..LeaseState::default() };
         let copy = LeaseState::default().renewed(&original.to_wire(false, at(900_000)), at(100)).unwrap();
         assert_eq!(copy.lease, Some(at(2_100) - DRIFT));
-        let check = |now| copy.check(&"a".into(), NamespaceId::from_bytes([1; 16]), FailoverVersion(1), now);
+        let record = replicator_types::placement::Placement::whole("a".into(), FailoverVersion(1));
+        let check = |now| copy.check(&"a".into(), (NamespaceId::from_bytes([1; 16]), &record), None, now);
         assert_eq!(check(at(3_099) - DRIFT), Ok(()));
         assert_eq!(check(at(3_100) - DRIFT), Err(Denied::CopyExpired), "the namespace may have got a policy since");
     }

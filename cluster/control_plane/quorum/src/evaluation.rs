@@ -1,14 +1,15 @@
-//! Evaluates whether a namespace should fail over, and to which cluster. The leader does this continuously.
+//! Evaluates whether a share of a namespace should fail over, and to which cluster. The leader does this continuously.
 //!
 //! Of a group, only the first member is judged by its policy, and its target must suit all, unless its cluster is down and
 //! none does. Each other member follows once the one before it has arrived.
 
 use std::{collections::BTreeMap, time::Duration};
 
-use replicator_types::{ids::NamespaceId, version::ClusterName};
+use replicator_types::{ids::NamespaceId, placement::IdSet, version::ClusterName};
 
 use crate::{
-    decisions::{Decisions, Governed, Ownership},
+    decisions::Decisions,
+    governed::{Governed, Ownership, Share, describe},
     observed::Observed,
     policy::Mode,
     reports::{ClusterFault, NamespaceStatus, Report, Reports},
@@ -22,6 +23,8 @@ pub struct Finding {
     pub namespace: NamespaceId,
     /// The namespace's name.
     pub name: String,
+    /// The workflow IDs. They are all active in one cluster.
+    pub ids: IdSet,
     /// Why the namespace should leave its active cluster.
     pub reason: String,
     /// The target cluster, or why there is none.
@@ -30,8 +33,26 @@ pub struct Finding {
     pub is_graceful: bool,
 }
 
-/// A namespace that the quorum judges.
-type Judged<'a> = (NamespaceId, &'a Governed);
+/// A share that the quorum judges, or a part of one.
+#[derive(Clone, Copy)]
+pub(crate) struct Judged<'a> {
+    pub(crate) namespace: NamespaceId,
+    pub(crate) governed: &'a Governed,
+    pub(crate) share: &'a Share,
+}
+
+impl<'a> Judged<'a> {
+    /// Each share of a namespace.
+    pub(crate) fn shares((id, governed): (&NamespaceId, &'a Governed)) -> impl Iterator<Item = Self> + use<'a> {
+        let namespace = *id;
+        governed.shares.values().map(move |share| Self { namespace, governed, share })
+    }
+
+    fn finding(self, reason: String, to: Result<ClusterName, String>, is_graceful: bool) -> Finding {
+        let (name, ids) = (self.governed.name.clone(), self.share.ids.clone());
+        Finding { namespace: self.namespace, name, ids, reason, to, is_graceful }
+    }
+}
 
 /// The inputs of one evaluation.
 pub(crate) struct Evaluator<'a> {
@@ -50,17 +71,18 @@ impl Evaluator<'_> {
         if self.decisions.is_paused {
             return Vec::new();
         }
-        let judged = self.decisions.namespaces.iter().filter(|(_, governed)| !governed.is_paused);
+        let running = self.decisions.namespaces.iter().filter(|(_, governed)| !governed.is_paused);
         let (mut findings, mut groups) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
-        for (id, governed) in judged {
-            let mut statuses = self.statuses((*id, governed)).filter(|_| governed.policy.mode == Mode::Automatic);
-            match statuses.next().and_then(|status| status.group.as_ref()).filter(|_| !self.is_stuck(governed)) {
-                Some(it) => groups.entry(&it.group).or_default().push((it.position, (*id, governed))),
-                None => findings.extend(self.evaluate(&[(*id, governed)])),
+        for judged in running.flat_map(Judged::shares) {
+            let may_be_grouped = judged.governed.policy.mode == Mode::Automatic && judged.share.ids.is_all();
+            let group = self.statuses(judged).next().and_then(|status| status.group.as_ref());
+            match group.filter(|_| may_be_grouped && !self.is_stuck(judged)) {
+                Some(it) => groups.entry(&it.group).or_default().push((it.position, judged)),
+                None => findings.extend(self.evaluate_share(judged)),
             }
         }
         for (name, mut members) in groups {
-            members.sort_by_key(|(position, (_, governed))| (*position, &governed.name));
+            members.sort_by_key(|(position, it)| (*position, &it.governed.name));
             let members = Vec::from_iter(members.into_iter().map(|(_, member)| member));
             let first = self.evaluate(&members);
             let is_stranded = first.as_ref().is_some_and(|finding| finding.to.is_err());
@@ -73,9 +95,8 @@ impl Evaluator<'_> {
     }
 
     /// What clusters report of a namespace: the last report of the active cluster, then the recent ones of the others.
-    fn statuses(&self, (namespace, governed): Judged<'_>) -> impl Iterator<Item = &NamespaceStatus> {
-        let active =
-            self.decisions.cluster(&governed.active_cluster).and_then(|peer| self.reports.latest(peer.id, self.now));
+    fn statuses(&self, Judged { namespace, share, .. }: Judged<'_>) -> impl Iterator<Item = &NamespaceStatus> {
+        let active = self.decisions.cluster(&share.cluster).and_then(|peer| self.reports.latest(peer.id, self.now));
         let recent = self.decisions.members.keys().filter_map(|id| self.reports.fresh(*id, self.now));
         active
             .map(|(report, _)| report)
@@ -84,51 +105,65 @@ impl Evaluator<'_> {
             .filter_map(move |report| report.statuses.get(&namespace))
     }
 
-    /// Whether the active cluster fell silent between a change of policy and its first lease. It cannot be fenced.
-    fn is_stuck(&self, governed: &Governed) -> bool {
-        let is_silent = self
-            .decisions
-            .cluster(&governed.active_cluster)
-            .is_some_and(|it| self.reports.fresh(it.id, self.now).is_none());
-        governed.policy.mode == Mode::Automatic && governed.ownership == Ownership::Unleased && is_silent
+    /// The clusters of the policy, best first. The named placement of a share has the first word.
+    pub(crate) fn order<'a>(&self, Judged { namespace, governed, share }: Judged<'a>) -> Vec<&'a ClusterName> {
+        let active = self.decisions.cluster(&share.cluster).and_then(|peer| self.reports.latest(peer.id, self.now));
+        let named = active.and_then(|(report, _)| report.statuses.get(&namespace)).map_or(&[][..], |it| &it.order);
+        let mut order = Vec::from_iter(&governed.policy.order);
+        order.sort_by_key(|cluster| named.iter().position(|it| it == *cluster).unwrap_or(usize::MAX));
+        order
     }
 
-    /// Evaluates the first of some namespaces that move together.
+    /// Whether the active cluster fell silent between a change of policy and its first lease. It cannot be fenced.
+    fn is_stuck(&self, Judged { governed, share, .. }: Judged<'_>) -> bool {
+        let is_silent =
+            self.decisions.cluster(&share.cluster).is_some_and(|it| self.reports.fresh(it.id, self.now).is_none());
+        governed.policy.mode == Mode::Automatic && share.ownership == Ownership::Unleased && is_silent
+    }
+
+    /// If a share cannot leave as a whole, its replica may still take the IDs whose writes it has.
+    fn evaluate_share(&self, judged: Judged<'_>) -> Option<Finding> {
+        let whole = self.evaluate(&[judged])?;
+        if whole.to.is_ok() || judged.share.unconfirmed.is_empty() {
+            return Some(whole);
+        }
+        let share = &judged.share.only(&judged.share.unconfirmed.complement());
+        self.evaluate(&[Judged { share, ..judged }]).filter(|part| part.to.is_ok()).or(Some(whole))
+    }
+
+    /// Evaluates the first of some shares that move together.
     fn evaluate(&self, members: &[Judged<'_>]) -> Option<Finding> {
-        let (namespace, governed) = *members.first()?;
-        let active_cluster = &governed.active_cluster;
-        let found = |reason: String, to, is_graceful| {
-            Some(Finding { namespace, name: governed.name.clone(), reason, to, is_graceful })
-        };
-        let stay = self.observed.stay(namespace, active_cluster, self.now);
-        if let Some((fault, is_down)) = self.active_fault((namespace, governed)) {
-            let to = match is_down || governed.policy.minimum_stay <= stay {
-                true if governed.policy.mode == Mode::Automatic && self.voters.len() < 3 => {
+        let first @ Judged { namespace, governed, share } = *members.first()?;
+        let (policy, stay) = (&governed.policy, self.observed.stay(namespace, &share.cluster, self.now));
+        if let Some((fault, is_down)) = self.active_fault(first) {
+            let to = match is_down || policy.minimum_stay <= stay {
+                true if policy.mode == Mode::Automatic && self.voters.len() < 3 => {
                     Err("Automatic failover takes effect once the quorum has three voters".into())
                 }
-                true if self.is_stuck(governed) => Err("It has not taken a lease yet, and may still be serving".into()),
+                true if self.is_stuck(first) => Err("It has not taken a lease yet, and may still be serving".into()),
                 // The members may have different synchronous replicas. They gather again once they are served.
                 true if is_down => self.successor(members).or_else(|_| self.successor(&members[..1])),
                 true => self.successor(members),
-                false => Err(format!("it became active in cluster {active_cluster} only {} s ago", stay.as_secs())),
+                false => Err(format!("it became active in cluster {} only {} s ago", share.cluster, stay.as_secs())),
             };
-            return found(fault, to, false);
+            return Some(first.finding(fault, to, false));
         }
-        let policy = &governed.policy;
-        let first = policy.order.first().filter(|first| policy.fails_back && *first != active_cluster)?;
-        let is_time = policy.minimum_stay <= stay && members.iter().all(|it| self.unsuitability(*it, first).is_none());
-        is_time.then(|| found(format!("cluster {first} is well again"), Ok(first.clone()), true)).flatten()
+        if !policy.fails_back || stay < policy.minimum_stay {
+            return None;
+        }
+        let suits = |to: &ClusterName| members.iter().all(|it| self.unsuitability(*it, to).is_none());
+        let (to, share) = governed.failbacks(share).into_iter().find(|(to, _)| suits(to))?;
+        Some(Judged { share: &share, ..first }.finding(format!("cluster {to} is well again"), Ok(to), true))
     }
 
     /// The findings about the members of a group that are not where its first member is. One moves at a time, but none stays
     /// in a cluster that is down because another is slow to move, or because the group's cluster cannot take it.
     fn follow(&self, group: &str, members: &[Judged<'_>]) -> Vec<Finding> {
-        let (mut findings, (_, first)) = (Vec::new(), members[0]);
-        let to = &first.active_cluster;
-        for member @ (namespace, governed) in members.iter().copied().filter(|(_, it)| it.active_cluster != *to) {
-            let fault = self
-                .restore_fault(governed)
-                .or_else(|| self.fault(&governed.active_cluster, first.policy.fault_timeout(), Duration::MAX));
+        let (mut findings, to) = (Vec::new(), &members[0].share.cluster);
+        for member in members.iter().copied().filter(|it| it.share.cluster != *to) {
+            let timeout = members[0].governed.policy.fault_timeout();
+            let fault =
+                self.restore_fault(member).or_else(|| self.fault(&member.share.cluster, timeout, Duration::MAX));
             let obstacle = if fault.is_some() { self.obstacle(member, to) } else { self.unsuitability(member, to) };
             let (reason, to) = match (&fault, obstacle) {
                 (None, _) if !findings.is_empty() => continue,
@@ -141,7 +176,7 @@ impl Evaluator<'_> {
                     obstacle.map_or_else(|| Ok(to.clone()), |obstacle| Err(format!("{to}: {obstacle}"))),
                 ),
             };
-            findings.push(Finding { namespace, name: governed.name.clone(), reason, to, is_graceful: fault.is_none() });
+            findings.push(member.finding(reason, to, fault.is_none()));
             if fault.is_some() {
                 break;
             }
@@ -151,24 +186,23 @@ impl Evaluator<'_> {
 
     /// If a group's first member cannot leave a cluster that is down, evaluates the other members there one by one.
     fn leave_first_behind(&self, members: &[Judged<'_>]) -> Vec<Finding> {
-        let cluster = &members[0].1.active_cluster;
+        let cluster = &members[0].share.cluster;
         let is_down = |member: &&Judged<'_>| {
-            member.1.active_cluster == *cluster && self.active_fault(**member).is_some_and(|(_, is_down)| is_down)
+            member.share.cluster == *cluster && self.active_fault(**member).is_some_and(|(_, is_down)| is_down)
         };
         members[1..].iter().filter(is_down).filter_map(|member| self.evaluate(&[*member])).collect()
     }
 
-    /// The fault of a namespace's active cluster, and whether it serves nothing.
-    pub(crate) fn active_fault(&self, (namespace, governed): Judged<'_>) -> Option<(String, bool)> {
-        let (cluster, timeout) = (&governed.active_cluster, governed.policy.fault_timeout());
-        self.restore_fault(governed)
-            .or_else(|| self.fault(cluster, timeout, self.observed.stay(namespace, cluster, self.now)))
+    /// The fault of a share's cluster, and whether it serves nothing.
+    pub(crate) fn active_fault(&self, judged: Judged<'_>) -> Option<(String, bool)> {
+        let (cluster, timeout) = (&judged.share.cluster, judged.governed.policy.fault_timeout());
+        self.restore_fault(judged)
+            .or_else(|| self.fault(cluster, timeout, self.observed.stay(judged.namespace, cluster, self.now)))
     }
 
-    fn restore_fault(&self, governed: &Governed) -> Option<(String, bool)> {
-        let active = self.decisions.cluster(&governed.active_cluster)?;
-        let has_lost_writes = self.decisions.has_lost_writes(governed, active.id);
-        has_lost_writes.then(|| (format!("cluster {} was restored from a backup", active.name), true))
+    fn restore_fault(&self, Judged { governed, share, .. }: Judged<'_>) -> Option<(String, bool)> {
+        let has_lost_writes = self.decisions.has_lost_share(governed, &share.cluster);
+        has_lost_writes.then(|| (format!("cluster {} was restored from a backup", share.cluster), true))
     }
 
     /// A cluster's report, if it is recent.
@@ -183,13 +217,14 @@ impl Evaluator<'_> {
 
     /// An upper bound on a standby's lag when the active cluster's last lease ended. Whatever that cluster wrote after
     /// its last report counts as missing.
-    fn lag(&self, (namespace, governed): Judged<'_>, cluster: &ClusterName) -> Option<Duration> {
-        if self.decisions.is_in_sync(governed, cluster) {
+    fn lag(&self, Judged { namespace, governed, share }: Judged<'_>, cluster: &ClusterName) -> Option<Duration> {
+        if self.decisions.is_in_sync(share, cluster) {
             return Some(Duration::ZERO);
         }
-        let active = self.decisions.cluster(&governed.active_cluster)?;
+        let active = self.decisions.cluster(&share.cluster)?;
         let (report, ago) = self.reports.latest(active.id, self.now)?;
-        let status = report.statuses.get(&namespace).filter(|it| it.active_version == Some(governed.version))?;
+        let versions = governed.placement.versions().only(&share.ids);
+        let status = report.statuses.get(&namespace).filter(|it| it.active_versions.only(&share.ids) == versions)?;
         let unreported = self.observed.lease_end(&active.name, self.now).since(self.now - ago);
         Some(status.lags.get(cluster)?.saturating_add(unreported))
     }
@@ -212,16 +247,17 @@ impl Evaluator<'_> {
 
     /// The most advanced of the clusters that can take over. Among those that are about equal, the order decides.
     fn successor(&self, members: &[Judged<'_>]) -> Result<ClusterName, String> {
-        let (mut obstacles, (first, governed)) = (Vec::new(), members[0]);
-        let mut eligible = Vec::new();
-        for cluster in governed.policy.order.iter().filter(|cluster| **cluster != governed.active_cluster) {
-            let mut moving = members.iter().filter(|(_, it)| it.active_cluster != *cluster);
+        let (mut obstacles, mut eligible, first) = (Vec::new(), Vec::new(), members[0]);
+        for cluster in self.order(first).into_iter().filter(|cluster| **cluster != first.share.cluster) {
+            let mut moving = members.iter().filter(|it| it.share.cluster != *cluster);
             match moving.find_map(|member| Some((member, self.obstacle(*member, cluster)?))) {
-                None if self.decisions.is_in_sync(governed, cluster) => return Ok(cluster.clone()),
-                None => eligible.push((self.lag(members[0], cluster).unwrap_or(Duration::MAX), cluster)),
-                Some(((id, _), obstacle)) if *id == first => obstacles.push(format!("{cluster}: {obstacle}")),
-                Some(((_, other), obstacle)) => {
-                    obstacles.push(format!("{cluster}: for {} of its group, {obstacle}", other.name))
+                None if self.decisions.is_in_sync(first.share, cluster) => return Ok(cluster.clone()),
+                None => eligible.push((self.lag(first, cluster).unwrap_or(Duration::MAX), cluster)),
+                Some((it, obstacle)) if it.namespace == first.namespace => {
+                    obstacles.push(format!("{cluster}: {obstacle}"))
+                }
+                Some((other, obstacle)) => {
+                    obstacles.push(format!("{cluster}: for {} of its group, {obstacle}", other.governed.name))
                 }
             }
         }
@@ -240,10 +276,10 @@ impl Evaluator<'_> {
 
     /// What prevents a cluster from taking over a namespace by force.
     fn obstacle(&self, member: Judged<'_>, cluster: &ClusterName) -> Option<String> {
-        if !self.decisions.may_promote(member.1, cluster) {
+        if !self.decisions.may_promote(member.governed, member.share, cluster) {
             return Some("it may lack acknowledged writes".into());
         }
-        if let Some(limit) = member.1.policy.max_lag {
+        if let Some(limit) = member.governed.policy.max_lag {
             match self.lag(member, cluster) {
                 None => return Some("its lag is unknown, and the policy has a maximum".into()),
                 Some(lag) if limit < lag => {
@@ -257,12 +293,16 @@ impl Evaluator<'_> {
     }
 
     /// Why the quorum does not move a namespace to a cluster, not even gracefully. An evacuated cluster may not know that it is.
-    fn unsuitability(&self, member @ (namespace, governed): Judged<'_>, cluster: &ClusterName) -> Option<String> {
+    fn unsuitability(&self, member: Judged<'_>, cluster: &ClusterName) -> Option<String> {
+        let Judged { namespace, governed, .. } = member;
         if self.statuses(member).any(|status| status.evacuated.contains(cluster)) {
             return Some("it is evacuated".into());
         }
         if !governed.policy.order.contains(cluster) {
             return Some("it is not in the policy's order".into());
+        }
+        if self.decisions.has_lost_share(governed, cluster) {
+            return Some("it was restored from a backup, and its own share has not left it yet".into());
         }
         self.replica_problem(namespace, governed, cluster)
     }
@@ -295,11 +335,12 @@ impl Finding {
     /// Formats the finding as a sentence.
     #[must_use]
     pub fn sentence(&self, mode: Mode) -> String {
-        let Self { name, reason, to, .. } = self;
+        let Self { name, ids, reason, to, .. } = self;
+        let subject = describe(name, ids);
         match (to, mode) {
-            (Ok(to), Mode::Automatic) => format!("namespace {name} is failing over to {to}: {reason}"),
-            (Ok(to), _) => format!("namespace {name} should fail over to {to}: {reason}"),
-            (Err(obstacles), _) => format!("namespace {name} cannot fail over: {reason}. {obstacles}"),
+            (Ok(to), Mode::Automatic) => format!("{subject} is failing over to {to}: {reason}"),
+            (Ok(to), _) => format!("{subject} should fail over to {to}: {reason}"),
+            (Err(obstacles), _) => format!("{subject} cannot fail over: {reason}. {obstacles}"),
         }
     }
 }

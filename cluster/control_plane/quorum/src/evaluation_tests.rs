@@ -5,13 +5,14 @@ use std::time::Duration;
 use replicator_types::{
     ids::{ClusterId, NamespaceId},
     namespace::GroupMembership,
+    placement::{IdSet, Placement, VersionMap},
     time::Timestamp,
     version::FailoverVersion,
 };
 
 use crate::{
-    Action, ClusterFault, Command, Decisions, MemberId, Mode, MonotonicTime, NamespaceStatus, Peer, Policy, Report,
-    decisions::Ownership, evaluation::Evaluator, observed::Observed, peer::Versions, reports::Reports,
+    Action, ClusterFault, Command, Decisions, MemberId, Mode, MonotonicTime, NamespaceStatus, Ownership, Peer, Policy,
+    Report, evaluation::Evaluator, observed::Observed, peer::Versions, reports::Reports,
 };
 
 /// When the reports arrive: an hour after the namespaces became active.
@@ -51,8 +52,7 @@ fn findings_after(
             namespace: NamespaceId::from_bytes([9 - number; 16]),
             name: format!("n{number}"),
             policy: Policy { mode: Mode::Automatic, order, fails_back: true, ..Policy::default() },
-            active_cluster: cluster.to_string().into(),
-            version: FailoverVersion(cluster as i64 - 'a' as i64 + 1),
+            placement: Placement::whole(cluster.to_string().into(), FailoverVersion(cluster as i64 - 'a' as i64 + 1)),
         };
         let (requester, reason) = Default::default();
         decisions.apply(1, &Command { at: Timestamp::ZERO, requester, reason, ticket: 1, action }).unwrap();
@@ -63,6 +63,7 @@ fn findings_after(
     let evaluator =
         Evaluator { decisions: &decisions, reports: &reports, voters: &[1, 2, 3], now, observed, leader_since };
     let line = |it: crate::Finding| match it.to {
+        Ok(to) if !it.ids.is_all() => format!("{} ({}) to {to}", it.name, it.ids),
         Ok(to) => format!("{} {} {to}", it.name, if it.is_graceful { "to" } else { "by force to" }),
         Err(why) => format!("{} stays: {why}", it.name),
     };
@@ -123,7 +124,12 @@ fn a_member_that_cannot_be_fenced_does_not_hold_up_its_group() {
             let report = reports.latest(id, later).unwrap().0.clone();
             reports.record(id, later, report);
         }
-        decisions.namespaces.values_mut().filter(|it| it.name != "n0").for_each(|it| it.ownership = Ownership::Held(1));
+        decisions
+            .namespaces
+            .values_mut()
+            .filter(|it| it.name != "n0")
+            .flat_map(|it| it.shares.values_mut())
+            .for_each(|it| it.ownership = Ownership::Held(1));
         later
     };
     let found = findings_after("aa", "", |_, number| grouped(number, false), a_falls_silent);
@@ -134,8 +140,11 @@ fn a_member_that_cannot_be_fenced_does_not_hold_up_its_group() {
 fn findings_with_lags(lags: [Option<u64>; 2], max_lag: Option<u64>) -> Vec<String> {
     let known =
         ["b", "c"].into_iter().zip(lags).filter_map(|(name, lag)| Some((name.into(), Duration::from_secs(lag?))));
-    let status =
-        NamespaceStatus { lags: known.collect(), active_version: Some(FailoverVersion(1)), ..Default::default() };
+    let status = NamespaceStatus {
+        lags: known.collect(),
+        active_versions: VersionMap::uniform(FailoverVersion(1)),
+        ..Default::default()
+    };
     findings_after(
         "a",
         "a",
@@ -170,9 +179,31 @@ fn a_failover_does_not_depend_on_the_wall_clock_that_dated_the_last_one() {
         "a",
         |_, _| NamespaceStatus::default(),
         |decisions, _| {
-            decisions.namespaces.values_mut().for_each(|governed| governed.since = Timestamp::MAX);
+            decisions
+                .namespaces
+                .values_mut()
+                .flat_map(|it| it.shares.values_mut())
+                .for_each(|share| share.since = Timestamp::MAX);
             NOW
         },
     );
     assert_eq!(findings, ["n0 by force to b"]);
+}
+
+#[test]
+fn a_share_goes_to_the_cluster_that_its_named_placement_prefers() {
+    let split = |decisions: &mut Decisions, _: &mut Reports| {
+        for governed in decisions.namespaces.values_mut() {
+            let europe = Placement::whole("b".into(), FailoverVersion(2));
+            let placement = governed.placement.with(&IdSet::select("eu-", 100), europe.home());
+            *governed = crate::Governed::new("n0".into(), governed.policy.clone(), placement, 1, Timestamp::ZERO);
+            governed.policy.minimum_stay = Duration::ZERO;
+        }
+        NOW
+    };
+    let preferring =
+        |order: &[&str]| NamespaceStatus { order: order.iter().map(|it| (*it).into()).collect(), ..Default::default() };
+    assert_eq!(findings_after("a", "", |_, _| preferring(&[]), split), [""; 0], "a split does not fail back");
+    assert_eq!(findings_after("a", "b", |_, _| preferring(&[]), split), [r#"n0 (prefix "eu-") to a"#]);
+    assert_eq!(findings_after("a", "b", |_, _| preferring(&["b", "c"]), split), [r#"n0 (prefix "eu-") to c"#]);
 }

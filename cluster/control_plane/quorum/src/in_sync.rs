@@ -2,7 +2,8 @@
 //!
 //! A replica enters in two steps. First every shard waits for it. Then, once it also has all earlier writes, the log
 //! names it. It leaves in the opposite order: first the log drops it, then the shards stop waiting. A replacement does
-//! both with one entry, and the shards wait for both clusters meanwhile.
+//! both with one entry, and the shards wait for both clusters meanwhile. IDs that move into a share begin after the
+//! first step, because the shards wait for its replica already.
 
 use replicator_types::version::ClusterName;
 
@@ -33,13 +34,15 @@ impl Enforced {
     }
 }
 
-/// What the active cluster knows of a namespace's synchronous replica.
+/// What the active cluster knows of its share's synchronous replica.
 pub(crate) struct Replicas<'a> {
     /// The replica that the log names.
     pub(crate) logged: Option<&'a ClusterName>,
     /// The replica that it should name.
     pub(crate) desired: Option<&'a ClusterName>,
     pub(crate) enforced: &'a Enforced,
+    /// Whether the logged replica does not count for some IDs yet.
+    pub(crate) has_unconfirmed_ids: bool,
     /// Whether the newest enforced cluster has all that any writer has acknowledged.
     pub(crate) is_complete: bool,
     /// Whether no earlier proposal of a replica can still take effect.
@@ -53,6 +56,8 @@ pub(crate) enum Step {
     Enforce(Enforced),
     /// Propose this replica. If the log names it already, the entry only fences earlier proposals.
     Propose(Option<ClusterName>),
+    /// Propose that the logged replica counts for all IDs.
+    ConfirmMovedIds,
 }
 
 impl Replicas<'_> {
@@ -66,6 +71,10 @@ impl Replicas<'_> {
         if *self.enforced != needed {
             return Some(if self.is_fenced { Step::Enforce(needed) } else { Step::Propose(self.logged.cloned()) });
         }
-        (self.desired != self.logged && self.is_complete).then(|| Step::Propose(self.desired.cloned()))
+        match self.desired == self.logged {
+            _ if !self.is_complete => None,
+            true => self.has_unconfirmed_ids.then_some(Step::ConfirmMovedIds),
+            false => Some(Step::Propose(self.desired.cloned())),
+        }
     }
 }

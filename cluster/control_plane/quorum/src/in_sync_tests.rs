@@ -10,13 +10,15 @@ use prost::Message as _;
 use proto::meridian::quorum::v1 as wire;
 use replicator_types::{
     ids::{ClusterId, NamespaceId},
+    placement::{IdSet, Placement, VersionMap},
     time::Timestamp,
     version::{ClusterName, FailoverVersion},
 };
 use stateright::{Checker as _, Model, Property};
 
 use crate::{
-    Action, Command, Decisions, Durability, Enforced, Governed, MemberId, Mode, Ownership, Peer, Policy, Rules,
+    Accept, Action, Command, Decisions, Durability, Enforced, MemberId, Mode, Ownership, Peer, Policy, Rules,
+    SetSyncReplica, Share,
     command::Failover,
     in_sync::{Replicas, Step},
     peer::Versions,
@@ -99,8 +101,8 @@ impl Model for Protocol {
         state.apply(Action::Upgrade(Rules::IN_SYNC_SETS)).unwrap();
         let order = (0..3).map(name).collect();
         let policy = Policy { mode: Mode::Automatic, order, durability: Durability::Remote, ..Policy::default() };
-        let (active_cluster, name) = (name(0), "shop".into());
-        state.apply(Action::SetPolicy { namespace: id(), name, policy, active_cluster, version: VERSION }).unwrap();
+        let (placement, name) = (Placement::whole(name(0), VERSION), "shop".into());
+        state.apply(Action::SetPolicy { namespace: id(), name, policy, placement }).unwrap();
         Vec::from_iter(self.next_state(&state, Event::Accept(None)))
     }
 
@@ -108,7 +110,7 @@ impl Model for Protocol {
         events.extend([Event::Write, Event::Restart, Event::Reconcile(None), Event::Accept(None)]);
         events.extend(state.proposed.iter().copied().map(Event::Commit));
         events.extend((0..3).map(Event::Restore));
-        let active = number(&state.governed().active_cluster);
+        let active = number(&state.share().cluster);
         for other in (0..3).filter(|cluster| *cluster != active) {
             events.extend([Event::CatchUp, Event::HandOver, Event::TakeOver].map(|event| event(other)));
             events.extend([Event::Reconcile, Event::Accept].map(|event| event(Some(other))));
@@ -116,38 +118,50 @@ impl Model for Protocol {
     }
 
     fn next_state(&self, before: &State, event: Event) -> Option<State> {
-        let (mut state, governed, namespace, revision) = (before.clone(), before.governed(), id(), REVISION);
-        let active = number(&governed.active_cluster);
+        let (mut state, share, namespace, revision) = (before.clone(), before.share(), id(), REVISION);
+        let active = number(&share.cluster);
         match event {
             Event::Write => {
                 let writer = state.serving?;
                 (0..3).for_each(|it| state.has_all[it] &= it == writer || before.enforced.contains(&it));
             }
             Event::CatchUp(cluster) => state.has_all[cluster] |= state.has_all[state.serving?],
-            Event::Reconcile(desired) => match self.step(before, &governed, desired)? {
+            Event::Reconcile(desired) => match self.step(before, &share, desired)? {
                 Step::Enforce(enforced) => state.enforced = enforced.clusters().map(number).collect(),
                 Step::Propose(replica) => {
                     state.proposed.insert(replica.as_ref().map(number).map(|it| (it, before.members[it])));
                     state.is_fenced = false;
                 }
+                Step::ConfirmMovedIds => return None,
             },
             Event::Commit(replica) => {
                 let (sync_replica, member) = replica.map(|(cluster, id)| (name(cluster), MemberId(id))).unzip();
-                state.apply(Action::SetSyncReplica { namespace, revision, sync_replica, member })?;
+                state.apply(Action::SetSyncReplica(SetSyncReplica {
+                    sync_replica,
+                    member,
+                    ..SetSyncReplica::none(namespace, &share)
+                }))?;
                 state.is_fenced = true;
             }
             Event::Accept(enforced) => {
-                let is_ready = Enforced::only(enforced.map(name).as_ref()).covers(governed.sync_replica.as_ref());
+                let is_ready = Enforced::only(enforced.map(name).as_ref()).covers(share.sync_replica.as_ref());
                 (state.serving.is_none() && (is_ready || *self == Self::ServesAtOnce)).then_some(())?;
                 let (by, member) = (name(active), Some(MemberId(state.members[active])));
-                state.apply(Action::Accept { namespace, revision, by, member, incarnation: 1, version: VERSION })?;
+                state.apply(Action::Accept(Accept {
+                    namespace,
+                    revision,
+                    by,
+                    member,
+                    incarnation: 1,
+                    versions: VersionMap::uniform(VERSION),
+                }))?;
                 (state.serving, state.enforced, state.is_fenced) = (Some(active), Vec::from_iter(enforced), true);
             }
             Event::HandOver(to) => {
                 state.has_all[to] |= state.has_all[state.serving?];
-                state.fail_over(&governed, to, false)?;
+                state.fail_over(&share, to, false)?;
             }
-            Event::TakeOver(to) => state.fail_over(&governed, to, true)?,
+            Event::TakeOver(to) => state.fail_over(&share, to, true)?,
             Event::Restore(cluster) => {
                 (state.members.iter().map(|id| id / 10).sum::<u64>() < 2).then_some(())?;
                 (state.members[cluster], state.has_all[cluster]) = (before.members[cluster] + 10, false);
@@ -171,14 +185,15 @@ impl Model for Protocol {
 }
 
 impl Protocol {
-    fn step(self, state: &State, governed: &Governed, desired: Option<usize>) -> Option<Step> {
+    fn step(self, state: &State, share: &Share, desired: Option<usize>) -> Option<Step> {
         state.serving?;
         let mut clusters = state.enforced.iter().copied().map(name);
         let (enforced, wanted) = (Enforced { replica: clusters.next(), next: clusters.next() }, desired.map(name));
         let replicas = Replicas {
-            logged: governed.sync_replica.as_ref(),
+            logged: share.sync_replica.as_ref(),
             desired: wanted.as_ref(),
             enforced: &enforced,
+            has_unconfirmed_ids: false,
             is_complete: state.enforced.last().is_some_and(|cluster| state.has_all[*cluster]),
             is_fenced: state.is_fenced || self == Self::Unfenced,
         };
@@ -199,8 +214,8 @@ impl State {
         Decisions::try_from(&wire::Decisions::decode(&*self.decisions).unwrap()).unwrap()
     }
 
-    fn governed(&self) -> Governed {
-        self.decisions().namespaces.remove(&id()).unwrap()
+    fn share(&self) -> Share {
+        self.decisions().namespaces[&id()].home().clone()
     }
 
     /// Returns `None` if the state machine refuses the entry.
@@ -209,8 +224,11 @@ impl State {
         decisions.apply(REVISION + 1, &Command { at: Timestamp::ZERO, requester, reason, ticket: 1, action }).ok()?;
         (decisions.journal, decisions.last_takeover) = Default::default();
         for governed in decisions.namespaces.values_mut() {
-            self.proposed.retain(|_| governed.revision == REVISION);
-            (governed.revision, governed.version, governed.unprotected_since) = (REVISION, VERSION, None);
+            governed.placement = Placement::whole(governed.home().cluster.clone(), VERSION);
+            for share in governed.shares.values_mut() {
+                self.proposed.retain(|_| share.revision == REVISION);
+                (share.revision, share.unprotected_since) = (REVISION, None);
+            }
         }
         self.decisions = wire::Decisions::from(&decisions).encode_to_vec();
         Some(())
@@ -222,15 +240,16 @@ impl State {
         self.apply(Action::Join(Peer { id, name, address: String::new(), versions, joined: 0 }))
     }
 
-    fn fail_over(&mut self, governed: &Governed, to: usize, is_automatic: bool) -> Option<()> {
+    fn fail_over(&mut self, share: &Share, to: usize, is_automatic: bool) -> Option<()> {
         (self.serving, self.enforced, self.was_taken_over) = (None, Vec::new(), is_automatic);
         self.apply(Action::Failover(Failover {
             namespace: id(),
+            ids: IdSet::ALL,
             revision: REVISION,
-            from: governed.active_cluster.clone(),
+            from: share.cluster.clone(),
             to: name(to),
             version: VERSION,
-            is_forced_takeover: is_automatic && governed.ownership != Ownership::Vacant,
+            is_forced_takeover: is_automatic && share.ownership != Ownership::Vacant,
             is_complete: !is_automatic,
             is_automatic,
         }))
@@ -241,14 +260,14 @@ const NAMES: [&str; 3] = ["a", "b", "c"];
 const REVISION: u64 = 1;
 const VERSION: FailoverVersion = FailoverVersion(1);
 
-fn id() -> NamespaceId {
+pub(crate) fn id() -> NamespaceId {
     NamespaceId::from_bytes([1; 16])
 }
 
-fn name(cluster: usize) -> ClusterName {
+pub(crate) fn name(cluster: usize) -> ClusterName {
     NAMES[cluster].into()
 }
 
-fn number(name: &ClusterName) -> usize {
+pub(crate) fn number(name: &ClusterName) -> usize {
     NAMES.iter().position(|known| *known == name.as_str()).unwrap()
 }

@@ -3,6 +3,7 @@
 use std::fmt;
 
 use replicator_types::{
+    placement::IdSet,
     time::Timestamp,
     version::{ClusterName, FailoverVersion},
 };
@@ -20,6 +21,8 @@ pub struct JournalEntry {
     pub reason: String,
     /// The namespace or member concerned; empty for all.
     pub subject: String,
+    /// The workflow IDs concerned.
+    pub ids: IdSet,
     /// What happened to the subject.
     pub kind: Kind,
 }

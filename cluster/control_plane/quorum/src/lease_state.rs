@@ -5,15 +5,19 @@ use std::{
     sync::Arc,
 };
 
+use proto::meridian::quorum::v1 as wire;
 use replicator_types::{
     ids::NamespaceId,
+    placement::{IdSet, Placement, Position},
     version::{ClusterName, FailoverVersion},
 };
 
 use crate::{
-    decisions::{Decisions, Governed, Ownership},
+    decisions::Decisions,
+    governed::Ownership,
     policy::Durability,
     timing::MonotonicTime,
+    wire::{Malformed, ids_of, namespace_bytes, namespace_of},
 };
 
 /// A snapshot of a cluster's lease state, as its member sees it.
@@ -30,14 +34,38 @@ pub struct LeaseState {
     pub lease: Option<MonotonicTime>,
     /// In a multi-host cluster: when this host's copy of the state expires.
     pub copy_expires_at: Option<MonotonicTime>,
-    /// Namespaces for which the cluster has stepped down, and at which revision.
-    pub stepped_down: BTreeMap<NamespaceId, u64>,
+    /// Namespaces for which the cluster has stepped down.
+    pub stepped_down: BTreeMap<NamespaceId, StepDown>,
     /// Namespaces that an operator made active in the cluster without the quorum, with their failover versions.
     pub forced: BTreeMap<NamespaceId, FailoverVersion>,
     /// Failovers that the new active cluster has reported, and that are not durable here, as when the disk is full.
-    pub moved: BTreeMap<NamespaceId, (ClusterName, FailoverVersion)>,
+    pub moved: BTreeMap<NamespaceId, Placement>,
     /// Namespaces whose writes a synchronous replica can be expected to confirm.
     pub sync_replicated: BTreeSet<NamespaceId>,
+}
+
+/// A cluster's promise not to serve some workflow IDs until there is a newer decision about its share.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct StepDown {
+    /// The revision of the share.
+    pub revision: u64,
+    /// The IDs.
+    pub ids: IdSet,
+}
+
+impl StepDown {
+    /// Whether it promises all that the other one does.
+    pub(crate) fn covers(&self, other: &Self) -> bool {
+        other.revision <= self.revision && self.ids.includes(&other.ids)
+    }
+
+    pub(crate) fn to_wire(&self, namespace: NamespaceId) -> wire::Yield {
+        wire::Yield { namespace_id: namespace_bytes(namespace), revision: self.revision, ids: self.ids.to_wire() }
+    }
+
+    pub(crate) fn from_wire(message: &wire::Yield) -> Result<(NamespaceId, Self), Malformed> {
+        Ok((namespace_of(&message.namespace_id)?, Self { revision: message.revision, ids: ids_of(&message.ids)? }))
+    }
 }
 
 /// Why a cluster may not serve a namespace.
@@ -58,7 +86,8 @@ pub enum Denied {
 }
 
 impl LeaseState {
-    /// Checks whether `cluster` may serve a namespace that, according to its own record, is active there at `version`.
+    /// Checks whether `cluster` may serve a workflow ID that is active there according to its own `record`. Without a
+    /// position, any ID of its share is enough.
     ///
     /// # Errors
     ///
@@ -66,19 +95,32 @@ impl LeaseState {
     pub fn check(
         &self,
         cluster: &ClusterName,
-        namespace: NamespaceId,
-        version: FailoverVersion,
+        (namespace, record): (NamespaceId, &Placement),
+        position: Option<Position<'_>>,
         now: MonotonicTime,
     ) -> Result<(), Denied> {
-        self.check_decisions(cluster, namespace, version, now)?;
+        let undisputed = if position.is_none() { self.undisputed(cluster, namespace, record) } else { IdSet::NONE };
+        let position = position.or(undisputed.first()).unwrap_or(Position::HOME);
+        self.check_decisions(cluster, namespace, (position, record.value_at(position).version), now)?;
         if self.copy_expires_at.is_some_and(|until| until <= now) { Err(Denied::CopyExpired) } else { Ok(()) }
+    }
+
+    /// The IDs of the cluster's share that no move concerns or, if there are none, all of them.
+    fn undisputed(&self, cluster: &ClusterName, namespace: NamespaceId, record: &Placement) -> IdSet {
+        let own = record.share_of(cluster);
+        let Some(share) = self.decisions.namespaces.get(&namespace).and_then(|it| it.shares.get(cluster)) else {
+            return own;
+        };
+        let leaving = self.stepped_down.get(&namespace).map_or(IdSet::NONE, |it| it.ids.clone());
+        let staying = own.intersection(&share.ids).without(&share.unconfirmed).without(&leaving);
+        if staying.is_empty() { own } else { staying }
     }
 
     fn check_decisions(
         &self,
         cluster: &ClusterName,
         namespace: NamespaceId,
-        version: FailoverVersion,
+        (position, version): (Position<'_>, FailoverVersion),
         now: MonotonicTime,
     ) -> Result<(), Denied> {
         if self.is_awaiting_readmission {
@@ -88,32 +130,37 @@ impl LeaseState {
         if self.forced.get(&namespace) == Some(&version) {
             return Ok(());
         }
-        if let Some((active, _)) = self.moved.get(&namespace).filter(|(_, moved)| version < *moved) {
-            return Err(Denied::Elsewhere(active.clone()));
-        }
+        let has_moved = |placement: &Placement| {
+            let newer = Some(placement.value_at(position)).filter(|it| version < it.version && it.cluster != *cluster);
+            newer.map_or(Ok(()), |it| Err(Denied::Elsewhere(it.cluster.clone())))
+        };
+        self.moved.get(&namespace).map_or(Ok(()), has_moved)?;
+        let share = governed.share_at(position);
         // These decisions may be slightly older than those under which the cluster stepped down.
-        if self.stepped_down.get(&namespace).is_some_and(|stepped_down| governed.revision <= *stepped_down) {
+        if self
+            .stepped_down
+            .get(&namespace)
+            .is_some_and(|it| share.revision <= it.revision && *it.ids.value_at(position))
+        {
             return Err(Denied::FailingOver);
         }
-        if version < governed.version && governed.active_cluster != *cluster {
-            return Err(Denied::Elsewhere(governed.active_cluster.clone()));
-        }
+        has_moved(&governed.placement)?;
         if !self.decisions.is_leased(governed) {
             return Ok(());
         }
-        let Governed { active_cluster, ownership, .. } = governed;
-        let is_held = match ownership {
-            Ownership::Held(incarnation) => *incarnation == self.incarnation,
+        let is_held = match share.ownership {
+            Ownership::Held(incarnation) => incarnation == self.incarnation,
             // A multi-host cluster may have to wait for a lost host before it accepts. It serves meanwhile, which is safe
             // because its step-downs are always durable.
             Ownership::Unleased => self.copy_expires_at.is_some(),
             Ownership::Vacant => false,
         };
+        let is_replicated = || self.sync_replicated.contains(&namespace) && !share.unconfirmed.value_at(position);
         match governed.policy.durability {
-            _ if active_cluster != cluster => Err(Denied::Elsewhere(active_cluster.clone())),
+            _ if share.cluster != *cluster => Err(Denied::Elsewhere(share.cluster.clone())),
             _ if !is_held => Err(Denied::FailingOver),
             _ if self.lease.is_none_or(|until| until <= now) => Err(Denied::CutOff),
-            Durability::RemoteOrWait if !self.sync_replicated.contains(&namespace) => Err(Denied::NoSyncReplica),
+            Durability::RemoteOrWait if !is_replicated() => Err(Denied::NoSyncReplica),
             _ => Ok(()),
         }
     }

@@ -3,7 +3,8 @@
 //!
 //! The members of a quorum, one per cluster plus optional witnesses, jointly decide where a namespace is active if its
 //! policy says so. Their decisions form a Raft log (crate `raft`), and [`Decisions`] is its state machine. So two
-//! clusters are never assigned the same namespace.
+//! clusters are never assigned the same workflow ID. Of a split namespace, all that follows applies to each cluster's
+//! share ([`governed`]).
 //!
 //! # Leases
 //!
@@ -31,11 +32,17 @@ pub mod policy;
 
 pub mod command;
 pub mod decisions;
+#[cfg(test)]
+mod decisions_tests;
+pub mod governed;
 pub mod journal;
+mod transitions;
 
 pub mod in_sync;
 #[cfg(test)]
 mod in_sync_tests;
+#[cfg(test)]
+mod moves_tests;
 
 mod entry;
 mod wire;
@@ -62,9 +69,10 @@ mod delegation;
 pub mod member;
 
 pub use crate::{
-    command::{Action, Command},
-    decisions::{Decisions, Governed, Ownership},
+    command::{Accept, Action, Command, SetSyncReplica},
+    decisions::Decisions,
     evaluation::Finding,
+    governed::{Governed, Ownership, Share},
     in_sync::Enforced,
     journal::{JournalEntry, Kind},
     lease_state::{Denied, LeaseState},

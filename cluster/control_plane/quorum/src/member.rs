@@ -4,7 +4,9 @@
 //! output waits until the state that it depends on is durable. Lease grants and transient requests do not wait: a
 //! starting member assumes that it may have issued grants.
 
+mod accepting;
 mod delegating;
+mod failing_over;
 mod leading;
 mod leasing;
 pub(crate) mod outbox;
@@ -24,6 +26,7 @@ use raft::{Config, RawNode, StateRole, eraftpb::Entry};
 use replicator_types::{
     entropy::Entropy,
     ids::NamespaceId,
+    placement::Placement,
     time::Timestamp,
     version::{ClusterName, FailoverVersion},
 };
@@ -32,12 +35,13 @@ pub use self::delegating::Confirmation;
 use self::outbox::Outbox;
 use crate::{
     command::{Action, Command, Failover},
-    decisions::{Decisions, Ownership},
+    decisions::Decisions,
     delegation::Delegations,
     entry,
     evaluation::Finding,
+    governed::Ownership,
     in_sync::Enforced,
-    lease_state::LeaseState,
+    lease_state::{LeaseState, StepDown},
     leases::{Lease, LeaseGrants},
     links::Links,
     log::Log,
@@ -50,7 +54,7 @@ use crate::{
     stored,
     stored::Stored,
     timing::{CLAIM, DRIFT, ELECTION_TICKS, HEARTBEAT_TICKS, LEASE, MonotonicTime, RENEWAL_INTERVAL, TICK},
-    wire::{Malformed, namespace_of},
+    wire::{Malformed, ids_of, namespace_of},
 };
 
 /// The identity of a member.
@@ -96,7 +100,7 @@ pub struct Member {
     /// The hosts' copies of the lease state; `None` in a single-host cluster.
     delegations: Option<Delegations>,
     /// The step-downs that are durable, and those of the write in flight.
-    stored_step_downs: (BTreeMap<NamespaceId, u64>, BTreeMap<NamespaceId, u64>),
+    stored_step_downs: (BTreeMap<NamespaceId, StepDown>, BTreeMap<NamespaceId, StepDown>),
     /// Whether the report describes the cluster. A host that takes the member over must not report that the cluster
     /// knows no namespace.
     may_report: bool,
@@ -117,20 +121,21 @@ pub struct Member {
     links: Links,
     observed: Observed,
     own_report: Report,
-    /// The active cluster and failover version of each namespace, according to this cluster's records.
-    records: BTreeMap<NamespaceId, (ClusterName, FailoverVersion)>,
-    /// Namespaces for which this cluster has stepped down: at which revision, and when.
-    stepped_down: BTreeMap<NamespaceId, (u64, MonotonicTime)>,
+    /// Where each namespace is active, according to this cluster's records.
+    records: BTreeMap<NamespaceId, Placement>,
+    /// Namespaces for which this cluster has stepped down, and when.
+    stepped_down: BTreeMap<NamespaceId, (StepDown, MonotonicTime)>,
     /// Namespaces that an operator made active in this cluster without the quorum, with their failover versions.
     forced: BTreeMap<NamespaceId, FailoverVersion>,
     /// The state of synchronous replication, by namespace.
     sync_replica_states: BTreeMap<NamespaceId, SyncReplicaState>,
     proposals: BTreeMap<u64, Proposal>,
-    pending_failovers: BTreeMap<NamespaceId, PendingFailover>,
+    /// No two have a workflow ID in common.
+    pending_failovers: Vec<PendingFailover>,
     /// Tickets of the commands that this member has appended to the log as leader.
     proposed: BTreeSet<u64>,
     leader_since: Option<MonotonicTime>,
-    suggested: BTreeMap<NamespaceId, suggestions::Suggestions>,
+    suggested: BTreeMap<(NamespaceId, ClusterName), suggestions::Suggestions>,
     /// When this member, as leader, last recommended a failover of each namespace.
     advised: BTreeMap<NamespaceId, MonotonicTime>,
     outbox: Outbox,
@@ -203,11 +208,11 @@ impl Member {
             observed: Observed::default(),
             own_report: Report { known_rules: Rules::NEWEST, ..Report::default() },
             records: BTreeMap::new(),
-            stepped_down: stepped_down.into_iter().map(|(namespace, revision)| (namespace, (revision, now))).collect(),
+            stepped_down: stepped_down.into_iter().map(|(namespace, it)| (namespace, (it, now))).collect(),
             forced,
             sync_replica_states: BTreeMap::new(),
             proposals: BTreeMap::new(),
-            pending_failovers: BTreeMap::new(),
+            pending_failovers: Vec::new(),
             proposed: BTreeSet::new(),
             leader_since: None,
             suggested: BTreeMap::new(),
@@ -379,8 +384,8 @@ impl Member {
         self.count_shard_check();
     }
 
-    /// Updates a namespace's active cluster and version from this cluster's record; `None` if the namespace is gone.
-    pub fn handle_record(&mut self, namespace: NamespaceId, record: Option<(ClusterName, FailoverVersion)>) {
+    /// Updates a namespace's placement from this cluster's record; `None` if the namespace is gone.
+    pub fn handle_record(&mut self, namespace: NamespaceId, record: Option<Placement>) {
         match record {
             Some(record) => _ = self.records.insert(namespace, record),
             None => _ = self.records.remove(&namespace),
@@ -414,29 +419,58 @@ impl Member {
     ///
     /// `has_stepped_down`: this cluster steps down for the namespace that is to fail over.
     pub fn submit(&mut self, requester: String, reason: String, mut action: Action, has_stepped_down: bool) -> u64 {
-        if let Action::Accept { member, .. } = &mut action {
-            *member = Some(self.me.id);
+        if let Action::Accept(accept) = &mut action {
+            accept.member = Some(self.me.id);
         }
         let ticket = self.entropy.next_u64() | 1;
-        if has_stepped_down && let Action::Failover(Failover { namespace, revision, .. }) = &action {
-            self.step_down_for(*namespace, *revision);
-        }
-        // A leader of release 0.3 would drop the options that it does not know.
-        if let Action::SetPolicy { policy, .. } = &action
-            && policy.needs_in_sync_sets()
-            && let Err(refusal) = policy.check(self.decisions())
-        {
+        if let Err(refusal) = self.check_rules(&action) {
             self.outbox.push_now(Output::ProposalResult(ticket, Err(refusal)));
             return ticket;
+        }
+        if has_stepped_down && let Action::Failover(Failover { namespace, ids, revision, .. }) = &action {
+            self.step_down_for(*namespace, &StepDown { revision: *revision, ids: ids.clone() });
         }
         let command = Command { at: self.wall, requester, reason, ticket, action };
         self.enqueue_proposal(command, has_stepped_down, true);
         ticket
     }
 
-    /// Stops serving a namespace until there is a newer decision about it.
-    fn step_down_for(&mut self, namespace: NamespaceId, revision: u64) {
-        self.stepped_down.insert(namespace, (revision, self.now));
+    /// Refuses an action of which a member of an earlier release would drop a part.
+    fn check_rules(&self, action: &Action) -> Result<(), String> {
+        let is_partial = match action {
+            Action::SetPolicy { placement, .. } => placement.as_uniform().is_none(),
+            Action::Accept(accept) => accept.versions.as_uniform().is_none(),
+            Action::Failover(failover) => !failover.ids.is_all(),
+            _ => false,
+        };
+        match (action, self.obstacle_to_shares().filter(|_| is_partial)) {
+            (_, Some(obstacle)) => Err(obstacle),
+            (Action::SetPolicy { policy, .. }, None) if policy.needs_in_sync_sets() => policy.check(self.decisions()),
+            _ => Ok(()),
+        }
+    }
+
+    /// Why the quorum cannot govern the shares of a namespace yet, if it cannot.
+    #[must_use]
+    pub fn obstacle_to_shares(&self) -> Option<String> {
+        if self.decisions().has_shares() {
+            return None;
+        }
+        let is_behind = |it: &&Peer| self.last_report(it.id).is_none_or(|(it, _)| it.finalized_rules < Rules::SHARES);
+        Some(match self.decisions().members.values().find(is_behind) {
+            Some(Peer { name, .. }) => format!(
+                "the quorum cannot govern shares: its member {name} runs an earlier release, has not finalized its \
+                 upgrade, or does not respond"
+            ),
+            None => "the quorum cannot govern shares until it has three voters".into(),
+        })
+    }
+
+    /// Stops serving some workflow IDs until there is a newer decision about this cluster's share.
+    fn step_down_for(&mut self, namespace: NamespaceId, step_down: &StepDown) {
+        let (known, since) = self.stepped_down.entry(namespace).or_insert((step_down.clone(), self.now));
+        *known = StepDown { revision: known.revision.max(step_down.revision), ids: known.ids.union(&step_down.ids) };
+        *since = self.now;
         self.outbox.mark_changed();
     }
 
@@ -489,14 +523,15 @@ impl Member {
             Body::Grant(grant) => self.lease.handle_grant(from, grant.number, self.now),
             Body::Report(report) => self.reports.record(from, self.now, report.try_into()?),
             Body::Yield(asked) => {
-                let namespace = namespace_of(&asked.namespace_id)?;
-                let governed = self.decisions().namespaces.get(&namespace);
-                let ours = governed.filter(|one| one.revision == asked.revision && one.active_cluster == self.me.name);
-                let Some(ownership) = ours.map(|governed| governed.ownership) else { return Ok(()) };
-                self.step_down_for(namespace, asked.revision);
+                let (namespace, step_down) = StepDown::from_wire(asked)?;
+                let share = self.decisions().namespaces.get(&namespace).and_then(|it| it.shares.get(&self.me.name));
+                let Some(ownership) = share.filter(|it| it.revision == asked.revision).map(|it| it.ownership) else {
+                    return Ok(());
+                };
+                self.step_down_for(namespace, &step_down);
                 match ownership {
                     // The leader asks again.
-                    _ if !self.is_step_down_settled(namespace, asked.revision) => {}
+                    _ if !self.is_step_down_settled(namespace, &step_down) => {}
                     // No need to wait for the write: another process incarnation would not serve the namespace before
                     // the quorum knows of it.
                     Ownership::Held(_) => self.send_now(from, Body::Yielded(asked.clone())),
@@ -504,8 +539,8 @@ impl Member {
                 }
             }
             Body::Yielded(stepped_down) => {
-                if let Some(pending) = self.pending_failovers.get_mut(&namespace_of(&stepped_down.namespace_id)?) {
-                    (pending.stepped_down, pending.tried) = (Some(stepped_down.revision), None);
+                let (namespace, step_down) = StepDown::from_wire(stepped_down)?;
+                if self.record_step_down(namespace, &step_down) {
                     self.advance_failovers();
                 }
             }
@@ -516,8 +551,8 @@ impl Member {
             Body::Refusal(refusal) => self.complete_proposal(refusal.ticket, Err(refusal.text.clone())),
             Body::Suggestion(suggestion) => {
                 let (to, reason) = (suggestion.to.as_str().into(), suggestion.why.clone());
-                let namespace = namespace_of(&suggestion.namespace_id)?;
-                self.outbox.push_now(Output::HandOver { namespace, to, reason });
+                let (namespace, ids) = (namespace_of(&suggestion.namespace_id)?, ids_of(&suggestion.ids)?);
+                self.outbox.push_now(Output::HandOver { namespace, ids, to, reason });
             }
         }
         Ok(())
@@ -534,9 +569,9 @@ impl Member {
         stored.encode_to_vec()
     }
 
-    /// The namespaces for which this cluster has stepped down, each with its revision.
-    fn step_downs(&self) -> impl Iterator<Item = (NamespaceId, u64)> {
-        self.stepped_down.iter().map(|(namespace, (revision, _))| (*namespace, *revision))
+    /// The namespaces for which this cluster has stepped down.
+    fn step_downs(&self) -> impl Iterator<Item = (NamespaceId, StepDown)> {
+        self.stepped_down.iter().map(|(namespace, (step_down, _))| (*namespace, step_down.clone()))
     }
 
     /// The next output.
@@ -551,11 +586,13 @@ impl Member {
         };
         if let Output::Decided(decisions) = &output {
             // These decisions include the outcome of earlier step-downs.
-            let revision =
-                |id: &NamespaceId| decisions.namespaces.get(id).map_or(u64::MAX, |governed| governed.revision);
-            self.stepped_down.retain(|id, (stepped_down, _)| revision(id) <= *stepped_down);
+            self.stepped_down.retain(|id, (StepDown { revision, .. }, _)| {
+                let own = decisions.namespaces.get(id).and_then(|governed| governed.shares.get(&self.me.name));
+                decisions.index < *revision || own.is_some_and(|share| share.revision <= *revision)
+            });
             // Likewise, forced failovers are either decided or superseded.
-            let version = |id: &NamespaceId| decisions.namespaces.get(id).map(|governed| governed.version);
+            let version =
+                |id: &NamespaceId| decisions.namespaces.get(id).map(|governed| governed.placement.lowest().version);
             self.forced.retain(|id, forced| version(id) < Some(*forced));
         }
         Some(output)

@@ -3,15 +3,15 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use replicator_types::{ids::NamespaceId, version::ClusterName};
+use replicator_types::{ids::NamespaceId, placement::IdSet, version::ClusterName};
 
 use crate::{decisions::Decisions, timing::MonotonicTime};
 
 /// The times that this process has observed.
 #[derive(Debug, Default)]
 pub(crate) struct Observed {
-    /// Since when each namespace has been seen in its active cluster.
-    active_since: BTreeMap<NamespaceId, (ClusterName, MonotonicTime)>,
+    /// The IDs of each share, and since when they have all been seen in its cluster.
+    active_since: BTreeMap<(NamespaceId, ClusterName), (IdSet, MonotonicTime)>,
     /// Since when each cluster is known to have had no lease.
     leaseless_since: BTreeMap<ClusterName, MonotonicTime>,
 }
@@ -23,18 +23,24 @@ impl Observed {
         is_lease_expired: impl Fn(&ClusterName) -> bool,
         now: MonotonicTime,
     ) {
+        self.active_since
+            .retain(|(id, cluster), _| decisions.namespaces.get(id).is_some_and(|it| it.shares.contains_key(cluster)));
         for (id, governed) in &decisions.namespaces {
-            if self.active_since.get(id).is_none_or(|(cluster, _)| *cluster != governed.active_cluster) {
-                self.active_since.insert(*id, (governed.active_cluster.clone(), now));
+            for share in governed.shares.values() {
+                let (ids, since) = self.active_since.entry((*id, share.cluster.clone())).or_insert((IdSet::NONE, now));
+                if *ids != share.ids {
+                    *since = if ids.includes(&share.ids) { *since } else { now };
+                    *ids = share.ids.clone();
+                }
             }
         }
         let leaseless = decisions.members.values().map(|peer| &peer.name).filter(|name| is_lease_expired(name));
         self.leaseless_since = leaseless.map(|name| (name.clone(), self.lease_end(name, now))).collect();
     }
 
-    /// A lower bound on how long a namespace has been active in a cluster.
+    /// A lower bound on how long a cluster has had all of its share.
     pub(crate) fn stay(&self, namespace: NamespaceId, cluster: &ClusterName, now: MonotonicTime) -> Duration {
-        let seen = self.active_since.get(&namespace).filter(|(active, _)| active == cluster);
+        let seen = self.active_since.get(&(namespace, cluster.clone()));
         seen.map_or(Duration::ZERO, |(_, since)| now.since(*since))
     }
 

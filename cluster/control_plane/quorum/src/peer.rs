@@ -12,10 +12,12 @@ pub struct MemberId(pub u64);
 pub struct Rules(pub u32);
 
 impl Rules {
-    /// The rules of release 0.4.
+    /// The log has in-sync sets.
     pub const IN_SYNC_SETS: Self = Self(1);
+    /// Commands may concern only some workflow IDs of a namespace.
+    pub const SHARES: Self = Self(2);
     /// The newest rules that this release knows.
-    pub const NEWEST: Self = Self::IN_SYNC_SETS;
+    pub const NEWEST: Self = Self::SHARES;
 }
 
 /// A member of the group.

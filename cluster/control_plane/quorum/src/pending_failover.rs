@@ -1,19 +1,24 @@
 //! Pending failovers, until they are decided or abandoned. Only the leader drives them.
 
 use replicator_types::{
+    ids::NamespaceId,
+    placement::IdSet,
     time::Timestamp,
     version::{ClusterName, FailoverVersion},
 };
 
 use crate::{
     command::Failover,
-    decisions::{Decisions, Governed, Ownership},
+    decisions::Decisions,
+    governed::{Governed, Ownership, Share},
     timing::MonotonicTime,
 };
 
 /// A requested failover that is not decided yet.
 #[derive(Clone, Debug)]
 pub(crate) struct PendingFailover {
+    pub(crate) namespace: NamespaceId,
+    pub(crate) ids: IdSet,
     pub(crate) to: ClusterName,
     pub(crate) requester: String,
     pub(crate) reason: String,
@@ -67,26 +72,31 @@ impl Cause {
     pub(crate) fn check(
         self,
         decisions: &Decisions,
-        governed: &Governed,
+        (governed, share): (&Governed, &Share),
         to: &ClusterName,
         is_complete: bool,
     ) -> Result<(), String> {
         match self {
             Self::Force => Ok(()),
-            Self::TakeBack if matches!(governed.ownership, Ownership::Held(_)) => {
-                Err(format!("cluster {} has accepted the namespace", governed.active_cluster))
+            Self::TakeBack if matches!(share.ownership, Ownership::Held(_)) => {
+                Err(format!("cluster {} has accepted the namespace", share.cluster))
             }
-            _ if decisions.keeps_writes(governed, to, is_complete) => Ok(()),
+            _ if decisions.keeps_writes(governed, share, to, is_complete) => Ok(()),
             _ => Err(format!("cluster {to} may lack acknowledged writes; only a forced failover accepts that")),
         }
     }
 }
 
 impl PendingFailover {
+    /// Whether it concerns any of these IDs.
+    pub(crate) fn overlaps(&self, namespace: NamespaceId, ids: &IdSet) -> bool {
+        self.namespace == namespace && self.ids.overlaps(ids)
+    }
+
     /// `is_lease_expired`: the active cluster's lease has expired.
-    pub(crate) fn next(&self, governed: &Governed, is_lease_expired: bool) -> Next {
-        match governed.ownership {
-            _ if self.stepped_down == Some(governed.revision) => Next::Propose { is_forced_takeover: false },
+    pub(crate) fn next(&self, share: &Share, is_lease_expired: bool) -> Next {
+        match share.ownership {
+            _ if self.stepped_down == Some(share.revision) => Next::Propose { is_forced_takeover: false },
             Ownership::Vacant => Next::Propose { is_forced_takeover: false },
             Ownership::Held(_) if is_lease_expired => Next::Propose { is_forced_takeover: true },
             Ownership::Held(_) | Ownership::Unleased => Next::RequestStepDown,

@@ -10,8 +10,9 @@ use proto::meridian::quorum::v1 as wire;
 use replicator_types::{
     ids::NamespaceId,
     namespace::GroupMembership,
+    placement::VersionMap,
     time::{duration, proto_duration},
-    version::{ClusterName, FailoverVersion},
+    version::ClusterName,
 };
 
 use crate::{
@@ -60,10 +61,13 @@ pub struct NamespaceStatus {
     pub evacuated: Vec<ClusterName>,
     /// The group that the namespace moves with.
     pub group: Option<GroupMembership>,
-    /// The failover version under which the quorum has made the cluster active. The member sets this.
-    pub active_version: Option<FailoverVersion>,
-    /// The cluster has the writes that third clusters made before this failover version.
-    pub complete_version: FailoverVersion,
+    /// If the cluster has a share: the clusters that the share's named placement prefers.
+    pub order: Vec<ClusterName>,
+    /// The failover versions under which the quorum has made the cluster active, and zero for the other workflow IDs.
+    /// The member sets this.
+    pub active_versions: VersionMap,
+    /// The cluster has the writes that third clusters made before these failover versions.
+    pub complete_versions: VersionMap,
     /// If the cluster is active: an upper bound on the lag of each peer for which one is known.
     pub lags: BTreeMap<ClusterName, Duration>,
     /// If the cluster is active: whether a write has waited for longer than the policy's replica timeout.
@@ -85,8 +89,11 @@ impl From<&Report> for wire::Report {
             evacuated: status.evacuated.iter().map(ToString::to_string).collect(),
             group: status.group.as_ref().map(|it| it.group.clone()).unwrap_or_default(),
             position: status.group.as_ref().map_or(0, |it| it.position),
-            active_version: status.active_version.unwrap_or_default().0,
-            complete_version: status.complete_version.0,
+            order: status.order.iter().map(ToString::to_string).collect(),
+            active_version: status.active_versions.lowest().0,
+            active_version_map: status.active_versions.to_wire(),
+            complete_version: status.complete_versions.lowest().0,
+            complete_version_map: status.complete_versions.to_wire(),
             lags: status.lags.iter().map(|(name, lag)| (name.to_string(), proto_duration(*lag))).collect(),
             is_replica_late: status.is_replica_late,
         };
@@ -117,8 +124,9 @@ impl TryFrom<&wire::Report> for Report {
                     obstacle: given(&status.obstacle),
                     evacuated: names(&status.evacuated),
                     group: given(&status.group).map(|group| GroupMembership { group, position: status.position }),
-                    active_version: (status.active_version != 0).then_some(FailoverVersion(status.active_version)),
-                    complete_version: FailoverVersion(status.complete_version),
+                    order: names(&status.order),
+                    active_versions: VersionMap::from_wire(status.active_version, &status.active_version_map),
+                    complete_versions: VersionMap::from_wire(status.complete_version, &status.complete_version_map),
                     lags: status.lags.iter().map(|(name, lag)| (name.as_str().into(), duration(Some(lag)))).collect(),
                     is_replica_late: status.is_replica_late,
                     ..NamespaceStatus::default()

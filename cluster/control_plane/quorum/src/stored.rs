@@ -12,6 +12,7 @@ use replicator_types::{
 
 use crate::{
     entry::{decisions, entries_out, entry_in, members, snapshot, snapshot_in, snapshot_out},
+    lease_state::StepDown,
     log::Log,
     peer::MemberId,
     wire::{Malformed, namespace_bytes, namespace_of},
@@ -24,8 +25,8 @@ pub(crate) struct Stored {
     pub(crate) store_incarnation: u64,
     pub(crate) group: u64,
     pub(crate) log: Log,
-    /// Namespaces for which the cluster has stepped down, and at which revision.
-    pub(crate) stepped_down: BTreeMap<NamespaceId, u64>,
+    /// Namespaces for which the cluster has stepped down.
+    pub(crate) stepped_down: BTreeMap<NamespaceId, StepDown>,
     /// Namespaces that an operator made active in the cluster without the quorum, with their failover versions.
     pub(crate) forced: BTreeMap<NamespaceId, FailoverVersion>,
     /// In a multi-host cluster: the log index that every host has applied.
@@ -63,7 +64,7 @@ impl Stored {
         if stored.id == 0 || log.last() < stored.commit || log.applied.0 < log.base.0 {
             return Err(Malformed("the stored state of the quorum's member"));
         }
-        let stepped_down = stored.yielded.iter().map(|one| Ok((namespace_of(&one.namespace_id)?, one.revision)));
+        let stepped_down = stored.yielded.iter().map(StepDown::from_wire);
         let stepped_down = stepped_down.collect::<Result<_, _>>()?;
         let forced = stored.forced.iter();
         let forced = forced.map(|one| Ok((namespace_of(&one.namespace_id)?, FailoverVersion(one.failover_version))));
@@ -92,7 +93,7 @@ pub(crate) fn write(
     store_incarnation: u64,
     group: u64,
     log: &Log,
-    stepped_down: impl Iterator<Item = (NamespaceId, u64)>,
+    stepped_down: impl Iterator<Item = (NamespaceId, StepDown)>,
     forced: &BTreeMap<NamespaceId, FailoverVersion>,
 ) -> wire::Stored {
     let taken = |(namespace, version): (&NamespaceId, &FailoverVersion)| wire::Accept {
@@ -100,7 +101,6 @@ pub(crate) fn write(
         failover_version: version.0,
         ..wire::Accept::default()
     };
-    let given_up = |(namespace, revision)| wire::Yield { namespace_id: namespace_bytes(namespace), revision };
     let (index, term) = log.applied;
     let applied = snapshot(&log.decisions, index, term, &log.members);
     wire::Stored {
@@ -114,7 +114,7 @@ pub(crate) fn write(
         base_index: log.base.0,
         base_term: log.base.1,
         entries: entries_out(&log.entries),
-        yielded: stepped_down.map(given_up).collect(),
+        yielded: stepped_down.map(|(namespace, it)| it.to_wire(namespace)).collect(),
         forced: forced.iter().map(taken).collect(),
         ..wire::Stored::default()
     }

@@ -2,16 +2,21 @@
 
 use std::{collections::BTreeMap, fmt};
 
-use proto::meridian::quorum::v1 as wire;
+use proto::meridian::{
+    placement::v1::{IdRange, VersionEntry},
+    quorum::v1 as wire,
+};
 use replicator_types::{
     ids::{ClusterId, NamespaceId},
+    placement::{ClusterMap, IdSet, Placement, VersionMap},
     time::{Timestamp, duration, proto_duration},
     version::{ClusterName, FailoverVersion},
 };
 
 use crate::{
-    command::{Action, Command, Failover},
-    decisions::{Decisions, Governed, Ownership},
+    command::{Accept, Action, Command, Failover, SetSyncReplica},
+    decisions::Decisions,
+    governed::{Governed, Ownership, Share},
     journal::{JournalEntry, Kind},
     peer::{MemberId, Peer, Rules, Versions},
     policy::{Durability, Mode, Policy},
@@ -37,6 +42,16 @@ pub(crate) fn namespace_of(bytes: &[u8]) -> Result<NamespaceId, Malformed> {
 /// Converts a namespace id to its wire form.
 pub(crate) fn namespace_bytes(namespace: NamespaceId) -> bytes::Bytes {
     bytes::Bytes::copy_from_slice(namespace.as_bytes())
+}
+
+/// Parses a set of workflow IDs.
+pub(crate) fn ids_of(ranges: &[IdRange]) -> Result<IdSet, Malformed> {
+    IdSet::from_wire(ranges).ok_or(Malformed("ids"))
+}
+
+/// Parses a placement, of which a message also has the cluster and the version of home.
+pub(crate) fn placement_of(cluster: &str, version: i64, entries: &[VersionEntry]) -> Result<Placement, Malformed> {
+    Placement::from_wire(cluster, version, entries).ok_or(Malformed("version_map"))
 }
 
 /// Parses an optional cluster name.
@@ -139,28 +154,71 @@ impl TryFrom<&wire::Member> for Peer {
     }
 }
 
-impl From<&Governed> for wire::Governed {
-    fn from(governed: &Governed) -> Self {
-        let (ownership, incarnation) = match governed.ownership {
+impl From<&Share> for wire::Share {
+    fn from(share: &Share) -> Self {
+        let (ownership, incarnation) = match share.ownership {
             Ownership::Unleased => (wire::Tenancy::Unspecified, 0),
             Ownership::Vacant => (wire::Tenancy::Vacant, 0),
             Ownership::Held(incarnation) => (wire::Tenancy::Held, incarnation),
         };
         Self {
+            cluster: share.cluster.to_string(),
+            revision: share.revision,
+            tenancy: ownership.into(),
+            incarnation,
+            since: Some(share.since.into()),
+            sync_replica: share.sync_replica.as_ref().map(ToString::to_string).unwrap_or_default(),
+            in_sync: share.in_sync.iter().map(|id| id.0).collect(),
+            unprotected_since: share.unprotected_since.map(Into::into),
+            unconfirmed: if share.unconfirmed.is_empty() { Vec::new() } else { share.unconfirmed.to_wire() },
+        }
+    }
+}
+
+fn share_of(share: &wire::Share, placement: &Placement) -> Result<Share, Malformed> {
+    let ownership = match wire::Tenancy::try_from(share.tenancy) {
+        Ok(wire::Tenancy::Unspecified) => Ownership::Unleased,
+        Ok(wire::Tenancy::Vacant) => Ownership::Vacant,
+        Ok(wire::Tenancy::Held) => Ownership::Held(share.incarnation),
+        Err(_) => return Err(Malformed("tenancy")),
+    };
+    let cluster = ClusterName::from(share.cluster.as_str());
+    Ok(Share {
+        ids: placement.share_of(&cluster),
+        cluster,
+        revision: share.revision,
+        ownership,
+        since: time(share.since.as_ref()),
+        sync_replica: name(&share.sync_replica),
+        in_sync: share.in_sync.iter().copied().map(member).collect::<Result<_, _>>()?,
+        unconfirmed: if share.unconfirmed.is_empty() { IdSet::NONE } else { ids_of(&share.unconfirmed)? },
+        unprotected_since: share.unprotected_since.as_ref().map(Timestamp::from),
+    })
+}
+
+impl From<&Governed> for wire::Governed {
+    fn from(governed: &Governed) -> Self {
+        let home = wire::Share::from(governed.home());
+        let shares = governed.shares.values().filter(|_| governed.placement.is_split());
+        Self {
             namespace_id: bytes::Bytes::new(),
             name: governed.name.clone(),
             policy: Some((&governed.policy).into()),
-            holder: governed.active_cluster.to_string(),
-            failover_version: governed.version.0,
-            revision: governed.revision,
-            tenancy: ownership.into(),
-            incarnation,
-            since: Some(governed.since.into()),
+            holder: home.cluster,
+            failover_version: governed.placement.home().version.0,
+            revision: home.revision,
+            tenancy: home.tenancy,
+            incarnation: home.incarnation,
+            since: home.since,
             is_paused: governed.is_paused,
             governed_from: governed.governed_from,
-            in_sync: governed.in_sync.iter().map(|id| id.0).collect(),
-            unprotected_since: governed.unprotected_since.map(Into::into),
-            partner: governed.sync_replica.as_ref().map(ToString::to_string).unwrap_or_default(),
+            in_sync: home.in_sync,
+            unprotected_since: home.unprotected_since,
+            partner: home.sync_replica,
+            unconfirmed: home.unconfirmed,
+            version_map: governed.placement.to_wire(),
+            shares: shares.map(Into::into).collect(),
+            placed: governed.placed.to_wire(),
         }
     }
 }
@@ -169,25 +227,32 @@ impl TryFrom<&wire::Governed> for Governed {
     type Error = Malformed;
 
     fn try_from(governed: &wire::Governed) -> Result<Self, Malformed> {
-        let ownership = match wire::Tenancy::try_from(governed.tenancy) {
-            Ok(wire::Tenancy::Unspecified) => Ownership::Unleased,
-            Ok(wire::Tenancy::Vacant) => Ownership::Vacant,
-            Ok(wire::Tenancy::Held) => Ownership::Held(governed.incarnation),
-            Err(_) => return Err(Malformed("tenancy")),
-        };
+        let placement = placement_of(&governed.holder, governed.failover_version, &governed.version_map)?;
+        let home = [wire::Share {
+            cluster: governed.holder.clone(),
+            revision: governed.revision,
+            tenancy: governed.tenancy,
+            incarnation: governed.incarnation,
+            since: governed.since,
+            sync_replica: governed.partner.clone(),
+            in_sync: governed.in_sync.clone(),
+            unprotected_since: governed.unprotected_since,
+            unconfirmed: governed.unconfirmed.clone(),
+        }];
+        let shares = if governed.shares.is_empty() { &home[..] } else { &governed.shares };
+        let shares = shares.iter().map(|it| share_of(it, &placement).map(|share| (share.cluster.clone(), share)));
+        let shares: BTreeMap<_, _> = shares.collect::<Result<_, _>>()?;
+        if !shares.keys().eq(&placement.clusters_of(&IdSet::ALL)) {
+            return Err(Malformed("shares"));
+        }
         Ok(Self {
             name: governed.name.clone(),
             policy: governed.policy.as_ref().ok_or(Malformed("policy"))?.try_into()?,
-            active_cluster: governed.holder.as_str().into(),
-            version: FailoverVersion(governed.failover_version),
-            revision: governed.revision,
-            ownership,
-            since: time(governed.since.as_ref()),
+            placement,
+            shares,
+            placed: ClusterMap::from_wire(&governed.placed).ok_or(Malformed("placed"))?,
             is_paused: governed.is_paused,
             governed_from: governed.governed_from,
-            sync_replica: name(&governed.partner),
-            in_sync: governed.in_sync.iter().copied().map(member).collect::<Result<_, _>>()?,
-            unprotected_since: governed.unprotected_since.as_ref().map(Timestamp::from),
         })
     }
 }
@@ -200,6 +265,7 @@ impl From<&JournalEntry> for wire::Deed {
             who: entry.requester.clone(),
             why: entry.reason.clone(),
             what: entry.subject.clone(),
+            ids: entry.ids.to_wire(),
             ..Self::default()
         };
         let kind = match &entry.kind {
@@ -253,7 +319,15 @@ impl TryFrom<&wire::Deed> for JournalEntry {
             Ok(wire::Kind::Unspecified) | Err(_) => return Err(Malformed("kind")),
         };
         let (requester, reason, subject) = (entry.who.clone(), entry.why.clone(), entry.what.clone());
-        Ok(Self { index: entry.index, at: time(entry.at.as_ref()), requester, reason, subject, kind })
+        Ok(Self {
+            index: entry.index,
+            at: time(entry.at.as_ref()),
+            requester,
+            reason,
+            subject,
+            ids: ids_of(&entry.ids)?,
+            kind,
+        })
     }
 }
 
@@ -301,25 +375,26 @@ impl From<&Command> for wire::Order {
     fn from(command: &Command) -> Self {
         use wire::order::What as Wire;
         let what = match &command.action {
-            Action::SetPolicy { namespace, name, policy, active_cluster, version } => {
-                Wire::SetPolicy(wire::SetPolicy {
-                    namespace_id: namespace_bytes(*namespace),
-                    name: name.clone(),
-                    policy: Some(policy.into()),
-                    holder: active_cluster.to_string(),
-                    failover_version: version.0,
-                })
-            }
-            Action::Accept { namespace, revision, by, member, incarnation, version } => Wire::Accept(wire::Accept {
+            Action::SetPolicy { namespace, name, policy, placement } => Wire::SetPolicy(wire::SetPolicy {
                 namespace_id: namespace_bytes(*namespace),
-                revision: *revision,
-                by: by.to_string(),
-                member: member.map_or(0, |id| id.0),
-                incarnation: *incarnation,
-                failover_version: version.0,
+                name: name.clone(),
+                policy: Some(policy.into()),
+                holder: placement.home().cluster.to_string(),
+                failover_version: placement.home().version.0,
+                version_map: placement.to_wire(),
+            }),
+            Action::Accept(accept) => Wire::Accept(wire::Accept {
+                namespace_id: namespace_bytes(accept.namespace),
+                revision: accept.revision,
+                by: accept.by.to_string(),
+                member: accept.member.map_or(0, |id| id.0),
+                incarnation: accept.incarnation,
+                failover_version: accept.versions.lowest().0,
+                version_map: accept.versions.to_wire(),
             }),
             Action::Failover(failover) => Wire::Move(wire::Move {
                 namespace_id: namespace_bytes(failover.namespace),
+                ids: failover.ids.to_wire(),
                 revision: failover.revision,
                 from: failover.from.to_string(),
                 to: failover.to.to_string(),
@@ -328,11 +403,13 @@ impl From<&Command> for wire::Order {
                 is_complete: failover.is_complete,
                 is_automatic: failover.is_automatic,
             }),
-            Action::SetSyncReplica { namespace, revision, sync_replica, member } => Wire::Pair(wire::Pair {
-                member: member.map_or(0, |id| id.0),
-                namespace_id: namespace_bytes(*namespace),
-                revision: *revision,
-                partner: sync_replica.as_ref().map(ToString::to_string).unwrap_or_default(),
+            Action::SetSyncReplica(set) => Wire::Pair(wire::Pair {
+                member: set.member.map_or(0, |id| id.0),
+                namespace_id: namespace_bytes(set.namespace),
+                cluster: set.cluster.as_ref().map(ToString::to_string).unwrap_or_default(),
+                revision: set.revision,
+                partner: set.sync_replica.as_ref().map(ToString::to_string).unwrap_or_default(),
+                confirms_moved_ids: set.confirms_moved_ids,
             }),
             Action::Pause { namespace, is_paused } => Wire::Pause(wire::Pause {
                 namespace_id: namespace.map(namespace_bytes).unwrap_or_default(),
@@ -342,9 +419,11 @@ impl From<&Command> for wire::Order {
             Action::Promote(id) => Wire::Enfranchise(id.0),
             Action::Upgrade(rules) => Wire::Upgrade(rules.0),
             Action::Leave(id) => Wire::Leave(id.0),
-            Action::Advise { namespace, to } => {
-                Wire::Advise(wire::Advise { namespace_id: namespace_bytes(*namespace), to: to.to_string() })
-            }
+            Action::Advise { namespace, ids, to } => Wire::Advise(wire::Advise {
+                namespace_id: namespace_bytes(*namespace),
+                ids: ids.to_wire(),
+                to: to.to_string(),
+            }),
         };
         let (who, why, ticket) = (command.requester.clone(), command.reason.clone(), command.ticket);
         Self { at: Some(command.at.into()), who, why, ticket, what: Some(what) }
@@ -361,19 +440,19 @@ impl TryFrom<&wire::Order> for Command {
                 namespace: namespace_of(&set.namespace_id)?,
                 name: set.name.clone(),
                 policy: set.policy.as_ref().ok_or(Malformed("policy"))?.try_into()?,
-                active_cluster: set.holder.as_str().into(),
-                version: FailoverVersion(set.failover_version),
+                placement: placement_of(&set.holder, set.failover_version, &set.version_map)?,
             },
-            Wire::Accept(accept) => Action::Accept {
+            Wire::Accept(accept) => Action::Accept(Accept {
                 namespace: namespace_of(&accept.namespace_id)?,
                 revision: accept.revision,
                 by: accept.by.as_str().into(),
                 member: member(accept.member).ok(),
                 incarnation: accept.incarnation,
-                version: FailoverVersion(accept.failover_version),
-            },
+                versions: VersionMap::from_wire(accept.failover_version, &accept.version_map),
+            }),
             Wire::Move(failover) => Action::Failover(Failover {
                 namespace: namespace_of(&failover.namespace_id)?,
+                ids: ids_of(&failover.ids)?,
                 revision: failover.revision,
                 from: failover.from.as_str().into(),
                 to: failover.to.as_str().into(),
@@ -382,12 +461,14 @@ impl TryFrom<&wire::Order> for Command {
                 is_complete: failover.is_complete,
                 is_automatic: failover.is_automatic,
             }),
-            Wire::Pair(pair) => Action::SetSyncReplica {
+            Wire::Pair(pair) => Action::SetSyncReplica(SetSyncReplica {
                 namespace: namespace_of(&pair.namespace_id)?,
                 revision: pair.revision,
                 sync_replica: name(&pair.partner),
                 member: member(pair.member).ok(),
-            },
+                cluster: name(&pair.cluster),
+                confirms_moved_ids: pair.confirms_moved_ids,
+            }),
             Wire::Pause(pause) => Action::Pause {
                 namespace: (!pause.namespace_id.is_empty()).then(|| namespace_of(&pause.namespace_id)).transpose()?,
                 is_paused: pause.is_paused,
@@ -396,9 +477,11 @@ impl TryFrom<&wire::Order> for Command {
             Wire::Enfranchise(id) => Action::Promote(member(*id)?),
             Wire::Upgrade(version) => Action::Upgrade(rules(*version)?),
             Wire::Leave(id) => Action::Leave(member(*id)?),
-            Wire::Advise(advise) => {
-                Action::Advise { namespace: namespace_of(&advise.namespace_id)?, to: advise.to.as_str().into() }
-            }
+            Wire::Advise(advise) => Action::Advise {
+                namespace: namespace_of(&advise.namespace_id)?,
+                ids: ids_of(&advise.ids)?,
+                to: advise.to.as_str().into(),
+            },
         };
         let (requester, reason, ticket) = (command.who.clone(), command.why.clone(), command.ticket);
         Ok(Self { at: time(command.at.as_ref()), requester, reason, ticket, action })

@@ -16,6 +16,7 @@ use ports::MonotonicClock;
 use quorum::{Identity, Kind, LeaseState, Member, MonotonicTime, Output, Peer, Rules, timing::TICK};
 use replicator::{
     ids::{NamespaceId, StoreIncarnation},
+    placement::IdSet,
     version::{ClusterName, Feature},
 };
 use store::{Spawner, Store, Unavailable};
@@ -54,7 +55,7 @@ pub struct Parts {
     /// The namespaces and clusters; `None` for a witness.
     pub metadata: Option<Metadata>,
     /// Starts a graceful handover of a namespace at the quorum's request.
-    pub hand_over: Arc<dyn Fn(NamespaceId, ClusterName) + Send + Sync>,
+    pub hand_over: Arc<dyn Fn(NamespaceId, IdSet, ClusterName) + Send + Sync>,
 }
 
 /// Until when this host of a multi-host cluster may run the member. Clones share it.
@@ -206,9 +207,7 @@ impl Driver {
                 let _ = reply.send(self.member.bootstrap());
             }
             Event::Inspect(reply) => _ = reply.send(self.group_view()),
-            Event::Record(namespace, active, version) => {
-                self.member.handle_record(namespace, Some((active, version)));
-            }
+            Event::Record(namespace, placement) => self.member.handle_record(namespace, Some(placement)),
             Event::Force(namespace, version) => self.member.handle_force(namespace, version),
             Event::Removed => self.member.handle_removal(),
             Event::Renew(host, known, reply) => {
@@ -264,10 +263,10 @@ impl Driver {
                         (self.parts.spawn)(Box::pin(set));
                     }
                 }
-                Output::HandOver { namespace, to, reason } => {
+                Output::HandOver { namespace, ids, to, reason } => {
                     let name = self.member.decisions().namespaces.get(&namespace).map(|it| it.name.clone());
-                    info!(namespace = name, %to, why = reason, "the quorum asks this cluster to hand a namespace over");
-                    (self.parts.hand_over)(namespace, to);
+                    info!(namespace = name, %ids, %to, why = reason, "the quorum asks this cluster to hand a namespace over");
+                    (self.parts.hand_over)(namespace, ids, to);
                 }
             }
         }
@@ -277,8 +276,13 @@ impl Driver {
     /// The newest rules that no rollback can take from this member. A witness has nothing to finalize.
     fn finalized_rules(&self) -> Rules {
         let view = self.parts.metadata.as_ref().map(|metadata| metadata.clusters().view());
-        let is_withheld = view.is_some_and(|view| view.federation.topology.withheld().contains(&Feature::InSyncSets));
-        if is_withheld { Rules::default() } else { Rules::IN_SYNC_SETS }
+        let is_withheld =
+            |feature| view.as_ref().is_some_and(|it| it.federation.topology.withheld().contains(&feature));
+        match (is_withheld(Feature::InSyncSets), is_withheld(Feature::Shares)) {
+            (true, _) => Rules::default(),
+            (false, true) => Rules::IN_SYNC_SETS,
+            (false, false) => Rules::SHARES,
+        }
     }
 
     fn publish_lease_state(&mut self) {
@@ -323,6 +327,7 @@ impl Driver {
             members: seen.collect(),
             findings: member.findings().iter().map(|finding| finding.sentence(mode(&finding.namespace))).collect(),
             unprotected: member.unprotected(),
+            obstacle_to_shares: member.obstacle_to_shares(),
             finalized_rules: self.finalized_rules(),
             silent: member.silent().cloned().collect(),
         }

@@ -11,7 +11,7 @@ use quorum::{Enforced, Governed, LeaseState};
 use replicator::{
     ids::NamespaceId,
     namespace::{Namespace, handover::change},
-    version::{ClusterName, FailoverVersion},
+    placement::Placement,
 };
 use store::Spawner;
 use tokio::{sync::watch, time::sleep};
@@ -28,8 +28,8 @@ pub(super) struct Follower {
 
 #[derive(Default)]
 struct State {
-    /// The active cluster and failover version of each global namespace.
-    records: BTreeMap<NamespaceId, (ClusterName, FailoverVersion)>,
+    /// Where each global namespace is active.
+    records: BTreeMap<NamespaceId, Placement>,
     member: Option<LocalMember>,
 }
 
@@ -39,14 +39,9 @@ impl Follower {
         let follower = Self { namespaces: namespaces.clone(), state: state.clone() };
         let listener = move |namespace: &Arc<Namespace>| {
             if namespace.is_global {
-                // The log has one version for a namespace, and every cluster raises all its workflow IDs to that.
-                let lowest = namespace.placement.lowest();
-                let (mut state, active, version) = (lock(&state), &lowest.cluster, lowest.version);
-                state.records.insert(namespace.id, (active.clone(), version));
-                state
-                    .member
-                    .iter()
-                    .for_each(|member| member.send(Event::Record(namespace.id, active.clone(), version)));
+                let mut state = lock(&state);
+                state.records.insert(namespace.id, namespace.placement.clone());
+                state.member.iter().for_each(|it| it.send(Event::Record(namespace.id, namespace.placement.clone())));
             }
         };
         namespaces.listen(Box::new(listener)).await;
@@ -56,8 +51,8 @@ impl Follower {
     /// Starts reporting the records to a member, and applying the failovers that the quorum decides.
     pub(super) fn attach(&self, member: &LocalMember, spawn: &Spawner) {
         let mut state = lock(&self.state);
-        for (id, (active, version)) in &state.records {
-            member.send(Event::Record(*id, active.clone(), *version));
+        for (id, placement) in &state.records {
+            member.send(Event::Record(*id, placement.clone()));
         }
         state.member = Some(member.clone());
         spawn(Box::pin(follow(member.lease_state.clone(), self.namespaces.clone())));
@@ -75,7 +70,7 @@ async fn follow(mut lease_state: watch::Receiver<Arc<LeaseState>>, namespaces: N
         let mut is_done = true;
         for (id, governed) in decisions.namespaces.iter().filter(|_| seen < decisions.index) {
             let Some(namespace) = namespaces.get_by_id(*id) else { continue };
-            if namespace.placement.lowest().version < governed.version {
+            if !namespace.placement.covers(&governed.placement) {
                 is_done &= apply_decision(&namespaces, &namespace.name, governed.clone()).await;
             }
         }
@@ -113,9 +108,9 @@ pub(super) async fn set_sync_replica(namespaces: Namespaces, member: LocalMember
 
 /// Writes a decision to the namespace record. Returns whether it was written, or never can be.
 async fn apply_decision(namespaces: &Namespaces, name: &str, governed: Governed) -> bool {
-    let decide = move |old: &Namespace, _, federation: &_| {
-        Ok(change::quorum_failover(old, &governed.active_cluster, governed.version, governed.since, federation))
-    };
+    let at = governed.shares.values().map(|share| share.since).max().unwrap_or_default();
+    let decide =
+        move |old: &Namespace, _, federation: &_| Ok(change::quorum_failover(old, &governed.placement, at, federation));
     match namespaces.change_if(name.to_owned(), decide).await {
         Ok(_) => true,
         Err(status) => {

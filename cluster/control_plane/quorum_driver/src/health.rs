@@ -14,17 +14,19 @@ use multi_host::{AllShards, missing_service, quarantined_at_least};
 use proto::meridian::{
     evacuation::v1::Evacuations,
     internal::v1::{
-        GetHealthRequest, GetHealthResponse, NamespaceHealth, member_host_service_client::MemberHostServiceClient,
+        self as internal, GetHealthRequest, GetHealthResponse, NamespaceHealth,
+        member_host_service_client::MemberHostServiceClient,
     },
 };
-use quorum::{ClusterFault, Decisions, Enforced, NamespaceStatus};
+use quorum::{ClusterFault, Decisions, Enforced, Governed, NamespaceStatus};
 use readiness::Inspector;
 use replicator::{
     ids::NamespaceId,
     namespace::GroupMembership,
+    placement::{IdSet, NamedPlacement, VersionMap},
     shard::ReplicaStatus,
     time::{duration, proto_duration},
-    version::{ClusterName, FailoverVersion},
+    version::ClusterName,
 };
 use store::Store;
 use tokio::time::{sleep, timeout};
@@ -66,8 +68,10 @@ pub(super) fn start(member: LocalMember, parts: &Parts, shards: AllShards, evacu
                 let Some(record) = metadata.namespaces().get_by_id(*id) else { continue };
                 status.evacuated = evacuated_clusters(&evacuations.get(), &record.name);
                 status.group = GroupMembership::of(&record.data);
+                let order = NamedPlacement::order_of(&record.data, &record.placement.share_of(&me));
+                status.order = order.into_iter().map(Into::into).collect();
             }
-            check_entering(Inspector { metadata: &metadata, shards: &shards }, &decisions, &mut statuses).await;
+            check_entering(Inspector { metadata: &metadata, shards: &shards }, (&decisions, &me), &mut statuses).await;
             member.send(Event::Health(store_fault.or(shard_fault), statuses));
             sleep(CHECK_INTERVAL).await;
         }
@@ -75,21 +79,24 @@ pub(super) fn start(member: LocalMember, parts: &Parts, shards: AllShards, evacu
 }
 
 fn checked_namespaces(decisions: &Decisions, me: &ClusterName) -> Vec<CheckedNamespace> {
-    let all = decisions.namespaces.iter();
-    all.map(|(id, it)| (*id, (it.active_cluster != *me && decisions.is_in_sync(it, me)).then_some(it.version)))
-        .collect()
+    let in_sync_at = |governed: &Governed| {
+        let protected = governed.shares.values().filter(|it| it.cluster != *me && decisions.is_in_sync(it, me));
+        let ids = protected.fold(IdSet::NONE, |ids, share| ids.union(&share.ids));
+        (!ids.is_empty()).then(|| governed.placement.versions().only(&ids))
+    };
+    decisions.namespaces.iter().map(|(id, governed)| (*id, in_sync_at(governed))).collect()
 }
 
 /// A cluster that is about to enter the in-sync set must also have what is replicated outside the shards. No other counts
 /// as complete: the log may drop the present replica, because it was restored, before this status is used.
 async fn check_entering(
     inspector: Inspector<'_>,
-    decisions: &Decisions,
+    (decisions, me): (&Decisions, &ClusterName),
     statuses: &mut BTreeMap<NamespaceId, NamespaceStatus>,
 ) {
     let mut checks = Vec::new();
     for (id, status) in statuses.iter_mut().filter(|(_, status)| status.is_replica_complete) {
-        let logged = decisions.namespaces[id].sync_replica.as_ref();
+        let logged = decisions.namespaces[id].shares.get(me).and_then(|share| share.complete_replica());
         let entering = status.enforced.clusters().last().filter(|name| Some(*name) != logged).cloned();
         status.is_replica_complete = !decisions.has_in_sync_sets();
         if let Some(name) = entering.filter(|_| decisions.has_in_sync_sets()) {
@@ -136,9 +143,12 @@ async fn of_others(shards: &AllShards, namespaces: &[CheckedNamespace]) -> Vec<G
 }
 
 async fn ask(host: &Host, namespaces: &[CheckedNamespace]) -> Result<GetHealthResponse, HostCallError> {
+    let in_sync = namespaces.iter().filter_map(|(id, versions)| Some((id.to_string(), versions.as_ref()?)));
+    let maps = in_sync.clone().map(|(id, versions)| (id, internal::VersionMap { entries: versions.to_wire() }));
     let request = GetHealthRequest {
         namespace_ids: namespaces.iter().map(|(id, _)| id.to_string()).collect(),
-        in_sync_versions: namespaces.iter().filter_map(|(id, version)| Some((id.to_string(), (*version)?.0))).collect(),
+        in_sync_versions: in_sync.map(|(id, versions)| (id, versions.lowest().0)).collect(),
+        in_sync_version_maps: maps.filter(|(_, map)| !map.entries.is_empty()).collect(),
     };
     let mut client = MemberHostServiceClient::new(host.channel());
     let response = timeout(HOST_TIMEOUT, host.await_response(client.get_health(request))).await;
@@ -181,10 +191,12 @@ fn of_namespace(shards: Vec<ShardHealth>, has_all_shards: bool, is_replica: bool
     }
 }
 
-fn of_shard(ReplicaStatus { confirmation: status, lags, complete_version }: ReplicaStatus) -> NamespaceHealth {
+fn of_shard(ReplicaStatus { confirmation: status, lags, complete_versions }: ReplicaStatus) -> NamespaceHealth {
+    let complete = complete_versions.unwrap_or_default();
     NamespaceHealth {
         lags: lags.into_iter().map(|(name, lag)| (name.to_string(), proto_duration(lag))).collect(),
-        complete_version: complete_version.unwrap_or_default().0,
+        complete_version: complete.lowest().0,
+        complete_version_map: complete.to_wire(),
         oldest_wait: Some(proto_duration(status.oldest_wait)),
         next_sync_replica: status.next_sync_replica.map(|name| name.to_string()).unwrap_or_default(),
         sync_replica: status.sync_replica.map(|name| name.to_string()).unwrap_or_default(),
@@ -198,6 +210,7 @@ fn of_shard(ReplicaStatus { confirmation: status, lags, complete_version }: Repl
 /// The state of a namespace in two sets of shards together.
 fn merge(mut one: NamespaceHealth, other: NamespaceHealth) -> NamespaceHealth {
     one.caught_up_clusters.retain(|name| other.caught_up_clusters.contains(name));
+    let complete = complete_versions(&one).zip(&complete_versions(&other), |one, other| *one.min(other));
     let longer = |one, other| proto_duration(duration(one).max(duration(other)));
     let lags =
         one.lags.iter().filter_map(|(name, lag)| Some((name.clone(), longer(Some(lag), Some(other.lags.get(name)?)))));
@@ -207,7 +220,8 @@ fn merge(mut one: NamespaceHealth, other: NamespaceHealth) -> NamespaceHealth {
     NamespaceHealth {
         lags: lags.collect(),
         oldest_wait: Some(longer(one.oldest_wait.as_ref(), other.oldest_wait.as_ref())),
-        complete_version: one.complete_version.min(other.complete_version),
+        complete_version: complete.lowest().0,
+        complete_version_map: complete.to_wire(),
         next_sync_replica: one.next_sync_replica,
         quarantined_tasks: one.quarantined_tasks.saturating_add(other.quarantined_tasks),
         shards_needing_resync: one.shards_needing_resync.saturating_add(other.shards_needing_resync),
@@ -216,6 +230,10 @@ fn merge(mut one: NamespaceHealth, other: NamespaceHealth) -> NamespaceHealth {
         is_late: one.is_late || other.is_late,
         caught_up_clusters: one.caught_up_clusters,
     }
+}
+
+fn complete_versions(health: &NamespaceHealth) -> VersionMap {
+    VersionMap::from_wire(health.complete_version, &health.complete_version_map)
 }
 
 /// What keeps the hosts from serving, and whether the cluster is down. The cause of a few failing shards may be a run,
@@ -264,7 +282,7 @@ fn statuses(
             enforced: Enforced { replica: name(&all.sync_replica), next: name(&all.next_sync_replica) },
             is_replica_complete: all.is_in_sync,
             nearly_caught_up: all.caught_up_clusters.iter().map(|name| name.as_str().into()).collect(),
-            complete_version: FailoverVersion(all.complete_version),
+            complete_versions: complete_versions(&all),
             lags: all.lags.iter().map(|(name, lag)| (name.as_str().into(), duration(Some(lag)))).collect(),
             ..NamespaceStatus::default()
         }

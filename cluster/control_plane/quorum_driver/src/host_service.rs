@@ -11,7 +11,7 @@ use proto::{
     },
 };
 use quorum::{Command, Confirmation};
-use replicator::ids::NamespaceId;
+use replicator::{ids::NamespaceId, placement::VersionMap};
 use store::Store;
 use tokio::time::timeout;
 use tonic::{Request, Response, Status};
@@ -75,8 +75,11 @@ impl MemberHostService for MemberHost {
 
     fn get_health(&self, request: Request<GetHealthRequest>) -> Reply<'_, GetHealthResponse> {
         Box::pin(async move {
-            let GetHealthRequest { namespace_ids, in_sync_versions } = request.into_inner();
-            let in_sync_at = |id| in_sync_versions.get(id).copied().map(replicator::version::FailoverVersion);
+            let GetHealthRequest { namespace_ids, in_sync_versions, in_sync_version_maps } = request.into_inner();
+            let in_sync_at = |id| {
+                let entries = in_sync_version_maps.get(id).map_or(&[][..], |map| &map.entries);
+                in_sync_versions.get(id).map(|lowest| VersionMap::from_wire(*lowest, entries))
+            };
             let namespaces =
                 namespace_ids.iter().map(|id| NamespaceId::parse(id).map(|parsed| (parsed, in_sync_at(id))));
             let namespaces = namespaces.collect::<Result<Vec<_>, _>>();

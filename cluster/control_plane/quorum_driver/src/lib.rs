@@ -31,7 +31,7 @@ use std::{
     time::Duration,
 };
 
-use frontend::{Lease, NoLease};
+use frontend::{Lease, LeaseScope, NoLease};
 use hosts::Host;
 use metadata::Namespaces;
 use ports::MonotonicClock;
@@ -40,13 +40,13 @@ use proto::meridian::{
     quorum::v1::{GetQuorumRequest, GetQuorumResponse, Unprotected, quorum_service_client::QuorumServiceClient},
 };
 use quorum::{
-    Action, Command, Denied, Durability, Governed, LeaseState, Mode, MonotonicTime, Ownership, Policy,
+    Action, Command, Denied, Durability, Governed, LeaseState, Mode, MonotonicTime, Ownership, Policy, SetSyncReplica,
     command::Failover,
 };
 use replicator::{
     ids::NamespaceId,
     namespace::{Federation, Namespace, Refusal, handover::change},
-    placement::Assignment,
+    placement::{IdSet, Placement, Position},
     time::{Timestamp, duration},
     version::{ClusterName, FailoverVersion},
 };
@@ -130,6 +130,11 @@ async fn response_of<T>(
     }
 }
 
+fn has_accepted(governed: &Governed, ids: &IdSet, version: FailoverVersion) -> bool {
+    governed.placement.version_of(ids) == version
+        && governed.part(ids).is_some_and(|it| it.ownership != Ownership::Vacant)
+}
+
 /// Why this cluster asks the quorum for a failover.
 #[derive(Clone, Copy, Eq, PartialEq)]
 pub enum FailoverKind {
@@ -161,9 +166,9 @@ impl Quorum {
     /// Returns the check by which the frontend learns whether the cluster may serve a namespace.
     pub fn lease(&self, namespaces: &Namespaces) -> Lease {
         let (quorum, namespaces) = (self.clone(), namespaces.clone());
-        Arc::new(move |namespace| {
+        Arc::new(move |namespace, scope| {
             if quorum.governs.load(Ordering::Relaxed) {
-                quorum.check(namespace)?;
+                quorum.check(namespace, &scope())?;
             }
             // The caller's copy of the record may predate the namespace's resumption.
             let is_waiting = |namespace: &Namespace| namespaces.needs_recovery(namespace);
@@ -179,10 +184,15 @@ impl Quorum {
         })
     }
 
-    fn check(&self, namespace: &Namespace) -> Result<(), NoLease> {
+    fn check(&self, namespace: &Namespace, scope: &LeaseScope) -> Result<(), NoLease> {
+        let position = match scope {
+            LeaseScope::Workflow(workflow) => Some(Position::Workflow(workflow)),
+            LeaseScope::Home => Some(Position::HOME),
+            LeaseScope::AnyWorkflow => None,
+        };
         let now = MonotonicTime((self.monotonic)());
         let lease_state = self.lease_state.borrow();
-        let checked = lease_state.check(&self.cluster, namespace.id, namespace.placement.lowest().version, now);
+        let checked = lease_state.check(&self.cluster, (namespace.id, &namespace.placement), position, now);
         // No policy can exist for a local namespace.
         if checked == Err(Denied::CopyExpired) && !namespace.is_global {
             return Ok(());
@@ -240,15 +250,23 @@ impl Quorum {
         lease_state.decisions.namespaces.get(&namespace).is_some_and(|governed| governed.policy.mode == Mode::Automatic)
     }
 
-    /// Proposes a failover and waits until this cluster has applied the decision. Returns the namespace's failover
-    /// version.
+    /// Why the quorum keeps a namespace from being split, if it does.
+    pub async fn obstacle_to_split(&self, namespace: NamespaceId) -> Option<String> {
+        let decisions = self.decisions();
+        decisions.namespaces.get(&namespace).filter(|it| it.policy.mode != Mode::Manual && !decisions.has_shares())?;
+        let obstacle = self.describe().await.map_or_else(|status| status.message().into(), |it| it.obstacle_to_shares);
+        (!obstacle.is_empty()).then_some(obstacle)
+    }
+
+    /// Proposes the failover of some workflow IDs, one share after the other, and waits until this cluster has applied
+    /// the decisions. Returns the highest failover version of the IDs.
     ///
     /// # Errors
     ///
-    /// The reason why the failover was rejected, or that its outcome is unknown.
+    /// The reason why a failover was rejected, or that its outcome is unknown.
     pub async fn fail_over(
         &self,
-        namespace: &Namespace,
+        (namespace, ids): (&Namespace, &IdSet),
         to: &ClusterName,
         requester: &str,
         kind: FailoverKind,
@@ -258,32 +276,35 @@ impl Quorum {
             FailoverKind::Handover => ("it was handed over", true),
             FailoverKind::TakeBack => ("the new side did not take it", false),
         };
-        let governed = self.lease_state.borrow().decisions.namespaces.get(&namespace.id).cloned();
-        let Some(governed) = governed else {
-            return Err(Status::failed_precondition("the quorum does not govern the namespace"));
+        let governed = || {
+            let governed = self.decisions().namespaces.get(&namespace.id).cloned();
+            governed.ok_or_else(|| Status::failed_precondition("the quorum does not govern the namespace"))
         };
-        if governed.active_cluster == *to {
-            return Ok(governed.version);
+        let overtaken = || Status::aborted("another failover happened in the meantime");
+        for share in governed()?.shares.values().filter(|it| it.cluster != *to && it.ids.overlaps(ids)) {
+            if has_stepped_down && share.cluster != self.cluster {
+                return Err(overtaken());
+            }
+            let failover = Failover {
+                namespace: namespace.id,
+                ids: share.ids.intersection(ids),
+                revision: share.revision,
+                from: share.cluster.clone(),
+                to: to.clone(),
+                version: namespace.placement.highest().version,
+                is_forced_takeover: false,
+                is_complete: has_stepped_down,
+                is_automatic: kind != FailoverKind::Forced,
+            };
+            self.propose(requester, reason, Action::Failover(failover), has_stepped_down).await?;
         }
-        let failover = Failover {
-            namespace: namespace.id,
-            revision: governed.revision,
-            from: governed.active_cluster,
-            to: to.clone(),
-            version: namespace.placement.highest().version,
-            is_forced_takeover: false,
-            is_complete: has_stepped_down,
-            is_automatic: kind != FailoverKind::Forced,
-        };
-        self.propose(requester, reason, Action::Failover(failover), has_stepped_down).await?;
-        let decisions = self.lease_state.borrow().decisions.clone();
-        let now = decisions.namespaces.get(&namespace.id).filter(|governed| governed.active_cluster == *to);
-        now.map(|governed| governed.version).ok_or_else(|| Status::aborted("another failover happened in the meantime"))
+        let placement = governed()?.placement;
+        placement.share_of(to).includes(ids).then(|| placement.version_of(ids)).ok_or_else(overtaken)
     }
 
-    /// Steps down for a namespace whose writes are paused, and has it failed over to a cluster that has all of them.
+    /// Steps down for workflow IDs whose writes are paused, and has them failed over to a cluster that has all of them.
     ///
-    /// A step-down holds for one revision, so any concurrent decision about the namespace voids it. It is then repeated
+    /// A step-down holds for one revision, so any concurrent decision about the share voids it. It is then repeated
     /// a few times, as long as `is_paused` guarantees that nothing was written in between.
     ///
     /// # Errors
@@ -291,19 +312,21 @@ impl Quorum {
     /// As [`Self::fail_over`].
     pub async fn hand_over(
         &self,
-        namespace: &Namespace,
+        (namespace, ids): (&Namespace, &IdSet),
         to: &ClusterName,
         requester: &str,
         is_paused: impl Fn() -> bool,
     ) -> Result<FailoverVersion, Status> {
         let mut lease_state = self.watch();
-        let position =
-            |state: &LeaseState| state.decisions.namespaces.get(&namespace.id).map(|it| (it.version, it.revision));
+        let position = |state: &LeaseState| {
+            let governed = state.decisions.namespaces.get(&namespace.id)?;
+            Some((governed.placement.version_of(ids), governed.part(ids)?.revision))
+        };
         let mut attempts = 0;
         loop {
             attempts += 1;
             let before = position(&lease_state.borrow());
-            let result = self.fail_over(namespace, to, requester, FailoverKind::Handover).await;
+            let result = self.fail_over((namespace, ids), to, requester, FailoverKind::Handover).await;
             let (Err(_), Some((version, _))) = (&result, before) else { return result };
             // The refusal may reach this process before the decision that caused it.
             let changed = timeout(DECISION_DELAY, lease_state.wait_for(|state| position(state) != before)).await;
@@ -314,25 +337,26 @@ impl Quorum {
         }
     }
 
-    /// Whether the namespace's active cluster has accepted exactly this failover version.
-    pub fn is_accepted(&self, namespace: NamespaceId, version: FailoverVersion) -> bool {
-        self.decisions()
-            .namespaces
-            .get(&namespace)
-            .is_some_and(|it| it.version == version && it.ownership != Ownership::Vacant)
+    /// Whether the active cluster of some workflow IDs has accepted them under exactly this failover version.
+    pub fn is_accepted(&self, namespace: NamespaceId, ids: &IdSet, version: FailoverVersion) -> bool {
+        self.decisions().namespaces.get(&namespace).is_some_and(|governed| has_accepted(governed, ids, version))
     }
 
-    /// Waits until the namespace's active cluster has accepted this failover version, or the namespace has a higher
-    /// one.
-    pub async fn wait_until_accepted(&self, namespace: NamespaceId, version: FailoverVersion) {
+    /// Waits until the active cluster of some workflow IDs has accepted this failover version, or they have a higher one.
+    /// Then waits briefly until its replica counts for them.
+    pub async fn wait_until_accepted(&self, namespace: NamespaceId, ids: &IdSet, version: FailoverVersion) {
         let mut lease_state = self.lease_state.clone();
         let is_accepted = |lease_state: &Arc<LeaseState>| {
-            lease_state.decisions.namespaces.get(&namespace).is_none_or(|governed| {
-                version < governed.version || version == governed.version && governed.ownership != Ownership::Vacant
-            })
+            let governed = lease_state.decisions.namespaces.get(&namespace);
+            governed.is_none_or(|it| version < it.placement.version_of(ids) || has_accepted(it, ids, version))
         };
         // The sender is dropped only when the process ends.
         let _ = lease_state.wait_for(is_accepted).await;
+        let is_protected = |lease_state: &Arc<LeaseState>| {
+            let share = lease_state.decisions.namespaces.get(&namespace).and_then(|governed| governed.part(ids));
+            share.is_none_or(|it| it.unconfirmed.is_empty())
+        };
+        _ = timeout(FIRST_REPLICA_TIMEOUT, lease_state.wait_for(is_protected)).await;
     }
 
     /// Makes this cluster the active cluster of a namespace without a majority.
@@ -345,7 +369,7 @@ impl Quorum {
         let take = move |old: &Namespace, now, federation: &Federation| {
             let next = federation.topology.next_version(&here, FailoverVersion(old.placement.highest().version.0 + 1));
             let version = next.expect("it is a known cluster");
-            change::quorum_failover(old, &here, version, now, federation)
+            change::quorum_failover(old, &Placement::whole(here.clone(), version), now, federation)
                 .ok_or_else(|| Refusal::InvalidArgument("another failover happened in the meantime".into()))
         };
         let taken = namespaces.change(namespace.name.clone(), take).await?;
@@ -425,12 +449,9 @@ impl Quorum {
 
     /// Has the log drop a synchronous replica for which a change has waited too long, if the policy allows that.
     pub(crate) async fn drop_late_replica(&self, namespace: NamespaceId, governed: &Governed, late: &ClusterName) {
-        if governed.policy.durability == Durability::Remote
-            && governed.active_cluster == self.cluster
-            && governed.sync_replica.as_ref() == Some(late)
-        {
-            let action =
-                Action::SetSyncReplica { namespace, revision: governed.revision, sync_replica: None, member: None };
+        let own = governed.shares.get(&self.cluster).filter(|share| share.sync_replica.as_ref() == Some(late));
+        if let Some(share) = own.filter(|_| governed.policy.durability == Durability::Remote) {
+            let action = Action::SetSyncReplica(SetSyncReplica::none(namespace, share));
             // The caller tries again while the replica is there.
             _ = self
                 .propose(self.cluster.as_str(), &format!("cluster {late} no longer confirms writes"), action, false)
@@ -440,17 +461,16 @@ impl Quorum {
 
     /// Waits briefly until a namespace's policy is in force. Returns what is not, if anything.
     async fn await_policy(&self, namespace: &Namespace) -> Result<Option<String>, Status> {
-        let has_lease = self.await_first_lease(namespace.id).await;
+        let unleased = self.await_first_leases(namespace.id).await;
         let until = Instant::now() + FIRST_REPLICA_TIMEOUT;
         while self.controls_failover(namespace.id) {
             let view = self.describe().await?;
             if view.members.iter().filter(|member| member.is_voter).count() < 3 {
                 return Ok(Some("automatic failover takes effect once the quorum has three voters".into()));
             }
-            if !has_lease {
+            if let Some(cluster) = &unleased {
                 return Ok(Some(format!(
-                    "automatic failover takes effect once cluster {} has accepted a lease",
-                    namespace.home().cluster
+                    "automatic failover takes effect once cluster {cluster} has accepted a lease"
                 )));
             }
             match view.unprotected.iter().find(|it| it.namespace == namespace.name) {
@@ -472,31 +492,24 @@ impl Quorum {
         requester: &str,
         reason: &str,
     ) -> Result<(), Status> {
-        if policy.mode != Mode::Manual && namespace.placement.as_uniform().is_none() {
-            return Err(Status::failed_precondition(format!(
-                "the quorum cannot govern namespace {} while its workflow IDs have different failover versions: move them \
-                 to one cluster, and run `meridian placement --coalesce`",
-                namespace.name
-            )));
-        }
-        let Assignment { version, cluster: active_cluster } = namespace.placement.lowest().clone();
-        let action = Action::SetPolicy {
-            namespace: namespace.id,
-            name: namespace.name.clone(),
-            policy,
-            active_cluster,
-            version,
+        // Under the earlier rules the log has one version, and the lowest raises no workflow ID above its true one.
+        let placement = match policy.mode == Mode::Manual && !self.decisions().has_shares() {
+            true => Placement::uniform(namespace.placement.lowest().clone()),
+            false => namespace.placement.clone(),
         };
+        let action = Action::SetPolicy { namespace: namespace.id, name: namespace.name.clone(), policy, placement };
         self.propose(requester, reason, action, false).await
     }
 
-    /// Waits briefly until the active cluster has accepted a lease, if the namespace's policy requires one. Before that, the
-    /// quorum cannot take the namespace from it. Returns whether the policy is in effect.
-    async fn await_first_lease(&self, namespace: NamespaceId) -> bool {
-        let is_in_effect = |state: &Arc<LeaseState>| {
-            let governed = state.decisions.namespaces.get(&namespace);
-            governed.is_none_or(|it| !state.decisions.is_leased(it) || it.ownership != Ownership::Unleased)
+    /// Waits briefly until the active clusters have accepted a lease, if the namespace's policy requires one. Before that, the
+    /// quorum cannot take a share from them. Returns a cluster that has not.
+    async fn await_first_leases(&self, namespace: NamespaceId) -> Option<ClusterName> {
+        let unleased = |state: &LeaseState| {
+            let governed = state.decisions.namespaces.get(&namespace).filter(|it| state.decisions.is_leased(it))?;
+            governed.shares.values().find(|it| it.ownership == Ownership::Unleased).map(|it| it.cluster.clone())
         };
-        timeout(FIRST_LEASE_TIMEOUT, self.watch().wait_for(is_in_effect)).await.is_ok_and(|state| state.is_ok())
+        let mut lease_state = self.watch();
+        _ = timeout(FIRST_LEASE_TIMEOUT, lease_state.wait_for(|state| unleased(state).is_none())).await;
+        unleased(&self.lease_state.borrow())
     }
 }

@@ -8,10 +8,7 @@ use std::{
 
 use proto::meridian::{internal::v1::RenewLeaseResponse, quorum::v1 as wire};
 use quorum::{Action, ClusterFault, Confirmation, LeaseState, MemberId, NamespaceStatus, Peer, Rules, Unprotected};
-use replicator::{
-    ids::NamespaceId,
-    version::{ClusterName, FailoverVersion},
-};
+use replicator::{ids::NamespaceId, placement::Placement, version::FailoverVersion};
 use tokio::sync::{mpsc, oneshot, watch};
 use tonic::Status;
 
@@ -32,7 +29,7 @@ pub(crate) enum Event {
     /// Report the member's view of the group.
     Inspect(oneshot::Sender<GroupView>),
     /// A namespace's active cluster and failover version, according to this cluster's record.
-    Record(NamespaceId, ClusterName, FailoverVersion),
+    Record(NamespaceId, Placement),
     /// An operator forced a namespace to this cluster without the quorum.
     Force(NamespaceId, FailoverVersion),
     /// The cluster was restored, and has been removed from the group that its backup belonged to.
@@ -57,6 +54,7 @@ pub(crate) struct GroupView {
     pub(crate) members: Vec<(MemberId, bool, Option<Duration>, Option<String>)>,
     pub(crate) findings: Vec<String>,
     pub(crate) unprotected: Vec<Unprotected>,
+    pub(crate) obstacle_to_shares: Option<String>,
     pub(crate) finalized_rules: Rules,
     /// Members that do not respond to the leader.
     pub(crate) silent: Vec<Peer>,

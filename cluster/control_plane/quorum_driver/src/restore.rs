@@ -12,8 +12,8 @@ use std::{
 
 use metadata::{Arbiter, Metadata, Peer, Ruling};
 use proto::meridian::quorum::v1::{GreetRequest, Membership};
-use quorum::{Action, Governed, LeaseState, Mode, Ownership};
-use replicator::{namespace::Namespace, version::ClusterName};
+use quorum::{Accept, Action, Governed, LeaseState, Mode, Ownership};
+use replicator::{namespace::Namespace, placement::VersionMap, version::ClusterName};
 use tonic::Code;
 
 use crate::{Quorum, local_member::GroupView, transport::Transport};
@@ -59,7 +59,7 @@ impl Restore {
             return self.check_not_member(&lease_state, peers).await.map(|()| Ruling::Ungoverned);
         }
         let Some(governed) = lease_state.decisions.namespaces.get(&namespace.id) else { return Ok(Ruling::Ungoverned) };
-        if namespace.home().version < governed.version {
+        if !namespace.placement.covers(&governed.placement) {
             return Err("a quorum decision has not been recorded yet".into());
         }
         // A cluster that is not a member learns of no further decisions.
@@ -67,13 +67,11 @@ impl Restore {
         if governed.policy.mode == Mode::Manual || !is_member {
             return Ok(Ruling::Ungoverned);
         }
-        if namespace.is_active_in(&self.quorum.cluster) {
+        if namespace.has_share_in(&self.quorum.cluster) {
             // The newest member of this name is that of the restored store.
             let members = lease_state.decisions.members.values().filter(|peer| peer.name == self.quorum.cluster);
-            if members
-                .max_by_key(|peer| peer.joined)
-                .is_some_and(|me| lease_state.decisions.has_lost_writes(governed, me.id))
-            {
+            let own = members.max_by_key(|peer| peer.joined).zip(governed.shares.get(&self.quorum.cluster));
+            if own.is_some_and(|(me, share)| lease_state.decisions.has_lost_writes(governed, share, me.id)) {
                 return Err(
                     "the backup may lack acknowledged writes, so another cluster must take the namespace over".into()
                 );
@@ -121,7 +119,7 @@ impl Restore {
         Ok(response)
     }
 
-    /// Has the quorum assign a failover version that no lost event has to a namespace that is active here. Waits until
+    /// Has the quorum assign a failover version that no lost event has to this cluster's share. Waits until
     /// the namespace record has that version.
     async fn take_new_version(
         &self,
@@ -130,17 +128,26 @@ impl Restore {
         incarnation: u64,
     ) -> Result<(), String> {
         let here = &self.quorum.cluster;
-        if governed.active_cluster != *here && governed.ownership != Ownership::Unleased {
-            return Err(format!("according to the quorum, it is active in cluster {}", governed.active_cluster));
+        let ids = namespace.placement.share_of(here);
+        let mut others = governed.shares.values().filter(|it| it.cluster != *here && it.ids.overlaps(&ids));
+        if let Some(other) = others.find(|it| it.ownership != Ownership::Unleased) {
+            return Err(format!("according to the quorum, it is active in cluster {}", other.cluster));
         }
-        let version =
-            self.metadata.clusters().view().federation.topology.version_after_restore(here, namespace.home().version);
-        let version = version.expect("a cluster knows itself");
-        let (id, revision) = (namespace.id, governed.revision);
-        let accept = Action::Accept { namespace: id, revision, by: here.clone(), member: None, incarnation, version };
+        let (view, highest) = (self.metadata.clusters().view(), namespace.placement.highest().version);
+        let version = view.federation.topology.version_after_restore(here, highest).expect("a cluster knows itself");
+        let (versions, revision) = (VersionMap::uniform(version).only(&ids), governed.revision_of(here, &ids));
+        let (by, revision) = (here.clone(), revision.unwrap_or_default());
+        let accept = Action::Accept(Accept {
+            namespace: namespace.id,
+            revision,
+            by,
+            member: None,
+            incarnation,
+            versions: versions.clone(),
+        });
         let accepted = self.quorum.propose(here.as_str(), "it was restored from a backup", accept, false).await;
         accepted.map_err(|status| status.message().to_owned())?;
-        while namespace.home().version < version {
+        while !namespace.placement.versions().covers(&versions) {
             namespace = self.metadata.namespaces().changed(&namespace).await.ok_or("the namespace no longer exists")?;
         }
         Ok(())

@@ -72,6 +72,7 @@ pub(super) async fn describe(member: &LocalMember) -> Result<GetQuorumResponse, 
         leader: group_view.leader.map(|leader| leader.name.to_string()).unwrap_or_default(),
         lease: group_view.lease.map(proto_duration),
         findings: group_view.findings,
+        obstacle_to_shares: group_view.obstacle_to_shares.unwrap_or_default(),
     })
 }
 

@@ -9,6 +9,7 @@ use std::{
 
 use metadata::{Metadata, service::ConfirmSettings};
 use multi_host::AllShards;
+use quorum::{Governed, Share};
 use readiness::{Inspector, SettingsDigests};
 use replicator::{
     defects::{Defect, planted},
@@ -60,7 +61,7 @@ impl Settings {
 
     /// `None` unless the namespace is synchronous.
     fn state(&self, id: NamespaceId) -> Option<State> {
-        let revision = self.quorum.decisions().synchronous(id)?.revision;
+        let revision = self.share(self.quorum.decisions().synchronous(id)?).revision;
         let record = self.metadata.namespaces().get_by_id(id)?;
         Some(State { revision, config_version: record.config_version, digests: self.inspector().settings(&record) })
     }
@@ -73,8 +74,9 @@ impl Settings {
         loop {
             let (decisions, record) = (self.quorum.decisions(), self.metadata.namespaces().get_by_id(id));
             let Some((governed, record)) = decisions.synchronous(id).zip(record) else { return };
-            let replicas = governed.sync_replica.iter().chain(&record.sync_replica).chain(&record.next_sync_replica);
-            let Some(cluster) = replicas.chain([&governed.active_cluster]).find(|it| !confirmed.contains(it)) else {
+            let share = self.share(governed);
+            let replicas = share.sync_replica.iter().chain(&record.sync_replica).chain(&record.next_sync_replica);
+            let Some(cluster) = replicas.chain([&share.cluster]).find(|it| !confirmed.contains(it)) else {
                 return;
             };
             let patience = governed.policy.replica_timeout();
@@ -90,6 +92,11 @@ impl Settings {
             }
             sleep(POLL_INTERVAL).await;
         }
+    }
+
+    /// Whichever cluster of its in-sync set survives passes the settings on to the other shares.
+    fn share<'a>(&self, governed: &'a Governed) -> &'a Share {
+        governed.shares.get(&self.quorum.cluster).unwrap_or(governed.home())
     }
 
     fn inspector(&self) -> Inspector<'_> {

@@ -10,6 +10,7 @@ use replicator::{
     ids::{RunKey, ShardId},
     io::{Load, Loaded},
     namespace::Namespace,
+    placement::Position,
     time::Timestamp,
     version::ClusterName,
     workflow::MutableState,
@@ -28,7 +29,9 @@ pub async fn confirm(
     now: Timestamp,
 ) -> Result<(), Unavailable> {
     let Some(governed) = decisions.synchronous(namespace.id) else { return Ok(()) };
-    let in_sync = Vec::from_iter(governed.sync_replica.iter().chain([&governed.active_cluster]));
+    let share = governed.share_at(Position::Workflow(&run.workflow.workflow));
+    let replica = share.sync_replica.iter().filter(|_| !share.unconfirmed.contains(&run.workflow.workflow));
+    let in_sync = Vec::from_iter(replica.chain([&share.cluster]));
     if in_sync.contains(&clusters.current()) {
         return Ok(());
     }

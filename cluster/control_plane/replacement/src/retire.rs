@@ -136,7 +136,13 @@ impl Retire {
         }
         // The quorum chooses another synchronous replica by itself.
         let is_confirming = async || {
-            let governed = member.of(&member.name).await?.quorum.namespaces.into_iter().find(|it| it.partner == *name);
+            let governed = member
+                .of(&member.name)
+                .await?
+                .quorum
+                .namespaces
+                .into_iter()
+                .find(|it| it.partner == *name || it.shares.iter().any(|share| share.sync_replica == *name));
             Ok(governed.map(|it| format!("{name} is the synchronous replica of namespace {}", it.name)))
         };
         self.address.wait_for(self.patience, is_confirming).await?;

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use proto::meridian::quorum::v1::{Deed as JournalEntry, GetQuorumResponse, Kind};
-use replicator_types::time::Timestamp;
+use replicator_types::{placement::IdSet, time::Timestamp};
 use serde::Serialize;
 
 use crate::{table::Table, text::Text};
@@ -27,6 +27,9 @@ pub struct Entry {
     kind: &'static str,
     /// The namespace or member; empty means all.
     what: Text,
+    /// The workflow IDs, unless all are concerned.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    ids: Option<Text>,
     from: Option<Text>,
     to: Option<Text>,
     failover_version: Option<i64>,
@@ -39,7 +42,11 @@ pub struct Entry {
 impl Entry {
     /// The namespace or member that the entry is about.
     pub fn subject(&self) -> String {
-        if self.what.as_str().is_empty() { "all".to_owned() } else { self.what.cell() }
+        match &self.ids {
+            _ if self.what.as_str().is_empty() => "all".to_owned(),
+            Some(ids) => format!("{} ({})", self.what.cell(), ids.cell()),
+            None => self.what.cell(),
+        }
     }
 
     /// What happened to the subject.
@@ -81,6 +88,7 @@ impl Journal {
                 from: given(&recorded.from),
                 to: given(&recorded.to),
                 failover_version: (recorded.failover_version != 0).then_some(recorded.failover_version),
+                ids: IdSet::from_wire(&recorded.ids).filter(|it| !it.is_all()).map(|it| it.to_string().into()),
                 what: recorded.what.into(),
                 who: recorded.who.into(),
                 why: recorded.why.into(),

@@ -3,7 +3,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use frontend::Lease;
+use frontend::{Lease, LeaseScope};
 use history::{History, RemoteCall};
 use hosts::{HostCallError, Hosts, Owner};
 use metadata::{Metadata, Peer};
@@ -100,8 +100,13 @@ impl ErrandService for ExternalRequests {
             let request = decode_request(request.into_inner())?;
             // The sender outlives a takeover from this cluster, so it is told as little without a lease as any client.
             let namespace = self.metadata.namespaces().get_by_id(request.workflow.namespace);
+            let workflow = request.workflow.workflow.clone();
             let check_lease = || {
-                namespace.iter().try_for_each(|it| (self.lease)(it)).map_err(|denied| Status::unavailable(denied.text))
+                let scope = || LeaseScope::Workflow(workflow.clone());
+                namespace
+                    .iter()
+                    .try_for_each(|it| (self.lease)(it, &scope))
+                    .map_err(|denied| Status::unavailable(denied.text))
             };
             check_lease()?;
             let spare = self.hosts.as_ref().map(|hosts| (hosts, request.clone()));

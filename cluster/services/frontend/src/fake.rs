@@ -79,6 +79,7 @@ pub(crate) fn namespace(name: &str) -> Namespace {
         config_version: 0,
         stamps: replicator::namespace::Stamps::default(),
         split_version: FailoverVersion::EMPTY,
+        largest_version_step: None,
         failover_history: Vec::new(),
     }
 }
@@ -361,7 +362,7 @@ impl World {
 
     /// Like `new`, with limits.
     pub(crate) fn limited(name: &str, shards: Arc<FakeShards>, policy: Policy, peers: Peers, limits: Limits) -> Self {
-        Self::leased(name, shards, (policy, peers), limits, Arc::new(|_| Ok(())))
+        Self::leased(name, shards, (policy, peers), limits, Arc::new(|_, _| Ok(())))
     }
 
     /// Like `limited`, with a lease check as under a quorum.

@@ -16,7 +16,7 @@ use matching::{MatchedTask, Matching};
 use metadata::PeerChannel;
 use proto::temporal::api::workflowservice::v1::get_system_info_response::Capabilities;
 use replicator::{
-    ids::{RunId, WorkflowKey},
+    ids::{RunId, WorkflowId, WorkflowKey},
     io::{Call, Request, Response, RunView},
     namespace::Namespace,
     time::Timestamp,
@@ -53,8 +53,19 @@ pub type AllowedDestinations = Arc<dyn Fn() -> Arc<config::Destinations> + Send 
 /// Generates new ids.
 pub type Uuids = Arc<dyn Fn() -> Uuid + Send + Sync>;
 
-/// Checks whether this cluster may serve a namespace.
-pub type Lease = Arc<dyn Fn(&Namespace) -> Result<(), NoLease> + Send + Sync>;
+/// Checks whether this cluster may serve a namespace. Only a quorum asks for the scope, which may take decoding.
+pub type Lease = Arc<dyn Fn(&Namespace, &dyn Fn() -> LeaseScope) -> Result<(), NoLease> + Send + Sync>;
+
+/// What a cluster is about to serve.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub enum LeaseScope {
+    /// One workflow.
+    Workflow(WorkflowId),
+    /// Something that has no workflow ID.
+    Home,
+    /// Any workflow of its share.
+    AnyWorkflow,
+}
 
 /// Why this cluster may not serve a namespace.
 #[derive(Clone, Debug, Eq, PartialEq)]

@@ -12,8 +12,9 @@ use tokio::time::{Instant, sleep};
 use tonic::{Code, Status};
 
 use crate::{
+    caller::Caller,
     errors::Error,
-    frontend::{Frontend, NoLease},
+    frontend::{Frontend, LeaseScope, NoLease},
     rpc::{ClusterRouting, Rpc},
 };
 
@@ -26,10 +27,10 @@ impl Rpc {
 
 impl Frontend {
     /// Waits briefly until this cluster holds the lease.
-    pub(crate) async fn await_lease(&self, namespace: &Namespace) -> Result<(), Error> {
+    pub(crate) async fn await_lease(&self, namespace: &Namespace, scope: impl Fn() -> LeaseScope) -> Result<(), Error> {
         let until = Instant::now() + LEASE_WAIT_TIMEOUT;
         loop {
-            match self.check_lease(namespace) {
+            match self.check_scope(namespace, &scope) {
                 Err(Error::Status(_)) if Instant::now() < until => sleep(LEASE_POLL_INTERVAL).await,
                 checked => return checked,
             }
@@ -42,7 +43,8 @@ impl Frontend {
         let namespace = self.namespaces.by_id(request.workflow.namespace);
         if let Some(namespace) =
             namespace.filter(|it| it.is_active_for(&request.workflow.workflow, &self.cluster_info.cluster))
-            && let Err(Error::Status(status)) = self.await_lease(&namespace).await
+            && let Err(Error::Status(status)) =
+                self.await_lease(&namespace, || LeaseScope::Workflow(request.workflow.workflow.clone())).await
         {
             return Err(Failure::Unavailable(status.message().into()));
         }
@@ -51,8 +53,8 @@ impl Frontend {
 
     /// Fails if another cluster is known to be active. The quorum knows this before the namespace's record does,
     /// because the record needs a write and the store may be down.
-    pub(crate) fn check_active_cluster(&self, namespace: &Namespace) -> Result<(), Error> {
-        match self.check_lease(namespace) {
+    pub(crate) fn check_active_cluster(&self, caller: &Caller, namespace: &Namespace) -> Result<(), Error> {
+        match self.check_lease(caller, namespace) {
             Err(not_active @ Error::Refused(_)) => Err(not_active),
             _ => Ok(()),
         }
@@ -60,17 +62,21 @@ impl Frontend {
 
     /// Maps the error of a failed read: without a lease, `NOT_FOUND` becomes the lease error. A run that is missing
     /// here may have started in another cluster, and SDKs do not retry `NOT_FOUND`.
-    pub(crate) fn recheck_not_found(&self, namespace: &Namespace, error: Error) -> Error {
+    pub(crate) fn recheck_not_found(&self, caller: &Caller, namespace: &Namespace, error: Error) -> Error {
         let is_missing = match &error {
             Error::Status(status) => status.code() == Code::NotFound,
             error => matches!(error, Error::Refused(Failure::NotFound(_))),
         };
-        if is_missing { self.check_lease(namespace).err().unwrap_or(error) } else { error }
+        if is_missing { self.check_lease(caller, namespace).err().unwrap_or(error) } else { error }
     }
 
     /// Fails if this cluster does not hold the lease, or has lost it.
-    pub(crate) fn check_lease(&self, namespace: &Namespace) -> Result<(), Error> {
-        (self.lease)(namespace).map_err(|NoLease { active, text }| match active {
+    pub(crate) fn check_lease(&self, caller: &Caller, namespace: &Namespace) -> Result<(), Error> {
+        self.check_scope(namespace, &|| caller.lease_scope(namespace.id))
+    }
+
+    fn check_scope(&self, namespace: &Namespace, scope: &dyn Fn() -> LeaseScope) -> Result<(), Error> {
+        (self.lease)(namespace, scope).map_err(|NoLease { active, text }| match active {
             Some(active) => Error::Refused(Failure::NotActive {
                 namespace: namespace.name.clone(),
                 current: self.cluster_info.cluster.to_string(),
@@ -91,7 +97,7 @@ mod tests {
     use std::sync::Arc;
 
     use metadata::{PeerChannel, Signature};
-    use proto::temporal::api::{common::v1::WorkflowExecution, workflowservice::v1 as api};
+    use proto::temporal::api::{common::v1::WorkflowExecution, update::v1 as update, workflowservice::v1 as api};
     use replicator::{io::Response, version::ClusterName};
 
     use super::*;
@@ -119,6 +125,49 @@ mod tests {
         assert_eq!(events(&world, UNKNOWN_RUN).await, Err(Code::NotFound));
     }
 
+    #[tokio::test(start_paused = true)]
+    async fn the_lease_is_checked_for_the_workflow_of_a_call() {
+        let lease: crate::Lease = Arc::new(|_, scope| match scope() {
+            LeaseScope::Workflow(id) if id.as_str() == "staying" => Ok(()),
+            _ => Err(NoLease { active: None, text: String::new() }),
+        });
+        let shards = FakeShards::new(|_, _| Ok(Response::Done));
+        let world = World::leased("a", shards, (Policy::Noop, Arc::new(|_| None)), Arc::new(|_, _| None), lease);
+        world.namespaces.put(namespace("orders"));
+        for (id, expected) in [("staying", Ok(())), ("leaving", Err(Code::Unavailable))] {
+            let workflow_execution = Some(WorkflowExecution { workflow_id: id.into(), run_id: String::new() });
+            let request = api::TerminateWorkflowExecutionRequest {
+                namespace: "orders".into(),
+                workflow_execution,
+                ..Default::default()
+            };
+            let response: Result<api::TerminateWorkflowExecutionResponse, _> =
+                world.call("TerminateWorkflowExecution", &request, &[], None).await;
+            assert_eq!(response.map(drop).map_err(|status| status.code()), expected);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_update_whose_cluster_is_demoted_while_it_waits_is_not_refused() {
+        let demoted = || Failure::NotActive { namespace: "orders".into(), current: "a".into(), active: "b".into() };
+        let world = World::new("a", FakeShards::new(move |_, _| Err(demoted())), Policy::Noop, Arc::new(|_| None));
+        world.namespaces.put(namespace("orders"));
+        let update = update::Request {
+            meta: Some(update::Meta { update_id: "u".into(), ..Default::default() }),
+            input: Some(update::Input { name: "add".into(), ..Default::default() }),
+            ..Default::default()
+        };
+        let request = api::UpdateWorkflowExecutionRequest {
+            namespace: "orders".into(),
+            workflow_execution: Some(WorkflowExecution { workflow_id: "w".into(), run_id: String::new() }),
+            request: Some(update),
+            ..Default::default()
+        };
+        let response: Result<api::UpdateWorkflowExecutionResponse, _> =
+            world.call("UpdateWorkflowExecution", &request, &[], None).await;
+        assert_eq!(response.map_err(|status| status.code()).err(), Some(Code::Unavailable));
+    }
+
     const UNKNOWN_RUN: &str = "00000000-0000-4000-8000-000000000099";
 
     /// Cluster a, which is active by its record but has no lease. Its run has two events; the run in b has three.
@@ -137,7 +186,8 @@ mod tests {
         let to_b =
             PeerChannel::new(channel::Pool::new(move || only.clone()), Signature::new("a".into(), Arc::new(|_, _| {})));
         let peers = Arc::new(move |_: &ClusterName| Some(to_b.clone()));
-        let lease = Arc::new(move |_: &Namespace| Err(NoLease { active: active.map(Into::into), text: String::new() }));
+        let lease: crate::Lease =
+            Arc::new(move |_, _| Err(NoLease { active: active.map(Into::into), text: String::new() }));
         let a = World::leased("a", shards("1-2"), (policy, peers), Arc::new(|_, _| None), lease);
         a.namespaces.put(namespace("orders"));
         a

@@ -39,7 +39,8 @@ mod rule_compiler;
 mod workers;
 
 mod outlook;
-pub mod shares;
+pub mod share_lag;
+mod shares;
 
 mod frontend;
 mod long_polls;
@@ -75,7 +76,7 @@ pub mod service;
 pub use crate::{
     access_control::{AccessControl, Audit, AuditEntry, Authorizer, Origin, OriginResolver, OwnCall},
     errors::Error,
-    frontend::{AllowedDestinations, Clock, ClusterInfo, Frontend, Lease, NoLease, Parts, Peers, Uuids},
+    frontend::{AllowedDestinations, Clock, ClusterInfo, Frontend, Lease, LeaseScope, NoLease, Parts, Peers, Uuids},
     middleware::{AuthLayer, AuthMiddleware},
     namespaces::{Namespaces, Registry},
     nexus::NexusCaller,

@@ -157,7 +157,7 @@ impl Frontend {
     pub(crate) async fn route_once(&self, caller: &Caller, namespace: &Arc<Namespace>) -> Result<Bytes, Error> {
         let mut target = self.forwarding_target(caller, namespace);
         let mut is_named_active = false;
-        for _ in 0..2 {
+        for attempt in 0..2 {
             let outcome = match &target {
                 Some(cluster) => Box::pin(self.forward_while_active(caller, cluster, namespace)).await,
                 None => self.serve_once_active(caller, namespace, is_named_active).await,
@@ -167,6 +167,8 @@ impl Frontend {
                     is_named_active = target.is_some();
                     target = (active != self.cluster_info.cluster.as_str()).then(|| active.into());
                 }
+                // A refusal would deny what the first attempt may have done.
+                _ if 0 < attempt && caller.rpc.waits_after_write => return outcome.map_err(|_| outcome_unknown()),
                 _ => return outcome,
             }
         }
@@ -244,15 +246,16 @@ impl Frontend {
             // A caller whose read may be forwarded expects the active cluster's data.
             let expects_latest = is_active && self.may_forward(caller, namespace);
             if expects_latest {
-                self.check_active_cluster(namespace)?;
+                self.check_active_cluster(caller, namespace)?;
             }
             let response = self.handle(caller, Some(namespace)).await;
             if expects_latest && namespace.sync_replica.is_some() {
                 // After a failover during the call, the shard has answered as a standby, which waits for no replica.
-                self.check_active_cluster(namespace)?;
+                self.check_active_cluster(caller, namespace)?;
             }
-            return response
-                .map_err(|error| if expects_latest { self.recheck_not_found(namespace, error) } else { error });
+            return response.map_err(|error| {
+                if expects_latest { self.recheck_not_found(caller, namespace, error) } else { error }
+            });
         }
         self.under_lease(caller, namespace, self.handle(caller, Some(namespace))).await
     }
@@ -264,28 +267,35 @@ impl Frontend {
         namespace: &Namespace,
         response: impl Future<Output = Result<Bytes, Error>>,
     ) -> Result<Bytes, Error> {
+        let scope = || caller.lease_scope(namespace.id);
         // A poll waits anyway.
         if !caller.rpc.is_poll {
-            self.await_lease(namespace).await?;
+            self.await_lease(namespace, scope).await?;
         }
-        let response = response.await?;
+        let response = response.await.map_err(|error| {
+            // The caller may have been waiting for an update that a worker has accepted.
+            let is_final = !caller.was_forwarded() && !self.may_forward(caller, namespace);
+            let is_interrupted = caller.rpc.waits_after_write && reported_active_cluster(&error).is_some();
+            if is_final && is_interrupted { outcome_unknown() } else { error }
+        })?;
         // The poll was ended so that the next one goes to another cluster. An error would make the SDK back off.
         if caller.rpc.is_poll && response.is_empty() && self.outlooks.of(namespace.id) == Some(Outlook::Unavailable) {
             return Ok(response);
         }
         // If another cluster has taken over meanwhile, the caller must not rely on what this one wrote.
         // A started task would be lost, so it waits out a short lapse.
-        let checked = if caller.rpc.is_poll { self.await_lease(namespace).await } else { self.check_lease(namespace) };
+        let checked = if caller.rpc.is_poll {
+            self.await_lease(namespace, scope).await
+        } else {
+            self.check_lease(caller, namespace)
+        };
         match checked {
             // A worker stops on "not active". If it retries, it gets tasks from the new active cluster.
             Err(Error::Refused(_)) if caller.rpc.is_poll => {
                 Err(Failure::Unavailable("the namespace has failed over to another cluster; poll again".into()).into())
             }
             // "Not active" would imply that nothing was written.
-            Err(Error::Refused(_)) if !self.may_forward(caller, namespace) => {
-                let text = "the namespace failed over to another cluster during the call; the outcome is unknown";
-                Err(Failure::Unavailable(text.into()).into())
-            }
+            Err(Error::Refused(_)) if !self.may_forward(caller, namespace) => Err(outcome_unknown()),
             checked => checked.map(|()| response),
         }
     }
@@ -394,6 +404,11 @@ impl Frontend {
             None => response.await,
         }
     }
+}
+
+fn outcome_unknown() -> Error {
+    let text = "the namespace failed over to another cluster during the call; the outcome is unknown";
+    Failure::Unavailable(text.into()).into()
 }
 
 /// Rejects a request that would take too much memory, before anything decodes it.

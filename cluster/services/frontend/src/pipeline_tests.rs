@@ -754,7 +754,7 @@ fn minute() -> Option<Duration> {
 #[tokio::test(start_paused = true)]
 async fn a_poll_gets_a_retryable_error_after_a_failover() {
     let shards = FakeShards::new(|_, _| Ok(Response::Done));
-    let lease = Arc::new(|_: &Namespace| Err(NoLease { active: Some("b".into()), text: String::new() }));
+    let lease: crate::Lease = Arc::new(|_, _| Err(NoLease { active: Some("b".into()), text: String::new() }));
     let world = World::leased("a", shards, (Policy::Noop, Arc::new(|_| None)), Arc::new(|_, _| None), lease);
     world.namespaces.put(namespace("orders"));
     let poll =

@@ -13,7 +13,7 @@ use hosts::{Host, HostCallError, Hosts, Owner, POLL_REDIRECT, ROOT, calls, is_mo
 use matching::{QueueKey, QueueKind};
 use replicator::{
     activity, batch,
-    ids::{NamespaceId, WorkflowKey},
+    ids::{NamespaceId, WorkflowId, WorkflowKey},
     io::Failure,
     namespace::Namespace,
     nexus,
@@ -32,7 +32,7 @@ use crate::{
     },
     claim::{field, text},
     errors::Error,
-    frontend::Frontend,
+    frontend::{Frontend, LeaseScope},
     handlers,
     rpc::{HostRouting, Rpc},
     rpcs::handler_of,
@@ -42,10 +42,23 @@ use crate::{
 impl Caller {
     /// The assignment of the call's workflow, or of home if it has none.
     pub(crate) fn assignment<'a>(&self, namespace: &'a Namespace) -> &'a Assignment {
-        namespace.placement.as_uniform().unwrap_or_else(|| match RoutingKey::from_call(self, namespace.id) {
-            Ok(Some(RoutingKey::Workflow(key))) => namespace.assignment(&key.workflow),
-            _ => namespace.home(),
-        })
+        let of_workflow = || self.workflow(namespace.id).map_or(namespace.home(), |it| namespace.assignment(&it));
+        namespace.placement.as_uniform().unwrap_or_else(of_workflow)
+    }
+
+    /// What a cluster needs a lease for to serve the call.
+    pub(crate) fn lease_scope(&self, namespace: NamespaceId) -> LeaseScope {
+        match self.rpc.is_for_any_share() {
+            true => LeaseScope::AnyWorkflow,
+            false => self.workflow(namespace).map_or(LeaseScope::Home, LeaseScope::Workflow),
+        }
+    }
+
+    fn workflow(&self, namespace: NamespaceId) -> Option<WorkflowId> {
+        match RoutingKey::from_call(self, namespace) {
+            Ok(Some(RoutingKey::Workflow(key))) => Some(key.workflow),
+            _ => None,
+        }
     }
 
     /// Records the call's namespace and workflow id in its trace span.

@@ -18,6 +18,12 @@ pub(crate) struct Rpc {
     pub(crate) role: Option<Role>,
     /// Whether the method is a worker's poll for tasks.
     pub(crate) is_poll: bool,
+    /// Whether a call may wait on after it has taken effect, and then be told that its cluster is no longer active.
+    pub(crate) waits_after_write: bool,
+    /// Whether the method reads only the visibility store, which has the runs of all shares.
+    pub(crate) reads_visibility: bool,
+    /// How the task has ended, if a worker reports that with the method.
+    pub(crate) task_result: Option<TaskResult>,
     /// Whether other clusters call the method too.
     pub(crate) is_for_peers: bool,
     /// Whether witnesses call the method. They are not clusters, but share a secret with this one.
@@ -27,15 +33,20 @@ pub(crate) struct Rpc {
 impl Rpc {
     /// Whether any cluster that has a share of the namespace serves the method: each has tasks, and indexes all runs.
     pub(crate) fn is_for_any_share(&self) -> bool {
-        self.cluster_routing == ClusterRouting::Both
-            || self.name.ends_with("Executions")
-            || self.name.ends_with("Schedules")
+        self.cluster_routing == ClusterRouting::Both || self.reads_visibility
     }
 
     /// Whether the method addresses a single shard.
     pub(crate) fn is_shard_scoped(&self) -> bool {
         self.host_routing == HostRouting::Shard
     }
+}
+
+/// The end of a workflow task or of an activity attempt.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum TaskResult {
+    Completed,
+    Failed,
 }
 
 /// Which cluster serves a call when the namespace is active in another one.

@@ -16,7 +16,7 @@ use crate::{
         update_options, visibility, worker, workflow_rule,
     },
     response::EncodeResponse,
-    rpc::{ClusterRouting, HostRouting, Rpc, Scope},
+    rpc::{ClusterRouting, HostRouting, Rpc, Scope, TaskResult},
 };
 
 /// A method with its handler.
@@ -36,6 +36,16 @@ impl Row {
     /// Marks the method as a worker's poll for tasks.
     const fn long_poll(self) -> Self {
         Self { rpc: Rpc { is_poll: true, ..self.rpc }, ..self }
+    }
+
+    /// Marks the method as one that may wait on after it has taken effect.
+    const fn waits_after_write(self) -> Self {
+        Self { rpc: Rpc { waits_after_write: true, ..self.rpc }, ..self }
+    }
+
+    /// Marks the method as a worker's report of the end of a task.
+    const fn reports(self, result: TaskResult) -> Self {
+        Self { rpc: Rpc { task_result: Some(result), ..self.rpc }, ..self }
     }
 
     /// Marks the method as also called by other clusters.
@@ -89,6 +99,9 @@ const fn rpc(
         host_routing,
         role,
         is_poll: false,
+        waits_after_write: false,
+        reads_visibility: false,
+        task_result: None,
         is_for_peers: false,
         is_for_witnesses: false,
     };
@@ -98,6 +111,12 @@ const fn rpc(
 /// A method that is served by the host that receives it.
 const fn local(name: &'static str, scope: Scope, role: Option<Role>) -> Row {
     rpc(name, ClusterRouting::Local, scope, HostRouting::Any, role)
+}
+
+/// A method that reads only the visibility store.
+const fn visibility(name: &'static str) -> Row {
+    let row = rpc(name, ClusterRouting::Active, Scope::Field(1), HostRouting::Any, READ);
+    Row { rpc: Rpc { reads_visibility: true, ..row.rpc }, ..row }
 }
 
 /// The handler of a method on a namespace. Each handler boxes its own future. Otherwise every call would allocate and
@@ -152,10 +171,13 @@ pub(crate) static WORKFLOW: Service = Service {
             rpc("SignalWithStartWorkflowExecution", Selected, Creates(1), ID, WRITE)
                 .by(handler!(start::signal_with_start)),
             rpc("SignalWorkflowExecution", Selected, Field(1), EXECUTION, WRITE).by(handler!(signal::signal)),
-            rpc("UpdateWorkflowExecution", Selected, Field(1), EXECUTION, WRITE).by(handler!(update::update)),
+            rpc("UpdateWorkflowExecution", Selected, Field(1), EXECUTION, WRITE)
+                .waits_after_write()
+                .by(handler!(update::update)),
             rpc("PollWorkflowExecutionUpdate", Selected, Field(1), Workflow(&[2, 1, 1]), READ)
                 .by(handler!(update::poll)),
             rpc("ExecuteMultiOperation", Selected, Creates(1), Workflow(&[2, 1, 2]), WRITE)
+                .waits_after_write()
                 .by(handler!(multi_operation::execute)),
             rpc("RequestCancelWorkflowExecution", Selected, Field(1), EXECUTION, WRITE)
                 .by(handler!(cancel::request_cancel)),
@@ -174,18 +196,26 @@ pub(crate) static WORKFLOW: Service = Service {
                 .by(handler!(poll_workflow_task::poll))
                 .long_poll(),
             rpc("RespondWorkflowTaskCompleted", Active, Token(9), Task, WRITE)
+                .reports(TaskResult::Completed)
                 .by(handler!(respond_workflow_task::completed)),
-            rpc("RespondWorkflowTaskFailed", Active, Token(6), Task, WRITE).by(handler!(respond_workflow_task::failed)),
+            rpc("RespondWorkflowTaskFailed", Active, Token(6), Task, WRITE)
+                .reports(TaskResult::Failed)
+                .by(handler!(respond_workflow_task::failed)),
             rpc("RespondQueryTaskCompleted", Both, Token(6), QueryTask, WRITE).by(handler!(query::completed)),
             rpc("PollActivityTaskQueue", Both, Field(1), Queue(2), WRITE).by(handler!(poll_activity::poll)).long_poll(),
             rpc("RespondActivityTaskCompleted", Active, Token(4), Task, WRITE)
+                .reports(TaskResult::Completed)
                 .by(handler!(respond_activity::completed)),
-            rpc("RespondActivityTaskFailed", Active, Token(4), Task, WRITE).by(handler!(respond_activity::failed)),
+            rpc("RespondActivityTaskFailed", Active, Token(4), Task, WRITE)
+                .reports(TaskResult::Failed)
+                .by(handler!(respond_activity::failed)),
             rpc("RespondActivityTaskCanceled", Active, Token(4), Task, WRITE).by(handler!(respond_activity::canceled)),
             rpc("RecordActivityTaskHeartbeat", Active, Token(4), Task, WRITE).by(handler!(respond_activity::heartbeat)),
             rpc("RespondActivityTaskCompletedById", Active, Field(1), ActivityOf(2, 4), WRITE)
+                .reports(TaskResult::Completed)
                 .by(handler!(respond_activity::completed_by_id)),
             rpc("RespondActivityTaskFailedById", Active, Field(1), ActivityOf(2, 4), WRITE)
+                .reports(TaskResult::Failed)
                 .by(handler!(respond_activity::failed_by_id)),
             rpc("RespondActivityTaskCanceledById", Active, Field(1), ActivityOf(2, 4), WRITE)
                 .by(handler!(respond_activity::canceled_by_id)),
@@ -215,8 +245,8 @@ pub(crate) static WORKFLOW: Service = Service {
                 .by(handler!(standalone_activity::terminate)),
             rpc("DeleteActivityExecution", Active, Field(1), Activity(2), WRITE)
                 .by(handler!(standalone_activity::delete)),
-            rpc("ListActivityExecutions", Active, Field(1), Any, READ).by(handler!(standalone_activity::list)),
-            rpc("CountActivityExecutions", Active, Field(1), Any, READ).by(handler!(standalone_activity::count)),
+            visibility("ListActivityExecutions").by(handler!(standalone_activity::list)),
+            visibility("CountActivityExecutions").by(handler!(standalone_activity::count)),
             rpc("PollNexusTaskQueue", Both, Field(1), Root(3), WRITE).by(handler!(nexus::poll)).long_poll(),
             rpc("RespondNexusTaskCompleted", Both, Field(1), NexusTask(3), WRITE).by(handler!(nexus::completed)),
             rpc("RespondNexusTaskFailed", Both, Field(1), NexusTask(3), WRITE).by(handler!(nexus::failed)),
@@ -232,8 +262,8 @@ pub(crate) static WORKFLOW: Service = Service {
                 .by(handler!(standalone_operation::terminate)),
             rpc("DeleteNexusOperationExecution", Selected, Field(1), Operation(2), WRITE)
                 .by(handler!(standalone_operation::delete)),
-            rpc("ListNexusOperationExecutions", Active, Field(1), Any, READ).by(handler!(standalone_operation::list)),
-            rpc("CountNexusOperationExecutions", Active, Field(1), Any, READ).by(handler!(standalone_operation::count)),
+            visibility("ListNexusOperationExecutions").by(handler!(standalone_operation::list)),
+            visibility("CountNexusOperationExecutions").by(handler!(standalone_operation::count)),
             rpc("ResetStickyTaskQueue", Active, Field(1), EXECUTION, WRITE).by(handler!(task_queue::reset_sticky)),
             rpc("ShutdownWorker", Both, Field(1), Any, WRITE).by(handler!(worker::shutdown)),
             rpc("DescribeTaskQueue", Active, Field(1), Queue(2), READ).by(handler!(task_queue::describe)),
@@ -269,7 +299,7 @@ pub(crate) static WORKFLOW: Service = Service {
             rpc("DescribeWorkflowRule", Active, Field(1), Any, READ).by(handler!(workflow_rule::describe)),
             rpc("ListWorkflowRules", Active, Field(1), Any, READ).by(handler!(workflow_rule::list)),
             rpc("DeleteWorkflowRule", Active, Field(1), Any, WRITE).by(handler!(workflow_rule::delete)),
-            rpc("ListArchivedWorkflowExecutions", Active, Field(1), Any, READ).by(handler!(archived::list)),
+            visibility("ListArchivedWorkflowExecutions").by(handler!(archived::list)),
             rpc("CreateSchedule", Active, Creates(1), Schedule(2), WRITE).by(handler!(schedule::create)),
             rpc("DescribeSchedule", Active, Field(1), Schedule(2), READ).by(handler!(schedule::describe)),
             rpc("UpdateSchedule", Active, Field(1), Schedule(2), WRITE).by(handler!(schedule::update)),
@@ -277,17 +307,17 @@ pub(crate) static WORKFLOW: Service = Service {
             rpc("ListScheduleMatchingTimes", Active, Field(1), Schedule(2), READ)
                 .by(handler!(schedule::matching_times)),
             rpc("DeleteSchedule", Active, Field(1), Schedule(2), WRITE).by(handler!(schedule::delete)),
-            rpc("ListSchedules", Active, Field(1), Any, READ).by(handler!(schedule::list)),
-            rpc("CountSchedules", Active, Field(1), Any, READ).by(handler!(schedule::count)),
+            visibility("ListSchedules").by(handler!(schedule::list)),
+            visibility("CountSchedules").by(handler!(schedule::count)),
             rpc("StartBatchOperation", Active, Creates(1), Batch(3), WRITE).by(handler!(batch::start)),
             rpc("StopBatchOperation", Active, Field(1), Batch(2), WRITE).by(handler!(batch::stop)),
             rpc("DescribeBatchOperation", Active, Field(1), Batch(2), READ).by(handler!(batch::describe)),
             rpc("ListBatchOperations", Active, Field(1), Any, READ).by(handler!(batch::list)),
-            rpc("ListWorkflowExecutions", Active, Field(1), Any, READ).by(handler!(visibility::list)),
-            rpc("ListOpenWorkflowExecutions", Active, Field(1), Any, READ).by(handler!(visibility::list_open)),
-            rpc("ListClosedWorkflowExecutions", Active, Field(1), Any, READ).by(handler!(visibility::list_closed)),
-            rpc("ScanWorkflowExecutions", Active, Field(1), Any, READ).by(handler!(visibility::scan)),
-            rpc("CountWorkflowExecutions", Active, Field(1), Any, READ).by(handler!(visibility::count)),
+            visibility("ListWorkflowExecutions").by(handler!(visibility::list)),
+            visibility("ListOpenWorkflowExecutions").by(handler!(visibility::list_open)),
+            visibility("ListClosedWorkflowExecutions").by(handler!(visibility::list_closed)),
+            visibility("ScanWorkflowExecutions").by(handler!(visibility::scan)),
+            visibility("CountWorkflowExecutions").by(handler!(visibility::count)),
         ]
     },
 };

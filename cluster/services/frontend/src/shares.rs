@@ -1,5 +1,5 @@
 //! What this process knows of the workers of split namespaces: which queues they poll here, what becomes of their tasks,
-//! and which other clusters need them. An ordinary namespace leaves nothing here.
+//! which other clusters need them, and how far those have replicated. An ordinary namespace leaves nothing here.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -9,10 +9,10 @@ use std::{
 
 use matching::{Matching, QueueKey};
 use proto::meridian::shares::v1::{QueueName, TaskCounts, Workload};
-use replicator::{ids::NamespaceId, namespace::Namespace, version::ClusterName};
+use replicator::{ids::NamespaceId, namespace::Namespace, time::Timestamp, version::ClusterName};
 use tokio::time::Instant;
 
-use crate::rpc::Rpc;
+use crate::rpc::{Rpc, TaskResult};
 
 /// Clones share all state.
 #[derive(Clone)]
@@ -29,6 +29,16 @@ type Demand = BTreeMap<(NamespaceId, ClusterName), Vec<QueueName>>;
 struct State {
     tasks: BTreeMap<NamespaceId, TaskCounts>,
     polled: BTreeMap<QueueKey, Polls>,
+    watermarks: BTreeMap<ClusterName, Watermark>,
+}
+
+/// What a peer has last reported of its replication to this cluster.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Watermark {
+    /// All that the peer wrote before this time is here.
+    pub(crate) complete_until: Timestamp,
+    /// The peer is not asked again before this time.
+    pub(crate) valid_until: Timestamp,
 }
 
 /// The polls of a queue by workers that are connected to this cluster.
@@ -70,6 +80,7 @@ impl ShareWorkers {
             tasks: state.tasks.get(&namespace).map(|counts| (self.process.clone(), *counts)).into_iter().collect(),
             waiting,
             polled: state.polled.keys().filter(|queue| queue.namespace == namespace).map(name_of).collect(),
+            unreachable_hosts: Vec::new(),
         }
     }
 
@@ -136,11 +147,19 @@ impl ShareWorkers {
 
     /// Counts a call that this cluster has served, if it is the result of a task.
     pub(crate) fn on_response(&self, namespace: &Namespace, rpc: &Rpc) {
-        self.count(namespace, |counts| match rpc.name.trim_end_matches("ById") {
-            "RespondWorkflowTaskCompleted" | "RespondActivityTaskCompleted" => counts.completed += 1,
-            "RespondWorkflowTaskFailed" | "RespondActivityTaskFailed" => counts.failed += 1,
-            _ => {}
+        self.count(namespace, |counts| match rpc.task_result {
+            Some(TaskResult::Completed) => counts.completed += 1,
+            Some(TaskResult::Failed) => counts.failed += 1,
+            None => {}
         });
+    }
+
+    pub(crate) fn watermark(&self, peer: &ClusterName) -> Watermark {
+        self.lock().watermarks.get(peer).copied().unwrap_or_default()
+    }
+
+    pub(crate) fn set_watermark(&self, peer: &ClusterName, watermark: Watermark) {
+        self.lock().watermarks.insert(peer.clone(), watermark);
     }
 
     fn count(&self, namespace: &Namespace, add: impl FnOnce(&mut TaskCounts)) {

@@ -321,7 +321,7 @@ impl Driver {
             }
             Event::IsResynced(..) => {}
             Event::Health(namespaces, caller) if self.shard.is_ready() => {
-                let _ = caller.send(namespaces.iter().map(|it| health::check(&mut self.shard, now, *it)).collect());
+                let _ = caller.send(namespaces.iter().map(|it| health::check(&mut self.shard, now, it)).collect());
             }
             Event::Health(..) => {}
             Event::Cancelled(workflow) => {

@@ -1,13 +1,14 @@
 //! What the quorum's health check asks of a shard, in one message.
 
 use replicator::{
-    ids::{FailoverVersion, NamespaceId},
+    ids::NamespaceId,
+    placement::VersionMap,
     shard::{NamespaceStatus, ReplicaStatus, Shard},
     time::Timestamp,
 };
 
-/// A namespace to check, and the failover version under which this cluster is its synchronous replica.
-pub type CheckedNamespace = (NamespaceId, Option<FailoverVersion>);
+/// A namespace to check, and the failover versions of the workflow IDs of which this cluster is the synchronous replica.
+pub type CheckedNamespace = (NamespaceId, Option<VersionMap>);
 
 /// The state of a namespace in one shard.
 pub struct ShardHealth {
@@ -21,7 +22,8 @@ pub struct ShardHealth {
     pub replica: Option<ReplicaStatus>,
 }
 
-pub(crate) fn check(shard: &mut Shard, now: Timestamp, (id, in_sync_at): CheckedNamespace) -> ShardHealth {
+pub(crate) fn check(shard: &mut Shard, now: Timestamp, (id, in_sync_at): &CheckedNamespace) -> ShardHealth {
+    let id = *id;
     ShardHealth {
         quarantined: shard.quarantined().filter(|task| task.run.workflow.namespace == id).count(),
         status: shard.namespace_status(id),
@@ -29,7 +31,7 @@ pub(crate) fn check(shard: &mut Shard, now: Timestamp, (id, in_sync_at): Checked
         replica: shard.poll_confirmation(now, id).map(|confirmation| ReplicaStatus {
             confirmation,
             lags: shard.poll_lags(now, id),
-            complete_version: shard.poll_earlier_writes(now, id, in_sync_at),
+            complete_versions: shard.poll_earlier_writes(now, id, in_sync_at.as_ref()),
         }),
     }
 }

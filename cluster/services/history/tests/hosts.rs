@@ -291,6 +291,7 @@ fn namespace() -> Namespace {
         config_version: 0,
         stamps: replicator::namespace::Stamps::default(),
         split_version: FailoverVersion::EMPTY,
+        largest_version_step: None,
         failover_history: Vec::new(),
     }
 }

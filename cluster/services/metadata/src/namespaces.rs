@@ -321,7 +321,7 @@ impl Namespaces {
             Ok(match ruling {
                 Ruling::Ungoverned if old.is_global => recovery::resume(old, store_incarnation, clock(), federation),
                 _ => recovery::needs_recovery(old, store_incarnation)
-                    .then(|| recovery::resume_unchanged(old, store_incarnation)),
+                    .then(|| recovery::resume_unchanged(old, store_incarnation, federation.topology.current())),
             })
         };
         self.write(resume).await?;

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, fmt, time::Duration};
 use policies::{name, retry_activities};
 use proto::{
     meridian::quorum::v1::{
-        Durability as Kept, Governed, Mode, Policy, SetPolicyRequest, quorum_service_client::QuorumServiceClient,
+        Durability as Kept, Governed, Mode, Policy, SetPolicyRequest, Share, quorum_service_client::QuorumServiceClient,
     },
     temporal::api::workflowservice::v1::{DescribeNamespaceRequest, workflow_service_client::WorkflowServiceClient},
 };
@@ -131,7 +131,7 @@ impl SetPolicy {
         let mut policies = Policies { policies: Vec::new() };
         for governed in known {
             if self.namespace.as_ref().is_none_or(|only| *only == governed.name) {
-                let policy = governed.policy.unwrap_or_default();
+                let (shares, policy) = (shares_of(&governed), governed.policy.unwrap_or_default());
                 policies.policies.push(PolicyRow {
                     retry_activities: retrying.contains_key(&governed.name),
                     namespace: governed.name.into(),
@@ -146,7 +146,9 @@ impl SetPolicy {
                         Kept::Remote => "remote",
                         Kept::RemoteOrWait => "remote-or-wait",
                     },
-                    confirmed_by: (!governed.partner.is_empty()).then(|| governed.partner.into()),
+                    confirmed_by: (!governed.partner.is_empty() && governed.unconfirmed.is_empty())
+                        .then(|| governed.partner.into()),
+                    shares,
                     paused: governed.is_paused,
                     allow_data_loss: policy.allows_data_loss,
                     replica_timeout_seconds: policy.replica_timeout.map(|time| duration(Some(&time)).as_secs_f64()),
@@ -296,6 +298,9 @@ struct PolicyRow {
     durability: &'static str,
     /// The synchronous replica, which has every acknowledged write.
     confirmed_by: Option<Text>,
+    /// Of a split namespace. `active` and `confirmed_by` then describe the share of its home.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    shares: Vec<ShareRow>,
     paused: bool,
     allow_data_loss: bool,
     retry_activities: bool,
@@ -304,7 +309,28 @@ struct PolicyRow {
     max_lag_seconds: Option<f64>,
 }
 
+#[derive(Debug, Serialize)]
+struct ShareRow {
+    active: Text,
+    confirmed_by: Option<Text>,
+}
+
+fn shares_of(governed: &Governed) -> Vec<ShareRow> {
+    let row = |share: &Share| ShareRow {
+        active: share.cluster.as_str().into(),
+        confirmed_by: (!share.sync_replica.is_empty() && share.unconfirmed.is_empty())
+            .then(|| share.sync_replica.as_str().into()),
+    };
+    governed.shares.iter().map(row).collect()
+}
+
 impl PolicyRow {
+    /// The cluster and the replica of each share.
+    fn shares(&self) -> Vec<(&Text, &Option<Text>)> {
+        let whole = self.shares.is_empty().then_some((&self.active, &self.confirmed_by));
+        whole.into_iter().chain(self.shares.iter().map(|it| (&it.active, &it.confirmed_by))).collect()
+    }
+
     /// The options that differ from their defaults and have no column, each after a comma.
     fn options(&self) -> String {
         let options = [
@@ -332,17 +358,19 @@ impl fmt::Display for Policies {
             "FAILBACK",
             "DURABILITY",
         ]);
-        for shown in &self.policies {
+        for (shown, (active, replica)) in
+            self.policies.iter().flat_map(|it| it.shares().into_iter().map(move |share| (it, share)))
+        {
             let mode = if shown.paused { format!("{} (paused)", shown.mode) } else { shown.mode.to_owned() };
             table.row([
                 shown.namespace.cell(),
                 mode,
-                shown.active.cell(),
+                active.cell(),
                 Text::cells(&shown.order, " "),
                 shown.detection.to_owned(),
                 time::format_option(Duration::from_secs(shown.minimum_stay_seconds)),
                 if shown.returns { "yes" } else { "no" }.to_owned(),
-                match (&shown.confirmed_by, shown.durability) {
+                match (replica, shown.durability) {
                     (Some(by), durability) => format!("{durability} (replica: {})", by.cell()),
                     (None, "local") => "local".to_owned(),
                     (None, durability) => format!("{durability} (no synchronous replica)"),

@@ -90,13 +90,13 @@ impl EarlierWrites {
         due
     }
 
-    /// Checks how far the writes of third clusters are here. `in_sync_at`: the version under which this cluster is the
-    /// synchronous replica.
+    /// Checks how far the writes of third clusters are here. `in_sync_at`: the versions of the workflow IDs of which this
+    /// cluster is the synchronous replica.
     pub(crate) fn check(
         &mut self,
         now: Timestamp,
         namespace: &Namespace,
-        in_sync_at: Option<FailoverVersion>,
+        in_sync_at: Option<&VersionMap>,
         peers: &InboundStreams<'_>,
         topology: &Topology,
     ) -> Completeness {
@@ -112,7 +112,7 @@ impl EarlierWrites {
         let active = topology.id_of(&namespace.home().cluster).filter(|_| !namespace.placement.is_split());
         let is_present = |peer: &ClusterId| Some(*peer) == active || peers.is_quiesced(*peer, namespace);
         let (present, absent): (Vec<_>, Vec<_>) = namespace.peers(topology).partition(is_present);
-        let may_lack_writes = in_sync_at.is_none_or(|version| versions != VersionMap::uniform(version))
+        let may_lack_writes = in_sync_at != Some(&versions)
             && absent
                 .iter()
                 .any(|peer| may_have_written(topology, *peer, namespace, complete.as_ref().map(|it| *it.lowest())));

@@ -219,8 +219,8 @@ fn a_late_write_of_a_third_cluster_is_shown_only_once_the_replica_has_it() {
     world.failover(A, &[A, B]);
     world.tick(300);
     world.set_sync_replica(Some(B));
-    let (id, version) = (world.namespace.id, world.namespace.home().version);
-    assert_eq!(world.clusters[A].shard.poll_earlier_writes(world.now, id, Some(version)), Some(version));
+    let (id, versions) = (world.namespace.id, world.namespace.placement.versions());
+    assert_eq!(world.clusters[A].shard.poll_earlier_writes(world.now, id, Some(&versions)), Some(versions));
     let deliver = |world: &mut World, link: (usize, usize)| {
         world.tick(50);
         let (taken, others): (_, VecDeque<_>) = world.frames.drain(..).partition(|it| (it.0, it.1) == link);

@@ -547,6 +547,7 @@ pub(super) fn namespace() -> Namespace {
         config_version: 0,
         stamps: crate::namespace::Stamps::default(),
         split_version: FailoverVersion::EMPTY,
+        largest_version_step: None,
         failover_history: Vec::new(),
     }
 }

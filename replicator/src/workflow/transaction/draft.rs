@@ -353,8 +353,7 @@ impl Transition<'_> {
 #[must_use]
 pub fn was_restored(namespace: &Namespace, topology: &Topology) -> bool {
     let lowest = topology.version_after_restore(topology.current(), FailoverVersion::EMPTY);
-    namespace.resumed_in.is_some()
-        || lowest.is_some_and(|lowest| lowest.0 / 2 < namespace.placement.highest().version.0)
+    namespace.resumed_in.is_some() || lowest.is_some_and(|lowest| lowest.0 / 2 < namespace.version_step_bound())
 }
 
 fn cluster_lacking(
@@ -475,12 +474,18 @@ impl Draft<'_> {
     /// The members that may have been active after a failover version and before the present one, and have not quiesced. For
     /// example, `c` with version 3 is among them for version 2 if the namespace has version 11.
     pub fn unquiesced_after(&self, version: FailoverVersion) -> impl Iterator<Item = ClusterId> {
-        let (topology, namespace) = (self.topology, self.namespace);
+        self.unquiesced_for(&self.key.workflow, version)
+    }
+
+    /// The same for any workflow of the namespace.
+    pub fn unquiesced_for(&self, workflow: &WorkflowId, version: FailoverVersion) -> impl Iterator<Item = ClusterId> {
+        let (topology, namespace, present) =
+            (self.topology, self.namespace, self.namespace.assignment(workflow).version);
         let later = namespace
             .members()
             .filter_map(move |name| topology.next_version(name, FailoverVersion(version.0.saturating_add(1))));
-        let owners = later.filter(|it| *it < self.assignment.version).filter_map(|it| topology.owner(it));
-        owners.filter(|peer| *peer != topology.current_id() && !self.is_quiesced(*peer))
+        let owners = later.filter(move |it| *it < present).filter_map(|it| topology.owner(it));
+        owners.filter(|peer| *peer != topology.current_id() && !self.peers.is_quiesced(*peer, namespace, workflow))
     }
 
     /// Whether events may have been written under an earlier version that this shard does not have.

@@ -229,6 +229,7 @@ fn parse(task: &NamespaceTaskAttributes) -> Result<Namespace, Refusal> {
         config_version: task.config_version,
         stamps: Stamps::from_wire(task.meridian.as_ref(), task.config_version),
         split_version: FailoverVersion(task.meridian.as_ref().map_or(0, |ours| ours.split_version)),
+        largest_version_step: None,
         failover_history: parse_failover_history(&task.failover_history),
         resumed_in: None,
         version_floor: Default::default(),
@@ -453,7 +454,8 @@ mod tests {
                     }
                 }
             }
-            let [a, b, c] = [0, 1, 2].map(|cluster| Namespace { kept_until: None, ..world.records[cluster].clone() });
+            let replicated = |it: &Namespace| Namespace { kept_until: None, largest_version_step: None, ..it.clone() };
+            let [a, b, c] = [0, 1, 2].map(|cluster| replicated(&world.records[cluster]));
             prop_assert_eq!(&a, &b);
             prop_assert_eq!(&b, &c);
         }

@@ -165,6 +165,25 @@ mod tests {
     }
 
     #[test]
+    fn many_drills_do_not_look_like_a_restore() {
+        let sample = IdSet::select("", 5);
+        let drill = |it: Namespace, _| moved(&moved(&it, &sample, "b").unwrap(), &sample, "a").unwrap();
+        let drilled = (0..2_000).fold(global(&["a", "b"], 1), drill);
+        assert_eq!((drilled.placement.highest().version.0, drilled.version_step_bound()), (20_001, 9));
+        assert_eq!(stored::decode(&stored::encode(&drilled)).unwrap().version_step_bound(), 9);
+        assert_eq!(global(&["a", "b"], 20_001).version_step_bound(), 20_001, "its history is unknown");
+    }
+
+    #[test]
+    fn a_cluster_that_may_be_rolled_back_moves_only_whole_namespaces() {
+        let (mut topology, namespace) = (abc().topology, global(&["a", "b"], 1));
+        topology.withhold([Feature::Shares].into());
+        assert!(check(&namespace, &IdSet::ALL, &"b".into(), &topology).is_ok());
+        let refusal = check(&namespace, &IdSet::select("", 5), &"b".into(), &topology).unwrap_err();
+        assert_eq!(format!("{refusal}"), "namespace n cannot be split: the upgrade of cluster a is not finalized");
+    }
+
+    #[test]
     fn prefixes_are_bounded() {
         let prefix = |number: usize| IdSet::select(&format!("{number}-"), 100);
         let full =

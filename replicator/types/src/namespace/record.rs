@@ -50,6 +50,8 @@ pub struct Namespace {
     pub stamps: Stamps,
     /// The highest version that a move has given to only some workflow IDs; zero if there was none.
     pub split_version: FailoverVersion,
+    /// The most that the highest version has risen at once, if this cluster has seen it rise. Not replicated.
+    pub largest_version_step: Option<i64>,
     /// The latest failovers, oldest first; at most [`Self::MAX_FAILOVER_HISTORY`].
     pub failover_history: Vec<(Timestamp, FailoverVersion)>,
     /// The store incarnation in which this cluster last resumed the namespace after a restore, having asked the other
@@ -166,6 +168,12 @@ impl Namespace {
         self.split_version != FailoverVersion::EMPTY && version <= self.split_version
     }
 
+    /// An upper bound on how far any failover or restore has raised the highest version.
+    #[must_use]
+    pub fn version_step_bound(&self) -> i64 {
+        self.largest_version_step.unwrap_or(self.placement.highest().version.0)
+    }
+
     /// Whether the record pauses a workflow's writes.
     #[must_use]
     pub fn pauses(&self, workflow: &WorkflowId) -> bool {
@@ -211,6 +219,7 @@ impl Namespace {
             config_version: 0,
             stamps: Stamps::default(),
             split_version: FailoverVersion::EMPTY,
+            largest_version_step: None,
             failover_history: Vec::new(),
             resumed_in: None,
             version_floor: Default::default(),
@@ -253,7 +262,7 @@ impl Namespace {
         if !moved.is_all() {
             self.split_version = self.split_version.max(to.version);
         }
-        self.set_placement(self.placement.zip(&moved, |old, is_moved| if *is_moved { to } else { old }.clone()));
+        self.set_placement(self.placement.with(&moved, to));
         self.failover_history.push((now, to.version));
         self.trim_failover_history();
     }
@@ -261,9 +270,11 @@ impl Namespace {
     /// Replaces the placement. A handover ends if any of its workflows has moved.
     pub(super) fn set_placement(&mut self, placement: Placement) {
         let moved = placement.zip(&self.placement, PartialEq::ne);
-        if self.replication_state.pause().is_some_and(|pause| !pause.ids.intersection(&moved).is_empty()) {
+        if self.replication_state.pause().is_some_and(|pause| pause.ids.overlaps(&moved)) {
             self.replication_state = ReplicationState::Normal;
         }
+        let step = placement.highest().version.0.saturating_sub(self.placement.highest().version.0);
+        self.largest_version_step = Some(self.version_step_bound().max(step));
         self.placement = placement;
     }
 

@@ -42,7 +42,7 @@ pub fn resume(
         return None;
     }
     let me = federation.topology.current();
-    let mut change = resume_unchanged(old, store_incarnation);
+    let mut change = resume_unchanged(old, store_incarnation, me);
     // Two restores of one backup must not resume under the same version.
     let offset = i64::from(store_incarnation.random_part() % RANDOM_ROUNDS) * federation.topology.increment();
     let version =
@@ -60,10 +60,12 @@ pub fn resume(
 
 /// Resumes under the record's version: the quorum has already assigned a new one, or the namespace is local.
 #[must_use]
-pub fn resume_unchanged(old: &Namespace, store_incarnation: StoreIncarnation) -> Change {
+pub fn resume_unchanged(old: &Namespace, store_incarnation: StoreIncarnation, here: &ClusterName) -> Change {
+    // Other IDs may have moved since this cluster's share got its new version.
+    let own = old.placement.values().filter(|it| it.cluster == *here).min();
     let namespace = Namespace {
         resumed_in: Some(store_incarnation),
-        version_floor: old.placement.highest().version,
+        version_floor: own.unwrap_or(old.placement.highest()).version,
         resumed_at: None,
         ..super::handover::change::release(old).namespace
     };

@@ -91,6 +91,7 @@ pub(super) fn any_namespace() -> impl Strategy<Value = Namespace> {
             },
             config_version: counters.0,
             split_version: FailoverVersion(counters.1 / 2),
+            largest_version_step: None,
             failover_history: failovers.into_iter().map(|(time, v)| (Timestamp(time), FailoverVersion(v))).collect(),
             version_floor: crate::ids::FailoverVersion(i64::from(states.1 == 1)),
             min_next_version: Default::default(),

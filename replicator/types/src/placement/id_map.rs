@@ -21,6 +21,20 @@ enum Form<T> {
     Entries(Arc<[Entry<T>]>),
 }
 
+/// One workflow ID, or IDs that no map tells apart.
+#[derive(Clone, Copy, Debug)]
+pub enum Position<'a> {
+    /// This ID.
+    Workflow(&'a WorkflowId),
+    /// The IDs of a hash bucket whose longest prefix in any map is this one.
+    Bucket(&'a str, u32),
+}
+
+impl Position<'_> {
+    /// Stands for whatever has no workflow ID.
+    pub const HOME: Self = Self::Bucket("", BUCKETS - 1);
+}
+
 /// Applies up to the next entry of its prefix.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub(super) struct Entry<T> {
@@ -52,6 +66,14 @@ impl<T> IdMap<T> {
     /// The value for whatever has no workflow ID.
     pub fn home(&self) -> &T {
         self.at("", BUCKETS - 1)
+    }
+
+    /// The value at a position.
+    pub fn value_at(&self, position: Position<'_>) -> &T {
+        match position {
+            Position::Workflow(workflow) => self.get(workflow),
+            Position::Bucket(prefix, bucket) => self.at(prefix, bucket),
+        }
     }
 
     /// The values of the entries. There is at least one.

@@ -3,7 +3,7 @@
 use alloc::{format, string::String, vec::Vec};
 use core::{fmt, ops::Range};
 
-use super::{BUCKETS, IdMap};
+use super::{BUCKETS, IdMap, Position};
 use crate::ids::WorkflowId;
 
 /// A set of workflow IDs.
@@ -37,6 +37,24 @@ impl IdSet {
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.as_uniform() == Some(&false)
+    }
+
+    /// The position of some of its IDs, if it has any.
+    #[must_use]
+    pub fn first(&self) -> Option<Position<'_>> {
+        self.ranges().find(|(.., is_included)| **is_included).map(|(prefix, it, _)| Position::Bucket(prefix, it.start))
+    }
+
+    /// Whether the sets have an ID in common.
+    #[must_use]
+    pub fn overlaps(&self, other: &Self) -> bool {
+        !self.intersection(other).is_empty()
+    }
+
+    /// Whether it has every ID of the other set.
+    #[must_use]
+    pub fn includes(&self, other: &Self) -> bool {
+        other.without(self).is_empty()
     }
 
     /// The IDs of either set.

@@ -17,10 +17,10 @@ mod versions;
 mod wire;
 
 pub use self::{
-    id_map::{BUCKETS, IdMap, bucket_of},
+    id_map::{BUCKETS, IdMap, Position, bucket_of},
     id_set::IdSet,
     named::NamedPlacement,
-    versions::{Assignment, Placement, VersionMap},
+    versions::{Assignment, ClusterMap, Placement, VersionMap},
 };
 
 #[cfg(test)]

@@ -26,6 +26,13 @@ impl NamedPlacement {
         data.iter().filter_map(|(key, value)| Some((key.strip_prefix(Self::KEY_PREFIX)?, Self::parse(value)?)))
     }
 
+    /// The order of the first placement, by name, that has any of these IDs. A whole namespace has none.
+    #[must_use]
+    pub fn order_of(data: &BTreeMap<String, String>, ids: &IdSet) -> Vec<String> {
+        let mut named = Self::all(data).map(|(_, it)| it).filter(|it| !ids.is_all() && !it.order.is_empty());
+        named.find(|it| it.ids().overlaps(ids)).map(|it| it.order).unwrap_or_default()
+    }
+
     /// The IDs that it selects.
     #[must_use]
     pub fn ids(&self) -> IdSet {

@@ -20,6 +20,17 @@ pub type Placement = IdMap<Assignment>;
 /// A failover version for every workflow ID.
 pub type VersionMap = IdMap<FailoverVersion>;
 
+/// A cluster for some workflow IDs.
+pub type ClusterMap = IdMap<Option<ClusterName>>;
+
+impl<T: Clone + PartialEq> IdMap<T> {
+    /// The map in which these IDs have this value.
+    #[must_use]
+    pub fn with(&self, ids: &IdSet, value: &T) -> Self {
+        self.zip(ids, |old, is_included| if *is_included { value } else { old }.clone())
+    }
+}
+
 impl<T: Clone + Ord> IdMap<T> {
     /// The greater value for each ID. Neither the order of merges nor their repetition matters.
     #[must_use]

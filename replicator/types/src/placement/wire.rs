@@ -8,7 +8,7 @@ use proto::meridian::{
     replication::v1::Settled,
 };
 
-use super::{Assignment, IdMap, IdSet, Placement, VersionMap, id_map::Entry};
+use super::{Assignment, ClusterMap, IdMap, IdSet, Placement, VersionMap, id_map::Entry};
 use crate::{ids::NamespaceId, version::FailoverVersion};
 
 impl IdSet {
@@ -94,6 +94,28 @@ impl Placement {
         let assignment =
             |cluster: &str, version| Assignment { version: FailoverVersion(version), cluster: cluster.into() };
         parse(entries.iter().map(|it| entry(it, assignment(&it.cluster, it.version))), assignment(cluster, version))
+    }
+}
+
+impl ClusterMap {
+    /// The entries, without versions; none if no ID has a cluster.
+    #[must_use]
+    pub fn to_wire(&self) -> Vec<VersionEntry> {
+        let ranges = self.ranges().filter(|_| self.as_uniform() != Some(&None));
+        ranges
+            .map(|(prefix, buckets, cluster)| VersionEntry {
+                prefix: prefix.into(),
+                first_bucket: buckets.start,
+                version: 0,
+                cluster: cluster.as_ref().map(ToString::to_string).unwrap_or_default(),
+            })
+            .collect()
+    }
+
+    /// `None` if the entries are malformed.
+    #[must_use]
+    pub fn from_wire(entries: &[VersionEntry]) -> Option<Self> {
+        parse(entries.iter().map(|it| entry(it, (!it.cluster.is_empty()).then(|| it.cluster.as_str().into()))), None)
     }
 }
 

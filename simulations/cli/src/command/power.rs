@@ -72,7 +72,7 @@ static PLANTED: OnceLock<String> = OnceLock::new();
 /// Runs seeds with a defect until one violates an invariant that it does not violate without the defect.
 fn search(args: &Power, defect: Defect) -> anyhow::Result<Option<Found>> {
     #[cfg(feature = "servers")]
-    if OF_SERVERS.contains(&defect) {
+    if OF_SERVERS.contains(&defect) || defect == Defect::PollWaitsInTwoShares {
         return search_servers(args, defect);
     }
     let mut next = 0;
@@ -109,10 +109,11 @@ fn first_violation(args: &Power, defect: Defect, next: u64) -> anyhow::Result<Op
     Ok(first)
 }
 
-/// Like [`search`], in worlds of whole servers with a quorum.
+/// Like [`search`], in worlds of whole servers. They have a quorum, unless the defect is one of polls.
 #[cfg(feature = "servers")]
 fn search_servers(args: &Power, defect: Defect) -> anyhow::Result<Option<Found>> {
-    let run = |seed, options: &str| super::servers::result::WorldResult::run_in_child(seed, true, options);
+    let has_quorum = OF_SERVERS.contains(&defect);
+    let run = |seed, options: &str| super::servers::result::WorldResult::run_in_child(seed, has_quorum, options);
     for (seeds, seed) in (1..=args.most).zip(args.from..) {
         if let Some(violation) = run(seed, &format!("--defect {defect:?}"))?.broken
             && run(seed, "")?.broken.is_none()
@@ -125,7 +126,7 @@ fn search_servers(args: &Power, defect: Defect) -> anyhow::Result<Option<Found>>
 
 /// The defects that the checkers of whole servers must find.
 #[cfg(feature = "servers")]
-const OF_SERVERS: [Defect; 8] = [
+const OF_SERVERS: [Defect; 9] = [
     Defect::DroppedReplicaIsPromoted,
     Defect::ReadsAreNotConfirmed,
     Defect::CallbacksAreNotConfirmed,
@@ -134,4 +135,5 @@ const OF_SERVERS: [Defect; 8] = [
     Defect::RestoreRepeatsIdentity,
     Defect::RollbackIsIgnored,
     Defect::PacketsAreNotRelayed,
+    Defect::MovedIdsCountAsConfirmed,
 ];

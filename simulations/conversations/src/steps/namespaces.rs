@@ -18,7 +18,7 @@ use replicator::{
         register::register,
         removal, replication, search_attributes, stored, update,
     },
-    placement::IdSet,
+    placement::{IdSet, Placement},
     version::{ClusterName, FailoverVersion},
 };
 use simulations::trace::name;
@@ -116,7 +116,7 @@ impl Actors {
             ("release", _) => Ok(Some(handover::release(old))),
             ("take-back", &[from]) => handover::take_back(old, &IdSet::ALL, version(from)?, now, federation).map(Some),
             ("decided", &[to, under]) => {
-                Ok(handover::quorum_failover(old, &to.into(), version(under)?, now, federation))
+                Ok(handover::quorum_failover(old, &Placement::whole(to.into(), version(under)?), now, federation))
             }
             ("pair", sync_replica) => Ok(handover::set_sync_replica(
                 old,

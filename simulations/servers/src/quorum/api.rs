@@ -13,9 +13,9 @@ use proto::temporal::api::{
     },
 };
 use replicator::time::proto_duration;
-use tonic::{Request, Status, transport::Channel};
+use tonic::{Request, Status, metadata::MetadataValue, transport::Channel};
 
-use super::plan::NAMES;
+use super::{calls::placement, plan::NAMES};
 use crate::{callbacks::Callbacks, client::NAMESPACE};
 
 /// A connection to a cluster, which forwards nothing.
@@ -23,6 +23,8 @@ use crate::{callbacks::Callbacks, client::NAMESPACE};
 pub(super) struct Api {
     pub(super) cluster: usize,
     pub(super) channel: Channel,
+    /// Whether the namespace may be split. The cluster would then forward calls, unless they forbid it.
+    pub(super) is_split: bool,
 }
 
 /// Calls a method in the namespace, within a time.
@@ -32,6 +34,9 @@ macro_rules! call {
         let message = api::$request { namespace: NAMESPACE.into(), $($field $(: $value)?,)* ..Default::default() };
         let mut request = Request::new(message);
         request.set_timeout($time);
+        if $api.is_split {
+            request.metadata_mut().insert("xdc-redirection", MetadataValue::from_static("false"));
+        }
         WorkflowServiceClient::new($api.channel.clone()).$method(request).await.map(tonic::Response::into_inner)
     }};
 }
@@ -107,8 +112,12 @@ impl Api {
         page.ok()?.history?.events.pop()
     }
 
-    /// The failover version under which the cluster takes itself for the active one, if it does.
-    pub(super) async fn active_version(&self) -> Option<i64> {
+    /// The failover version under which the cluster takes itself for the active one of a workflow, if it does.
+    pub(super) async fn active_version(&self, id: &str) -> Option<i64> {
+        if self.is_split {
+            let active = placement(self.channel.clone()).await.ok()?.get(&id.into()).clone();
+            return (active.cluster.as_str() == NAMES[self.cluster]).then_some(active.version.0);
+        }
         let known = call!(self, READ_TIMEOUT, describe_namespace, DescribeNamespaceRequest {}).ok()?;
         (known.replication_config?.active_cluster_name == NAMES[self.cluster]).then_some(known.failover_version)
     }

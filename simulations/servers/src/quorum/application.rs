@@ -27,6 +27,7 @@ use tokio::time::sleep;
 use super::{
     api::{Api, POLLED_QUEUE, TASK_TIMEOUT, payloads, queue},
     auditor::{Auditor, Fact},
+    parts::in_part,
 };
 use crate::{callbacks::Callbacks, host::Background};
 
@@ -48,9 +49,9 @@ pub(super) fn callbacks(cluster: usize, auditor: Auditor) -> Callbacks {
 }
 
 impl Application {
-    /// Runs a workflow that asks the workflow `target` to cancel, and waits for its result.
-    pub(super) async fn order(&self, target: &str) {
-        let (id, signal) = (&format!("{target}{SUFFIX}"), self.new_text());
+    /// Runs a workflow in a part that asks the workflow `target` to cancel, and waits for its result.
+    pub(super) async fn order(&self, target: &str, part: usize) {
+        let (id, signal) = (&sequel(target, self.api.is_split.then_some(part)), self.new_text());
         let start = async {
             if self.api.start(id, POLLED_QUEUE).await.is_ok() {
                 self.record(id, Fact::Exists, "audit: start acknowledged");
@@ -70,8 +71,9 @@ impl Application {
         join(start, read).await;
     }
 
-    /// Changes a task queue's settings, and reads them meanwhile.
+    /// Changes the settings of the task queue that is named like a workflow, and reads them meanwhile. Home has them.
     pub(super) async fn configure(&self, id: &str) {
+        let id = id.trim_start_matches(|it: char| !it.is_alphabetic());
         let change = async {
             if self.api.set_rate_limit(id).await.is_ok() {
                 self.record(id, Fact::RateLimit, "audit: setting acknowledged");
@@ -84,10 +86,10 @@ impl Application {
     /// Reads while a write may be waiting for the replica. A standby's reads promise nothing.
     async fn read(&self, id: &str, how: &'static str, read: impl Future<Output = Option<Fact>>) {
         sleep(READ_DELAY).await;
-        let before = self.api.active_version().await;
+        let before = self.api.active_version(id).await;
         if let Some(fact) = read.await
             && before.is_some()
-            && self.api.active_version().await == before
+            && self.api.active_version(id).await == before
         {
             self.record(id, fact, how);
         }
@@ -117,7 +119,7 @@ impl Application {
     async fn decide(self, task: PollWorkflowTaskQueueResponse) {
         let (id, events) =
             (task.workflow_execution.unwrap_or_default().workflow_id, task.history.unwrap_or_default().events);
-        let (target, text) = (id.trim_end_matches(SUFFIX), self.new_text());
+        let (target, text) = (target_of(&id), self.new_text());
         // The task's start may be lost. A retry has no scheduled event either.
         let last = events.iter().rev().nth(if task.attempt == 1 { 1 } else { 2 }).expect("a history has a start");
         self.record(&id, Fact::Event(last.clone().into()), "audit: workflow task received");
@@ -154,6 +156,15 @@ impl Application {
     fn new_text(&self) -> String {
         format!("<text {}>", self.texts.fetch_add(1, Ordering::Relaxed))
     }
+}
+
+/// The ID of the workflow that cancels another one. In a split namespace it may be in any part.
+fn sequel(target: &str, part: Option<usize>) -> String {
+    part.map_or_else(|| format!("{target}{SUFFIX}"), |part| in_part(part, &format!("of/{target}{SUFFIX}")))
+}
+
+fn target_of(sequel: &str) -> &str {
+    sequel.split_once('/').map_or(sequel, |(_, rest)| rest).trim_end_matches(SUFFIX)
 }
 
 fn schedule_activity(id: &str) -> Command {

@@ -13,7 +13,11 @@ use prost::Message;
 use proto::temporal::api::history::v1::HistoryEvent;
 use tonic::{Code, Status};
 
-use super::{api::Api, plan::NAMES};
+use super::{
+    api::Api,
+    parts::{PARTS, part_of},
+    plan::NAMES,
+};
 use crate::ledger::Ledger;
 
 /// Something that was seen of a workflow.
@@ -50,8 +54,8 @@ struct State {
     seen: BTreeMap<String, Vec<Observation>>,
     /// The workflows whose activity a worker has run.
     executed: BTreeSet<String>,
-    /// The cluster that has last acknowledged a start.
-    serving: usize,
+    /// The cluster that has last acknowledged a start, for each part.
+    serving: [usize; PARTS],
 }
 
 impl Auditor {
@@ -68,8 +72,8 @@ impl Auditor {
         self.lock().is_waived
     }
 
-    pub(super) fn serving(&self) -> usize {
-        self.lock().serving
+    pub(super) fn serving(&self, part: usize) -> usize {
+        self.lock().serving[part]
     }
 
     pub(super) fn record(&self, cluster: usize, id: &str, fact: Fact, how: &'static str) {
@@ -90,24 +94,27 @@ impl Auditor {
     /// still buffer the events of its own replies.
     pub(super) async fn acknowledged(&self, api: &Api, id: &str) {
         self.record(api.cluster, id, Fact::Exists, "audit: start acknowledged");
-        if std::mem::replace(&mut self.lock().serving, api.cluster) != api.cluster && !self.is_waived() {
+        if std::mem::replace(&mut self.lock().serving[part_of(id)], api.cluster) != api.cluster && !self.is_waived() {
             self.ledger.count("audit: failover checked");
             // The next fault may have struck. The final check makes up for reads that fail.
-            _ = self.check(api, |it| it.cluster != api.cluster || !matches!(it.fact, Fact::Mentions(_))).await;
+            _ = self
+                .check(api, part_of(id), |it| it.cluster != api.cluster || !matches!(it.fact, Fact::Mentions(_)))
+                .await;
         }
     }
 
-    /// Checks everything. No workflow task may be running.
-    pub(super) async fn check_all(&self, api: &Api) -> Result<(), Status> {
+    /// Checks everything of a part. No workflow task may be running.
+    pub(super) async fn check_all(&self, api: &Api, part: usize) -> Result<(), Status> {
         if !self.is_waived() {
-            self.check(api, |_| true).await?;
+            self.check(api, part, |_| true).await?;
             self.ledger.count("audit: end checked");
         }
         Ok(())
     }
 
-    async fn check(&self, api: &Api, is_due: impl Fn(&Observation) -> bool) -> Result<(), Status> {
+    async fn check(&self, api: &Api, part: usize, is_due: impl Fn(&Observation) -> bool) -> Result<(), Status> {
         let mut seen = self.lock().seen.clone();
+        seen.retain(|id, _| part_of(id) == part);
         seen.values_mut().for_each(|observations| observations.retain(&is_due));
         join_all(seen.iter().map(|(id, observations)| self.check_workflow(api, id, observations)))
             .await

@@ -9,6 +9,7 @@ use proto::{
             AddMemberRequest, Durability, GetQuorumRequest, GetQuorumResponse, Mode, Policy, RemoveMemberRequest,
             SetPolicyRequest, quorum_service_client::QuorumServiceClient,
         },
+        shares::v1::{ForceMoveRequest, GetPlacementRequest, share_service_client::ShareServiceClient},
     },
     temporal::api::{
         operatorservice::v1::{AddOrUpdateRemoteClusterRequest, operator_service_client::OperatorServiceClient},
@@ -19,7 +20,10 @@ use proto::{
         },
     },
 };
-use replicator::time::proto_duration;
+use replicator::{
+    placement::{IdSet, Placement},
+    time::proto_duration,
+};
 use tokio::time::timeout;
 use tonic::{Response, Status, transport::Channel};
 
@@ -68,9 +72,15 @@ impl Calls {
             .await
     }
 
-    pub(super) async fn hand_over(&self, to: usize) -> CallResult {
+    pub(super) async fn force_ids(&self, ids: &IdSet, to: usize) -> CallResult {
         let request =
-            HandOverRequest { namespace: NAMESPACE.into(), to_cluster: NAMES[to].into(), ..Default::default() };
+            ForceMoveRequest { namespace: NAMESPACE.into(), to_cluster: NAMES[to].into(), ids: ids.to_wire() };
+        with_timeout(ShareServiceClient::new(self.0[to].clone()).force_move(request)).await.map(drop)
+    }
+
+    pub(super) async fn hand_over(&self, ids: &IdSet, to: usize) -> CallResult {
+        let (to_cluster, ids) = (NAMES[to].into(), ids.to_wire());
+        let request = HandOverRequest { namespace: NAMESPACE.into(), to_cluster, ids, ..Default::default() };
         let mut stages = with_timeout(FailoverServiceClient::new(self.0[to].clone()).hand_over(request)).await?;
         while let Ok(Ok(Some(_))) = timeout(CALL_TIMEOUT, stages.message()).await {}
         Ok(())
@@ -81,6 +91,11 @@ impl Calls {
         let request = DescribeNamespaceRequest { namespace: NAMESPACE.into(), ..Default::default() };
         let known = with_timeout(self.workflows(at).describe_namespace(request)).await?;
         Ok((known.replication_config.unwrap_or_default().active_cluster_name, known.failover_version))
+    }
+
+    /// Where each workflow ID is active, as a cluster knows it.
+    pub(super) async fn placement(&self, at: usize) -> CallResult<Placement> {
+        placement(self.0[at].clone()).await
     }
 
     pub(super) async fn add(&self, at: usize, member: usize) -> CallResult {
@@ -107,7 +122,7 @@ impl Calls {
             order: NAMES[..plan.ordered].iter().map(ToString::to_string).collect(),
             is_fast: plan.is_fast,
             minimum_stay: Some(proto_duration(minimum_stay)),
-            returns: false,
+            returns: plan.split.is_some_and(|split| split.fails_back),
             durability: durability.into(),
             allows_data_loss: plan.allows_data_loss,
             max_lag: plan.max_lag.map(proto_duration),
@@ -157,6 +172,13 @@ impl Calls {
     fn quorum(&self, at: usize) -> QuorumServiceClient<Channel> {
         QuorumServiceClient::new(self.0[at].clone())
     }
+}
+
+/// Where each workflow ID is active, as the cluster behind a channel knows it.
+pub(super) async fn placement(channel: Channel) -> CallResult<Placement> {
+    let request = GetPlacementRequest { namespace: NAMESPACE.into() };
+    let entries = with_timeout(ShareServiceClient::new(channel).get_placement(request)).await?.entries;
+    Ok(Placement::from_wire(&entries[0].cluster, entries[0].version, &entries).expect("a well-formed placement"))
 }
 
 fn clusters(count: usize) -> Vec<ClusterReplicationConfig> {

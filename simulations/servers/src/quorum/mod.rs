@@ -1,13 +1,14 @@
 //! Worlds in which whole clusters and witnesses form a quorum, with one namespace in automatic mode.
 //!
 //! Members crash, stall and are partitioned, and so do single processes of a multi-host cluster. An operator restores clusters from backups of any age, removes and adds
-//! members, and fails the namespace over. The operator never pauses automation or bypasses the quorum.
+//! members, and fails the namespace or parts of it over. The operator never pauses automation or bypasses the quorum.
 
 mod api;
 mod application;
 mod auditor;
 mod calls;
 mod faults;
+mod parts;
 mod plan;
 #[cfg(test)]
 mod tests;
@@ -25,6 +26,8 @@ use std::{
 use config::Config;
 use futures_util::future::{join, join_all};
 use proto::meridian::quorum::v1::{Durability, GetQuorumResponse, Kind};
+use quorum::Governed;
+use replicator::placement::{IdSet, Placement};
 use simulations::random::{Random, Range};
 use tokio::time::{Instant, sleep};
 
@@ -32,7 +35,8 @@ use self::{
     api::{Api, TASK_TIMEOUT},
     application::Application,
     calls::{CallResult, Calls},
-    plan::{CLUSTERS, NAMES, Plan, Stage, Step},
+    parts::{ids_of, in_part},
+    plan::{CLUSTERS, Move, NAMES, Plan, Stage, Step},
     writers::Writers,
 };
 use crate::{
@@ -165,13 +169,17 @@ impl World {
         if !auditor.is_waived() {
             sleep(TASK_TIMEOUT + RETRY_INTERVAL).await;
         }
-        let check =
-            async || auditor.check_all(&self.api(auditor.serving())).await.map_err(|it| it.message().to_owned());
-        retry(STEP_TIMEOUT, check).await
+        for part in 0..self.plan.parts() {
+            let check = async || {
+                auditor.check_all(&self.api(auditor.serving(part)), part).await.map_err(|it| it.message().to_owned())
+            };
+            retry(STEP_TIMEOUT, check).await?;
+        }
+        Ok(())
     }
 
     fn api(&self, cluster: usize) -> Api {
-        Api { cluster, channel: self.calls.0[cluster].clone() }
+        Api { cluster, channel: self.calls.0[cluster].clone(), is_split: self.plan.split.is_some() }
     }
 
     async fn prepare(&self) -> CallResult {
@@ -198,6 +206,9 @@ impl World {
         }
         retry(STEP_TIMEOUT, async || calls.healthy_quorum().await).await?;
         self.reached(Stage::Founded);
+        if plan.split.is_some_and(|split| split.precedes_policy) {
+            self.split().await?;
+        }
         // Outages must be tolerated from the moment that the policy is said to be in force.
         let set_policy = async || match calls.set_policy(plan, plan.durability, MINIMUM_STAY).await? {
             notice if notice.is_empty() || plan.outages.is_empty() => Ok(()),
@@ -205,7 +216,19 @@ impl World {
         };
         retry(STEP_TIMEOUT, set_policy).await?;
         self.reached(Stage::Governed);
+        if plan.split.is_some_and(|split| !split.precedes_policy) {
+            self.split().await?;
+        }
         Ok(())
+    }
+
+    async fn split(&self) -> CallResult {
+        let split = async || {
+            let result = self.calls.hand_over(&ids_of(1), 1).await;
+            let is_split = self.calls.placement(0).await?.is_split();
+            if is_split { Ok(()) } else { Err(format!("it is not split: {result:?}")) }
+        };
+        retry(STEP_TIMEOUT, split).await
     }
 
     fn reached(&self, stage: Stage) {
@@ -229,8 +252,8 @@ impl World {
                 let before = self.writers.acknowledged();
                 sleep(OUTAGE - RECOVERY_BOUND).await;
                 self.ledger.count("audit: outage checked");
-                if self.writers.acknowledged() == before {
-                    let text = format!("no write is acknowledged {RECOVERY_BOUND:?} after {faults:?}");
+                if let Some(part) = (0..self.plan.parts()).find(|it| self.writers.acknowledged()[*it] == before[*it]) {
+                    let text = format!("no write to part {part} is acknowledged {RECOVERY_BOUND:?} after {faults:?}");
                     self.ledger.report_violation("a majority with a cluster that is in sync serves writes", text);
                 }
             };
@@ -240,21 +263,30 @@ impl World {
         join_all(outages).await;
     }
 
-    async fn force(&self, to: usize) -> CallResult {
+    async fn move_part(&self, Move { part, to, is_forced }: Move) -> CallResult {
+        if is_forced { self.force(&ids_of(part), to).await } else { self.calls.hand_over(&ids_of(part), to).await }
+    }
+
+    async fn force(&self, ids: &IdSet, to: usize) -> CallResult {
         self.writers.auditor.waive();
         self.has_forced.store(true, Ordering::Relaxed);
-        self.calls.force(to).await
+        if ids.is_all() { self.calls.force(to).await } else { self.calls.force_ids(ids, to).await }
     }
 
     /// If a restore has erased the only current copy, does what the quorum advises.
     async fn accept_loss(&self, quorum: &GetQuorumResponse) -> CallResult {
         let has_restored =
             self.plan.steps.iter().any(|(_, step)| matches!(step, Step::Restore(..) | Step::RollBack(..)));
-        let is_erased = quorum.decisions.iter().flat_map(|it| &it.namespaces).any(|it| it.in_sync.is_empty());
+        let governed =
+            quorum.decisions.iter().flat_map(|it| &it.namespaces).filter_map(|it| Governed::try_from(it).ok());
+        let shares = governed.flat_map(|it| it.shares.into_values());
         let advised = NAMES.iter().position(|name| quorum.unprotected.iter().any(|it| it.force_target == *name));
-        let Some(to) = advised.filter(|_| has_restored && is_erased) else { return Ok(()) };
-        self.ledger.count("operator: accepted a loss");
-        self.force(to).await
+        let Some(to) = advised.filter(|_| has_restored) else { return Ok(()) };
+        for erased in Vec::from_iter(shares.filter(|it| it.in_sync.is_empty() && it.cluster.as_str() != NAMES[to])) {
+            self.ledger.count("operator: accepted a loss");
+            self.force(&erased.ids, to).await?;
+        }
+        Ok(())
     }
 
     fn begin_writing(&self) {
@@ -265,24 +297,33 @@ impl World {
         // Connections are spread over a cluster's hosts.
         let clusters =
             (0..self.plan.clusters).flat_map(|cluster| std::iter::repeat_n(cluster, self.plan.hosts[cluster]));
-        for (writer, cluster) in clusters.enumerate() {
+        let application = |cluster| {
             let address = configuration::address(NAMES[cluster]);
-            let api =
-                Api { cluster, channel: self.network.channel(Site::Callers(cluster), &address, self.load.clone()) };
-            let application = Application { api, auditor: auditor.clone(), texts: Arc::clone(&texts) };
+            let channel = self.network.channel(Site::Callers(cluster), &address, self.load.clone());
+            Application {
+                api: Api { channel, ..self.api(cluster) },
+                auditor: auditor.clone(),
+                texts: Arc::clone(&texts),
+            }
+        };
+        let applications = Arc::new(Vec::from_iter(clusters.map(application)));
+        for (writer, application) in applications.iter().enumerate() {
             if !auditor.is_waived() {
                 self.load.spawn(application.clone().work(self.load.clone()));
             }
-            let (writers, load, hosts) = (self.writers.clone(), self.load.clone(), self.plan.hosts[cluster]);
+            let (writers, load, applications) = (self.writers.clone(), self.load.clone(), applications.clone());
+            let (hosts, parts) = (self.plan.hosts[application.api.cluster], self.plan.parts());
             let mut random = Random::of(self.plan.seed, "writer", writer as u64);
             self.load.spawn(async move {
-                loop {
-                    let (writers, application, choice) =
-                        (writers.clone(), application.clone(), random.index(10 * hosts));
+                for turn in 0.. {
+                    let (writers, applications, choice) =
+                        (writers.clone(), applications.clone(), random.index(10 * hosts));
                     load.spawn(async move {
-                        match (writers.write(&application.api).await.filter(|_| !writers.auditor.is_waived()), choice) {
-                            (Some(id), 0) => application.configure(&id).await,
-                            (Some(id), 1..=3) => application.order(&id).await,
+                        let written = writers.write(&applications[writer].api, turn % parts).await;
+                        let Some(id) = written.filter(|_| !writers.auditor.is_waived()) else { return };
+                        match choice {
+                            0 => applications[writer].configure(&id).await,
+                            1..=3 => order(&applications, writer, &id, choice % parts).await,
                             _ => {}
                         }
                     });
@@ -332,8 +373,13 @@ impl World {
                 ("operator: leader removed", self.calls.remove(member).await)
             }
             Step::Toggle(member) => ("operator: member removed", self.calls.remove(member).await),
-            Step::FailOver(to, true) => ("operator: forced", self.force(to).await),
-            Step::FailOver(to, false) => ("operator: handed over", self.calls.hand_over(to).await),
+            Step::FailOver(to, true) => ("operator: forced", self.force(&IdSet::ALL, to).await),
+            Step::FailOver(to, false) => ("operator: handed over", self.calls.hand_over(&IdSet::ALL, to).await),
+            Step::Move(only, None) => ("operator: moved a share", self.move_part(only).await),
+            Step::Move(one, Some(other)) => {
+                let (first, second) = join(self.move_part(one), self.move_part(other)).await;
+                ("operator: raced two moves", first.or(second))
+            }
             Step::SetDurability(durability) => {
                 ("operator: policy set", self.calls.set_policy(&self.plan, durability, MINIMUM_STAY).await.map(drop))
             }
@@ -349,20 +395,22 @@ impl World {
         self.calls.set_policy(&self.plan, self.plan.durability, 2 * MINIMUM_STAY).await?;
         let decisions = self.calls.healthy_quorum().await?.decisions.unwrap_or_default();
         let governed = decisions.namespaces.first().ok_or("the quorum has no namespace")?;
-        let decided = (governed.holder.clone(), governed.failover_version);
+        let decided = Governed::try_from(governed).map_err(|malformed| malformed.to_string())?.placement;
         for (cluster, name) in NAMES.iter().enumerate().take(self.plan.clusters) {
-            let known = self.calls.active_cluster(cluster).await.map_err(|reason| format!("{name}: {reason}"))?;
+            let known = self.calls.placement(cluster).await.map_err(|reason| format!("{name}: {reason}"))?;
             if known != decided {
                 return Err(format!("{name} says {known:?}, and the quorum {decided:?}"));
             }
         }
-        let active = NAMES.iter().position(|name| *name == decided.0).ok_or("an unknown cluster is active")?;
-        if self.writers.write(&self.api(active)).await.is_none() {
-            return Err(format!("{} accepts no write", decided.0));
+        for part in 0..self.plan.parts() {
+            let active = active_cluster(&decided, part);
+            if self.writers.write(&self.api(active), part).await.is_none() {
+                return Err(format!("{} accepts no write to part {part}", NAMES[active]));
+            }
         }
         for failover in decisions.journal.iter().filter(|entry| entry.kind() == Kind::Moved) {
             self.ledger.count("quorum: moved");
-            if self.plan.must_stay {
+            if self.plan.must_stay && (failover.who == "the quorum" || self.plan.split.is_none()) {
                 let text = format!("it failed over to {}: {}", failover.to, failover.why);
                 self.ledger.report_violation("the loss of one process moves no namespace", text);
             }
@@ -373,6 +421,19 @@ impl World {
         }
         Ok(())
     }
+}
+
+/// Has a workflow in a part cancel `target`. It runs beside the writer, unless another cluster has that part.
+async fn order(applications: &[Application], writer: usize, target: &str, part: usize) {
+    let here = &applications[writer];
+    let placement = if here.api.is_split { calls::placement(here.api.channel.clone()).await.ok() } else { None };
+    let active = placement.map(|it| active_cluster(&it, part)).filter(|cluster| *cluster != here.api.cluster);
+    applications.iter().find(|it| Some(it.api.cluster) == active).unwrap_or(here).order(target, part).await;
+}
+
+fn active_cluster(placement: &Placement, part: usize) -> usize {
+    let active = &placement.get(&in_part(part, "order").as_str().into()).cluster;
+    NAMES.iter().position(|name| *name == active.as_str()).expect("a cluster of the world")
 }
 
 /// Every cluster's configuration names the others, so that one whose backup has no peers consults them.

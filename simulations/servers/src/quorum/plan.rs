@@ -4,8 +4,12 @@ use std::time::Duration;
 
 use config::Redirection;
 use proto::meridian::quorum::v1::Durability;
-use simulations::random::{Random, Range};
+use simulations::{
+    random::{Random, Range},
+    swarm::SPLITS,
+};
 
+use super::parts::PARTS;
 use crate::store::DiskProfile;
 
 /// The plan of a world. Members are numbered as in [`NAMES`].
@@ -23,7 +27,8 @@ pub(super) struct Plan {
     /// How many of the first clusters are in the policy's order. The others may leave the quorum.
     pub(super) ordered: usize,
     pub(super) is_fast: bool,
-    /// Generated worlds forward nothing, so that clients know which cluster has answered.
+    /// Generated worlds forward nothing, so that clients know which cluster has answered. A split needs forwarding, so
+    /// there the clients turn it off.
     pub(super) redirection: Redirection,
     pub(super) durability: Durability,
     pub(super) allows_data_loss: bool,
@@ -48,6 +53,24 @@ pub(super) struct Plan {
     /// Faults that the deployment must tolerate. The first strikes the moment that the operator is done. Each other one
     /// follows when writes must be served again, and none is repaired before that.
     pub(super) outages: Vec<Vec<Fault>>,
+    /// Set if the operator splits the namespace.
+    pub(super) split: Option<Split>,
+}
+
+/// How the namespace is split at first.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Split {
+    /// Whether part 1 moves to the second cluster before the policy is set, or after.
+    pub(super) precedes_policy: bool,
+    pub(super) fails_back: bool,
+}
+
+/// The move of a part of the namespace.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Move {
+    pub(super) part: usize,
+    pub(super) to: usize,
+    pub(super) is_forced: bool,
 }
 
 /// The stages of the operator's setup.
@@ -75,6 +98,8 @@ pub(super) enum Step {
     Toggle(usize),
     /// Fail over to a cluster, by force or gracefully.
     FailOver(usize, bool),
+    /// Move a part, and perhaps another or the same at the same time.
+    Move(Move, Option<Move>),
     /// Change the policy's durability.
     SetDurability(Durability),
     /// Take a snapshot of a member's disk, kill the member after this time, and start it from the snapshot. Nobody marks
@@ -112,6 +137,54 @@ pub(super) enum HostFault {
 
 impl Plan {
     pub(super) fn from_seed(seed: u64) -> Self {
+        let plan = Self::of_whole_namespace(seed);
+        if SPLITS <= seed { plan.with_split(&mut Random::of(seed, "shares of a quorum", 0)) } else { plan }
+    }
+
+    /// Splits the namespace, and turns the operator's failovers into moves of parts.
+    fn with_split(mut self, random: &mut Random) -> Self {
+        self.redirection = Redirection::AllApis;
+        self.split = Some(Split { precedes_policy: random.chance(400_000), fails_back: random.chance(250_000) });
+        if random.chance(100_000) {
+            return self.with_late_replica(random);
+        }
+        let has_steps = !self.must_stay && self.outages.is_empty() && self.strikes.is_empty();
+        for _ in 0..if has_steps { 1 + random.below(3) } else { 0 } {
+            let step = Step::FailOver(random.index(self.clusters), random.chance(150_000));
+            self.steps.insert(random.index(self.steps.len() + 1), (random.duration(Range::millis(0, 3_000)), step));
+        }
+        for (_, step) in &mut self.steps {
+            if let Step::FailOver(to, is_forced) = *step
+                && (!is_forced || random.chance(700_000))
+            {
+                let racing = Move { part: random.index(PARTS), to: random.index(self.ordered), is_forced };
+                let racing = Some(racing).filter(|_| self.outages.is_empty() && random.chance(400_000));
+                *step = Step::Move(Move { part: random.index(PARTS), to, is_forced }, racing);
+            }
+        }
+        self
+    }
+
+    /// `b` has `c` as its replica when it gets a part from `a`, whose last writes do not reach `c`. Then `b` is lost.
+    fn with_late_replica(mut self, random: &mut Random) -> Self {
+        (self.clusters, self.ordered, self.members) = (CLUSTERS, CLUSTERS, (0..NAMES.len()).collect());
+        (self.durability, self.allows_data_loss, self.max_lag) = (Durability::Remote, false, None);
+        (self.must_stay, self.outages) = (false, Vec::new());
+        let seconds = Duration::from_secs;
+        let hand_over = |pause, part, to| (seconds(pause), Step::Move(Move { part, to, is_forced: false }, None));
+        self.steps = vec![hand_over(1, 1, 2), hand_over(2, 1, 1), hand_over(8, 2, 1)];
+        self.faults = vec![(seconds(8), Fault::Cut(0, 2), seconds(22))];
+        let loss = *random.pick(&[Fault::Crash, Fault::Isolate, Fault::Freeze]);
+        self.strikes = vec![(random.duration(Range::millis(200, 3_000)), loss(1), seconds(12))];
+        self
+    }
+
+    /// How many parts of the namespace have workflows.
+    pub(super) fn parts(&self) -> usize {
+        if self.split.is_some() { PARTS } else { 1 }
+    }
+
+    fn of_whole_namespace(seed: u64) -> Self {
         let mut random = Random::of(seed, "plan of a quorum", 0);
         let choices: [&[usize]; 5] = [&[0, 1, 3], &[0, 1, 3], &[0, 1, 3, 4], &[0, 1, 2], &[0, 1, 2, 3]];
         let members = *random.pick(&choices);
@@ -123,6 +196,7 @@ impl Plan {
             clusters,
             hosts: [1; CLUSTERS],
             must_stay: false,
+            split: None,
             redirection: Redirection::Noop,
             allows_data_loss: false,
             max_lag: None,
@@ -284,7 +358,7 @@ impl Plan {
 
     /// Whether the operator fails the namespace over.
     pub(super) fn has_failovers(&self) -> bool {
-        self.steps.iter().any(|(_, step)| matches!(step, Step::FailOver(..)))
+        self.split.is_some() || self.steps.iter().any(|(_, step)| matches!(step, Step::FailOver(..)))
     }
 }
 

@@ -8,7 +8,12 @@ use std::{
 
 use replicator::{io::Transaction, version::FailoverVersion, workflow::MutableState};
 
-use super::{api::Api, auditor::Auditor, plan::NAMES};
+use super::{
+    api::Api,
+    auditor::Auditor,
+    parts::{PARTS, in_part, part_of},
+    plan::NAMES,
+};
 use crate::{ledger::Ledger, store::Tables};
 
 /// The writing clients. Clones share state.
@@ -22,11 +27,12 @@ pub(super) struct Writers {
 #[derive(Default)]
 struct State {
     started: u64,
-    acknowledged: u64,
+    /// By part.
+    acknowledged: [u64; PARTS],
     /// The failover version under which each workflow was first written anywhere.
     versions: BTreeMap<String, FailoverVersion>,
-    /// The highest version that was acknowledged, and by which cluster.
-    newest: Option<(FailoverVersion, usize)>,
+    /// The highest version that was acknowledged, and by which cluster, for each part.
+    newest: [Option<(FailoverVersion, usize)>; PARTS],
 }
 
 impl Writers {
@@ -44,12 +50,12 @@ impl Writers {
 
     /// Starts a workflow that no worker runs. Returns its id if the start was acknowledged.
     ///
-    /// Once a write is acknowledged, no write that is sent later may be acknowledged under a lower version.
-    pub(super) async fn write(&self, api: &Api) -> Option<String> {
+    /// Once a write is acknowledged, no write to its part that is sent later may be acknowledged under a lower version.
+    pub(super) async fn write(&self, api: &Api, part: usize) -> Option<String> {
         let (id, before) = {
             let mut state = self.lock();
             state.started += 1;
-            (format!("order-{}", state.started), state.newest)
+            (in_part(part, &format!("order-{}", state.started)), state.newest[part])
         };
         api.start(&id, "idle").await.ok()?;
         self.check_version(api.cluster, &id, before);
@@ -57,15 +63,15 @@ impl Writers {
         Some(id)
     }
 
-    /// The number of acknowledged starts.
-    pub(super) fn acknowledged(&self) -> u64 {
+    /// The number of acknowledged starts in each part.
+    pub(super) fn acknowledged(&self) -> [u64; PARTS] {
         self.lock().acknowledged
     }
 
     fn check_version(&self, cluster: usize, id: &str, before: Option<(FailoverVersion, usize)>) {
         self.ledger.count("client: start acknowledged");
-        let (name, mut state) = (NAMES[cluster], self.lock());
-        state.acknowledged += 1;
+        let (name, part, mut state) = (NAMES[cluster], part_of(id), self.lock());
+        state.acknowledged[part] += 1;
         let Some(version) = state.versions.get(id).copied() else {
             self.ledger.report_violation("what is acknowledged is durable", format!("{name} has not written {id}"));
             return;
@@ -75,12 +81,12 @@ impl Writers {
                 format!("{name} acknowledges {id} under version {version}, after {} did under {newest}", NAMES[other]);
             self.ledger.report_violation("two clusters never acknowledge writes at the same time", text);
         }
-        if state.newest.is_none_or(|(newest, _)| newest < version) {
-            if state.newest.is_some_and(|(_, other)| other != cluster) {
+        if state.newest[part].is_none_or(|(newest, _)| newest < version) {
+            if state.newest[part].is_some_and(|(_, other)| other != cluster) {
                 self.ledger.count("client: another cluster answers");
             }
-            self.ledger.note(format!("{name} acknowledges writes under version {version}"));
-            state.newest = Some((version, cluster));
+            self.ledger.note(format!("{name} acknowledges writes to part {part} under version {version}"));
+            state.newest[part] = Some((version, cluster));
         }
     }
 

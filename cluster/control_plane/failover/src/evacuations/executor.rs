@@ -173,7 +173,7 @@ impl Evacuator {
             return self.hand_over(terms, &namespace.view_of(&ids), &ids, moved).await;
         }
         if !ids.is_all() {
-            let forced = self.failovers.force_move(&namespace.name, &ids, &planned.to_cluster).await?;
+            let forced = self.failovers.force_move(&namespace.name, &ids, &planned.to_cluster, &terms.author).await?;
             return Ok(Move { new_version: forced.placement.version_of(&ids).0, ..moved });
         }
         let replication_config =

@@ -44,7 +44,7 @@ impl Failovers {
                 let ids = moving_ids(namespace, asked);
                 Vec::from_iter(namespace.placement.shares_of(&ids).map(|(from, ids)| SurveyedNamespace {
                     active_cluster: from.to_string(),
-                    clusters: in_order_of_placement(whole.clusters.clone(), namespace, &ids),
+                    clusters: self.preferred_clusters(namespace, &ids),
                     ids: ids.to_wire(),
                     ..whole.clone()
                 }))
@@ -82,7 +82,6 @@ impl Failovers {
         let mut surveyed = SurveyedNamespace {
             name: namespace.name.clone(),
             failover_version: namespace.placement.highest().version.0,
-            clusters: self.preferred_clusters(namespace).iter().map(ToString::to_string).collect(),
             group,
             position,
             ..SurveyedNamespace::default()
@@ -104,14 +103,16 @@ impl Failovers {
         surveyed
     }
 
-    /// The synchronous replica comes first, then the order of the policy.
-    fn preferred_clusters(&self, namespace: &Namespace) -> Vec<ClusterName> {
+    /// For some IDs of one share: the synchronous replica comes first, then the orders of their placement and of the policy.
+    fn preferred_clusters(&self, namespace: &Namespace, ids: &IdSet) -> Vec<String> {
         let decisions = self.driver.quorum.decisions();
         let governed = decisions.namespaces.get(&namespace.id);
+        let replica = governed.and_then(|it| it.part(ids)?.sync_replica).map(|it| it.to_string());
+        let of_policy = governed.into_iter().flat_map(|it| &it.policy.order).map(ToString::to_string);
         let preferred =
-            Vec::from_iter(governed.into_iter().flat_map(|it| it.sync_replica.iter().chain(&it.policy.order)));
-        let mut clusters = Vec::from_iter(namespace.members().cloned());
-        clusters.sort_by_key(|cluster| preferred.iter().position(|it| *it == cluster).unwrap_or(usize::MAX));
+            Vec::from_iter(replica.into_iter().chain(NamedPlacement::order_of(&namespace.data, ids)).chain(of_policy));
+        let mut clusters = Vec::from_iter(namespace.members().map(ToString::to_string));
+        clusters.sort_by_key(|cluster| preferred.iter().position(|it| it == cluster).unwrap_or(usize::MAX));
         clusters
     }
 }
@@ -131,15 +132,6 @@ fn select(mut all: Vec<Arc<Namespace>>, request: &EvacuationRequest, absent: &[S
     let groups = BTreeSet::from_iter(all.iter().filter(|it| is_chosen(it)).filter_map(|it| group(it)));
     all.retain(|it| is_chosen(it) || group(it).is_some_and(|group| groups.contains(&group)));
     all
-}
-
-/// Puts first the clusters that the first named placement among these IDs prefers.
-fn in_order_of_placement(mut clusters: Vec<String>, namespace: &Namespace, ids: &IdSet) -> Vec<String> {
-    let mut named = NamedPlacement::all(&namespace.data).map(|(_, it)| it).filter(|_| !ids.is_all());
-    if let Some(NamedPlacement { order, .. }) = named.find(|it| !it.ids().intersection(ids).is_empty()) {
-        clusters.sort_by_key(|cluster| order.iter().position(|it| it == cluster).unwrap_or(usize::MAX));
-    }
-    clusters
 }
 
 /// The share that leaves the cluster, or what has yet to return of it.

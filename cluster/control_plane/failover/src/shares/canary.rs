@@ -147,6 +147,9 @@ impl Shares {
             }
             let (ours, theirs) = join(self.workload(name, &from), self.workload(name, &to)).await;
             let verdict = ours.zip(theirs).map_or(Verdict::Unknown(format!("cluster {to} does not respond")), |now| {
+                if let Some(host) = now.0.unreachable_hosts.iter().chain(&now.1.unreachable_hosts).next() {
+                    return Verdict::Unknown(format!("the process at {host} does not report its tasks"));
+                }
                 let first = first.get_or_insert_with(|| now.clone());
                 let (source, target) = (verdict::between(&first.0, &now.0), verdict::between(&first.1, &now.1));
                 (step.source, step.target) = (Some(source), Some(target));

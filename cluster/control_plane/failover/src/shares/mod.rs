@@ -59,8 +59,12 @@ impl ShareService for Shares {
 
     fn force_move(&self, request: Request<ForceMoveRequest>) -> Reply<'_, Placement> {
         Box::pin(async move {
-            let ForceMoveRequest { namespace, to_cluster, ids } = request.into_inner();
-            self.failovers.force_move(&namespace, &parse_ids(&ids)?, &to_cluster).await.map(|it| self.describe(&it))
+            let (author, ForceMoveRequest { namespace, to_cluster, ids }) =
+                (Author::of(&request), request.into_inner());
+            self.failovers
+                .force_move(&namespace, &parse_ids(&ids)?, &to_cluster, &author)
+                .await
+                .map(|it| self.describe(&it))
         })
     }
 

@@ -21,17 +21,19 @@ use super::Shares;
 type Watched = Mutex<BTreeSet<(NamespaceId, ClusterName)>>;
 
 impl Shares {
-    /// The workload of this cluster's processes that respond.
+    /// The workload of this cluster's processes.
     pub(super) async fn own_workload(&self, request: GetWorkloadRequest) -> Result<Workload, Status> {
         let (frontend, request) = (&self.failovers.monitor.frontend, &request);
         let mut all = frontend.shares.workload(self.failovers.resolve(&request.namespace)?.id, &frontend.matching);
         let others = self.failovers.hosts.iter().flat_map(Hosts::all_others).map(|host| async move {
-            timeout(CALL_TIMEOUT / 2, ShareServiceClient::new(host.channel()).get_workload(request.clone()))
-                .await
-                .ok()?
-                .ok()
+            let mut client = ShareServiceClient::new(host.channel());
+            let response = timeout(CALL_TIMEOUT / 2, client.get_workload(request.clone())).await;
+            response.ok().and_then(Result::ok).map(Response::into_inner).ok_or_else(|| host.member().address.clone())
         });
-        for theirs in join_all(others).await.into_iter().flatten().map(Response::into_inner) {
+        for theirs in join_all(others).await {
+            let theirs =
+                theirs.unwrap_or_else(|host| Workload { unreachable_hosts: vec![host], ..Workload::default() });
+            all.unreachable_hosts.extend(theirs.unreachable_hosts);
             all.tasks.extend(theirs.tasks);
             all.waiting.extend(theirs.waiting);
             all.polled.extend(theirs.polled);

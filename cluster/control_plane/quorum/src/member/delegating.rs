@@ -7,6 +7,7 @@ use super::{Member, Proposal};
 use crate::{
     command::Action,
     delegation::{Delegations, Restrictions},
+    lease_state::StepDown,
     timing::MonotonicTime,
 };
 
@@ -58,9 +59,11 @@ impl Member {
         self.delegations.as_ref().map_or(self.outbox.decided.index, |delegations| delegations.settled().index)
     }
 
-    /// Whether the cluster's step-down at this revision is in effect in all its processes.
-    pub(super) fn is_step_down_settled(&self, namespace: NamespaceId, revision: u64) -> bool {
-        self.delegations.as_ref().is_none_or(|it| it.settled().stepped_down.get(&namespace) == Some(&revision))
+    /// Whether the cluster's step-down is in effect in all its processes.
+    pub(super) fn is_step_down_settled(&self, namespace: NamespaceId, step_down: &StepDown) -> bool {
+        self.delegations
+            .as_ref()
+            .is_none_or(|it| it.settled().stepped_down.get(&namespace).is_some_and(|it| it.covers(step_down)))
     }
 
     /// Whether what a proposal claims about the cluster holds for all its processes.
@@ -68,16 +71,19 @@ impl Member {
         let Some(delegations) = &self.delegations else { return true };
         let governed = |namespace| self.decisions().namespaces.get(namespace);
         match &proposal.command.action {
-            Action::Accept { namespace, .. } => {
-                governed(namespace).is_none_or(|governed| governed.governed_from <= self.settled_index())
+            Action::Accept(accept) => {
+                governed(&accept.namespace).is_none_or(|governed| governed.governed_from <= self.settled_index())
             }
             // A stale revision has no effect.
             Action::Failover(failover) if proposal.has_stepped_down => {
-                self.is_step_down_settled(failover.namespace, failover.revision)
-                    || governed(&failover.namespace).is_none_or(|governed| failover.revision < governed.revision)
+                let step_down = StepDown { revision: failover.revision, ids: failover.ids.clone() };
+                let source = governed(&failover.namespace).and_then(|it| it.shares.get(&failover.from));
+                self.is_step_down_settled(failover.namespace, &step_down)
+                    || failover.revision <= self.decisions().index
+                        && source.is_none_or(|it| failover.revision < it.revision)
             }
             // The predecessor may still be clearing the replica in the namespace's record.
-            Action::SetSyncReplica { sync_replica: Some(_), .. } => !delegations.has_predecessor(self.now),
+            Action::SetSyncReplica(set) if set.sync_replica.is_some() => !delegations.has_predecessor(self.now),
             _ => true,
         }
     }

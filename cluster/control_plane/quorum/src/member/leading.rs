@@ -4,21 +4,20 @@ use std::time::Duration;
 
 use proto::meridian::quorum::{v1 as wire, v1::packet::Body};
 use protobuf::Message as _;
-use replicator_types::ids::NamespaceId;
+use replicator_types::{ids::NamespaceId, version::ClusterName};
 
-use super::{Member, PRIME, PROPOSAL_TIMEOUT};
+use super::{Member, PRIME};
 use crate::{
     Kind,
-    command::{Action, Command, Failover},
-    decisions::not_sync_replica,
+    command::{Action, Command, QUORUM},
     entry,
-    evaluation::{Evaluator, Finding},
+    evaluation::{Evaluator, Finding, Judged},
+    governed::Share,
     member::outbox::Output,
     peer::{MemberId, Rules},
-    pending_failover::{Cause, Next, PendingFailover},
+    pending_failover::{Cause, PendingFailover},
     policy::Mode,
     protection::Unprotected,
-    timing::RETRY_INTERVAL,
     wire::namespace_bytes,
 };
 
@@ -39,6 +38,9 @@ impl Member {
         if self.leader_since.is_none() || self.proposed.contains(&command.ticket) {
             return;
         }
+        if matches!(&command.action, Action::Failover(request) if self.is_premature(request)) {
+            return;
+        }
         if let Err(text) = self.check(&command, has_stepped_down) {
             let ticket = command.ticket;
             match from == self.me.id {
@@ -48,22 +50,7 @@ impl Member {
             return;
         }
         let Action::Failover(request) = &command.action else { return self.propose(&command) };
-        let known = self.pending_failovers.get(&request.namespace).filter(|pending| pending.ticket == command.ticket);
-        let pending = PendingFailover {
-            to: request.to.clone(),
-            requester: command.requester,
-            reason: command.reason,
-            at: command.at,
-            ticket: command.ticket,
-            version: request.version,
-            stepped_down: has_stepped_down.then_some(request.revision).or(known.and_then(|known| known.stepped_down)),
-            complete: has_stepped_down.then_some(request.revision),
-            cause: Cause::of_proposal(request),
-            since: known.map_or(self.now, |known| known.since),
-            tried: known.and_then(|known| known.tried),
-        };
-        self.pending_failovers.insert(request.namespace, pending);
-        self.advance_failovers();
+        self.request_failover(&command, request, has_stepped_down);
     }
 
     /// Rejects a command up front if committing it would have no effect.
@@ -78,7 +65,7 @@ impl Member {
                 let remaining: Vec<_> = decisions.members.values().filter(|peer| peer.id != *id).collect();
                 let mut automatic = decisions.namespaces.values().filter(|one| one.policy.mode != Mode::Manual);
                 let needs = automatic.find(|one| {
-                    let is_named = one.policy.order.contains(&leaver.name) || one.active_cluster == leaver.name;
+                    let is_named = one.policy.order.contains(&leaver.name) || one.shares.contains_key(&leaver.name);
                     let stays = remaining.iter().any(|peer| peer.name == leaver.name);
                     is_named && !stays || one.policy.mode == Mode::Automatic && remaining.len() < 3
                 });
@@ -89,34 +76,7 @@ impl Member {
                     None => Ok(()),
                 }
             }
-            Action::Failover(request) => {
-                let governed = decisions.namespaces.get(&request.namespace);
-                let governed = governed.ok_or("the quorum does not govern the namespace")?;
-                match self.evaluator().ineligibility(governed, &request.to) {
-                    _ if governed.active_cluster == request.to => {
-                        Err(format!("it is already active in cluster {}", request.to))
-                    }
-                    // A member that lags behind the log takes an earlier decision in its record for an operator's.
-                    _ if request.is_complete && !has_stepped_down && request.version <= governed.version => {
-                        Err("the quorum has made that decision, or a later one".into())
-                    }
-                    Some(ineligibility) => Err(format!("cluster {}: {ineligibility}", request.to)),
-                    // An operator may accept a loss, but not while a failover without one is possible.
-                    None => match &governed.sync_replica {
-                        Some(replica) if !has_stepped_down && *replica != request.to => {
-                            let is_lost =
-                                self.evaluator().replica_problem(request.namespace, governed, replica).is_some();
-                            match decisions.has_in_sync_sets() && (is_lost || request.is_complete) {
-                                true => Ok(()),
-                                false => Err(not_sync_replica(replica, &request.to)),
-                            }
-                        }
-                        _ => Ok(()),
-                    },
-                }?;
-                let is_complete = has_stepped_down && request.revision == governed.revision;
-                Cause::of_proposal(request).check(decisions, governed, &request.to, is_complete)
-            }
+            Action::Failover(request) => self.check_failover(request, has_stepped_down),
             _ => Ok(()),
         }
     }
@@ -146,103 +106,86 @@ impl Member {
         self.report_blocked_namespaces();
         let findings = self.findings();
         // A cluster that has recovered keeps its namespaces, and a target must stay eligible.
-        let is_found = |namespace: &NamespaceId, pending: &PendingFailover| {
-            findings.iter().any(|finding| finding.namespace == *namespace && finding.to.as_ref() == Ok(&pending.to))
+        let is_found = |pending: &PendingFailover| {
+            let mut same = findings.iter().filter(|it| it.namespace == pending.namespace && it.ids == pending.ids);
+            same.any(|finding| finding.to.as_ref() == Ok(&pending.to))
         };
-        self.pending_failovers
-            .retain(|namespace, pending| pending.cause != Cause::Fault || is_found(namespace, pending));
-        for finding in findings {
-            let Finding { namespace, reason, to, is_graceful, .. } = finding;
-            let Some(governed) = self.decisions().namespaces.get(&namespace).cloned() else { continue };
-            let Ok(to) = to else { continue };
-            let command = |action, ticket| Command {
-                at: self.wall,
-                requester: QUORUM.into(),
-                reason: reason.clone(),
-                ticket,
-                action,
-            };
+        self.pending_failovers.retain(|pending| pending.cause != Cause::Fault || is_found(pending));
+        let decisions = self.decisions().clone();
+        for Finding { namespace, ids, reason, to, is_graceful, .. } in findings {
+            let governed = &decisions.namespaces[&namespace];
+            let Some((share, to)) = governed.part(&ids).zip(to.ok()) else { continue };
+            let judged = Judged { namespace, governed, share: &share };
             match governed.policy.mode {
                 Mode::Manual => {}
-                Mode::Recommend => {
-                    let last = self
-                        .decisions()
-                        .journal
-                        .iter()
-                        .rev()
-                        .find(|journal_entry| journal_entry.subject == governed.name);
-                    let is_advised = last.is_some_and(|journal_entry| journal_entry.kind == Kind::Advised(to.clone()));
-                    let ticket = namespace_ticket(namespace, governed.revision);
-                    // A recommendation of another target has the same ticket, and must be corrected nevertheless.
-                    let may_correct = last.is_some_and(|journal_entry| matches!(journal_entry.kind, Kind::Advised(_)))
-                        && self.advised.get(&namespace).is_some_and(|at| ADVICE_INTERVAL <= self.now.since(*at));
-                    if !is_advised && (may_correct || !self.proposed.contains(&ticket)) {
-                        self.advised.insert(namespace, self.now);
-                        self.propose(&command(Action::Advise { namespace, to }, ticket));
-                    }
-                }
-                Mode::Automatic if is_graceful => {
-                    if let Some(active) = self.decisions().cluster(&governed.active_cluster).map(|peer| peer.id)
-                        && self.suggested.entry(namespace).or_default().attempt(governed.version, self.now)
-                    {
-                        let namespace_id = namespace_bytes(namespace);
-                        let suggestion = wire::Suggestion { namespace_id, to: to.to_string(), why: reason };
-                        match active == self.me.id {
-                            true => {
-                                let reason = suggestion.why;
-                                self.outbox.push_now(Output::HandOver { namespace, to, reason });
-                            }
-                            false => self.send_now(active, Body::Suggestion(suggestion)),
-                        }
-                    }
-                }
-                Mode::Automatic if self.pending_failovers.contains_key(&namespace) => {}
-                Mode::Automatic => {
-                    let pending = PendingFailover {
-                        to,
-                        requester: QUORUM.into(),
-                        reason,
-                        at: self.wall,
-                        ticket: self.entropy.next_u64() | 1,
-                        version: governed.version,
-                        stepped_down: None,
-                        complete: None,
-                        cause: Cause::Fault,
-                        since: self.now,
-                        tried: None,
-                    };
-                    self.pending_failovers.insert(namespace, pending);
-                }
+                Mode::Recommend => self.recommend(judged, to, reason),
+                Mode::Automatic if is_graceful => self.suggest_handover(judged, to, reason),
+                Mode::Automatic => self.fail_over_for_fault(judged, to, reason),
             }
         }
         self.advance_failovers();
     }
 
+    /// Records in the journal, once, that an operator should fail a share over.
+    fn recommend(&mut self, Judged { namespace, governed, share }: Judged<'_>, to: ClusterName, reason: String) {
+        let mut journal = self.decisions().journal.iter().rev();
+        let last = journal.find(|it| it.subject == governed.name && it.ids.overlaps(&share.ids)).map(|it| &it.kind);
+        let is_advised = last == Some(&Kind::Advised(to.clone()));
+        let ticket = share_ticket(namespace, share);
+        // A recommendation of another target has the same ticket, and must be corrected nevertheless.
+        let may_correct = matches!(last, Some(Kind::Advised(_)))
+            && self.advised.get(&namespace).is_some_and(|at| ADVICE_INTERVAL <= self.now.since(*at));
+        if !is_advised && (may_correct || !self.proposed.contains(&ticket)) {
+            self.advised.insert(namespace, self.now);
+            let action = Action::Advise { namespace, ids: share.ids.clone(), to };
+            self.propose(&Command { at: self.wall, requester: QUORUM.into(), reason, ticket, action });
+        }
+    }
+
+    fn suggest_handover(&mut self, Judged { namespace, governed, share }: Judged<'_>, to: ClusterName, reason: String) {
+        let Some(active) = self.decisions().cluster(&share.cluster).map(|peer| peer.id) else { return };
+        let (ids, version) = (share.ids.clone(), governed.placement.version_of(&share.ids));
+        if !self.suggested.entry((namespace, share.cluster.clone())).or_default().attempt(version, self.now) {
+            return;
+        }
+        if active == self.me.id {
+            return self.outbox.push_now(Output::HandOver { namespace, ids, to, reason });
+        }
+        let (namespace_id, ids) = (namespace_bytes(namespace), ids.to_wire());
+        self.send_now(
+            active,
+            Body::Suggestion(wire::Suggestion { namespace_id, ids, to: to.to_string(), why: reason }),
+        );
+    }
+
     /// Switches to the newest rules once no member can be rolled back to a release without them. A quorum that is still
     /// being formed may yet get such a member.
     fn upgrade_rules(&mut self) {
-        let (decisions, ticket) = (self.decisions(), u64::from(Rules::NEWEST.0).wrapping_mul(PRIME) | 1);
-        let is_finalized =
-            |id: &MemberId| self.reports.fresh(*id, self.now).is_some_and(|it| Rules::NEWEST <= it.finalized_rules);
-        if decisions.rules < Rules::NEWEST
+        let decisions = self.decisions();
+        let finalized =
+            |id: &MemberId| self.reports.fresh(*id, self.now).map(|it| it.finalized_rules).unwrap_or_default();
+        let rules = decisions.members.keys().map(finalized).fold(Rules::NEWEST, Ord::min);
+        let ticket = u64::from(rules.0).wrapping_mul(PRIME) | 1;
+        if decisions.rules < rules
             && 3 <= self.voters().len()
             && !self.node.raft.has_pending_conf()
             && !self.proposed.contains(&ticket)
-            && decisions.members.keys().all(is_finalized)
         {
-            let (reason, action) = ("every member is upgraded".into(), Action::Upgrade(Rules::NEWEST));
+            let (reason, action) = ("every member is upgraded".into(), Action::Upgrade(rules));
             self.propose(&Command { at: self.wall, requester: QUORUM.into(), reason, ticket, action });
         }
     }
 
     /// Records in the journal, once, that a namespace waits for its only current copy.
     fn report_blocked_namespaces(&mut self) {
-        for Unprotected { namespace, name, reason, force_target, .. } in self.unprotected() {
-            let Some(to) = force_target else { continue };
-            let revision = self.decisions().namespaces[&namespace].revision;
-            let mut since = self.decisions().journal.iter().rev().take_while(|entry| revision < entry.index);
-            let is_recorded = since.any(|entry| entry.subject == name && matches!(entry.kind, Kind::Blocked(_)));
-            let (ticket, action) = (namespace_ticket(namespace, revision), Action::Advise { namespace, to });
+        for Unprotected { namespace, name, ids, reason, force_target, .. } in self.unprotected() {
+            let Some((to, share)) = force_target.zip(self.decisions().namespaces[&namespace].part(&ids)) else {
+                continue;
+            };
+            let mut since = self.decisions().journal.iter().rev().take_while(|entry| share.revision < entry.index);
+            let is_recorded =
+                since.any(|it| it.subject == name && it.ids == ids && matches!(it.kind, Kind::Blocked(_)));
+            let (ticket, action) = (share_ticket(namespace, &share), Action::Advise { namespace, ids, to });
             if !is_recorded && !self.proposed.contains(&ticket) {
                 self.propose(&Command { at: self.wall, requester: QUORUM.into(), reason, ticket, action });
             }
@@ -277,88 +220,15 @@ impl Member {
         let (at, requester, ticket) = (self.wall, QUORUM.to_owned(), self.entropy.next_u64() | 1);
         self.propose(&Command { at, requester, reason: reason.into(), ticket, action });
     }
-
-    /// Advances the pending failovers.
-    pub(super) fn advance_failovers(&mut self) {
-        let decisions = self.decisions().clone();
-        let mut next = Vec::new();
-        let (now, voters) = (self.now, self.voters().to_vec());
-        self.pending_failovers.retain(|namespace, pending| {
-            let governed = decisions.namespaces.get(namespace);
-            let Some(governed) = governed.filter(|governed| governed.active_cluster != pending.to) else {
-                return false;
-            };
-            if pending
-                .cause
-                .check(&decisions, governed, &pending.to, pending.complete == Some(governed.revision))
-                .is_err()
-            {
-                return false;
-            }
-            if PROPOSAL_TIMEOUT <= now.since(pending.since) {
-                return false;
-            }
-            if pending.tried.is_some_and(|tried| now.since(tried) < RETRY_INTERVAL) {
-                return true;
-            }
-            let active = &governed.active_cluster;
-            // The cluster may count its grants by a membership that is not applied here yet.
-            let is_lease_expired = !self.node.raft.has_pending_conf()
-                && !self.grants.blocks_takeover(active, u64::MAX, now)
-                && self.reports.is_lease_expired(active, &voters, now);
-            pending.tried = Some(now);
-            next.push((*namespace, governed.clone(), pending.clone(), pending.next(governed, is_lease_expired)));
-            true
-        });
-        for (namespace, governed, pending, next) in next {
-            let revision = governed.revision;
-            match next {
-                Next::Propose { is_forced_takeover } => {
-                    let PendingFailover { to, requester, reason, at, ticket, version, complete, cause, .. } = pending;
-                    let (from, is_complete) = (governed.active_cluster, complete == Some(revision));
-                    let action = Action::Failover(Failover {
-                        namespace,
-                        revision,
-                        from,
-                        to,
-                        version,
-                        is_forced_takeover,
-                        is_complete,
-                        is_automatic: cause != Cause::Force,
-                    });
-                    self.propose(&Command { at, requester, reason, ticket, action });
-                }
-                Next::RequestStepDown => {
-                    let Some(active) = decisions.cluster(&governed.active_cluster).map(|peer| peer.id) else {
-                        continue;
-                    };
-                    if active == self.me.id {
-                        self.step_down_for(namespace, revision);
-                        if self.is_step_down_settled(namespace, revision)
-                            && let Some(pending) = self.pending_failovers.get_mut(&namespace)
-                        {
-                            // The next tick proposes the failover.
-                            (pending.stepped_down, pending.tried) = (Some(revision), None);
-                        }
-                    } else {
-                        let namespace_id = namespace_bytes(namespace);
-                        self.send_now(active, Body::Yield(wire::Yield { namespace_id, revision }));
-                    }
-                }
-            }
-        }
-    }
 }
 
 /// A deterministic ticket, so that a recommendation is made only once, whichever member leads.
-fn namespace_ticket(namespace: NamespaceId, revision: u64) -> u64 {
-    let bytes = namespace.as_bytes();
-    let half = u64::from_be_bytes(bytes[..8].try_into().expect("eight bytes"));
-    (half ^ revision.wrapping_mul(PRIME)) | 1
+fn share_ticket(namespace: NamespaceId, share: &Share) -> u64 {
+    let half = u64::from_be_bytes(namespace.as_bytes()[..8].try_into().expect("eight bytes"));
+    let mixed =
+        share.cluster.as_str().bytes().fold(share.revision, |all, byte| all.wrapping_mul(PRIME) ^ u64::from(byte));
+    (half ^ mixed.wrapping_mul(PRIME)) | 1
 }
-
-/// The requester of automatic decisions.
-const QUORUM: &str = "the quorum";
 
 /// Minimum time before a recommendation is corrected, so that a flapping target does not flood the journal.
 const ADVICE_INTERVAL: Duration = Duration::from_secs(30);
@@ -370,15 +240,20 @@ const MAX_PROMOTION_LAG: u64 = 8;
 mod tests {
     use std::sync::Arc;
 
-    use replicator_types::{ids::ClusterId, version::FailoverVersion};
+    use replicator_types::{
+        ids::ClusterId,
+        placement::{IdSet, Placement},
+        version::FailoverVersion,
+    };
 
     use super::*;
     use crate::{
+        command::Failover,
         member::Identity,
         peer::{Peer, Versions},
         policy::Policy,
         reports::{ClusterFault, NamespaceStatus, Report},
-        timing::MonotonicTime,
+        timing::{MonotonicTime, RETRY_INTERVAL},
     };
 
     #[test]
@@ -396,24 +271,50 @@ mod tests {
         let mut leader = leader();
         advice(&mut leader, Duration::ZERO, &[]);
         let verdict = |version| {
-            let (namespace, from, to, version) = (namespace(), "a".into(), "b".into(), FailoverVersion(version));
-            let failover = Failover {
-                namespace,
-                revision: 1,
-                from,
-                to,
-                version,
-                is_forced_takeover: false,
-                is_complete: true,
-                is_automatic: false,
-            };
             let (requester, reason) = Default::default();
             leader.check(
-                &Command { at: leader.wall, requester, reason, ticket: 3, action: Action::Failover(failover) },
+                &Command { at: leader.wall, requester, reason, ticket: 3, action: Action::Failover(failover(version)) },
                 false,
             )
         };
         assert_eq!((verdict(1).is_ok(), verdict(2).is_ok()), (false, true));
+    }
+
+    #[test]
+    fn a_move_of_some_ids_is_refused_with_the_name_of_a_member_that_would_move_all() {
+        let mut leader = leader();
+        for id in [1, 2, 3, 9] {
+            let finalized_rules = if id == 2 { Rules::IN_SYNC_SETS } else { Rules::SHARES };
+            leader.reports.record(MemberId(id), leader.now, Report { finalized_rules, ..Report::default() });
+        }
+        let failover = Failover { ids: IdSet::select("eu-", 100), ..failover(1) };
+        let ticket = leader.submit(String::new(), String::new(), Action::Failover(failover), true);
+        let Some(Output::ProposalResult(of, Err(refusal))) = leader.poll() else { panic!("it is not refused") };
+        assert!(of == ticket && refusal.contains("its member b runs an earlier release"), "{refusal}");
+        assert!(leader.lease_state().stepped_down.is_empty());
+    }
+
+    #[test]
+    fn a_request_waits_for_the_first_report_of_its_target_after_a_new_policy() {
+        let mut leader = leader();
+        for (applied, is_premature) in [(0, true), (leader.decisions().index, false)] {
+            leader.reports.record(MemberId(2), leader.now, Report { applied, ..Report::default() });
+            assert_eq!(leader.is_premature(&failover(1)), is_premature);
+        }
+    }
+
+    fn failover(version: i64) -> Failover {
+        Failover {
+            namespace: namespace(),
+            ids: IdSet::ALL,
+            revision: 1,
+            from: "a".into(),
+            to: "b".into(),
+            version: FailoverVersion(version),
+            is_forced_takeover: false,
+            is_complete: true,
+            is_automatic: false,
+        }
     }
 
     fn namespace() -> NamespaceId {
@@ -437,8 +338,7 @@ mod tests {
             namespace: namespace(),
             name: "shop".into(),
             policy: Policy { mode: Mode::Recommend, order, ..Policy::default() },
-            active_cluster: "a".into(),
-            version: FailoverVersion(1),
+            placement: Placement::whole("a".into(), FailoverVersion(1)),
         };
         leader.propose(&Command { at: leader.wall, requester: "who".into(), reason: "why".into(), ticket: 2, action });
         leader.observed.update(&leader.decisions().clone(), |_| false, leader.now);

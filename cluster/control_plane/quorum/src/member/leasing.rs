@@ -6,15 +6,15 @@ use proto::meridian::quorum::{v1 as wire, v1::packet::Body};
 use replicator_types::{
     defects::{Defect, planted},
     ids::NamespaceId,
-    version::{ClusterName, FailoverVersion},
+    placement::{Assignment, Placement},
+    version::ClusterName,
 };
 
 use super::{Member, Proposal};
 use crate::{
-    command::{Action, Command, Failover},
-    decisions::Ownership,
+    governed::Governed,
     peer::MemberId,
-    timing::{LEASE, RECLAIM_TIMEOUT, RETRY_INTERVAL},
+    timing::{LEASE, RETRY_INTERVAL},
 };
 
 impl Member {
@@ -28,7 +28,8 @@ impl Member {
         self.own_report.heard = self.links.heard(self.now);
         for (id, status) in &mut self.own_report.statuses {
             let governed = self.outbox.decided.namespaces.get(id);
-            status.active_version = governed.filter(|it| it.active_cluster == self.me.name).map(|it| it.version);
+            let active = governed.map(|it| it.placement.versions().only(&it.placement.share_of(&self.me.name)));
+            status.active_versions = active.unwrap_or_default();
         }
         let reports = self.may_report || self.decisions().namespaces.is_empty();
         if reports {
@@ -56,16 +57,18 @@ impl Member {
     }
 
     /// The failovers that other clusters report, and that this one cannot store.
-    pub(super) fn reported_failovers(&self) -> BTreeMap<NamespaceId, (ClusterName, FailoverVersion)> {
+    pub(super) fn reported_failovers(&self) -> BTreeMap<NamespaceId, Placement> {
         let (stored, evaluator) = (&self.outbox.decided, self.evaluator());
-        let newest = |id: NamespaceId| {
+        let newest = |(id, governed): (&NamespaceId, &Governed)| {
             let others = stored.members.values().map(|peer| &peer.name).filter(|name| **name != self.me.name);
-            others.filter_map(|name| Some((evaluator.status_in(id, name)?.active_version?, name))).max()
+            let reported = others.filter_map(|name| {
+                let versions = &evaluator.status_in(*id, name)?.active_versions;
+                Some(versions.map(|version| Assignment { version: *version, cluster: name.clone() }))
+            });
+            let newest = reported.fold(governed.placement.clone(), |all, it| all.merge(&it));
+            (newest != governed.placement).then_some((*id, newest))
         };
-        let namespaces = stored.namespaces.iter().take_while(|_| self.own_report.fault.is_some());
-        let moved =
-            namespaces.filter_map(|(id, it)| Some((*id, newest(*id).filter(|(version, _)| it.version < *version)?)));
-        moved.map(|(id, (version, name))| (id, (name.clone(), version))).collect()
+        stored.namespaces.iter().take_while(|_| self.own_report.fault.is_some()).filter_map(newest).collect()
     }
 
     /// A cluster whose store is down cannot apply the log, so it may not understand a request to step down. It lets its
@@ -102,82 +105,6 @@ impl Member {
             needed = needed.max(*index);
         }
         needed.max(log.membership) <= renewal.applied
-    }
-
-    /// Accepts the namespaces for which this cluster is active, or is active again.
-    pub(super) fn accept(&mut self) {
-        if self.group == 0 || self.me.versions.is_none() {
-            return;
-        }
-        let decisions = self.decisions().clone();
-        for (id, governed) in &decisions.namespaces {
-            // The time to take a namespace over counts from when the quorum can know of the step-down.
-            if !self.is_step_down_settled(*id, governed.revision)
-                && let Some((_, since)) = self.stepped_down.get_mut(id).filter(|(at, _)| *at == governed.revision)
-            {
-                *since = self.now;
-            }
-            let Some((active, version)) = self.records.get(id) else { continue };
-            // Once the cluster has accepted, the namespace may be taken over. So the need for a lease must survive a
-            // restart.
-            let durable = self.outbox.decided.namespaces.get(id);
-            let is_stored = durable.is_some_and(|durable| durable.governed_from == governed.governed_from);
-            if !is_stored && !planted(Defect::LeaseIsAcceptedEarly) {
-                continue;
-            }
-            let is_here = *active == self.me.name;
-            let is_known = governed.active_cluster == self.me.name && governed.version == *version;
-            let stepped_down_for = self.stepped_down.get(id).map(|(_, since)| self.now.since(*since));
-            let is_held = !decisions.is_leased(governed) || governed.ownership == Ownership::Held(self.incarnation);
-            let is_accepted = is_known && is_held && stepped_down_for.is_none();
-            // If no cluster takes over a namespace after this one stepped down, this one reclaims it.
-            if !is_here
-                || *version < governed.version
-                || is_accepted
-                || stepped_down_for.is_some_and(|ago| ago < RECLAIM_TIMEOUT)
-            {
-                continue;
-            }
-            let is_proposed = |proposal: &Proposal| match &proposal.command.action {
-                Action::Accept { namespace, revision, .. } | Action::Failover(Failover { namespace, revision, .. }) => {
-                    namespace == id && *revision == governed.revision
-                }
-                _ => false,
-            };
-            if self.proposals.values().any(is_proposed) {
-                continue;
-            }
-            let (namespace, revision, version) = (*id, governed.revision, *version);
-            let is_taken = governed.active_cluster != self.me.name && governed.ownership != Ownership::Unleased;
-            let may_accept = !decisions.has_lost_writes(governed, self.me.id)
-                && (governed.version < version || self.is_ready_to_accept(namespace, governed));
-            let action = match is_taken {
-                false if !may_accept => continue,
-                // The namespace was failed over without the quorum.
-                true => Action::Failover(Failover {
-                    namespace,
-                    revision,
-                    from: governed.active_cluster.clone(),
-                    to: self.me.name.clone(),
-                    version,
-                    is_forced_takeover: false,
-                    // An operator ordered the failover.
-                    is_complete: true,
-                    is_automatic: false,
-                }),
-                false => Action::Accept {
-                    namespace,
-                    revision,
-                    by: self.me.name.clone(),
-                    member: Some(self.me.id),
-                    incarnation: self.incarnation,
-                    version,
-                },
-            };
-            let reason = if is_known { String::new() } else { "it was moved without the quorum".to_owned() };
-            let (at, requester, ticket) = (self.wall, self.me.name.to_string(), self.entropy.next_u64() | 1);
-            self.enqueue_proposal(Command { at, requester, reason, ticket, action }, false, false);
-        }
     }
 
     /// Sends this cluster's pending proposals to the leader.
@@ -226,11 +153,11 @@ impl Member {
 mod tests {
     use std::{sync::Arc, time::Duration};
 
-    use replicator_types::{ids::ClusterId, time::Timestamp};
+    use replicator_types::{ids::ClusterId, time::Timestamp, version::FailoverVersion};
 
     use super::*;
     use crate::{
-        decisions::Governed,
+        governed::Ownership,
         member::Identity,
         peer::{Peer, Versions},
         policy::{Mode, Policy},
@@ -252,27 +179,15 @@ mod tests {
         )
         .unwrap();
         member.bootstrap();
-        let (id, version) = (NamespaceId::from_bytes([1; 16]), FailoverVersion(1));
-        let governed = Governed {
-            name: "shop".into(),
-            policy: Policy { mode: Mode::Automatic, ..Policy::default() },
-            active_cluster: "a".into(),
-            version,
-            revision: 2,
-            ownership: Ownership::Unleased,
-            since: Timestamp::ZERO,
-            is_paused: false,
-            governed_from: 2,
-            sync_replica: None,
-            in_sync: [].into(),
-            unprotected_since: None,
-        };
+        let (id, placement) = (NamespaceId::from_bytes([1; 16]), Placement::whole("a".into(), FailoverVersion(1)));
+        let policy = Policy { mode: Mode::Automatic, ..Policy::default() };
+        let governed = Governed::new("shop".into(), policy, placement.clone(), 2, Timestamp::ZERO);
         Arc::make_mut(&mut member.node.mut_store().decisions).namespaces.insert(id, governed);
-        member.handle_record(id, Some(("a".into(), version)));
-        assert_eq!(member.decisions().namespaces[&id].ownership, Ownership::Unleased);
+        member.handle_record(id, Some(placement));
+        assert_eq!(member.decisions().namespaces[&id].home().ownership, Ownership::Unleased);
         member.outbox.decided = member.decisions().clone();
         member.accept();
-        assert_eq!(member.decisions().namespaces[&id].ownership, Ownership::Held(member.incarnation));
+        assert_eq!(member.decisions().namespaces[&id].home().ownership, Ownership::Held(member.incarnation));
     }
 
     #[test]

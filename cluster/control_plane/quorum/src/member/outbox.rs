@@ -4,7 +4,7 @@ use std::{collections::VecDeque, sync::Arc};
 
 use bytes::Bytes;
 use proto::meridian::quorum::v1 as wire;
-use replicator_types::{ids::NamespaceId, version::ClusterName};
+use replicator_types::{ids::NamespaceId, placement::IdSet, version::ClusterName};
 
 use crate::{decisions::Decisions, in_sync::Enforced, peer::Peer};
 
@@ -26,6 +26,8 @@ pub enum Output {
     HandOver {
         /// The namespace.
         namespace: NamespaceId,
+        /// The workflow IDs.
+        ids: IdSet,
         /// The target cluster.
         to: ClusterName,
         /// The reason.

@@ -1,4 +1,4 @@
-//! Chooses the synchronous replicas of this cluster's namespaces, and takes the steps of [`crate::in_sync`].
+//! Chooses the synchronous replicas of this cluster's shares, and takes the steps of [`crate::in_sync`].
 
 use std::collections::BTreeSet;
 
@@ -10,8 +10,9 @@ use replicator_types::{
 
 use super::Member;
 use crate::{
-    command::{Action, Command},
-    decisions::{Governed, Ownership},
+    command::{Accept, Action, Command, SetSyncReplica},
+    evaluation::Judged,
+    governed::{Governed, Ownership, Share},
     in_sync::{Enforced, Replicas, Step},
     member::outbox::Output,
     policy::Durability,
@@ -35,7 +36,9 @@ impl Member {
 
     /// Records that a proposal of this process has taken effect. Its new revision voids all earlier ones.
     pub(super) fn on_own_entry(&mut self, action: &Action) {
-        if let Action::Accept { namespace, .. } | Action::SetSyncReplica { namespace, .. } = action {
+        if let Action::Accept(Accept { namespace, .. }) | Action::SetSyncReplica(SetSyncReplica { namespace, .. }) =
+            action
+        {
             self.sync_replica_states.entry(*namespace).or_default().is_fenced = true;
         }
     }
@@ -48,25 +51,29 @@ impl Member {
 
     /// The namespaces whose writes a synchronous replica can be expected to confirm.
     pub(super) fn sync_replicated(&self) -> BTreeSet<NamespaceId> {
-        let is_replicated = |id: NamespaceId, governed: &Governed| match self.decisions().has_in_sync_sets() {
-            true => governed.sync_replica.is_some() && !self.is_replica_missing(id, governed),
-            false => self.checked_status(id).is_some_and(|status| status.enforced.replica.is_some()),
+        let is_replicated = |namespace: NamespaceId, governed: &Governed| match self.decisions().has_in_sync_sets() {
+            true => governed.shares.get(&self.me.name).is_some_and(|share| {
+                share.sync_replica.is_some() && !self.is_replica_missing(Judged { namespace, governed, share })
+            }),
+            false => self.checked_status(namespace).is_some_and(|status| status.enforced.replica.is_some()),
         };
         self.decisions().namespaces.iter().filter(|(id, it)| is_replicated(**id, it)).map(|(id, _)| *id).collect()
     }
 
-    fn is_replica_missing(&self, id: NamespaceId, governed: &Governed) -> bool {
-        let replica = governed.sync_replica.as_ref().and_then(|name| self.decisions().cluster(name));
+    fn is_replica_missing(&self, Judged { namespace, governed, share }: Judged<'_>) -> bool {
+        let replica = share.sync_replica.as_ref().and_then(|name| self.decisions().cluster(name));
         let silence = replica.and_then(|peer| self.last_report(peer.id)).map(|(_, ago)| ago);
-        self.own_report.statuses.get(&id).is_some_and(|status| status.is_replica_late)
+        self.own_report.statuses.get(&namespace).is_some_and(|status| status.is_replica_late)
             || silence.is_some_and(|ago| governed.policy.fault_timeout() + governed.policy.replica_timeout() < ago)
     }
 
     /// Whether this cluster would wait for the synchronous replica from its first write after a promotion. The
     /// promotion must be durable, or a restarted member could take itself for a standby, and change what is enforced.
-    pub(super) fn is_ready_to_accept(&self, id: NamespaceId, governed: &Governed) -> bool {
-        let logged = governed.sync_replica.as_ref().filter(|_| governed.ownership == Ownership::Vacant);
-        let is_durable = self.outbox.decided.namespaces.get(&id).is_some_and(|it| it.version == governed.version);
+    pub(super) fn is_ready_to_accept(&self, id: NamespaceId, governed: &Governed, share: &Share) -> bool {
+        let logged = share.sync_replica.as_ref().filter(|_| share.ownership == Ownership::Vacant);
+        let versions = governed.placement.versions().only(&share.ids);
+        let is_durable =
+            self.outbox.decided.namespaces.get(&id).is_some_and(|it| it.placement.versions().covers(&versions));
         logged.is_none() || is_durable && self.checked_status(id).is_some_and(|status| status.enforced.covers(logged))
     }
 
@@ -76,44 +83,53 @@ impl Member {
             return;
         }
         for (id, governed) in &self.decisions().clone().namespaces {
-            match self.next_replica_step(*id, governed) {
-                None => {}
-                Some(Step::Enforce(enforced)) => self.enforce(*id, enforced),
-                Some(Step::Propose(replica)) => self.propose_sync_replica(*id, governed, replica),
+            match (self.next_replica_step(*id, governed), governed.shares.get(&self.me.name)) {
+                (Some(Step::Enforce(enforced)), _) => self.enforce(*id, enforced),
+                (Some(Step::Propose(replica)), Some(share)) => self.propose_sync_replica(*id, share, replica, false),
+                (Some(Step::ConfirmMovedIds), Some(share)) => {
+                    self.propose_sync_replica(*id, share, share.sync_replica.clone(), true);
+                }
+                _ => {}
             }
         }
     }
 
     fn next_replica_step(&self, id: NamespaceId, governed: &Governed) -> Option<Step> {
-        let (decisions, status, logged) = (self.decisions(), self.checked_status(id)?, governed.sync_replica.as_ref());
-        let enforce = |replica| Some(Enforced::only(replica)).filter(|it| *it != status.enforced).map(Step::Enforce);
+        let (decisions, status) = (self.decisions(), self.checked_status(id)?);
+        let enforce = |enforced: Enforced| (enforced != status.enforced).then_some(Step::Enforce(enforced));
         if !decisions.is_leased(governed) || self.forced.contains_key(&id) {
-            return enforce(None);
+            return enforce(Enforced::default());
         }
-        if governed.active_cluster != self.me.name {
+        let Some(share) = governed.shares.get(&self.me.name) else {
             // A standby prepares for a handover, after which the old side is its replica.
-            let is_demoted = self.records.get(&id).is_some_and(|(active, _)| *active != self.me.name);
-            let replica = Some(&governed.active_cluster).filter(|_| governed.policy.is_synchronous());
-            return enforce(replica).filter(|_| is_demoted && decisions.has_in_sync_sets());
+            let is_demoted = self.records.get(&id).is_some_and(|it| it.values().all(|it| it.cluster != self.me.name));
+            let mut replicas = governed.prepared_replicas().filter(|_| governed.policy.is_synchronous()).cloned();
+            let prepared = Enforced { replica: replicas.next(), next: replicas.next() };
+            return enforce(prepared).filter(|_| is_demoted && decisions.has_in_sync_sets());
+        };
+        let (judged, logged) = (Judged { namespace: id, governed, share }, share.sync_replica.as_ref());
+        if share.ownership == Ownership::Vacant && logged.is_some() {
+            return enforce(Enforced::only(logged)).filter(|_| !status.enforced.covers(logged));
         }
-        if governed.ownership == Ownership::Vacant && logged.is_some() {
-            return enforce(logged).filter(|_| !status.enforced.covers(logged));
-        }
-        if governed.ownership != Ownership::Held(self.incarnation) || self.stepped_down.contains_key(&id) {
+        if share.ownership != Ownership::Held(self.incarnation) || self.stepped_down.contains_key(&id) {
             return None;
         }
         // A cluster that cannot write gains nothing by dropping its replica, which could then not take over.
         if self.own_report.fault.as_ref().is_some_and(|fault| fault.is_down) {
             return None;
         }
-        let desired = self.desired_sync_replica(id, governed, status);
-        let is_complete = status.is_replica_complete || planted(Defect::PartnerIsNamedTooEarly);
+        let desired = self.desired_sync_replica(judged, status);
+        // IDs may have moved in since the shards were checked. This cluster may have written to them in an earlier stay.
+        let is_current = governed.placement.as_uniform().is_some() && share.unconfirmed.is_empty()
+            || status.complete_versions.covers(&governed.placement.versions().only(&share.ids));
+        let is_complete = status.is_replica_complete && is_current || planted(Defect::PartnerIsNamedTooEarly);
         let replicas = Replicas {
             logged,
             // A process of release 0.3 waits for one cluster only, so the old replica must leave first.
             desired: desired.filter(|_| decisions.has_in_sync_sets() || logged.is_none() || logged == desired),
             enforced: &status.enforced,
-            is_complete: is_complete && desired.is_some_and(|name| self.may_enter(id, governed, name)),
+            has_unconfirmed_ids: !share.unconfirmed.is_empty(),
+            is_complete: is_complete && desired.is_some_and(|name| self.may_enter(judged, name)),
             is_fenced: self.sync_replica_states.get(&id).is_some_and(|state| state.is_fenced),
         };
         replicas.next_step()
@@ -126,52 +142,55 @@ impl Member {
     }
 
     /// Whether a cluster is healthy, and has the writes of the clusters that were active before this one.
-    fn may_enter(&self, id: NamespaceId, governed: &Governed, name: &ClusterName) -> bool {
-        let evaluator = self.evaluator();
-        let has_earlier_writes =
-            evaluator.status_in(id, name).is_some_and(|it| governed.version <= it.complete_version)
-                || !self.decisions().has_in_sync_sets();
+    fn may_enter(&self, Judged { namespace: id, governed, share }: Judged<'_>, name: &ClusterName) -> bool {
+        let (evaluator, versions) = (self.evaluator(), governed.placement.versions().only(&share.ids));
+        let has_earlier_writes = evaluator.status_in(id, name).is_some_and(|it| it.complete_versions.covers(&versions))
+            || !self.decisions().has_in_sync_sets();
         *name != self.me.name && has_earlier_writes && evaluator.replica_problem(id, governed, name).is_none()
     }
 
     /// The replica that the log should name. The present one stays until a write has waited too long for it, or until it
     /// cannot take over and another cluster can.
-    fn desired_sync_replica<'a>(
-        &self,
-        id: NamespaceId,
-        governed: &'a Governed,
-        status: &'a NamespaceStatus,
-    ) -> Option<&'a ClusterName> {
-        let (policy, logged) = (&governed.policy, governed.sync_replica.as_ref());
+    fn desired_sync_replica<'a>(&self, judged: Judged<'a>, status: &'a NamespaceStatus) -> Option<&'a ClusterName> {
+        let (policy, logged) = (&judged.governed.policy, judged.share.sync_replica.as_ref());
         if !policy.is_synchronous() || policy.durability == Durability::Remote && status.is_replica_late {
             return None;
         }
         let is_eligible = |name: &&ClusterName| policy.order.contains(name) && !status.evacuated.contains(name);
-        if logged.filter(is_eligible).is_some() && !self.is_replica_missing(id, governed) {
+        if logged.filter(is_eligible).is_some() && !self.is_replica_missing(judged) {
             return logged;
         }
         // The cluster that is entering keeps its turn while it confirms writes.
         let entering = status.enforced.clusters().filter(|name| !status.is_replica_late && policy.order.contains(name));
-        let caught_up = policy.order.iter().filter(|name| status.nearly_caught_up.contains(name));
-        let candidates = entering.chain(caught_up).filter(|it| Some(*it) != logged && self.may_enter(id, governed, it));
+        let caught_up =
+            self.evaluator().order(judged).into_iter().filter(|name| status.nearly_caught_up.contains(name));
+        let candidates = entering.chain(caught_up).filter(|it| Some(*it) != logged && self.may_enter(judged, it));
         let candidates = Vec::from_iter(candidates);
         let must_wait = policy.durability == Durability::RemoteOrWait;
         let kept = logged.filter(|name| must_wait || policy.order.contains(name));
-        let working = kept.filter(|name| policy.order.contains(name) && !self.is_replica_missing(id, governed));
+        let working = kept.filter(|name| policy.order.contains(name) && !self.is_replica_missing(judged));
         let best = candidates.iter().copied().find(is_eligible).or(working).or(candidates.first().copied()).or(kept);
         // Under the earlier rules, a namespace takes writes as soon as its shards wait for any cluster.
         let mut any = status.enforced.clusters().chain(&policy.order).filter(|name| **name != self.me.name);
         best.or_else(|| any.next().filter(|_| must_wait && !self.decisions().has_in_sync_sets()))
     }
 
-    fn propose_sync_replica(&mut self, namespace: NamespaceId, governed: &Governed, sync_replica: Option<ClusterName>) {
-        let reason = match (&governed.sync_replica, &sync_replica) {
+    fn propose_sync_replica(
+        &mut self,
+        namespace: NamespaceId,
+        share: &Share,
+        sync_replica: Option<ClusterName>,
+        confirms_moved_ids: bool,
+    ) {
+        let reason = match (&share.sync_replica, &sync_replica) {
             (Some(old), None) => format!("cluster {old} no longer confirms writes"),
-            (old, new) if old == new => String::new(),
+            (old, new) if old == new && !confirms_moved_ids => String::new(),
             _ => "it has everything that was acknowledged".to_owned(),
         };
         let member = sync_replica.as_ref().and_then(|name| self.decisions().cluster(name)).map(|peer| peer.id);
-        let action = Action::SetSyncReplica { namespace, revision: governed.revision, sync_replica, member };
+        let request =
+            SetSyncReplica { sync_replica, member, confirms_moved_ids, ..SetSyncReplica::none(namespace, share) };
+        let action = Action::SetSyncReplica(request);
         if self.proposals.values().any(|proposal| proposal.command.action == action) {
             return;
         }

@@ -111,6 +111,11 @@ impl Frontend {
         if !namespace.is_active_for(&key.workflow, &self.cluster_info.cluster) {
             return Ok(Step::NotActive);
         }
+        if explicit_targets(&job.request).is_empty() && !self.has_other_shares_until(&namespace, job.start_time).await {
+            return Err(
+                Failure::Unavailable("the runs of another share have not been replicated here yet".into()).into()
+            );
+        }
         let (targets, mut progress, is_done) =
             self.targets(key, &job, &namespace.extra_config.search_attribute_aliases).await?;
         let per_second = per_second(&job.request);

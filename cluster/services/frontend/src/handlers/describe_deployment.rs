@@ -163,6 +163,7 @@ pub(super) async fn drainage(
         is("TemporalWorkflowVersioningBehavior", "Pinned".into()),
     ];
     let query = Query { condition: Some(Condition::All(pinned)), ..Query::default() };
+    let is_current = frontend.has_other_shares_until(call.namespace, frontend.now() - MAX_SHARE_LAG).await;
     // Open runs sort first, then the most recently closed run.
     let last = frontend.visibility.list(call.id(), &query, 1, &[]).await.map_err(visibility_error)?.records.pop();
     let deactivated =
@@ -173,6 +174,7 @@ pub(super) async fn drainage(
     let (status, since) = match last.as_ref().map(|run| run.close_time) {
         Some(None) => (VersionDrainageStatus::Draining, deactivated.or(last.map(|run| run.start_time))),
         _ if Some(now) < grace_end => (VersionDrainageStatus::Draining, deactivated),
+        closed if !is_current => (VersionDrainageStatus::Draining, deactivated.or(closed.flatten())),
         closed => (VersionDrainageStatus::Drained, grace_end.max(closed.flatten())),
     };
     Ok(since.map(|since| VersionDrainageInfo {
@@ -181,6 +183,9 @@ pub(super) async fn drainage(
         last_checked_time: Some(now.into()),
     }))
 }
+
+/// If another share lags by more, or does not respond, it may have runs that are not indexed here.
+const MAX_SHARE_LAG: Duration = Duration::from_secs(5);
 
 /// A run is pinned only when its first workflow task completes, which may take two minutes.
 const DEFAULT_GRACE_PERIOD: Duration = Duration::from_secs(180);

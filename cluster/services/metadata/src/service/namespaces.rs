@@ -1,6 +1,6 @@
 //! The five calls of WorkflowService about namespaces.
 
-use std::{pin::Pin, sync::Arc};
+use std::{cmp::Ordering, pin::Pin, sync::Arc};
 
 use proto::temporal::api::{
     namespace::v1::{NamespaceInfo, namespace_info},
@@ -222,7 +222,12 @@ impl NamespaceCalls {
         let Some(failover_handler) = self.failover_handler.as_ref().filter(|_| !to.is_empty()) else { return Ok(None) };
         let mut namespace = self.namespaces.resolve(&request.namespace)?;
         let Some(version) = failover_handler(namespace.clone(), to.into(), by).await? else { return Ok(None) };
-        while namespace.home().version < version {
+        // The shares of a split namespace may all get the same version, one after the other.
+        let has_moved = |it: &Namespace| match it.placement.highest().version.cmp(&version) {
+            Ordering::Equal => !it.placement.is_split(),
+            order => order.is_gt(),
+        };
+        while !has_moved(&namespace) {
             let changed = self.namespaces.changed(&namespace).await;
             namespace = changed.ok_or_else(|| namespace_not_found(&request.namespace))?;
         }

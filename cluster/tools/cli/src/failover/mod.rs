@@ -240,11 +240,11 @@ impl Failover {
 
     /// Returns the new failover version.
     async fn force(&self, channel: Connection, to: &str) -> Result<i64, Failed> {
-        let new_version = if !self.ids.is_all() {
-            self.force_share(channel, to).await
-        } else if self.without_quorum {
+        let new_version = if self.without_quorum {
             let request = TakeOverRequest { namespace: self.namespace.clone() };
             QuorumServiceClient::new(channel).take_over(request).await.map(|it| it.into_inner().failover_version)
+        } else if !self.ids.is_all() {
+            self.force_share(channel, to).await
         } else {
             WorkflowServiceClient::new(channel)
                 .update_namespace(self.request(to))

@@ -1,7 +1,7 @@
 //! The changes to a namespace's record during a handover. Each is validated against the record at the time of the
 //! write, because another change may have come first.
 
-use alloc::format;
+use alloc::{collections::BTreeSet, format};
 
 use proto::temporal::server::api::enums::v1::NamespaceOperation;
 
@@ -10,7 +10,7 @@ use crate::{
         Change, Federation, Namespace, Pause, ReplicationState, moves,
         refusal::{Refusal, invalid},
     },
-    placement::{Assignment, IdSet},
+    placement::{Assignment, IdSet, Placement},
     time::Timestamp,
     version::{ClusterName, FailoverVersion},
 };
@@ -83,24 +83,21 @@ pub fn take_back(
     failed_over(old, ids, federation.topology.current(), now, federation)
 }
 
-/// Applies a failover that the quorum decided: `to` is active under `version`, since `at`. Returns `None` if it is
-/// already applied, or if there was a later failover.
+/// Applies the failovers that the quorum has decided, the latest of them at `at`. Returns `None` if the record has them
+/// all, or later ones.
 #[must_use]
-pub fn quorum_failover(
-    old: &Namespace,
-    to: &ClusterName,
-    version: FailoverVersion,
-    at: Timestamp,
-    federation: &Federation,
-) -> Option<Change> {
-    if version <= old.placement.lowest().version {
+pub fn quorum_failover(old: &Namespace, decided: &Placement, at: Timestamp, federation: &Federation) -> Option<Change> {
+    let moved = decided.versions().ahead_of(&old.placement.versions());
+    if moved.is_empty() {
         return None;
     }
     let mut namespace = old.clone();
-    namespace.assign(&IdSet::ALL, &Assignment { version, cluster: to.clone() }, at);
+    for assignment in BTreeSet::from_iter(decided.values()) {
+        namespace.assign(&decided.map(|it| it == assignment), assignment, at);
+    }
     // Every cluster with a quorum member writes this itself. The others receive it from the new active cluster.
-    let publish = (to == federation.topology.current()).then_some(NamespaceOperation::Update);
-    Some(Change { namespace, publish })
+    let is_promoted = decided.share_of(federation.topology.current()).overlaps(&moved);
+    Some(Change { namespace, publish: is_promoted.then_some(NamespaceOperation::Update) })
 }
 
 /// Sets or clears the synchronous replica and the cluster that is to replace it. Returns `None` if nothing changes.
@@ -184,7 +181,9 @@ mod tests {
     #[test]
     fn what_a_quorum_decided_is_written_once() {
         let (old, version) = (global(&["a", "b"], 1), FailoverVersion(12));
-        let decided = |old: &Namespace, to: &str, version| quorum_failover(old, &to.into(), version, at(9), &abc());
+        let decided = |old: &Namespace, to: &str, version| {
+            quorum_failover(old, &Placement::whole(to.into(), version), at(9), &abc())
+        };
         let failed_over = decided(&old, "b", version).unwrap();
         assert_eq!(summary(&failed_over), "global, active b of a b, version 12 (9s: 12)");
         assert_eq!(decided(&failed_over.namespace, "b", version), None);

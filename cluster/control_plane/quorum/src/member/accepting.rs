@@ -1,0 +1,106 @@
+//! Brings the log in line with this cluster's records: accepts its shares, and reports the moves that bypassed the quorum.
+
+use replicator_types::{
+    defects::{Defect, planted},
+    ids::NamespaceId,
+    placement::{IdSet, Placement},
+};
+
+use super::{Member, Proposal};
+use crate::{
+    command::{Accept, Action, Command, Failover},
+    governed::{Governed, Ownership, Share},
+    timing::RECLAIM_TIMEOUT,
+};
+
+impl Member {
+    /// Accepts the shares for which this cluster is active, or is active again.
+    pub(super) fn accept(&mut self) {
+        if self.group == 0 || self.me.versions.is_none() {
+            return;
+        }
+        let decisions = self.decisions().clone();
+        for (id, governed) in &decisions.namespaces {
+            // The time to take IDs over counts from when the quorum can know of the step-down.
+            if self.stepped_down.get(id).is_some_and(|(it, _)| !self.is_step_down_settled(*id, it)) {
+                self.stepped_down.entry(*id).and_modify(|(_, since)| *since = self.now);
+            }
+            let Some(record) = self.records.get(id) else { continue };
+            // Under the earlier rules the log has one version, and every cluster raises all workflow IDs to that.
+            let record =
+                if decisions.has_shares() { record.clone() } else { Placement::uniform(record.lowest().clone()) };
+            // Once the cluster has accepted, the share may be taken over. So the need for a lease must survive a restart.
+            let durable = self.outbox.decided.namespaces.get(id);
+            let is_stored = durable.is_some_and(|durable| durable.governed_from == governed.governed_from);
+            // If no cluster takes over after this one stepped down, this one reclaims its share.
+            let is_leaving =
+                self.stepped_down.get(id).is_some_and(|(_, since)| self.now.since(*since) < RECLAIM_TIMEOUT);
+            if (is_stored || planted(Defect::LeaseIsAcceptedEarly)) && !is_leaving {
+                self.claim(*id, governed, &record);
+            }
+        }
+    }
+
+    fn claim(&mut self, namespace: NamespaceId, governed: &Governed, record: &Placement) {
+        let (me, logged, recorded) = (self.me.name.clone(), governed.placement.versions(), record.versions());
+        let own = governed.shares.get(&me);
+        let mut ids = record.share_of(&me);
+        if ids.is_empty() || logged.ahead_of(&recorded).overlaps(&own.map_or(ids.clone(), |it| it.ids.union(&ids))) {
+            return;
+        }
+        // These IDs were failed over without the quorum. A cluster that may serve them under a lease must be fenced.
+        let is_leased_elsewhere = |it: &&Share| it.cluster != me && it.ownership != Ownership::Unleased;
+        for source in governed.shares.values().filter(is_leased_elsewhere) {
+            let Share { cluster: from, ids: taken, revision, .. } = source.only(&ids);
+            if !taken.is_empty() && !self.is_proposed(namespace, revision, &taken) {
+                self.propose_claim(
+                    MOVED,
+                    Action::Failover(Failover {
+                        namespace,
+                        version: record.version_of(&taken),
+                        ids: taken.clone(),
+                        revision,
+                        from,
+                        to: me.clone(),
+                        is_forced_takeover: false,
+                        // An operator ordered the failover.
+                        is_complete: true,
+                        is_automatic: false,
+                    }),
+                );
+            }
+            ids = ids.without(&taken);
+        }
+        let raised = recorded.ahead_of(&logged).intersection(&ids);
+        let Some(revision) = governed.revision_of(&me, &raised).filter(|_| !ids.is_empty()) else { return };
+        let needs_acceptance = |own: &Share| {
+            let is_held = !self.decisions().is_leased(governed) || own.ownership == Ownership::Held(self.incarnation);
+            (!is_held || self.stepped_down.contains_key(&namespace))
+                && self.is_ready_to_accept(namespace, governed, own)
+        };
+        if (!raised.is_empty() || own.is_some_and(needs_acceptance))
+            && !own.is_some_and(|own| self.decisions().has_lost_writes(governed, own, self.me.id))
+            && !self.is_proposed(namespace, revision, &ids)
+        {
+            let (member, incarnation, versions) = (Some(self.me.id), self.incarnation, recorded.only(&ids));
+            let accept = Accept { namespace, revision, by: me, member, incarnation, versions };
+            self.propose_claim(if raised.is_empty() { "" } else { MOVED }, Action::Accept(accept));
+        }
+    }
+
+    /// Whether this cluster awaits a decision about these IDs at this revision.
+    fn is_proposed(&self, namespace: NamespaceId, revision: u64, ids: &IdSet) -> bool {
+        self.proposals.values().any(|Proposal { command, .. }| match &command.action {
+            Action::Accept(it) => (it.namespace, it.revision) == (namespace, revision),
+            Action::Failover(it) => (it.namespace, it.revision) == (namespace, revision) && it.ids.overlaps(ids),
+            _ => false,
+        })
+    }
+
+    fn propose_claim(&mut self, reason: &str, action: Action) {
+        let (at, requester, ticket) = (self.wall, self.me.name.to_string(), self.entropy.next_u64() | 1);
+        self.enqueue_proposal(Command { at, requester, reason: reason.into(), ticket, action }, false, false);
+    }
+}
+
+const MOVED: &str = "it was moved without the quorum";
