@@ -225,10 +225,16 @@ pub(super) fn wait_for_writer(
 }
 
 /// No child is running, unless a cluster that was active after the current run's last event has continued or started one.
+/// In a split namespace the sender has its own versions, and whoever was active for it may still start one.
 pub(super) fn wait_for_rival(draft: &Draft<'_>, message: &ExternalRequest, from: &Sender) -> Result<Response, Failure> {
     let current = draft.current.and_then(|current| draft.runs.get(&current));
     let last = current.map_or(FailoverVersion(from.version), |run| run.state.last_write_version());
-    retry_if(draft.unquiesced_after(last).next().is_some(), draft, message)
+    let is_in_other_share = NamespaceId::parse(&from.namespace_id).ok() == Some(draft.key.namespace)
+        && draft.namespace.was_split_since(FailoverVersion(from.version));
+    let sender = from.execution.as_ref().filter(|_| is_in_other_share).map(|it| it.workflow_id.as_str().into());
+    let before_sender = FailoverVersion(from.version.saturating_sub(1));
+    let has_rival_sender = sender.is_some_and(|it| draft.unquiesced_for(&it, before_sender).next().is_some());
+    retry_if(has_rival_sender || draft.unquiesced_after(last).next().is_some(), draft, message)
 }
 
 fn retry_if(may_arrive: bool, draft: &Draft<'_>, message: &ExternalRequest) -> Result<Response, Failure> {
