@@ -36,6 +36,23 @@ class Simulated(Case):
         again = self.meridian("simulate", report["shrunk"]["file"], "--no-shrink", code=1)
         self.assertIn("expected {lost: 0}, but it is", again.stdout)
 
+    def test_a_share_is_taken_over_and_returns(self):
+        text = """clusters: [a, b]\nwitnesses: [w]\nload: [{rate: 3/s, steps: [child, signal]}]\nduration: 25s\nseeds: 1
+namespaces: {shop: {mode: automatic, durability: remote}}
+steps:
+  - {failover: b, percent: 50}
+  - {failover: b, prefix: eu-}
+  - {start: eu-1, steps: [signal]}
+  - {at: 3s, kill: b}
+  - {when: {active: a}, signal: eu-1}
+  - {await: eu-1}
+  - {versions: eu-1, result: b@2 a@11}
+  - {repair: b}
+  - {after: 5s, failback: b}
+expect: {lost: 0, doubled: 0, rpo: 0s, failovers: 4}
+"""
+        self.assertEqual(self.json("simulate", self.write(text))["runs"][0]["active"], {"shop": "a, b"})
+
     def test_a_lost_activity_result_counts_for_the_rpo(self):
         start = "  - {at: 0s, start: one, steps: [activity charge]}\nduration: 3s\nexpect"
         text = (EXAMPLES / "payments/payment.yaml").read_text().replace("expect", start)

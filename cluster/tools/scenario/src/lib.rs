@@ -20,7 +20,7 @@ pub use crate::{
     expectation::{Check, Counter, Expectation},
     fault::{Fault, Faults, Target},
     file::Scenario,
-    operation::{Call, Failover, Operation, Request},
+    operation::{Call, Failover, Operation, Request, Selector},
     step::{Action, Condition, Event, Step, parse_fault},
     workload::{Instruction, Load},
 };

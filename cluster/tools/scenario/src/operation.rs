@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use replicator_types::placement::{BUCKETS, IdSet};
+
 use crate::{
     deployment::Deployment,
     fields::Fields,
@@ -29,13 +31,30 @@ pub struct Operation {
 #[allow(missing_docs, reason = "the fields are the arguments of the commands")]
 pub enum Request {
     /// `meridian failover`.
-    Failover { namespace: String, to: String, kind: Failover },
+    Failover { namespace: String, to: String, kind: Failover, selector: Selector },
     /// `meridian evacuate`.
     Evacuate { cluster: String, to: Option<String>, is_forced: bool },
     /// `meridian failback`.
     Failback { cluster: String, is_forced: bool },
     /// A call about one workflow.
     Workflow { namespace: String, id: String, call: Call },
+}
+
+/// The workflow IDs that a failover moves: all, unless it is narrowed.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub struct Selector {
+    /// `--prefix`.
+    pub prefix: Option<String>,
+    /// `--percent`.
+    pub percent: Option<u32>,
+}
+
+impl Selector {
+    /// The IDs.
+    #[must_use]
+    pub fn ids(&self) -> IdSet {
+        IdSet::select(self.prefix.as_deref().unwrap_or_default(), self.percent.unwrap_or(BUCKETS))
+    }
 }
 
 /// A kind of failover.
@@ -125,7 +144,13 @@ impl Request {
                     (false, true) => None,
                 };
                 let kind = kind.ok_or_else(|| fields.problem("withoutQuorum", "needs `force: true`"));
+                let percent = fields.number("percent", 1..=BUCKETS.into()).and_then(|it| it.try_into().ok());
+                let selector = Selector { prefix: fields.text("prefix"), percent };
+                if kind == Ok(Failover::WithoutQuorum) && selector != Selector::default() {
+                    fields.problem("withoutQuorum", "moves the whole namespace; leave out prefix and percent");
+                }
                 Self::Failover {
+                    selector,
                     namespace: deployment.namespace(fields),
                     to: deployment.cluster(fields, key)?,
                     kind: kind.ok()?,
@@ -175,9 +200,11 @@ impl fmt::Display for Operation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let force = flag("force", self.request.is_forced());
         match &self.request {
-            Request::Failover { namespace, to, kind } => {
+            Request::Failover { namespace, to, kind, selector } => {
                 let without_quorum = flag("withoutQuorum", *kind == Failover::WithoutQuorum);
                 write!(f, "failover: {}, namespace: {}{force}{without_quorum}", text(to), text(namespace))?;
+                f.write_str(&option("prefix", selector.prefix.as_deref().map(text)))?;
+                f.write_str(&option("percent", selector.percent))?;
             }
             Request::Evacuate { cluster, to, .. } => {
                 write!(f, "evacuate: {}{}{force}", text(cluster), option("to", to.as_deref().map(text)))?

@@ -52,6 +52,14 @@ fn a_mistake_is_named_with_its_line_and_a_suggestion() {
         ("steps: [{slowLink: [east, west]}]", "steps[0].by: is missing; for example: by: 200ms"),
         ("steps: [{restore: east}]", "steps[0].restore: needs an earlier step with `backup: east`"),
         ("steps: [{signal: x, result: 1}]", "steps[0].result: is only for: query"),
+        (
+            "steps: [{failover: west, percent: 0}]",
+            "steps[0].percent: is \"0\"; a whole number from 1 to 100 is required",
+        ),
+        (
+            "steps: [{failover: west, force: true, withoutQuorum: true, prefix: eu-}]",
+            "steps[0].withoutQuorum: moves the whole namespace; leave out prefix and percent",
+        ),
         ("steps: [{failover: west, withoutQuorum: true}]", "steps[0].withoutQuorum: needs `force: true`"),
         ("load: [{rate: 5}]", "load[0].rate: is \"5\"; a rate from 0.01/s"),
         ("load: [{rate: 5/s, steps: [activty]}]", "load[0].steps: has \"activty\"; is activity meant?"),

@@ -1,25 +1,26 @@
 //! Follows where each namespace is active.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use proto::temporal::api::workflowservice::v1::{ListNamespacesRequest, ListNamespacesResponse};
+use proto::{
+    meridian::shares::v1::{GetPlacementRequest, share_service_client::ShareServiceClient},
+    temporal::api::workflowservice::v1::{DescribeNamespaceResponse, ListNamespacesRequest, ListNamespacesResponse},
+};
+use replicator_types::{namespace::Namespace, placement::Placement, version::FailoverVersion};
 use tokio::sync::watch;
-use tonic::Status;
+use tonic::{Request, Status};
 
-use crate::{client::Client, gateway::Gateway};
+use crate::{
+    client::{CALL_TIMEOUT, Client},
+    gateway::Gateway,
+};
 
 /// What each cluster has last said. Clones share it.
 #[derive(Clone, Default)]
 pub(crate) struct Namespaces(watch::Sender<Views>);
 
 /// By cluster, and then by namespace.
-type Views = BTreeMap<String, BTreeMap<String, Active>>;
-
-#[derive(Clone, Debug, Default, Eq, Ord, PartialEq, PartialOrd)]
-pub(crate) struct Active {
-    pub(crate) version: i64,
-    pub(crate) cluster: String,
-}
+type Views = BTreeMap<String, BTreeMap<String, Placement>>;
 
 impl Namespaces {
     /// Asks a cluster again.
@@ -28,12 +29,19 @@ impl Namespaces {
             (BTreeMap::new(), ListNamespacesRequest { page_size: 1_000, ..Default::default() });
         loop {
             let page: ListNamespacesResponse = Client::observer(gateway, cluster).call(&request).await?;
-            view.extend(page.namespaces.into_iter().filter_map(|it| {
-                Some((
-                    it.namespace_info?.name,
-                    Active { version: it.failover_version, cluster: it.replication_config?.active_cluster_name },
-                ))
-            }));
+            for DescribeNamespaceResponse { namespace_info, replication_config, failover_version, .. } in
+                page.namespaces
+            {
+                let Some((info, replication)) = namespace_info.zip(replication_config) else { continue };
+                // The list shows only home.
+                let is_whole =
+                    !info.data.contains_key(Namespace::SHARES_KEY) && self.placement(&info.name).as_uniform().is_some();
+                let placement = match is_whole {
+                    true => Placement::whole(replication.active_cluster_name.into(), FailoverVersion(failover_version)),
+                    false => read_placement(gateway, cluster, &info.name).await?,
+                };
+                view.insert(info.name, placement);
+            }
             request.next_page_token = page.next_page_token;
             if request.next_page_token.is_empty() {
                 self.0.send_if_modified(|views| views.insert(cluster.into(), view.clone()) != Some(view));
@@ -42,23 +50,38 @@ impl Namespaces {
         }
     }
 
-    /// The claim with the highest failover version.
-    pub(crate) fn active(&self, namespace: &str) -> Active {
-        self.0.borrow().values().filter_map(|view| view.get(namespace)).max().cloned().unwrap_or_default()
+    /// For each workflow ID, the claim with the highest failover version.
+    pub(crate) fn placement(&self, namespace: &str) -> Placement {
+        let unknown = Placement::whole("".into(), FailoverVersion::EMPTY);
+        self.0.borrow().values().filter_map(|view| view.get(namespace)).fold(unknown, |all, it| all.merge(it))
     }
 
     pub(crate) fn is_unanimous(&self, namespace: &str) -> bool {
-        let active = self.active(namespace);
-        self.0.borrow().values().all(|view| view.get(namespace) == Some(&active))
+        let placement = self.placement(namespace);
+        self.0.borrow().values().all(|view| view.get(namespace) == Some(&placement))
     }
 
-    pub(crate) async fn wait_for(&self, namespace: &str, is_awaited: impl Fn(&Active) -> bool) -> Active {
+    pub(crate) async fn wait_for(&self, namespace: &str, is_awaited: impl Fn(&Placement) -> bool) -> Placement {
         let mut changes = self.0.subscribe();
         loop {
-            match self.active(namespace) {
-                active if is_awaited(&active) => return active,
+            match self.placement(namespace) {
+                placement if is_awaited(&placement) => return placement,
                 _ => _ = changes.changed().await,
             }
         }
     }
+}
+
+/// The clusters that have a share, in the order of their names.
+pub(crate) fn active_clusters(placement: &Placement) -> Vec<String> {
+    BTreeSet::from_iter(placement.values().map(|it| it.cluster.to_string())).into_iter().collect()
+}
+
+async fn read_placement(gateway: &Gateway, cluster: &str, namespace: &str) -> Result<Placement, Status> {
+    let mut request = Request::new(GetPlacementRequest { namespace: namespace.into() });
+    request.set_timeout(CALL_TIMEOUT);
+    let entries =
+        ShareServiceClient::new(gateway.balancer.channel(cluster)).get_placement(request).await?.into_inner().entries;
+    let placement = entries.first().and_then(|first| Placement::from_wire(&first.cluster, first.version, &entries));
+    placement.ok_or_else(|| Status::internal(format!("{cluster} has sent a malformed placement")))
 }

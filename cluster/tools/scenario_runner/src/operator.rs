@@ -11,12 +11,14 @@ use proto::{
             HandOverRequest, HandoverResult, failover_service_client::FailoverServiceClient, handover_progress::Stage,
         },
         quorum::v1::{GetQuorumRequest, TakeOverRequest, Unprotected, quorum_service_client::QuorumServiceClient},
+        shares::v1::{ForceMoveRequest, share_service_client::ShareServiceClient},
     },
     temporal::api::{
         replication::v1::NamespaceReplicationConfig,
         workflowservice::v1::{UpdateNamespaceRequest, workflow_service_client::WorkflowServiceClient},
     },
 };
+use replicator_types::placement::IdSet;
 use scenario::{Call, Event, Failover, Operation, Request};
 use tokio::time::{sleep, timeout};
 use tonic::{Status, transport::Channel};
@@ -43,8 +45,10 @@ pub(crate) async fn perform(context: &Context, operation: &Operation, request_id
             )
             .await
         }
-        Request::Failover { namespace, to, kind } => {
-            operate(context, via.unwrap_or(to), |channel| fail_over(context, channel, namespace, to, *kind)).await
+        Request::Failover { namespace, to, kind, selector } => {
+            let ids = &selector.ids();
+            operate(context, via.unwrap_or(to), |channel| fail_over(context, channel, (namespace, ids), to, *kind))
+                .await
         }
         Request::Evacuate { cluster, to, is_forced } => {
             let request = EvacuationRequest {
@@ -91,14 +95,21 @@ pub(crate) async fn accept_erased_copies(context: &Context) -> bool {
     let Ok(Ok(quorum)) = timeout(OPERATION_TIMEOUT, client.get_quorum(GetQuorumRequest {})).await else { return false };
     let mut quorum = quorum.into_inner();
     let governed = quorum.decisions.unwrap_or_default().namespaces;
-    let is_erased = |name: &str| governed.iter().any(|it| it.name == name && it.in_sync.is_empty());
-    quorum.unprotected.retain(|it| !it.force_target.is_empty() && is_erased(&it.namespace));
+    let erased = |name: &str| {
+        let (governed, placement) = (governed.iter().find(|it| it.name == name), context.namespaces.placement(name));
+        let shares = governed.iter().flat_map(|it| &it.shares).map(|it| (&it.cluster, &it.in_sync));
+        let erased =
+            shares.chain(governed.map(|it| (&it.holder, &it.in_sync))).filter(|(_, in_sync)| in_sync.is_empty());
+        erased.fold(IdSet::NONE, |ids, (cluster, _)| ids.union(&placement.share_of(&cluster.as_str().into())))
+    };
+    quorum.unprotected.retain(|it| !it.force_target.is_empty() && !erased(&it.namespace).is_empty());
     for Unprotected { namespace, force_target: to, reason, .. } in &quorum.unprotected {
+        let ids = &erased(namespace);
         context
             .timeline
             .note(format!("{namespace} waits, because {reason}; it is forced to {to} to check the invariants"));
         // If it is refused, those checks fail.
-        _ = operate(context, to, |channel| fail_over(context, channel, namespace, to, Failover::Forced)).await;
+        _ = operate(context, to, |channel| fail_over(context, channel, (namespace, ids), to, Failover::Forced)).await;
     }
     !quorum.unprotected.is_empty()
 }
@@ -140,7 +151,7 @@ async fn operate<F: Future<Output = Result<(), Status>>>(
 async fn fail_over(
     context: &Context,
     channel: Channel,
-    namespace: &str,
+    (namespace, ids): (&str, &IdSet),
     to: &str,
     kind: Failover,
 ) -> Result<(), Status> {
@@ -148,6 +159,10 @@ async fn fail_over(
     match kind {
         Failover::WithoutQuorum => {
             QuorumServiceClient::new(channel).take_over(TakeOverRequest { namespace }).await.map(drop)
+        }
+        Failover::Forced if !ids.is_all() => {
+            let request = ForceMoveRequest { namespace, to_cluster: to.into(), ids: ids.to_wire() };
+            ShareServiceClient::new(channel).force_move(request).await.map(drop)
         }
         Failover::Forced => {
             let replication_config =
@@ -158,22 +173,37 @@ async fn fail_over(
                 .map(drop)
         }
         Failover::Graceful => {
-            let request = HandOverRequest { namespace, to_cluster: to.into(), ..Default::default() };
-            let mut stages = FailoverServiceClient::new(channel).hand_over(request).await?.into_inner();
-            while let Some(progress) = stages.message().await? {
-                let phase = match progress.stage {
-                    Some(Stage::Ended(ended)) => {
-                        return ensure(ended.result() == HandoverResult::Moved, || ended.reason.clone());
-                    }
-                    Some(Stage::Draining(_)) => "draining",
-                    Some(Stage::Switching(_)) => "switching",
-                    _ => continue,
-                };
-                context.gateway.triggers.fire(&Event::Handover(phase.into()), None);
+            let placement = context.namespaces.placement(&namespace);
+            let elsewhere = ids.without(&placement.share_of(&to.into()));
+            let shares = Vec::from_iter(placement.shares_of(&elsewhere).map(|(_, share)| share));
+            for ids in if shares.len() < 2 { vec![ids.clone()] } else { shares } {
+                let (namespace, to_cluster, ids) = (namespace.clone(), to.into(), ids.to_wire());
+                hand_over(
+                    context,
+                    channel.clone(),
+                    HandOverRequest { namespace, to_cluster, ids, ..Default::default() },
+                )
+                .await?;
             }
-            Err(Status::unknown("the outcome of the failover is unknown"))
+            Ok(())
         }
     }
+}
+
+async fn hand_over(context: &Context, channel: Channel, request: HandOverRequest) -> Result<(), Status> {
+    let mut stages = FailoverServiceClient::new(channel).hand_over(request).await?.into_inner();
+    while let Some(progress) = stages.message().await? {
+        let phase = match progress.stage {
+            Some(Stage::Ended(ended)) => {
+                return ensure(ended.result() == HandoverResult::Moved, || ended.reason.clone());
+            }
+            Some(Stage::Draining(_)) => "draining",
+            Some(Stage::Switching(_)) => "switching",
+            _ => continue,
+        };
+        context.gateway.triggers.fire(&Event::Handover(phase.into()), None);
+    }
+    Err(Status::unknown("the outcome of the failover is unknown"))
 }
 
 async fn evacuate(channel: Channel, request: EvacuationRequest) -> Result<(), Status> {

@@ -25,6 +25,7 @@ use crate::{
     context::Context,
     gateway::Gateway,
     injector::Injector,
+    namespaces::active_clusters,
     operator,
     outcome::{Failure, Outcome},
     readiness::until_ready,
@@ -191,7 +192,9 @@ impl Run {
         outcome.counts.insert(Counter::Failovers.key().into(), failovers.count);
         outcome.missing_after_failover = failovers.missing.len() as u64;
         let names = self.context.scenario.deployment.namespace_names();
-        outcome.active = names.map(|name| (name.into(), self.context.namespaces.active(name).cluster)).collect();
+        outcome.active = names
+            .map(|name| (name.into(), active_clusters(&self.context.namespaces.placement(name)).join(", ")))
+            .collect();
         match snapshot {
             Ok(snapshot) => {
                 outcome.rpo_seconds = (failovers.unmeasured == 0).then(|| seconds(failovers.rpo));

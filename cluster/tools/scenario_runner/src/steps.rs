@@ -62,7 +62,7 @@ async fn until_due(context: &Context, step: &Step, pause: &mut Option<Pause>) ->
     match &step.when {
         Some(Condition::Active { namespace, cluster }) => {
             *pause = None;
-            context.namespaces.wait_for(namespace, |active| active.cluster == *cluster).await;
+            context.namespaces.wait_for(namespace, |all| all.values().all(|it| it.cluster.as_str() == cluster)).await;
         }
         Some(Condition::Event { event, is_replicated }) => {
             let next = context.gateway.triggers.subscribe(event.clone());

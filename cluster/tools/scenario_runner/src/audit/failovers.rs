@@ -7,6 +7,7 @@ use std::{
 
 use config::Durability;
 use futures_util::FutureExt;
+use replicator_types::placement::Placement;
 use reports::text::plural;
 use scenario::{Action, Scenario, Step};
 use tokio::time::sleep;
@@ -14,7 +15,7 @@ use tokio::time::sleep;
 use super::surviving;
 use crate::{
     context::Context,
-    namespaces::Active,
+    namespaces::active_clusters,
     outcome::Failure,
     shared::Shared,
     timeline::Kind,
@@ -42,14 +43,13 @@ pub(crate) fn watch(context: &Context) -> Shared<Failovers> {
 }
 
 async fn follow(context: Context, namespace: String, failovers: Shared<Failovers>) {
-    let record = |active: &Active| {
-        context.timeline.record(Kind::Active, std::slice::from_ref(&active.cluster), namespace.clone())
-    };
-    let mut known = context.namespaces.active(&namespace);
+    let record =
+        |placement: &Placement| context.timeline.record(Kind::Active, &active_clusters(placement), namespace.clone());
+    let mut known = context.namespaces.placement(&namespace);
     record(&known);
     loop {
         let active = context.namespaces.wait_for(&namespace, |it| *it != known).await;
-        if active.cluster != known.cluster {
+        if !active.zip(&known, |now, before| now.cluster != before.cluster).is_empty() {
             record(&active);
             failovers.lock().count += 1;
         }

@@ -5,6 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 use proto::meridian::divergence::v1::{
     CaveatKind, Conflict, ListDivergencesRequest, divergence_service_client::DivergenceServiceClient,
 };
+use replicator_types::placement::Placement;
 use tokio::time::{Instant, sleep};
 use tonic::{Request, Status};
 
@@ -12,14 +13,14 @@ use super::surviving::{self, Surviving};
 use crate::{
     client::CALL_TIMEOUT,
     context::Context,
-    namespaces::Active,
+    namespaces::active_clusters,
     traffic::{Seen, WorkflowKey},
 };
 
 /// What the active clusters have.
 #[derive(Default)]
 pub(crate) struct Snapshot {
-    active: Vec<Active>,
+    active: Vec<Placement>,
     pub(super) seen: BTreeMap<WorkflowKey, Seen>,
     pub(super) surviving: BTreeMap<WorkflowKey, Surviving>,
     pub(super) conflicts: BTreeMap<WorkflowKey, Vec<Conflict>>,
@@ -51,10 +52,14 @@ impl Snapshot {
     async fn update(&mut self, context: &Context) -> Result<(), Status> {
         let (mut active, mut conflicts) = (Vec::new(), BTreeMap::new());
         for namespace in context.scenario.deployment.namespace_names() {
-            let cluster = context.namespaces.active(namespace).cluster;
-            context.namespaces.refresh(&context.gateway, &cluster).await?;
-            active.push(context.namespaces.active(namespace));
-            conflicts.extend(list_conflicts(context, &cluster, namespace).await?);
+            for cluster in active_clusters(&context.namespaces.placement(namespace)) {
+                context.namespaces.refresh(&context.gateway, &cluster).await?;
+                let placement = context.namespaces.placement(namespace);
+                let is_active = |key: &WorkflowKey| placement.get(&key.id.as_str().into()).cluster.as_str() == cluster;
+                let listed = list_conflicts(context, &cluster, namespace).await?;
+                conflicts.extend(listed.into_iter().filter(|(key, _)| !placement.is_split() || is_active(key)));
+            }
+            active.push(context.namespaces.placement(namespace));
         }
         let mut seen = context.gateway.traffic.lock().workflows.clone();
         // The application may have made a namespace of its own.

@@ -58,7 +58,7 @@ pub(super) async fn read_all(
 
 /// Follows the chain of the current run backwards, and then that of each other run that the application has seen.
 async fn read(context: &Context, key: &WorkflowKey, seen_runs: &[String]) -> Result<Surviving, Status> {
-    let cluster = context.namespaces.active(&key.namespace).cluster;
+    let cluster = context.namespaces.placement(&key.namespace).get(&key.id.as_str().into()).cluster.to_string();
     let (client, mut surviving) = (Client::observer(&context.gateway, &cluster), Surviving::default());
     let described = if_found(client.describe(key).await)?;
     surviving.is_open = described.as_ref().is_some_and(|it| it.close_time.is_none());

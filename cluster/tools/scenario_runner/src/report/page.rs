@@ -71,7 +71,7 @@ impl Entry {
 
     fn sentence(&self) -> String {
         match self.kind {
-            Kind::Active => format!("{} is active in {}", self.text, self.members.concat()),
+            Kind::Active => format!("{} is active in {}", self.text, self.members.join(", ")),
             Kind::Repair => format!("repaired {{{}}}", self.text),
             Kind::Fault | Kind::Step | Kind::Note => self.text.clone(),
         }
