@@ -205,6 +205,13 @@ impl Cluster {
                 families.lag(&namespace.name, &peer, &unreplicated, self.lags.age(unreplicated.since));
             }
         }
+        families.namespace_share_percent.reset();
+        for namespace in self.metadata.namespaces().list().iter().filter(|it| it.placement.is_split()) {
+            for (prefix, buckets, active) in namespace.placement.ranges() {
+                let labels = [namespace.name.as_str(), prefix, active.cluster.as_str()];
+                families.namespace_share_percent.with_label_values(&labels).add((buckets.end - buckets.start).into());
+            }
+        }
         families.namespace_name_collisions.reset();
         for found in self.metadata.collisions() {
             let labels = [found.name.as_str(), found.from.as_str(), found.to.as_str()];

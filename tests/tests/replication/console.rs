@@ -95,6 +95,29 @@ fn an_operator_fails_namespaces_over_and_handles_quarantine() {
 }
 
 #[test]
+fn an_operator_moves_a_prefix_and_brings_it_back() {
+    let binary = Browser::installed();
+    let [a, b] = pair::start_forwarding_all("console-shares", Keep::OnDisk);
+    pair::join(&a, &b);
+    pair::register(&a, "shop");
+    let mut browser = Browser::start(&binary, "console-shares-browser");
+    let shop = format!("http://{}/console/namespaces/shop", http(a.address(0)));
+    browser.open(&shop);
+    browser.fill("prefix", "eu-");
+    browser.click("Plan to move these workflows");
+    browser.reads(&["The selection (prefix \"eu-\") is active in a"]);
+    browser.click("Fail over gracefully");
+    browser.reads(&["The selection (prefix \"eu-\") is active in b. Writes paused for"]);
+    browser.click_id("back");
+    browser.reads(&["Split", "b has prefix \"eu-\""]);
+    browser.open(&format!("{shop}/plan?from=b&to=a"));
+    browser.click("Fail over gracefully");
+    browser.reads(&["The selection (prefix \"eu-\") is active in a."]);
+    browser.open(&format!("{shop}/plan?to=b&percent=0"));
+    browser.reads(&["percent: a whole number from 1 to 100 is required"]);
+}
+
+#[test]
 fn many_namespaces_and_strange_names_stay_usable() {
     let binary = Browser::installed();
     let server = Server::meridian("console-many", 1, &[]);

@@ -145,6 +145,8 @@ pub struct Families {
     pub erasure_waiting_seconds: IntGaugeVec,
     /// Names that belong to two different namespaces, one of which should be in both clusters.
     pub namespace_name_collisions: IntGaugeVec,
+    /// Of a split namespace: how many of the 100 hash buckets of each prefix are active in each cluster.
+    pub namespace_share_percent: IntGaugeVec,
     /// Branches that were superseded by a peer's branch.
     pub replication_conflicts: IntCounterVec,
     /// Events on branches that are not current.
@@ -645,6 +647,12 @@ impl Families {
                 "namespace_name_collisions",
                 "Names that belong to two namespaces, one of which should be in both clusters",
                 &["namespace", "from_cluster", "to_cluster"],
+            ),
+            namespace_share_percent: gauge(
+                registry,
+                "namespace_share_percent",
+                "The percentage of a split namespace's workflow IDs with a prefix that are active in a cluster",
+                &["namespace", "prefix", "active_cluster"],
             ),
             replication_conflicts: counter(
                 registry,

@@ -6,7 +6,7 @@ use policies::data_update;
 use proto::temporal::api::workflowservice::v1::{
     DescribeNamespaceResponse, ListNamespacesRequest, workflow_service_client::WorkflowServiceClient,
 };
-use replicator_types::namespace::GroupMembership;
+use replicator_types::namespace::{GroupMembership, Namespace};
 use reports::{table::Table, text::Text};
 use serde::Serialize;
 use system::Failed;
@@ -130,6 +130,12 @@ impl Groups {
             let found = all.iter().find(|it| it.namespace_info.as_ref().is_some_and(|info| info.name == *name));
             if !found.ok_or_else(|| Failed(format!("there is no namespace {name}")))?.is_global_namespace {
                 return Err(Failed(format!("namespace {name} is a local namespace and cannot fail over")));
+            }
+            if found
+                .and_then(|it| it.namespace_info.as_ref())
+                .is_some_and(|it| it.data.contains_key(Namespace::SHARES_KEY))
+            {
+                return Err(Failed(format!("namespace {name} is split, and a group moves as a whole")));
             }
             if let Some((other, _)) = self.groups.iter().find(|(_, members)| members.contains(name)) {
                 return Err(Failed(format!("namespace {name} is in group {other}; take it out first")));

@@ -8,20 +8,28 @@ use std::{
 
 use askama::Template;
 use proto::{
-    meridian::failover::v1::{
-        AbortHandoverRequest, HandOverRequest, HandoverProgress, HandoverResult, PlanFailoverRequest,
-        failover_service_client::FailoverServiceClient, handover_progress::Stage,
+    meridian::{
+        failover::v1::{
+            AbortHandoverRequest, HandOverRequest, HandoverProgress, HandoverResult, PlanFailoverRequest,
+            failover_service_client::FailoverServiceClient, handover_progress::Stage,
+        },
+        shares::v1::{ForceMoveRequest, share_service_client::ShareServiceClient},
     },
     temporal::api::{
         replication::v1::NamespaceReplicationConfig,
         workflowservice::v1::{UpdateNamespaceRequest, workflow_service_client::WorkflowServiceClient},
     },
 };
-use replicator_types::time::duration;
+use replicator_types::{placement::IdSet, time::duration};
 use reports::{handover::progress, time::format_duration};
 use tonic::{Status, Streaming};
 
-use super::{channel::UserChannel, namespaces, view::View};
+use super::{
+    channel::UserChannel,
+    namespaces,
+    selection::{self, selected_ids},
+    view::View,
+};
 use crate::request::{PageRequest, Spawner};
 
 /// The progress of failovers started from this console, by namespace. Clones share all state.
@@ -41,6 +49,9 @@ struct FailoverProgress {
 #[template(path = "plan.html")]
 struct Plan<'a> {
     name: &'a str,
+    subject: String,
+    /// The fields that select the workflow IDs.
+    selection: Vec<(&'a str, &'a str)>,
     from: String,
     to: &'a str,
     blockers: Vec<String>,
@@ -48,9 +59,14 @@ struct Plan<'a> {
 }
 
 /// The page with the plan for a failover.
-pub(super) async fn plan(channel: UserChannel, name: &str, to: &str) -> Result<View, Status> {
-    let request =
-        PlanFailoverRequest { namespace: name.to_owned(), to_cluster: to.to_owned(), ..PlanFailoverRequest::default() };
+pub(super) async fn plan(channel: UserChannel, name: &str, page_request: &PageRequest) -> Result<View, Status> {
+    let (to, ids) = (page_request.field("to"), selected_ids(&channel, name, page_request).await?);
+    let request = PlanFailoverRequest {
+        namespace: name.to_owned(),
+        to_cluster: to.to_owned(),
+        ids: ids.to_wire(),
+        is_urgent: false,
+    };
     let plan = FailoverServiceClient::new(channel).plan_failover(request).await?.into_inner();
     let unreplicated = plan.exposure.unwrap_or_default();
     let loss = match &plan.outage {
@@ -71,8 +87,16 @@ pub(super) async fn plan(channel: UserChannel, name: &str, to: &str) -> Result<V
             )
         }
     };
-    let page = Plan { name, from: plan.from_cluster, to, blockers: plan.blockers, loss };
+    let selection = selection::FIELDS.map(|field| (field, page_request.field(field)));
+    let selection = selection.into_iter().filter(|(_, value)| !value.is_empty()).collect();
+    let page =
+        Plan { name, subject: subject(&ids), selection, from: plan.from_cluster, to, blockers: plan.blockers, loss };
     View::fixed(format!("Fail over {name} to {to}"), &page)
+}
+
+/// How a sentence about these IDs begins.
+fn subject(ids: &IdSet) -> String {
+    if ids.is_all() { "The namespace".into() } else { format!("The selection ({ids})") }
 }
 
 impl Failovers {
@@ -85,8 +109,17 @@ impl Failovers {
         spawn: &Spawner,
     ) -> Result<u64, Status> {
         let (id, to) = (RandomState::new().hash_one(name), page_request.field("to").to_owned());
+        let ids = selected_ids(&channel, name, page_request).await?;
         if page_request.field("how") == "forced" {
             page_request.require_confirmation("a forced failover")?;
+            if !ids.is_all() {
+                let request =
+                    ForceMoveRequest { namespace: name.to_owned(), to_cluster: to.clone(), ids: ids.to_wire() };
+                ShareServiceClient::new(channel).force_move(request).await?;
+                let text = format!("{} is active in {to}, forced.", subject(&ids));
+                self.record(name, FailoverProgress { id, to, is_over: true, text });
+                return Ok(id);
+            }
             let replication_config =
                 NamespaceReplicationConfig { active_cluster_name: to.clone(), ..NamespaceReplicationConfig::default() };
             let request = UpdateNamespaceRequest {
@@ -100,19 +133,29 @@ impl Failovers {
             self.record(name, FailoverProgress { id, to, is_over: true, text });
             return Ok(id);
         }
-        let request =
-            HandOverRequest { namespace: name.to_owned(), to_cluster: to.clone(), ..HandOverRequest::default() };
+        let request = HandOverRequest {
+            namespace: name.to_owned(),
+            to_cluster: to.clone(),
+            ids: ids.to_wire(),
+            ..HandOverRequest::default()
+        };
         let stages = FailoverServiceClient::new(channel).hand_over(request).await?.into_inner();
         self.record(
             name,
             FailoverProgress { id, to: to.clone(), is_over: false, text: "The failover has started.".to_owned() },
         );
         let (failovers, name) = (self.clone(), name.to_owned());
-        spawn(Box::pin(async move { failovers.follow(name, id, to, stages).await }));
+        spawn(Box::pin(async move { failovers.follow((name, subject(&ids)), id, to, stages).await }));
         Ok(id)
     }
 
-    async fn follow(&self, name: String, id: u64, to: String, mut stages: Streaming<HandoverProgress>) {
+    async fn follow(
+        &self,
+        (name, subject): (String, String),
+        id: u64,
+        to: String,
+        mut stages: Streaming<HandoverProgress>,
+    ) {
         loop {
             let (is_over, text) = match stages.message().await {
                 Ok(Some(HandoverProgress { stage: Some(Stage::Ended(ended)) })) => {
@@ -120,9 +163,9 @@ impl Failovers {
                     let active = &ended.active_cluster;
                     let text = match ended.result() {
                         HandoverResult::Moved => {
-                            format!("The namespace is active in {active}. Writes paused for {paused}.")
+                            format!("{subject} is active in {active}. Writes paused for {paused}.")
                         }
-                        _ => format!("The namespace is active in {active}: {}.", ended.reason),
+                        _ => format!("{subject} is active in {active}: {}.", ended.reason),
                     };
                     (true, text)
                 }

@@ -21,6 +21,7 @@ mod operations;
 mod overview;
 mod policies;
 mod runs;
+mod selection;
 mod usage;
 mod view;
 
@@ -167,7 +168,7 @@ impl Console {
             ["drill-plan"] => drills::plan(channel, page_request).await,
             ["namespaces", name] => namespaces::show(channel, name).await,
             ["namespaces", name, "policy"] => policies::edit(channel, name, page_request).await,
-            ["namespaces", name, "plan"] => failovers::plan(channel, name, page_request.field("to")).await,
+            ["namespaces", name, "plan"] => failovers::plan(channel, name, page_request).await,
             ["namespaces", name, "move"] => self.failovers.show(channel, name, page_request.field("id")).await,
             ["namespaces", name, "diverged"] => runs::diverged(channel, name, page_request).await,
             ["namespaces", name, "workflows"] => runs::show(channel, name, page_request, self.web_ui.as_deref()).await,
