@@ -77,6 +77,8 @@ async def holdups(pair):
     expect("already has a namespace" in imported, imported)
     plan = await pair.meridian("failover", NAMESPACE, f"--to={MERIDIAN}", "--plan", code=3)
     expect("(lonely)" in plan, plan)
+    split = await pair.meridian("failover", NAMESPACE, f"--to={MERIDIAN}", "--percent=5", code=1)
+    expect("cannot be split" in split and "is Temporal" in split, split)
     await activity.terminate()
     await until("the switch", lambda: pair.migrate("switch"))
     await pair.wait_until_active(MERIDIAN)

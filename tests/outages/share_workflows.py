@@ -2,7 +2,9 @@
 
 from datetime import timedelta
 
-from temporalio import activity, workflow
+import nexusrpc
+from nexusrpc.handler import service_handler
+from temporalio import activity, nexus, workflow
 
 
 @activity.defn
@@ -55,3 +57,61 @@ class BrokenOrder:
     @workflow.run
     async def run(self) -> str:
         raise RuntimeError("this region is misconfigured")
+
+
+@workflow.defn(sandboxed=False)
+class Ledger:
+    """Keeps its signals, until one is `end`."""
+
+    def __init__(self) -> None:
+        self.items: list[str] = []
+
+    @workflow.run
+    async def run(self) -> list[str]:
+        await workflow.wait_condition(lambda: "end" in self.items)
+        return self.items[:-1]
+
+    @workflow.signal
+    def add(self, item: str) -> None:
+        self.items.append(item)
+
+
+@workflow.defn(sandboxed=False)
+class Ticket:
+    """Returns something that it would not return again if its history were lost."""
+
+    @workflow.run
+    async def run(self) -> str:
+        return workflow.info().run_id
+
+
+@workflow.defn(sandboxed=False)
+class Buyer:
+    """Gets a ticket from a child in a region, and signals it to that region's ledger."""
+
+    @workflow.run
+    async def run(self, region: str) -> str:
+        ticket = await workflow.execute_child_workflow(Ticket.run, id=f"{region}-for-{workflow.info().workflow_id}")
+        await workflow.get_external_workflow_handle(f"{region}-ledger").signal("add", ticket)
+        return ticket
+
+
+@nexusrpc.service
+class Shop:
+    order: nexusrpc.Operation[str, str]
+
+
+@service_handler(service=Shop)
+class ShopHandler:
+    @nexus.workflow_run_operation
+    async def order(self, context: nexus.WorkflowRunOperationContext, name: str) -> nexus.WorkflowHandle[str]:
+        return await context.start_workflow(Order.run, id=name)
+
+
+@workflow.defn(sandboxed=False)
+class Customer:
+    """Has the endpoint `shop` run an order."""
+
+    @workflow.run
+    async def run(self, name: str) -> str:
+        return await workflow.create_nexus_client(service=Shop, endpoint="shop").execute_operation(Shop.order, name)

@@ -11,20 +11,23 @@ from temporalio.worker import Worker
 from harness import DEADLINE, expect
 
 from .deployment import Deployment
-from .share_workflows import Inbox, Order, Parent, echo
+from .share_workflows import Buyer, Customer, Inbox, Ledger, Order, Parent, ShopHandler, Ticket, echo
 
 QUEUE = "orders"
 
 
 class Split(Deployment):
+    places = "ab"
+
     async def asyncSetUp(self):
         await super().asyncSetUp()
         logging.getLogger("temporalio").setLevel(logging.ERROR)
-        await self.deploy(places="ab", has_links=True)
+        await self.deploy(places=self.places, has_links=True)
         self.clients = {at: await self.client(at) for at in "ab"}
 
-    def worker(self, at, workflows=(Order, Inbox, Parent)):
-        return Worker(self.clients[at], task_queue=QUEUE, workflows=workflows, activities=[echo])
+    def worker(self, at, workflows=(Order, Inbox, Parent, Ledger, Ticket, Buyer, Customer)):
+        handlers = {"activities": [echo], "nexus_service_handlers": [ShopHandler()]}
+        return Worker(self.clients[at], task_queue=QUEUE, workflows=workflows, **handlers)
 
     async def work(self, at):
         await self.cleanup.enter_async_context(self.worker(at))
