@@ -272,12 +272,7 @@ impl Frontend {
         if !caller.rpc.is_poll {
             self.await_lease(namespace, scope).await?;
         }
-        let response = response.await.map_err(|error| {
-            // The caller may have been waiting for an update that a worker has accepted.
-            let is_final = !caller.was_forwarded() && !self.may_forward(caller, namespace);
-            let is_interrupted = caller.rpc.waits_after_write && reported_active_cluster(&error).is_some();
-            if is_final && is_interrupted { outcome_unknown() } else { error }
-        })?;
+        let response = response.await?;
         // The poll was ended so that the next one goes to another cluster. An error would make the SDK back off.
         if caller.rpc.is_poll && response.is_empty() && self.outlooks.of(namespace.id) == Some(Outlook::Unavailable) {
             return Ok(response);
