@@ -27,6 +27,7 @@ steps:
   - {backup: b}
   - {restore: b}
   - {failover: b, namespace: shop, force: true, withoutQuorum: true}
+  - {failover: b, namespace: shop, prefix: eu-, percent: 5}
   - {evacuate: us-east, to: b, mayFail: true, via: b}
   - {failback: us-east, force: true}
   - {start: one, namespace: shop, steps: [], error: AlreadyExists}

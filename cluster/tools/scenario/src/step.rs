@@ -202,5 +202,19 @@ impl fmt::Display for Condition {
 const MAINTENANCE: [&str; 3] = ["repair", "backup", "restore"];
 
 /// The keys that some actions take besides their own.
-pub(crate) const OPTIONS: [&str; 12] =
-    ["for", "by", "oneWay", "namespace", "via", "to", "force", "withoutQuorum", "steps", "result", "error", "mayFail"];
+pub(crate) const OPTIONS: [&str; 14] = [
+    "for",
+    "by",
+    "oneWay",
+    "namespace",
+    "via",
+    "to",
+    "force",
+    "withoutQuorum",
+    "prefix",
+    "percent",
+    "steps",
+    "result",
+    "error",
+    "mayFail",
+];
