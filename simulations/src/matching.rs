@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use replicator::{
-    ids::{EventId, RunKey},
+    ids::{EventId, NamespaceId, RunKey},
     io::Dispatch,
 };
 
@@ -39,6 +39,12 @@ impl Matching {
         self.next += 1;
         self.waiting.insert(key, Waiting { dispatch, ticket: self.next, is_renewed: false });
         Some(self.next)
+    }
+
+    /// Whether any task of a namespace waits for a worker.
+    #[must_use]
+    pub fn has_tasks_of(&self, namespace: NamespaceId) -> bool {
+        self.waiting.keys().any(|(run, _)| run.workflow.namespace == namespace)
     }
 
     /// Withdraws a task that is no longer needed.

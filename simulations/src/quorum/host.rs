@@ -56,6 +56,7 @@ pub(super) struct Host {
     pub(super) writes: Vec<Writes>,
     clusters: Vec<ClusterName>,
     evacuated: Option<ClusterName>,
+    placement_order: Vec<ClusterName>,
     is_grouped: bool,
     lease_state: LeaseState,
 }
@@ -89,6 +90,7 @@ impl Host {
             writes: vec![Writes::new(plan.clusters); plan.namespaces],
             clusters: (0..plan.clusters).map(name).collect(),
             evacuated: plan.evacuated.map(name),
+            placement_order: plan.placement_order.iter().copied().map(name).collect(),
             is_grouped: plan.is_grouped,
             lease_state: LeaseState::default(),
         }
@@ -180,12 +182,14 @@ impl Host {
             for (number, writes) in self.writes.iter_mut().enumerate() {
                 let group = self.is_grouped.then(|| GroupMembership { group: "group".into(), position: number as u32 });
                 let evacuated = Vec::from_iter(self.evacuated.clone());
+                let order = if self.records[number].is_split() { self.placement_order.clone() } else { Vec::new() };
                 statuses.insert(
                     namespace(number),
                     // Whole servers check the exchange of third clusters' writes.
                     NamespaceStatus {
                         group,
                         evacuated,
+                        order,
                         complete_versions: self.records[number].versions(),
                         ..writes.status(now, &self.clusters)
                     },

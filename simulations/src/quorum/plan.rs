@@ -36,6 +36,9 @@ pub struct Plan {
     /// Whether the operator moves parts of namespaces.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) splits: bool,
+    /// The clusters that a named placement prefers for each share.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) placement_order: Vec<usize>,
     pub(super) latency: Range,
     pub(super) disk: Range,
     /// Lost and duplicated packets, per million.
@@ -122,6 +125,9 @@ impl Plan {
         }
         if self.evacuated.is_some_and(|cluster| clusters <= cluster) {
             return Err("quorum.evacuated: it must be a cluster".into());
+        }
+        if self.placement_order.iter().any(|cluster| clusters <= *cluster) {
+            return Err("quorum.placement_order: each must be a cluster".into());
         }
         if self.splits && self.is_grouped {
             return Err("quorum.splits: the namespaces of a group cannot be split".into());
@@ -210,9 +216,11 @@ impl Plan {
         let mut drains = Random::of(seed, "quorum's drained cluster", 0);
         let mut regions = Random::of(seed, "quorum's regions", 0);
         let splits = QUORUM_SPLITS <= seed;
+        let mut named = Random::of(seed, "quorum's named placement", 0);
         Self {
             seed,
             splits,
+            placement_order: (0..if splits { named.below(3) } else { 0 }).map(|_| named.index(clusters)).collect(),
             evacuated: regions.chance(200_000).then(|| regions.index(clusters)),
             is_grouped: regions.chance(if is_faultless { 700_000 } else { 300_000 }) && !splits,
             drains: (2 < clusters && drains.chance(400_000)).then(|| drains.index(clusters)),

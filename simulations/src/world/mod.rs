@@ -28,6 +28,7 @@ mod restore;
 mod rollouts;
 mod schedules;
 mod shards;
+mod starvation;
 mod status;
 mod storage;
 mod streams;
@@ -122,6 +123,7 @@ pub struct World {
     busy_until: BTreeMap<RunId, Timestamp>,
     /// When each run was last seen paused.
     seen_paused: BTreeMap<RunId, Timestamp>,
+    starving: starvation::Starving,
     next_id: u64,
     events_at_this_instant: u64,
     trace: Trace,
@@ -391,6 +393,7 @@ impl World {
             is_caught_up: false,
             busy_until: BTreeMap::new(),
             seen_paused: BTreeMap::new(),
+            starving: BTreeMap::new(),
             next_id: 0,
             events_at_this_instant: 0,
             trace: Trace::new(BEGIN, keeps_lines),

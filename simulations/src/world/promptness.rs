@@ -25,6 +25,7 @@ impl World {
         {
             self.report_violation(INVARIANT, finding);
         }
+        self.check_starvation();
         self.check_statuses();
         self.show_memberships();
         self.after(INSPECT_INTERVAL, Event::Inspect);
