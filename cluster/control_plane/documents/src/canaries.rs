@@ -2,6 +2,7 @@
 
 use prost::Message as _;
 use proto::meridian::shares::v1::{Canaries, Canary};
+use replicator::time::Timestamp;
 
 use crate::document::Replicated;
 
@@ -20,5 +21,43 @@ impl Replicated for Canaries {
             let steps = steps.map(|it| it.steps.clone()).unwrap_or_default();
             *ours = Canary { steps, ..if outcome(ours) < outcome(&theirs) { theirs } else { ours.clone() } };
         }
+        while MAX_CANARIES < self.by_namespace.len()
+            && let Some(namespace) = oldest(self).map(|(namespace, _)| namespace.clone())
+        {
+            self.by_namespace.remove(&namespace);
+        }
+    }
+}
+
+/// The canary that one of a further namespace would displace.
+#[must_use]
+pub fn next_to_expire(canaries: &Canaries) -> Option<(&String, &Canary)> {
+    oldest(canaries).filter(|_| MAX_CANARIES <= canaries.by_namespace.len())
+}
+
+fn oldest(canaries: &Canaries) -> Option<(&String, &Canary)> {
+    canaries.by_namespace.iter().min_by_key(|(namespace, it)| (it.start_time.map(Timestamp::from), *namespace))
+}
+
+/// The number of namespaces whose latest canary is remembered.
+const MAX_CANARIES: usize = 1_000;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn started(numbers: std::ops::Range<usize>) -> Canaries {
+        let canary = |number| Canary { start_time: Some(Timestamp(number as i64).into()), ..Canary::default() };
+        Canaries { by_namespace: numbers.map(|number| (number.to_string(), canary(number))).collect() }
+    }
+
+    #[test]
+    fn the_oldest_canaries_are_forgotten_and_no_stale_copy_brings_them_back() {
+        let mut ours = started(0..MAX_CANARIES - 1);
+        assert_eq!(next_to_expire(&ours), None);
+        ours.merge_copy(started(5..MAX_CANARIES + 2));
+        ours.merge_copy(started(0..3));
+        assert_eq!(ours, started(2..MAX_CANARIES + 2));
+        assert_eq!(next_to_expire(&ours).map(|(namespace, _)| namespace.as_str()), Some("2"));
     }
 }

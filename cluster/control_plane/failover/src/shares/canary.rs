@@ -5,6 +5,7 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
+use documents::canaries::next_to_expire;
 use futures_util::{StreamExt as _, future::join, stream::FuturesUnordered};
 use proto::meridian::{
     failover::v1::{
@@ -45,6 +46,12 @@ impl Shares {
         self.failovers.check_split(name, &IdSet::select("", request.steps[0]), &request.to_cluster).await?;
         self.canaries.synchronize().await;
         let start = |all: &mut Canaries| {
+            let displaced = next_to_expire(all).filter(|_| !all.by_namespace.contains_key(name));
+            if let Some((other, _)) = displaced.filter(|(_, it)| is_running(it)) {
+                return Err(Status::resource_exhausted(format!(
+                    "too many canaries: that of namespace {other} must end first"
+                )));
+            }
             let last = all.by_namespace.entry(name.clone()).or_default();
             if last.request.is_some() && is_running(last) && last.from_cluster == source.cluster.as_str() {
                 return Err(Status::failed_precondition(format!("a canary of namespace {name} is in progress")));
