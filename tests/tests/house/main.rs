@@ -87,7 +87,7 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
     ("health", &["proto", "replicator-types", "reports"]),
     ("drills", &["channel", "proto", "replicator-types", "reports"]),
     ("migration", &["channel", "proto", "replicator-types", "reports", "system", "temporal-client"]),
-    ("replacement", &["channel", "policies", "proto", "reports", "system"]),
+    ("replacement", &["channel", "policies", "proto", "replicator-types", "reports", "system"]),
     ("ports", &["authorization", "config", "frontend", "membership", "replicator", "store", "system", "tls"]),
     ("observability", &["config", "frontend", "history", "hosts", "metadata", "ports", "proto", "replicator", "tls"]),
     (

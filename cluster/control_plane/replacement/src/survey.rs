@@ -23,6 +23,7 @@ use proto::{
         },
     },
 };
+use replicator_types::namespace::Namespace;
 use system::Failed;
 use tonic::Code;
 
@@ -59,7 +60,7 @@ pub(crate) struct GlobalNamespace {
 impl GlobalNamespace {
     /// Fails if the namespace is split and a cluster is among its members. `active` is then only its home.
     pub(crate) fn require_unsplit(&self, cluster: &str) -> Result<(), Failed> {
-        match self.data.get("meridian.shares").filter(|_| self.is_on(cluster)) {
+        match self.data.get(Namespace::SHARES_KEY).filter(|_| self.is_on(cluster)) {
             Some(shares) => {
                 Err(Failed(format!("namespace {} is split ({shares}): fail it over to one cluster first", self.name)))
             }
