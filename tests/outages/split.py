@@ -27,7 +27,7 @@ class Split(Deployment):
 
     def worker(self, at, workflows=(Order, Inbox, Parent, Ledger, Ticket, Buyer, Customer)):
         handlers = {"activities": [echo], "nexus_service_handlers": [ShopHandler()]}
-        return Worker(self.clients[at], task_queue=QUEUE, workflows=workflows, **handlers)
+        return Worker(self.clients[at], task_queue=QUEUE, workflows=workflows, identity=at, **handlers)
 
     async def work(self, at):
         await self.cleanup.enter_async_context(self.worker(at))

@@ -36,16 +36,33 @@ class Features(Split):
         lines = re.findall(r'^service_requests\{(.*namespace="shop".*)\} (\d+)$', metrics, re.MULTILINE)
         return {labels: count for labels, count in lines if re.search(r'operation="(?!Poll)\w*(Workflow|Task)', labels)}
 
-    async def test_workflows_with_the_local_prefix_make_no_call_to_the_other_region(self):
+    async def until_both_regions_poll(self):
+        """Until then, a region would borrow the workers of the other."""
+
+        async def check():
+            for kind in (TaskQueueType.TASK_QUEUE_TYPE_WORKFLOW, TaskQueueType.TASK_QUEUE_TYPE_ACTIVITY):
+                request = DescribeTaskQueueRequest(namespace="shop", task_queue={"name": QUEUE}, task_queue_type=kind)
+                pollers = (await self.clients["a"].workflow_service.describe_task_queue(request)).pollers
+                expect({it.identity for it in pollers} == {"a", "b"}, pollers)
+
+        await self.eventually("the workers of both regions", check)
+
+    async def check_locality(self, at, other, prefix):
         self.links.latency = 0.05
-        for at in "ab":
-            await self.work(at)
-        for at, other, prefix in [("a", "b", "us"), ("b", "a", "eu")]:
-            before = {it: await self.calls_served_by(it) for it in "ab"}
-            await asyncio.gather(*(self.order(at, f"{prefix}-{number}") for number in range(20)))
-            await self.clients[at].execute_workflow(Parent.run, f"{prefix}-child", id=f"{prefix}-up", task_queue=QUEUE)
-            self.assertNotEqual(await self.calls_served_by(at), before[at])
-            self.assertEqual(await self.calls_served_by(other), before[other])
+        for region in "ab":
+            await self.work(region)
+        await self.until_both_regions_poll()
+        before = await self.calls_served_by(other)
+        await asyncio.gather(*(self.order(at, f"{prefix}-{number}") for number in range(20)))
+        await self.clients[at].execute_workflow(Parent.run, f"{prefix}-child", id=f"{prefix}-up", task_queue=QUEUE)
+        self.assertIn("RespondActivityTaskCompleted", str(await self.calls_served_by(at)))
+        self.assertEqual(await self.calls_served_by(other), before)
+
+    async def test_workflows_with_the_local_prefix_make_no_call_to_home(self):
+        await self.check_locality("b", "a", "eu")
+
+    async def test_workflows_at_home_make_no_call_to_the_other_region(self):
+        await self.check_locality("a", "b", "us")
 
     async def test_schedules_and_nexus_operations_start_workflows_in_the_other_share(self):
         for at in "ab":

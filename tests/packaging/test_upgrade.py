@@ -89,6 +89,22 @@ class Upgrade(unittest.TestCase):
         self.assertEqual(signals(b), ["won", "lost"])
         b.meridian("replication", "verify", "shop", "--to", "a")
 
+    def test_a_namespace_is_split_only_after_every_member_is_upgraded(self):
+        a, b = pair(self, self.folder, [EARLIER])
+        split = ["failover", "shop", "--prefix", "eu-", "--to", "b"]
+        self.upgrade(a, lambda cluster: None)
+        a.meridian("upgrade", "finalize")
+        for options in [[], ["--force", "--yes"]]:
+            self.assertIn("cannot be split: cluster b ", a.meridian(*split, *options, fails=True))
+        self.upgrade(b, lambda cluster: None)
+        b.meridian("upgrade", "finalize")
+
+        def is_split():
+            a.meridian(*split, fails=None)
+            return "eu-" in b.meridian("placement", "shop")
+
+        poll("the split", is_split)
+
     def upgraded_on(self, stores, sql):
         for name in "ab":
             run(EARLIER, "schema", "setup", "--store", stores[name])
