@@ -97,7 +97,7 @@ mod tests {
     use std::sync::Arc;
 
     use metadata::{PeerChannel, Signature};
-    use proto::temporal::api::{common::v1::WorkflowExecution, update::v1 as update, workflowservice::v1 as api};
+    use proto::temporal::api::{common::v1::WorkflowExecution, workflowservice::v1 as api};
     use replicator::{io::Response, version::ClusterName};
 
     use super::*;
@@ -145,27 +145,6 @@ mod tests {
                 world.call("TerminateWorkflowExecution", &request, &[], None).await;
             assert_eq!(response.map(drop).map_err(|status| status.code()), expected);
         }
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn an_update_whose_cluster_is_demoted_while_it_waits_is_not_refused() {
-        let demoted = || Failure::NotActive { namespace: "orders".into(), current: "a".into(), active: "b".into() };
-        let world = World::new("a", FakeShards::new(move |_, _| Err(demoted())), Policy::Noop, Arc::new(|_| None));
-        world.namespaces.put(namespace("orders"));
-        let update = update::Request {
-            meta: Some(update::Meta { update_id: "u".into(), ..Default::default() }),
-            input: Some(update::Input { name: "add".into(), ..Default::default() }),
-            ..Default::default()
-        };
-        let request = api::UpdateWorkflowExecutionRequest {
-            namespace: "orders".into(),
-            workflow_execution: Some(WorkflowExecution { workflow_id: "w".into(), run_id: String::new() }),
-            request: Some(update),
-            ..Default::default()
-        };
-        let response: Result<api::UpdateWorkflowExecutionResponse, _> =
-            world.call("UpdateWorkflowExecution", &request, &[], None).await;
-        assert_eq!(response.map_err(|status| status.code()).err(), Some(Code::Unavailable));
     }
 
     const UNKNOWN_RUN: &str = "00000000-0000-4000-8000-000000000099";

@@ -15,6 +15,7 @@ use proto::temporal::api::{
     enums::v1::QueryResultType,
     query::v1::WorkflowQuery,
     taskqueue::v1::TaskQueue,
+    update::v1 as update,
     workflowservice::v1 as api,
 };
 use replicator::{
@@ -406,6 +407,29 @@ async fn a_refusal_that_names_the_other_cluster_is_followed_once() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_update_that_a_failover_has_redirected_is_not_refused() {
+    let request = api::UpdateWorkflowExecutionRequest {
+        namespace: "orders".into(),
+        workflow_execution: execution(),
+        request: Some(update::Request {
+            meta: Some(update::Meta { update_id: "u".into(), ..Default::default() }),
+            input: Some(update::Input { name: "add".into(), ..Default::default() }),
+            ..Default::default()
+        }),
+        ..Default::default()
+    };
+    // In the first case, a worker of a may have accepted the update before a was demoted.
+    for (record, expected, calls) in [("a", Code::Unavailable, (1, 1)), ("b", Code::NotFound, (0, 1))] {
+        let pair = Pair::new(Policy::AllApis);
+        pair.set_active("b");
+        pair.a.world.namespaces.put(active_in(record));
+        let response: Result<api::UpdateWorkflowExecutionResponse, _> =
+            pair.a.world.call("UpdateWorkflowExecution", &request, &[], minute()).await;
+        assert_eq!((response.unwrap_err().code(), pair.calls()), (expected, calls));
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_call_that_overtakes_the_failover_waits_for_it() {
     let soon = || sleep(Duration::from_millis(20));
     // The call is forwarded to b, which does not know yet that it is active.
@@ -662,6 +686,7 @@ fn shard_reply(name: &str, request: &Request, view: RunView) -> Reply {
             Ok(Response::WorkflowTaskCompleted { reset_to: None, next: None, activities: Vec::new() })
         }
         Call::Query { .. } => Ok(Response::QueryDirectly(Box::new(direct(view, None)))),
+        Call::Update(_) => Err(Failure::NotFound("the run has not been replicated".into())),
         call => panic!("{call:?}"),
     }
 }
