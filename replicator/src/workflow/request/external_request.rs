@@ -285,6 +285,9 @@ fn report_close(draft: &mut Draft<'_>, request: &Request, from: &Sender, mut las
         }
         last = next;
     };
+    if !close.lost && is_ignored_twin(draft, last, request.run, from) {
+        return Err(find::missing(request));
+    }
     let run = draft.runs.get_mut(&last).expect("the run was just read");
     if close.lost {
         // The winning run was removed, or has not reached this cluster yet.
@@ -308,6 +311,17 @@ fn report_close(draft: &mut Draft<'_>, request: &Request, from: &Sender, mut las
         run.changes.changed = true;
     }
     done
+}
+
+/// Whether the parent would not take this run's close for that of the child that it has `started`, as
+/// [`is_from_losing_twin`] decides. Such a twin can still win the workflow ID, if that has other versions than the parent.
+fn is_ignored_twin(draft: &Draft<'_>, run: RunId, started: Option<RunId>, from: &Sender) -> bool {
+    let state = &draft.runs[&run].state;
+    NamespaceId::parse(&from.namespace_id).is_ok_and(|id| id == draft.key.namespace)
+        && state.execution.start.attributes.parent_initiated_event_version != 0
+        && !compensation::is_initiated_by(state, from)
+        && state.last_write_version() < FailoverVersion(from.version)
+        && started != Some(state.execution.start.first_run)
 }
 
 /// Handle the close of a child. If the parent was reset after starting the child, the reset run receives it.
