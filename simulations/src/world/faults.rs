@@ -76,6 +76,7 @@ impl World {
             StepKind::Stall(cluster, time) => {
                 let here = &mut self.clusters[cluster];
                 here.stalled_until = here.stalled_until.max(now + time);
+                here.last_stall_ends = here.stalled_until;
             }
             StepKind::Full(cluster, time) => {
                 let here = &mut self.clusters[cluster];

@@ -152,6 +152,8 @@ struct Cluster {
     /// Writes that are in flight, or whose outcome has not reached their shard yet.
     writing: BTreeSet<(NodeId, TransactionId)>,
     stalled_until: Timestamp,
+    /// Likewise, but not brought forward when the faults end.
+    last_stall_ends: Timestamp,
     full_until: Timestamp,
     matching: Matching,
     records: BTreeMap<NamespaceId, Namespace>,
@@ -624,6 +626,7 @@ impl Cluster {
             group: Vec::new(),
             writing: BTreeSet::new(),
             stalled_until: Timestamp::ZERO,
+            last_stall_ends: Timestamp::ZERO,
             full_until: Timestamp::ZERO,
             matching: Matching::default(),
             records: BTreeMap::new(),

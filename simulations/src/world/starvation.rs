@@ -38,10 +38,10 @@ impl World {
         }
     }
 
-    /// Whether a cluster runs, and its store works.
+    /// Whether a cluster runs, and its store works. A write that has met a stall waits it out, even after the faults end.
     fn can_offer(&self, cluster: usize) -> bool {
         let here = &self.clusters[cluster];
-        here.is_up && here.paused_until.max(here.stalled_until).max(here.full_until) <= self.now
+        here.is_up && here.paused_until.max(here.last_stall_ends).max(here.full_until) <= self.now
     }
 
     /// Whether a task of the cluster's share waits in a shard that has tasks of another share, although matching has none.
