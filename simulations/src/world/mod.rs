@@ -152,7 +152,7 @@ struct Cluster {
     /// Writes that are in flight, or whose outcome has not reached their shard yet.
     writing: BTreeSet<(NodeId, TransactionId)>,
     stalled_until: Timestamp,
-    /// Likewise, but not brought forward when the faults end.
+    /// When the writes of the last stall complete. The end of all faults clears `stalled_until`, but only for new writes.
     last_stall_ends: Timestamp,
     full_until: Timestamp,
     matching: Matching,

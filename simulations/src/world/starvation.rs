@@ -13,7 +13,7 @@ use replicator::{
 use super::{World, shards::NodeId};
 use crate::{checkers::Finding, trace::name};
 
-/// The tasks that are stored but not offered, with the versions under which they wait and the time since when.
+/// The tasks that are stored but not offered. Each has the version map under which it waits, and when that wait began.
 pub(super) type Starving = BTreeMap<(NodeId, TaskKey), (VersionMap, Timestamp)>;
 
 impl World {

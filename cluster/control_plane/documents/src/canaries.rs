@@ -29,7 +29,7 @@ impl Replicated for Canaries {
     }
 }
 
-/// The canary that one of a further namespace would displace.
+/// If the limit is reached: the canary that is evicted when another namespace starts one.
 #[must_use]
 pub fn next_to_expire(canaries: &Canaries) -> Option<(&String, &Canary)> {
     oldest(canaries).filter(|_| MAX_CANARIES <= canaries.by_namespace.len())

@@ -285,17 +285,18 @@ fn report_close(draft: &mut Draft<'_>, request: &Request, from: &Sender, mut las
         }
         last = next;
     };
-    if !close.lost && is_ignored_twin(draft, last, request.run, from) {
+    if close.lost {
+        let state = &draft.runs[&last].state;
+        // The winning run was removed, or has not reached this cluster yet.
+        let is_winner_in_flight = *draft.current == Some(last)
+            && state.local.suppressed_by.is_none()
+            && draft.tombstoned_version <= Some(state.last_write_version());
+        return if is_winner_in_flight { done } else { Err(find::missing(request)) };
+    }
+    if is_ignored_twin(draft, last, request.run, from) {
         return Err(find::missing(request));
     }
     let run = draft.runs.get_mut(&last).expect("the run was just read");
-    if close.lost {
-        // The winning run was removed, or has not reached this cluster yet.
-        let is_winner_in_flight = *draft.current == Some(last)
-            && run.state.local.suppressed_by.is_none()
-            && draft.tombstoned_version <= Some(run.state.last_write_version());
-        return if is_winner_in_flight { done } else { Err(find::missing(request)) };
-    }
     if run.state.pending_externals.table.get(&close.event).is_some() {
         return done;
     }
@@ -313,8 +314,9 @@ fn report_close(draft: &mut Draft<'_>, request: &Request, from: &Sender, mut las
     done
 }
 
-/// Whether the parent would not take this run's close for that of the child that it has `started`, as
-/// [`is_from_losing_twin`] decides. Such a twin can still win the workflow ID, if that has other versions than the parent.
+/// Whether the parent would ignore this run's close. This is [`is_from_losing_twin`] from the child's side, so the two must
+/// agree. Such a twin can still win the workflow ID if it is in another share than the parent. `started` is the run that
+/// the parent waits for.
 fn is_ignored_twin(draft: &Draft<'_>, run: RunId, started: Option<RunId>, from: &Sender) -> bool {
     let state = &draft.runs[&run].state;
     NamespaceId::parse(&from.namespace_id).is_ok_and(|id| id == draft.key.namespace)
