@@ -66,8 +66,11 @@ fn namespace_page(cluster: &Arc<Cluster>, subpath: &str, is_guarded: bool) -> Op
             .max_by_key(|share| is_decisive(seen.route(share)))
             .cloned()
             .or_else(|| cluster.metadata.namespaces().get(&name));
-        let route =
-            namespace.map(|it| if cluster.is_ready() { seen.route(&it) } else { Route::Unavailable(STOPPING.into()) });
+        let outage = match cluster.is_ready() {
+            true => seen.partial_outage(&name).filter(|_| accepts_forwarding),
+            false => Some(STOPPING.into()),
+        };
+        let route = namespace.map(|it| outage.map_or_else(|| seen.route(&it), Route::Unavailable));
         match route {
             Some(Route::Local) => (StatusCode::OK, TEXT, "active here\n".into()),
             Some(Route::Forwarded(active)) if accepts_forwarding => {

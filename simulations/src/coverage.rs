@@ -113,6 +113,7 @@ pub const EXPECTED: &[&str] = &[
     "path: other branch of a zombie became current",
     "path: peer history fetched",
     "path: request withdrawn",
+    "path: restored share suspended",
     "path: replication gap announced",
     "path: quorum asked to hand over",
     "path: quorum asked to move a share",

@@ -76,6 +76,10 @@ pub struct Plan {
     /// Shards batch their work as if their cluster had this many; `None` means as many as it has.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub batching_of: Option<u32>,
+    /// For how many milliseconds a restored cluster keeps its share of a split namespace suspended, as under a quorum that
+    /// waits for an operator; `None` means not at all.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub suspension: Option<u64>,
     /// How long faults and client requests continue. Afterwards all faults are healed, and the world must become
     /// quiescent.
     #[serde(with = "written::time")]

@@ -4,17 +4,19 @@ import asyncio
 import contextlib
 import itertools
 import json
+import shutil
 from datetime import timedelta
 
 from temporalio.api.common.v1 import WorkflowExecution
 from temporalio.api.workflowservice.v1 import SignalWorkflowExecutionRequest
+from temporalio.client import WorkflowExecutionStatus
 from temporalio.common import WorkflowIDReusePolicy
 from temporalio.exceptions import WorkflowAlreadyStartedError
 from temporalio.service import RPCError
 
 from harness import DEADLINE, expect
 
-from .share_workflows import Buyer, Ledger
+from .share_workflows import Buyer, Inbox, Ledger
 from .split import QUEUE, Split
 
 REJECT_DUPLICATE = WorkflowIDReusePolicy.REJECT_DUPLICATE
@@ -125,6 +127,53 @@ class Remote(Governed):
 
     async def test_a_region_is_cut_off(self):
         await self.lose_b(self.cut_off, lambda _: self.links.heal())
+
+    async def until_replicas(self, expected):
+        async def check():
+            (policy,) = json.loads(await self.output("meridian policy shop -o json", "a"))["policies"]
+            found = {it["active"]: it["confirmed_by"] for it in policy["shares"]}
+            expect(found == expected, f"the replicas are {found}")
+
+        await self.eventually(f"the replicas {expected}", check)
+
+    async def test_a_restored_region_takes_over_while_its_own_share_waits_for_an_operator(self):
+        await self.output("meridian policy shop --durability remote")
+        await self.split()
+        await self.until_replicas({"a": "b", "b": "a"})
+        await self.output("meridian store backup --from b/meridian.db --to backup.db")
+        for name in "us-inbox", "eu-inbox":
+            await self.clients["a"].start_workflow(Inbox.run, id=name, task_queue=QUEUE)
+
+        # Each region drops its replica, and b is restored before it has one again.
+        self.cut_off("b", others="a")
+        for region, at in REGIONS.items():
+            await self.clients[at].start_workflow(Inbox.run, id=f"{region}-alone", task_queue=QUEUE)
+        await self.until_replicas({"a": None, "b": None})
+        self.kill("b")
+        for file in (self.folder / "b").glob("meridian.db*"):
+            file.unlink()
+        shutil.copy(self.folder / "backup.db", self.folder / "b/meridian.db")
+        self.links.heal()
+        self.start("b")
+        await self.until_replicas({"a": "b", "b": None})
+        await self.clients["a"].get_workflow_handle("us-inbox").signal(Inbox.add, "confirmed")
+
+        self.kill("a")
+        await self.until_shares(":0-99:b eu-:0-99:b", "b")
+        await self.work("b")
+        us, eu = (self.clients["b"].get_workflow_handle(it) for it in ("us-inbox", "eu-inbox"))
+        self.assertEqual(await asyncio.wait_for(us.result(), DEADLINE), "confirmed")
+        await self.order("b", "us-after")
+        self.assertFalse(await self.signal("b", "eu", "refused"))
+        suspended = await eu.describe()
+        self.assertEqual((suspended.status, suspended.history_length), (WorkflowExecutionStatus.RUNNING, 2))
+        pages = [await self.page("b", f"/namespaces/shop/{it}") for it in ("served", "routable")]
+        self.assertEqual([status for status, _ in pages], [503, 200], pages)
+        self.assertIn("meridian quorum pause -n shop", (await self.command("meridian doctor", "b")).stdout)
+
+        await self.output("meridian quorum pause -n shop", "b")
+        await self.eventually("a signal", lambda: eu.signal(Inbox.add, "accepted"))
+        self.assertEqual(await asyncio.wait_for(eu.result(), DEADLINE), "accepted")
 
 
 class Local(Governed):

@@ -50,7 +50,7 @@ impl Metadata {
     pub(super) fn active_version(&self, key: &WorkflowKey) -> Option<FailoverVersion> {
         let namespace = self.namespaces.get(&key.namespace)?;
         let assignment = namespace.assignment(&key.workflow);
-        namespace.may_write(assignment, self.topology.current()).then_some(assignment.version)
+        namespace.executes(assignment, self.topology.current()).then_some(assignment.version)
     }
 
     /// A workflow's failover version; zero if its namespace is unknown.

@@ -198,7 +198,7 @@ impl Shard {
 fn runnable(group: TimerGroup, meta: &Metadata, gates: &Gates, handovers: &Handovers) -> IdSet {
     let ids = match meta.namespaces.get(&group.namespace) {
         Some(_) if group.class != TimerClass::Decision => IdSet::ALL,
-        Some(namespace) if !namespace.is_removed() => namespace.share_of(meta.topology.current()),
+        Some(namespace) if !namespace.is_removed() => namespace.executed_ids(meta.topology.current()),
         _ => IdSet::NONE,
     };
     ids.without(&gates.closed_ids(group.namespace)).without(&handovers.paused_ids(group.namespace))

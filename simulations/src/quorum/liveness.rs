@@ -37,8 +37,9 @@ impl QuorumWorld {
             let (silent, share) =
                 (&mut silent[number][part], &governed.share_at(position_of(part)).only(&ids_of(part)));
             // If the store with the only current copy was replaced, the namespace waits for an operator.
-            let is_in_sync = |host: &Host| host.id().is_some_and(|id| share.in_sync.contains(&id));
-            let has_lost_writes = decisions.has_lost_share(governed, &share.cluster);
+            let is_in_sync =
+                |host: &Host| share.lost.is_empty() && host.id().is_some_and(|id| share.in_sync.contains(&id));
+            let has_lost_writes = !share.lost.is_empty() || decisions.has_lost_share(governed, &share.cluster);
             // The same if the final sleep has taken the replica out of the in-sync set before the store died.
             let death = BEGIN + self.plan.duration + HEALTHY_PERIOD;
             let died_unprotected = governed.policy.is_lossless()

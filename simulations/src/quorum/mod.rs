@@ -464,6 +464,10 @@ impl QuorumWorld {
                 );
             }
             if let [(cluster, version)] = serving[..] {
+                let share = newest.namespaces[&namespace(number)].share_at(position_of(part));
+                if *share.lost.value_at(position_of(part)) && share.cluster == self.hosts[cluster].name {
+                    self.fail(LOST_IDS_WAIT, format!("cluster {cluster} serves lost IDs of namespace {number}"));
+                }
                 let highest = &mut self.highest_served[number][part];
                 if version < *highest {
                     let text = format!("cluster {cluster} serves namespace {number} under {version}, after {highest}");
@@ -729,6 +733,7 @@ const LEASE_ENDS_FIRST: &str = "a lease expires before the grants that it is bas
 const LEASE_REQUIREMENT_IS_STORED: &str = "a cluster accepts a lease only when it has stored that it needs one";
 const SYNC_REPLICA_HAS_WRITES: &str =
     "the synchronous replica has every acknowledged write when the quorum fails a namespace over";
+const LOST_IDS_WAIT: &str = "workflow IDs whose only current copy is lost are not served until an operator decides";
 const SAME_LOG_SAME_STATE: &str = "members that applied the same log prefix have the same state";
 const PACKETS_DECODE: &str = "members of the quorum can decode each other's packets";
 

@@ -91,6 +91,7 @@ impl Script {
             memory: None,
             window: None,
             batching_of: None,
+            suspension: None,
             archives: false,
             retries_activities: false,
             duration: Duration::from_secs(1),

@@ -90,6 +90,7 @@ fn empty(seed: u64, clusters: &[usize], random: &mut Random) -> Plan {
         memory: None,
         window: generate_window(seed),
         batching_of: pick(&mut Random::of(seed, "batching", 0), [Some(64), Some(512), None, None, None, None]),
+        suspension: None,
         duration: DURATION,
         steps: Vec::new(),
     }

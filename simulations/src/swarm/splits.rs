@@ -14,6 +14,7 @@ pub(super) fn plan(seed: u64) -> Plan {
     // The server refuses a split while a member is Temporal or an earlier release.
     plan.old_wire.fill(false);
     plan.temporal = None;
+    plan.suspension = pick(&mut Random::of(seed, "suspension", 0), [None, Some(300), Some(3_000), Some(8_000)]);
     for step in &mut plan.steps {
         let (namespace, to, by) = match step.what {
             StepKind::FailOver { namespace, to, by } => (namespace, to, Some(by)),

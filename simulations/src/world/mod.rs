@@ -325,6 +325,8 @@ enum Event {
     FetchNamespaces(usize, usize),
     /// The restored cluster receives those records.
     NamespacesFetched(usize, usize, Vec<NamespaceTaskAttributes>),
+    /// An operator lets a restored cluster resume its suspended workflow IDs.
+    AcceptLoss(usize, NamespaceId),
     /// A clock drifts a little further; carries the number of remaining adjustments.
     Drift(usize, i64, u32),
     /// A host that lost its shard stops.
@@ -492,6 +494,7 @@ impl World {
             Event::Restart(cluster, incarnation) => self.on_restart(cluster, incarnation),
             Event::FetchNamespaces(cluster, from) => self.on_fetch_namespaces(cluster, from),
             Event::NamespacesFetched(cluster, from, records) => self.on_namespaces_fetched(cluster, from, &records),
+            Event::AcceptLoss(cluster, id) => self.accept_loss(cluster, id),
             Event::Drift(cluster, ppm, ticks) => self.on_drift(cluster, ppm, ticks),
             Event::Retire(node) => self.end_node(node),
             Event::Wake(cluster) => self.wake(cluster),
@@ -526,6 +529,7 @@ impl World {
             | Event::Published(_, cluster, _)
             | Event::FetchNamespaces(cluster, _)
             | Event::NamespacesFetched(cluster, ..)
+            | Event::AcceptLoss(cluster, _)
             | Event::EndPause(cluster, _)
             | Event::ReinstateFailover(cluster, ..)
             | Event::Refresh(cluster, ..) => Some(*cluster),

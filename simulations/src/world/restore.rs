@@ -9,7 +9,8 @@ use std::{
 use proto::temporal::server::api::replication::v1::NamespaceTaskAttributes;
 use replicator::{
     ids::{NamespaceId, RunKey, WorkflowKey},
-    namespace::{Federation, Namespace, recovery},
+    namespace::{Change, Federation, Namespace, handover::change::quorum_failover, recovery},
+    placement::Assignment,
     version::{FailoverVersion, VersionHistoryItem},
     workflow::MutableState,
 };
@@ -161,21 +162,44 @@ impl World {
 
     /// Once the records of all peers are fetched, resumes a namespace that is active here.
     pub(super) fn resume_if_fetched(&mut self, cluster: usize, id: NamespaceId) {
-        let Some(number) = self.namespace_number(id).filter(|_| self.clusters[cluster].unfetched_peers.is_empty())
-        else {
+        let (now, here) = (self.local_time(cluster), &self.clusters[cluster]);
+        let Some(record) = here.records.get(&id).filter(|_| here.unfetched_peers.is_empty()) else { return };
+        let (federation, incarnation) = (Federation::standalone(here.topology.clone()), here.store.store_incarnation());
+        let Some(mut change) = recovery::resume(record, incarnation, now, &federation) else { return };
+        let (me, Namespace { min_next_version, resumed_at, .. }) = (here.topology.current(), change.namespace.clone());
+        if let Some(millis) = self.plan.suspension.filter(|_| record.placement.is_split() && record.has_share_in(me)) {
+            let suspended = record.placement.version_of(&record.share_of(me));
+            change = recovery::resume_unchanged(record, incarnation, me, Some(suspended));
+            // No quorum's log has the versions that the lost store has used.
+            change.namespace = Namespace { min_next_version, resumed_at, ..change.namespace };
+            self.coverage.hit("path: restored share suspended");
+            self.after(Duration::from_millis(millis), Event::AcceptLoss(cluster, id));
+        }
+        self.store_resumed(cluster, change);
+    }
+
+    /// Gives the suspended IDs of a cluster a new version, as the quorum does when an operator accepts their loss.
+    pub(super) fn accept_loss(&mut self, cluster: usize, id: NamespaceId) {
+        let (now, here) = (self.local_time(cluster), &self.clusters[cluster]);
+        if !here.is_up {
+            return self.after(RETRY_DELAY, Event::AcceptLoss(cluster, id));
+        }
+        let (me, incarnation) = (here.topology.current(), here.store.store_incarnation());
+        let Some(record) = here.records.get(&id).filter(|it| !recovery::needs_recovery(it, incarnation)) else {
             return;
         };
-        let now = self.local_time(cluster);
+        let suspended = record.share_of(me).without(&record.executed_ids(me));
+        let version = here.topology.version_after_restore(me, record.failover_base()).expect("a cluster knows itself");
+        let decided = record.placement.with(&suspended, &Assignment { version, cluster: me.clone() });
+        if let Some(change) = quorum_failover(record, &decided, now, &Federation::standalone(here.topology.clone())) {
+            self.store_resumed(cluster, change);
+        }
+    }
+
+    fn store_resumed(&mut self, cluster: usize, change: Change) {
+        let (id, version) = (change.namespace.id, change.namespace.placement.highest().version);
+        let Some(number) = self.namespace_number(id) else { return };
         let here = &mut self.clusters[cluster];
-        let federation = Federation::standalone(here.topology.clone());
-        let Some(change) = here
-            .records
-            .get(&id)
-            .and_then(|record| recovery::resume(record, here.store.store_incarnation(), now, &federation))
-        else {
-            return;
-        };
-        let version = change.namespace.placement.highest().version;
         here.records.insert(id, change.namespace);
         // Even without peers: the restore may have erased their joining, and a failover to one of them.
         self.namespaces[number].track(&here.records[&id], self.now);

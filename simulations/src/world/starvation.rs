@@ -52,7 +52,7 @@ impl World {
             return false;
         };
         let assignment = |task: &HistoryTask| record.assignment(&task.run.workflow.workflow);
-        let is_own = |task: &HistoryTask| assignment(task).cluster.as_str() == name(cluster);
+        let is_own = |task: &HistoryTask| record.executes(assignment(task), here.topology.current());
         let offers = || self.stored_offers(cluster, shard, namespace);
         // No cluster offers a task of a failover that it has yet to hear of.
         is_own(task)

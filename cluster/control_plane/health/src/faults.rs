@@ -228,11 +228,16 @@ fn reported_fault(seen: &Observations, member: &MemberStatus) -> Option<Finding>
 fn unprotected(all: &[Unprotected]) -> impl Iterator<Item = Finding> {
     let mut by_reason = BTreeMap::<_, Vec<String>>::new();
     for it in all {
-        by_reason.entry((&it.reason, it.blocks_writes, &it.force_target)).or_default().push(it.namespace.clone());
+        let kind = (&it.reason, it.blocks_writes, it.is_restored, &it.force_target);
+        by_reason.entry(kind).or_default().push(it.namespace.clone());
     }
-    by_reason.into_iter().map(|((reason, blocks_writes, target), names)| {
+    by_reason.into_iter().map(|((reason, blocks_writes, is_restored, target), names)| {
         let (count, first) = (plural(names.len(), "namespace"), shell_word(&names[0]));
         let (command, advice) = match (blocks_writes, target.is_empty()) {
+            _ if is_restored => (
+                format!("meridian quorum pause -n {first}"),
+                "Accept the loss, and resume automatic failover once these workflows are served.",
+            ),
             (true, false) => (
                 format!("meridian failover {first} --to {} --force", shell_word(target)),
                 "Bring that cluster back with its database, or accept the loss.",

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use proto::meridian::{
     doctor::v1::{Availability, ClusterHealth, ClusterState, Heartbeat, NamespaceHealth},
-    quorum::v1::{Governed, Mode},
+    quorum::v1::{Governed, Mode, Unprotected},
 };
 use replicator_types::{
     namespace::Namespace,
@@ -73,7 +73,8 @@ impl Observations {
         let active = namespace.home().cluster.as_str();
         // Without its lease, a cluster that the majority does not hear serves nothing. Any other may well be serving.
         let is_fenced = || self.is_leased(namespace) && self.is_down(active);
-        let (availability, reason) = match (self.obstacle(namespace), self.new_refusals.get(&namespace.name)) {
+        let obstacle = self.obstacle(namespace).or_else(|| self.partial_outage(&namespace.name));
+        let (availability, reason) = match (obstacle, self.new_refusals.get(&namespace.name)) {
             (Some(reason), _) if self.lacks_majority_for(namespace) => (Availability::Unspecified, reason),
             (Some(reason), _) if self.state(active) == ClusterState::Unspecified && !is_fenced() => {
                 (Availability::Unspecified, reason)
@@ -138,8 +139,19 @@ impl Observations {
         let (active, name) = (namespace.home().cluster.as_str(), &namespace.name);
         let refusal = || self.report(active)?.refusals.get(name).cloned();
         let isolation = || self.new_refusals.get(name).filter(|_| self.lacks_majority_for(namespace)).cloned();
-        let blocked = || self.quorum.unprotected.iter().find(|it| it.blocks_writes && it.namespace == *name);
-        self.problem(active).or_else(refusal).or_else(isolation).or_else(|| Some(blocked()?.reason.clone()))
+        let blocked = || Some(self.blocked(name).filter(|it| !it.is_partial)?.reason.clone());
+        self.problem(active).or_else(refusal).or_else(isolation).or_else(blocked)
+    }
+
+    /// Why some workflow IDs of a namespace take no writes, although [`Self::route`] may find the others served.
+    #[must_use]
+    pub fn partial_outage(&self, name: &str) -> Option<String> {
+        Some(self.blocked(name).filter(|it| it.is_partial)?.reason.clone())
+    }
+
+    /// The quorum's verdict, if any workflow ID of a namespace takes no writes.
+    fn blocked(&self, name: &str) -> Option<&Unprotected> {
+        self.quorum.unprotected.iter().find(|it| it.blocks_writes && it.namespace == name)
     }
 
     fn report(&self, cluster: &str) -> Option<&Heartbeat> {
@@ -161,7 +173,7 @@ impl Observations {
             && !self.lacks_majority()
             && !self.is_link_cut(active)
             && self.healthy_standbys(namespace).any(|it| !self.is_evacuated(it, name))
-            && self.quorum.unprotected.iter().all(|it| it.namespace != *name || it.force_target.is_empty())
+            && self.blocked(name).is_none_or(|it| it.force_target.is_empty() || it.is_restored)
     }
 
     pub(crate) fn is_evacuated(&self, cluster: &str, namespace: &str) -> bool {

@@ -15,6 +15,9 @@
 //!
 //! Unless it has handed them over itself, the replica of an existing share does not count for the IDs that move in, until
 //! the active cluster confirms that it has their earlier writes.
+//!
+//! If a cluster is restored while its share of a split namespace has no replica, it accepts the share with all IDs marked as
+//! [lost](Share::lost). It can then protect and take over other IDs, and the set is about those.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -98,6 +101,7 @@ impl Decisions {
     #[must_use]
     pub fn is_in_sync(&self, share: &Share, cluster: &ClusterName) -> bool {
         (*cluster == share.cluster || share.unconfirmed.is_empty() || planted(Defect::MovedIdsCountAsConfirmed))
+            && share.lost.is_empty()
             && self.cluster(cluster).is_some_and(|peer| share.in_sync.contains(&peer.id))
     }
 
@@ -129,6 +133,13 @@ impl Decisions {
     pub fn has_lost_share(&self, namespace: &Governed, cluster: &ClusterName) -> bool {
         let own = namespace.shares.get(cluster).zip(self.cluster(cluster));
         own.is_some_and(|(share, peer)| self.has_lost_writes(namespace, share, peer.id))
+    }
+
+    /// Whether a member whose store was restored accepts its cluster's share as lost: no replica can take it over, and other
+    /// shares may need the cluster.
+    pub(crate) fn may_accept_as_lost(&self, namespace: &Governed, share: &Share, member: MemberId) -> bool {
+        let has_replaced_old_member = self.cluster(&share.cluster).is_some_and(|peer| peer.id == member);
+        namespace.placement.is_split() && has_replaced_old_member && share.sync_replica.is_none()
     }
 
     pub(crate) fn is_of(&self, cluster: &ClusterName, member: MemberId) -> bool {

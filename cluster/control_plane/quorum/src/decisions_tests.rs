@@ -87,6 +87,13 @@ impl Log {
         }))
     }
 
+    /// Replaces a cluster's member by that of a restored store.
+    fn restore(&mut self, cluster: &str) {
+        let old = self.decisions.cluster(&cluster.into()).unwrap().clone();
+        self.append(Action::Join(Peer { id: MemberId(4), ..old.clone() })).unwrap();
+        self.append(Action::Leave(old.id)).unwrap();
+    }
+
     fn set_sync_replica(&mut self, revision: u64, sync_replica: Option<&str>) -> Result<(), Refusal> {
         let member = sync_replica.and_then(|name| self.decisions.cluster(&name.into())).map(|peer| peer.id);
         let (sync_replica, none) = (sync_replica.map(Into::into), SetSyncReplica::none(id(), self.shop()));
@@ -134,9 +141,7 @@ fn a_takeover_is_forgotten_with_the_last_member_of_its_cluster() {
     log.policy(Mode::Automatic).unwrap();
     log.accept("a", log.shop().revision, 1).unwrap();
     log.fail_over("b", true).unwrap();
-    let restored = Peer { id: MemberId(4), ..log.decisions.members[&MemberId(1)].clone() };
-    log.append(Action::Join(restored)).unwrap();
-    log.append(Action::Leave(MemberId(1))).unwrap();
+    log.restore("a");
     assert_eq!(log.decisions.last_takeover.len(), 1);
     log.append(Action::Leave(MemberId(4))).unwrap();
     assert_eq!(log.decisions.last_takeover.len(), 0);
@@ -279,9 +284,7 @@ fn a_cluster_that_is_restored_before_its_first_lease_serves_its_backup_only_by_c
         }
     };
     pause_and_resume(&mut log);
-    let restored = Peer { id: MemberId(4), ..log.decisions.members[&MemberId(1)].clone() };
-    log.append(Action::Join(restored)).unwrap();
-    log.append(Action::Leave(MemberId(1))).unwrap();
+    log.restore("a");
     assert_eq!(log.accept("a", log.shop().revision, 10_001), Err("cluster a may lack acknowledged writes".into()));
     pause_and_resume(&mut log);
     log.accept("a", log.shop().revision, 10_001).unwrap();
@@ -350,14 +353,77 @@ fn a_replica_takes_moved_ids_only_when_it_has_their_earlier_writes() {
 #[test]
 fn a_restored_cluster_gets_no_further_ids_unless_an_operator_accepts_the_loss() {
     let mut log = split();
-    let restored = Peer { id: MemberId(4), ..log.decisions.members[&MemberId(1)].clone() };
-    log.append(Action::Join(restored)).unwrap();
-    log.append(Action::Leave(MemberId(1))).unwrap();
+    log.restore("a");
     assert_eq!(log.move_ids(&europe(), "a", Cause::Handover), Err("cluster a may lack acknowledged writes".into()));
     log.move_ids(&europe(), "a", Cause::Force).unwrap();
     let moved = log.decisions.journal.iter().rfind(|it| matches!(it.kind, Kind::FailedOver { .. })).unwrap();
     assert!(moved.reason.ends_with("acknowledged writes may be lost"));
     log.accept("a", log.shop().revision, 10_001).unwrap();
+}
+
+/// Cluster a was restored while its share had no replica, and has become the replica of b.
+fn with_lost_share() -> Log {
+    let mut log = split();
+    let drop_replica = SetSyncReplica::none(id(), &log.share("a"));
+    log.append(Action::SetSyncReplica(drop_replica)).unwrap();
+    log.restore("a");
+    log.accept("a", log.share("a").revision, 0).unwrap();
+    let (sync_replica, none) = (Some("a".into()), SetSyncReplica::none(id(), &log.share("b")));
+    log.append(Action::SetSyncReplica(SetSyncReplica { sync_replica, member: Some(MemberId(4)), ..none })).unwrap();
+    log
+}
+
+#[test]
+fn a_cluster_takes_a_share_over_while_its_lost_ids_wait_for_an_operator() {
+    let (mut log, lost) = (with_lost_share(), europe().complement());
+    log.move_ids(&europe(), "a", Cause::Fault).unwrap();
+    assert_eq!((&log.shop().ids, &log.shop().lost), (&IdSet::ALL, &lost));
+    for cause in [Cause::Fault, Cause::Handover] {
+        assert_eq!(log.move_ids(&lost, "b", cause), Err("cluster b may lack acknowledged writes".into()));
+    }
+    log.move_ids(&europe(), "b", Cause::Handover).unwrap();
+    log.move_ids(&lost, "b", Cause::Force).unwrap();
+    let moved = log.decisions.journal.iter().rfind(|it| matches!(it.kind, Kind::FailedOver { .. })).unwrap();
+    assert!(moved.reason.ends_with("acknowledged writes may be lost"));
+    assert_eq!(log.shop().lost, IdSet::NONE);
+}
+
+#[test]
+fn ids_that_join_lost_ones_get_a_higher_version() {
+    let mut log = split();
+    log.append(Action::SetSyncReplica(SetSyncReplica::none(id(), &log.share("b")))).unwrap();
+    log.restore("b");
+    log.accept("b", log.share("b").revision, 0).unwrap();
+    log.move_ids(&europe().complement(), "b", Cause::Handover).unwrap();
+    let versions = [europe(), europe().complement()].map(|ids| log.governed().placement.version_of(&ids).0);
+    assert_eq!(versions, [2, 12]);
+}
+
+#[test]
+fn all_ids_can_be_lost() {
+    let mut log = split();
+    log.append(Action::SetSyncReplica(SetSyncReplica::none(id(), &log.share("a")))).unwrap();
+    log.restore("a");
+    // The lost store had taken the other share without the quorum, before that share had a lease.
+    let shares = &mut log.decisions.namespaces.get_mut(&id()).unwrap().shares;
+    shares.get_mut(&"b".into()).unwrap().ownership = Ownership::Unleased;
+    log.accept("a", log.governed().revision_of(&"a".into(), &IdSet::ALL).unwrap(), 11).unwrap();
+    assert_eq!(log.shop().lost, IdSet::ALL);
+}
+
+#[test]
+fn a_pause_gives_lost_ids_a_new_version() {
+    let mut log = with_lost_share();
+    log.append(Action::Pause { namespace: Some(id()), is_paused: true }).unwrap();
+    let versions = [europe().complement(), europe()].map(|ids| log.governed().placement.version_of(&ids).0);
+    assert_eq!((log.share("a").lost, versions), (IdSet::NONE, [10_011, 2]));
+}
+
+#[test]
+fn a_restored_cluster_does_not_accept_a_share_that_a_replica_can_take() {
+    let mut log = split();
+    log.restore("a");
+    assert_eq!(log.accept("a", log.share("a").revision, 0), Err("cluster a may lack acknowledged writes".into()));
 }
 
 #[test]

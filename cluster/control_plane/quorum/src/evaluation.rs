@@ -74,11 +74,15 @@ impl Evaluator<'_> {
         let running = self.decisions.namespaces.iter().filter(|(_, governed)| !governed.is_paused);
         let (mut findings, mut groups) = (Vec::new(), BTreeMap::<_, Vec<_>>::new());
         for judged in running.flat_map(Judged::shares) {
-            let may_be_grouped = judged.governed.policy.mode == Mode::Automatic && judged.share.ids.is_all();
+            let may_be_grouped = judged.governed.policy.mode == Mode::Automatic
+                && judged.share.ids.is_all()
+                && judged.share.lost.is_empty();
             let group = self.statuses(judged).next().and_then(|status| status.group.as_ref());
             match group.filter(|_| may_be_grouped && !self.is_stuck(judged)) {
                 Some(it) => groups.entry(&it.group).or_default().push((it.position, judged)),
-                None => findings.extend(self.evaluate_share(judged)),
+                None => findings.extend(
+                    judged.share.parts().filter_map(|share| self.evaluate_share(Judged { share: &share, ..judged })),
+                ),
             }
         }
         for (name, mut members) in groups {
@@ -201,7 +205,7 @@ impl Evaluator<'_> {
     }
 
     fn restore_fault(&self, Judged { governed, share, .. }: Judged<'_>) -> Option<(String, bool)> {
-        let has_lost_writes = self.decisions.has_lost_share(governed, &share.cluster);
+        let has_lost_writes = !share.lost.is_empty() || self.decisions.has_lost_share(governed, &share.cluster);
         has_lost_writes.then(|| (format!("cluster {} was restored from a backup", share.cluster), true))
     }
 

@@ -3,7 +3,10 @@
 //! An ordinary namespace has one share, with all IDs. Leases, revisions and in-sync sets belong to a share, so a decision
 //! about one cluster's share does not disturb the others.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    borrow::Cow,
+    collections::{BTreeMap, BTreeSet},
+};
 
 use replicator_types::{
     placement::{ClusterMap, IdSet, Placement, Position},
@@ -54,6 +57,9 @@ pub struct Share {
     pub in_sync: BTreeSet<MemberId>,
     /// The exception to that guarantee: IDs that have moved here, and whose earlier writes the replica may lack.
     pub unconfirmed: IdSet,
+    /// IDs whose only current copy a restore has replaced. No cluster is in sync for them, and none serves them until an
+    /// operator accepts the loss.
+    pub lost: IdSet,
     /// When the share last lost its synchronous replica. Only for messages.
     pub unprotected_since: Option<Timestamp>,
 }
@@ -123,10 +129,9 @@ impl Governed {
         self.shares.retain(|cluster, share| {
             let ids = placement.share_of(cluster);
             if ids != share.ids {
-                (share.unconfirmed, share.revision) = (share.unconfirmed.intersection(&ids), index);
-                share.ids = ids;
+                *share = Share { revision: index, ids: ids.clone(), ..share.only(&ids) };
             }
-            if share.unconfirmed == share.ids {
+            if share.unconfirmed.union(&share.lost) == share.ids {
                 share.drop_replica();
             }
             !share.ids.is_empty()
@@ -164,6 +169,7 @@ impl Share {
             sync_replica: None,
             in_sync: BTreeSet::new(),
             unconfirmed: IdSet::NONE,
+            lost: IdSet::NONE,
             unprotected_since: None,
         }
     }
@@ -171,13 +177,23 @@ impl Share {
     /// The part that is among these IDs.
     #[must_use]
     pub fn only(&self, ids: &IdSet) -> Self {
-        Self { ids: self.ids.intersection(ids), unconfirmed: self.unconfirmed.intersection(ids), ..self.clone() }
+        let (unconfirmed, lost) = (self.unconfirmed.intersection(ids), self.lost.intersection(ids));
+        Self { ids: self.ids.intersection(ids), unconfirmed, lost, ..self.clone() }
+    }
+
+    /// The lost IDs and the others, as far as there are any. The quorum judges each part by itself.
+    pub fn parts(&self) -> impl Iterator<Item = Cow<'_, Self>> {
+        let parts = match self.lost.is_empty() {
+            true => [Some(Cow::Borrowed(self)), None],
+            false => [self.lost.complement(), self.lost.clone()].map(|ids| Some(Cow::Owned(self.only(&ids)))),
+        };
+        parts.into_iter().flatten().filter(|part| !part.ids.is_empty())
     }
 
     /// The replica, if it has the writes of all the IDs.
     #[must_use]
     pub fn complete_replica(&self) -> Option<&ClusterName> {
-        self.sync_replica.as_ref().filter(|_| self.unconfirmed.is_empty())
+        self.sync_replica.as_ref().filter(|_| self.unconfirmed.is_empty() && self.lost.is_empty())
     }
 
     pub(crate) fn drop_replica(&mut self) {

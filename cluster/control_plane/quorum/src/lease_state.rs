@@ -79,6 +79,8 @@ pub enum Denied {
     CutOff,
     /// The cluster's store was restored from a backup, and the quorum has not readmitted it yet.
     Restored,
+    /// A restore has replaced the only current copy of the workflow ID, and no operator has accepted the loss yet.
+    Lost,
     /// A synchronous replica is required, and there is none.
     NoSyncReplica,
     /// This host cannot reach the host that runs the cluster's member.
@@ -112,7 +114,7 @@ impl LeaseState {
             return own;
         };
         let leaving = self.stepped_down.get(&namespace).map_or(IdSet::NONE, |it| it.ids.clone());
-        let staying = own.intersection(&share.ids).without(&share.unconfirmed).without(&leaving);
+        let staying = own.intersection(&share.ids).without(&share.unconfirmed.union(&share.lost)).without(&leaving);
         if staying.is_empty() { own } else { staying }
     }
 
@@ -158,6 +160,7 @@ impl LeaseState {
         let is_replicated = || self.sync_replicated.contains(&namespace) && !share.unconfirmed.value_at(position);
         match governed.policy.durability {
             _ if share.cluster != *cluster => Err(Denied::Elsewhere(share.cluster.clone())),
+            _ if *share.lost.value_at(position) => Err(Denied::Lost),
             _ if !is_held => Err(Denied::FailingOver),
             _ if self.lease.is_none_or(|until| until <= now) => Err(Denied::CutOff),
             Durability::RemoteOrWait if !is_replicated() => Err(Denied::NoSyncReplica),

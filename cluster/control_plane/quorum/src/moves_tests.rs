@@ -1,7 +1,7 @@
 //! An exhaustive check of the in-sync sets of a split namespace, for three clusters and two groups of workflow IDs.
 //!
 //! The groups move in any order, alone or together, by handover and by takeover. Meanwhile each active cluster adds, drops
-//! and confirms its replica, and its proposals commit late or never. [`crate::in_sync_tests`] covers the order in which the
+//! and confirms its replica, and its proposals commit late or never. The first cluster may be restored at any time. [`crate::in_sync_tests`] covers the order in which the
 //! shards and the log change, so here the shards wait for exactly the logged replica and the proposed one.
 
 use prost::Message as _;
@@ -66,6 +66,8 @@ enum Event {
     Propose(usize, usize),
     Commit(usize),
     Drop(usize),
+    /// The store of the first cluster loses all writes, and gets a new member.
+    Restore,
     /// These groups move to a cluster, gracefully or not.
     Move([bool; 2], usize, bool),
 }
@@ -77,9 +79,7 @@ impl Model for Moves {
     fn init_states(&self) -> Vec<State> {
         let mut state = State { has_all: [[true, false, false]; 2], ..State::default() };
         for cluster in 0..3 {
-            let versions = Some(Versions { initial: ClusterId(cluster as i32 + 1), increment: 10 });
-            let peer = Peer { id: member(cluster), name: name(cluster), address: String::new(), versions, joined: 0 };
-            self.apply(&mut state, Action::Join(peer)).unwrap();
+            self.apply(&mut state, Action::Join(peer(cluster))).unwrap();
         }
         self.apply(&mut state, Action::Upgrade(Rules::SHARES)).unwrap();
         let order = (0..3).map(name).collect();
@@ -90,7 +90,7 @@ impl Model for Moves {
     }
 
     fn actions(&self, _: &State, events: &mut Vec<Event>) {
-        events.extend([0, 1].map(Event::Write));
+        events.extend([Event::Write(0), Event::Write(1), Event::Restore]);
         for cluster in 0..3 {
             events.extend([Event::Accept, Event::Commit, Event::Drop].map(|event| event(cluster)));
             events.extend([0, 1].map(|group| Event::CatchUp(cluster, group)));
@@ -103,7 +103,7 @@ impl Model for Moves {
 
     fn next_state(&self, before: &State, event: Event) -> Option<State> {
         let (mut state, governed, namespace) = (before.clone(), before.governed(), id());
-        let held = |cluster| governed.shares.get(&name(cluster)).filter(|it| it.ownership == Ownership::Held(1));
+        let held = |cluster| governed.shares.get(&name(cluster)).filter(|it| is_held(it));
         match event {
             Event::Write(group) => {
                 let share = serving(&governed, group)?;
@@ -121,7 +121,7 @@ impl Model for Moves {
                 self.apply(&mut state, Action::Accept(accept))?;
             }
             Event::Propose(cluster, replica) => {
-                let ids = &held(cluster)?.ids;
+                let ids = held(cluster).map(|it| it.ids.without(&it.lost)).filter(|ids| !ids.is_empty())?;
                 let mut groups = (0..2).filter(|group| ids.overlaps(&ids_of(*group)));
                 state.proposed[cluster] = Some(replica).filter(|it| groups.all(|group| before.has_all[group][*it]));
             }
@@ -136,6 +136,13 @@ impl Model for Moves {
                 state.proposed[cluster] = None;
                 self.apply(&mut state, Action::SetSyncReplica(SetSyncReplica::none(namespace, held(cluster)?)))?;
             }
+            Event::Restore => {
+                state.has_all.iter_mut().for_each(|stores| stores[0] = false);
+                state.proposed =
+                    [None, state.proposed[1], state.proposed[2]].map(|it| it.filter(|replica| *replica != 0));
+                self.apply(&mut state, Action::Leave(member(0)))?;
+                self.apply(&mut state, Action::Join(peer(0)))?;
+            }
             Event::Move(groups, to, is_graceful) => self.move_groups(&mut state, groups, to, is_graceful)?,
         }
         Some(state)
@@ -149,8 +156,14 @@ impl Model for Moves {
         let is_partial = Property::sometimes("a replica counts for only a part of its share", |_, state: &State| {
             state.governed().shares.values().any(|share| !share.unconfirmed.is_empty())
         });
+        let serves_beside_lost =
+            Property::sometimes("a cluster serves one group and has lost the other", |_, state: &State| {
+                let governed = state.governed();
+                serving(&governed, 0).is_some_and(|it| !governed.shares[&it.cluster].lost.is_empty())
+            });
         // A search ends when it has an example for each property.
-        [no_loss].into_iter().chain((*self == Self::AsBuilt).then_some(is_partial)).collect()
+        let examples = [is_partial, serves_beside_lost].into_iter().filter(|_| *self == Self::AsBuilt);
+        [no_loss].into_iter().chain(examples).collect()
     }
 }
 
@@ -158,9 +171,8 @@ impl Moves {
     fn move_groups(self, state: &mut State, groups: [bool; 2], to: usize, is_graceful: bool) -> Option<()> {
         let groups = (0..2).filter(|group| groups[*group]);
         let source = state.governed().part(&groups.clone().fold(IdSet::NONE, |ids, it| ids.union(&ids_of(it))))?;
-        let is_held = source.ownership == Ownership::Held(1);
         if is_graceful {
-            is_held.then_some(())?;
+            is_held(&source).then_some(())?;
             groups.for_each(|group| state.has_all[group][to] |= state.has_all[group][number(&source.cluster)]);
         }
         let proposed = state.proposed[to];
@@ -171,7 +183,7 @@ impl Moves {
             from: source.cluster,
             to: name(to),
             version: FailoverVersion(1),
-            is_forced_takeover: is_held && !is_graceful,
+            is_forced_takeover: source.ownership == Ownership::Held(1) && !is_graceful,
             is_complete: is_graceful,
             is_automatic: true,
         };
@@ -216,9 +228,19 @@ impl State {
     }
 }
 
-/// The part of a share that is a group, if its cluster has accepted it.
+/// The part of a share that is a group, if its cluster has accepted it and it is not lost.
 fn serving(governed: &Governed, group: usize) -> Option<Share> {
-    governed.part(&ids_of(group)).filter(|share| share.ownership == Ownership::Held(1))
+    governed.part(&ids_of(group)).filter(|share| is_held(share) && share.lost.is_empty())
+}
+
+/// Whether the present member of its cluster has accepted a share.
+fn is_held(share: &Share) -> bool {
+    share.ownership == Ownership::Held(1) && share.in_sync.contains(&member(number(&share.cluster)))
+}
+
+fn peer(cluster: usize) -> Peer {
+    let versions = Some(Versions { initial: ClusterId(cluster as i32 + 1), increment: 10 });
+    Peer { id: member(cluster), name: name(cluster), address: String::new(), versions, joined: 0 }
 }
 
 fn ids_of(group: usize) -> IdSet {

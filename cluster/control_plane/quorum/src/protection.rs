@@ -23,28 +23,36 @@ pub struct Unprotected {
     pub blocks_writes: bool,
     /// If its only current copy is lost: a cluster to which an operator can force a failover.
     pub force_target: Option<ClusterName>,
+    /// Whether the IDs are [lost](Share::lost).
+    pub is_restored: bool,
 }
 
 impl Evaluator<'_> {
     pub(crate) fn unprotected(&self) -> Vec<Unprotected> {
         let synchronous = self.decisions.namespaces.iter().filter(|(_, governed)| governed.policy.is_synchronous());
         let worst = |namespace| {
-            let shares = Judged::shares(namespace).filter_map(|judged| self.judge_protection(judged));
-            shares.min_by_key(|it| (it.force_target.is_none(), !it.blocks_writes))
+            let parts = Judged::shares(namespace).flat_map(|judged| {
+                judged.share.parts().filter_map(move |share| self.judge_protection(Judged { share: &share, ..judged }))
+            });
+            parts.min_by_key(|it| (it.force_target.is_none(), !it.blocks_writes, it.is_restored))
         };
         synchronous.filter_map(worst).collect()
     }
 
     fn judge_protection(&self, judged: Judged<'_>) -> Option<Unprotected> {
         let Judged { namespace, governed, share } = judged;
-        let is_leased = self.decisions.is_leased(governed);
+        let (is_leased, is_restored) = (self.decisions.is_leased(governed), !share.lost.is_empty());
         let found = |reason: &str, blocks_writes, force_target| {
             let (name, ids) = (governed.name.clone(), share.ids.clone());
             let reason = if ids.is_all() || !is_leased { reason.into() } else { format!("for {ids}, {reason}") };
-            Some(Unprotected { namespace, name, ids, reason, blocks_writes, force_target })
+            Some(Unprotected { namespace, name, ids, reason, blocks_writes, force_target, is_restored })
         };
         if !is_leased {
             return found("automatic failover is paused, so writes wait for no synchronous replica", false, None);
+        }
+        if is_restored {
+            let reason = format!("cluster {} was restored from a backup, and no other was in sync", share.cluster);
+            return found(&reason, true, self.responding_standby(judged).cloned());
         }
         if let Some(to) = self.force_target(judged) {
             return found(&describe_loss(share, to), true, Some(to.clone()));
@@ -82,8 +90,11 @@ impl Evaluator<'_> {
             && governed.policy.is_lossless()
             && self.active_fault(judged).is_some_and(|(_, is_down)| is_down)
             && share.sync_replica.as_ref().is_none_or(is_lost);
-        let mut others = self.order(judged).into_iter().filter(|name| is_waiting && **name != share.cluster);
-        others.find(|name| self.report_of(name).is_some())
+        self.responding_standby(judged).filter(|_| is_waiting)
+    }
+
+    fn responding_standby<'a>(&self, judged: Judged<'a>) -> Option<&'a ClusterName> {
+        self.order(judged).into_iter().find(|name| **name != judged.share.cluster && self.report_of(name).is_some())
     }
 }
 

@@ -5,7 +5,10 @@ use std::collections::BTreeMap;
 use replicator_types::{
     ids::NamespaceId,
     placement::{Assignment, IdSet, Placement},
-    version::{ClusterName, failover::next_version},
+    version::{
+        ClusterName, FailoverVersion,
+        failover::{next_version, version_after_restore},
+    },
 };
 
 use crate::{
@@ -32,6 +35,7 @@ impl Decisions {
             if matches!(command.action, Action::SetPolicy { .. } | Action::Pause { .. }) {
                 let begun = self.leased().into_iter().filter(|(id, placement)| leased.get(id) != Some(placement));
                 begun.for_each(|(namespace, _)| self.begin_in_sync_sets(namespace));
+                self.release_lost_ids();
             }
             protected.iter().for_each(|(namespace, ids)| self.record_lost_replicas(command, *namespace, ids));
         }
@@ -55,6 +59,28 @@ impl Decisions {
         self.namespaces.insert(namespace, governed);
     }
 
+    /// A pause, or a policy that allows data loss, accepts the loss. The lost IDs resume under a version that no lost event has.
+    fn release_lost_ids(&mut self) {
+        let mut namespaces = std::mem::take(&mut self.namespaces);
+        for governed in namespaces.values_mut().filter(|it| !(it.policy.is_lossless() && self.is_leased(it))) {
+            let (highest, mut placement) = (governed.placement.highest().version, governed.placement.clone());
+            for share in governed.shares.values_mut().filter(|it| !it.lost.is_empty()) {
+                let lost = std::mem::replace(&mut share.lost, IdSet::NONE);
+                // The replica has never counted for these IDs.
+                if share.sync_replica.is_some() {
+                    share.unconfirmed = share.unconfirmed.union(&lost);
+                }
+                share.revision = self.index;
+                // A cluster cannot leave the quorum while it has a share.
+                let Some(versions) = self.cluster(&share.cluster).and_then(|peer| peer.versions) else { continue };
+                let version = version_after_restore(versions.initial, versions.increment, highest);
+                placement = placement.with(&lost, &Assignment { version, cluster: share.cluster.clone() });
+            }
+            governed.placement = placement;
+        }
+        self.namespaces = namespaces;
+    }
+
     /// If a command has left IDs without their synchronous replica, shrinks the in-sync set and tells operators.
     fn record_lost_replicas(&mut self, command: &Command, namespace: NamespaceId, protected: &IdSet) {
         let Some(governed) = self.namespaces.get_mut(&namespace) else { return };
@@ -62,7 +88,7 @@ impl Decisions {
         for share in governed.shares.values_mut().filter(|it| it.sync_replica.is_none() && it.ids.overlaps(protected)) {
             share.in_sync.retain(|id| self.members.get(id).is_some_and(|peer| peer.name == share.cluster));
             share.unprotected_since = Some(command.at);
-            lost = lost.union(&share.ids.intersection(protected));
+            lost = lost.union(&share.ids.intersection(protected).without(&share.lost));
         }
         if !lost.is_empty() {
             let name = governed.name.clone();
@@ -178,7 +204,9 @@ impl Decisions {
         let Accept { namespace, revision, by, member, incarnation, versions } = request;
         let (mut governed, member) = (self.governed(*namespace)?, member.filter(|_| self.has_in_sync_sets()));
         let own = governed.shares.get(by);
-        if own.zip(member).is_some_and(|(own, member)| self.has_lost_writes(&governed, own, member)) {
+        let restored = own.zip(member).filter(|(own, member)| self.has_lost_writes(&governed, own, *member));
+        let is_restored = restored.is_some();
+        if restored.is_some_and(|(own, member)| !self.may_accept_as_lost(&governed, own, member)) {
             return Err(format!("cluster {by} may lack acknowledged writes"));
         }
         let raised = versions.ahead_of(&governed.placement.versions());
@@ -196,6 +224,9 @@ impl Decisions {
         if let Some(member) = member.filter(|it| !raised.is_empty() || !share.in_sync.contains(it)) {
             share.in_sync = [member].into();
             share.drop_replica();
+        }
+        if is_restored {
+            share.lost = share.ids.union(&raised);
         }
         if !sources.is_empty() {
             share.since = command.at;
@@ -225,7 +256,7 @@ impl Decisions {
         let source = self.check_failover(&governed, request)?;
         let is_synchronous = governed.policy.is_synchronous() && self.is_leased(&governed) && self.has_in_sync_sets();
         let old_side = self.cluster(from).map(|peer| peer.id).filter(|id| source.in_sync.contains(id));
-        let old_side = old_side.filter(|_| *is_complete && is_synchronous);
+        let old_side = old_side.filter(|_| *is_complete && is_synchronous && source.lost.is_empty());
         let mut command = command.clone();
         if is_synchronous && (old_side.is_none() && !self.is_in_sync(&source, to) || self.has_lost_share(&governed, to))
         {
@@ -233,9 +264,12 @@ impl Decisions {
             command.reason += &format!("{separator}{to} was not in sync, so acknowledged writes may be lost");
         }
         let share = self.receiving_share(&governed, &source, (to, target), old_side);
+        // The target writes nothing under the version of its lost IDs.
+        let above_lost =
+            (!share.lost.is_empty()).then(|| FailoverVersion(governed.placement.version_of(&share.lost).0 + 1));
+        let lowest = governed.placement.highest().version.max(*version).max(above_lost.unwrap_or_default());
+        let version = next_version(versions.initial, versions.increment, lowest);
         governed.shares.insert(to.clone(), Share { since: command.at, ..share });
-        let version =
-            next_version(versions.initial, versions.increment, governed.placement.highest().version.max(*version));
         governed.set_placement(governed.placement.with(ids, &Assignment { version, cluster: to.clone() }), self.index);
         if command.requester != QUORUM {
             governed.record_placement(ids);
@@ -319,7 +353,7 @@ impl Decisions {
             (share.sync_replica, share.unconfirmed) = (sync_replica.clone(), IdSet::NONE);
         }
         if let Some(kind) = entry {
-            self.append_journal(command, governed.name.clone(), share.ids.clone(), kind);
+            self.append_journal(command, governed.name.clone(), share.ids.without(&share.lost), kind);
         }
         // The new revision invalidates commands that were based on the previous state.
         governed.shares.insert(share.cluster.clone(), Share { revision: self.index, ..share });

@@ -49,6 +49,19 @@ pub(crate) fn ids_of(ranges: &[IdRange]) -> Result<IdSet, Malformed> {
     IdSet::from_wire(ranges).ok_or(Malformed("ids"))
 }
 
+/// Encodes the IDs that have a mark. Unlike in other sets, no entries stand for no IDs.
+fn marks_to_wire(ids: &IdSet) -> Vec<IdRange> {
+    match ids {
+        _ if ids.is_empty() => Vec::new(),
+        _ if ids.is_all() => vec![IdRange { is_included: true, ..IdRange::default() }],
+        _ => ids.to_wire(),
+    }
+}
+
+fn marks_of(ranges: &[IdRange]) -> Result<IdSet, Malformed> {
+    if ranges.is_empty() { Ok(IdSet::NONE) } else { ids_of(ranges) }
+}
+
 /// Parses a placement, of which a message also has the cluster and the version of home.
 pub(crate) fn placement_of(cluster: &str, version: i64, entries: &[VersionEntry]) -> Result<Placement, Malformed> {
     Placement::from_wire(cluster, version, entries).ok_or(Malformed("version_map"))
@@ -170,7 +183,8 @@ impl From<&Share> for wire::Share {
             sync_replica: share.sync_replica.as_ref().map(ToString::to_string).unwrap_or_default(),
             in_sync: share.in_sync.iter().map(|id| id.0).collect(),
             unprotected_since: share.unprotected_since.map(Into::into),
-            unconfirmed: if share.unconfirmed.is_empty() { Vec::new() } else { share.unconfirmed.to_wire() },
+            unconfirmed: marks_to_wire(&share.unconfirmed),
+            lost: marks_to_wire(&share.lost),
         }
     }
 }
@@ -191,7 +205,8 @@ fn share_of(share: &wire::Share, placement: &Placement) -> Result<Share, Malform
         since: time(share.since.as_ref()),
         sync_replica: name(&share.sync_replica),
         in_sync: share.in_sync.iter().copied().map(member).collect::<Result<_, _>>()?,
-        unconfirmed: if share.unconfirmed.is_empty() { IdSet::NONE } else { ids_of(&share.unconfirmed)? },
+        unconfirmed: marks_of(&share.unconfirmed)?,
+        lost: marks_of(&share.lost)?,
         unprotected_since: share.unprotected_since.as_ref().map(Timestamp::from),
     })
 }
@@ -216,6 +231,7 @@ impl From<&Governed> for wire::Governed {
             unprotected_since: home.unprotected_since,
             partner: home.sync_replica,
             unconfirmed: home.unconfirmed,
+            lost: home.lost,
             version_map: governed.placement.to_wire(),
             shares: shares.map(Into::into).collect(),
             placed: governed.placed.to_wire(),
@@ -238,6 +254,7 @@ impl TryFrom<&wire::Governed> for Governed {
             in_sync: governed.in_sync.clone(),
             unprotected_since: governed.unprotected_since,
             unconfirmed: governed.unconfirmed.clone(),
+            lost: governed.lost.clone(),
         }];
         let shares = if governed.shares.is_empty() { &home[..] } else { &governed.shares };
         let shares = shares.iter().map(|it| share_of(it, &placement).map(|share| (share.cluster.clone(), share)));

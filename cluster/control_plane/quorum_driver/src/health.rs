@@ -18,7 +18,7 @@ use proto::meridian::{
         member_host_service_client::MemberHostServiceClient,
     },
 };
-use quorum::{ClusterFault, Decisions, Enforced, Governed, NamespaceStatus};
+use quorum::{ClusterFault, Decisions, Enforced, Governed, NamespaceStatus, Share};
 use readiness::Inspector;
 use replicator::{
     ids::NamespaceId,
@@ -80,7 +80,8 @@ pub(super) fn start(member: LocalMember, parts: &Parts, shards: AllShards, evacu
 
 fn checked_namespaces(decisions: &Decisions, me: &ClusterName) -> Vec<CheckedNamespace> {
     let in_sync_at = |governed: &Governed| {
-        let protected = governed.shares.values().filter(|it| it.cluster != *me && decisions.is_in_sync(it, me));
+        let others = governed.shares.values().filter(|it| it.cluster != *me);
+        let protected = others.flat_map(Share::parts).filter(|it| decisions.is_in_sync(it, me));
         let ids = protected.fold(IdSet::NONE, |ids, share| ids.union(&share.ids));
         (!ids.is_empty()).then(|| governed.placement.versions().only(&ids))
     };

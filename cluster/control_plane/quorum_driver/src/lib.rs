@@ -223,6 +223,13 @@ impl Quorum {
                     ),
                     active: None,
                 },
+                Denied::Lost => NoLease {
+                    text: format!(
+                        "cluster {cluster} was restored from a backup, and some workflow IDs of namespace {name} wait \
+                             for an operator to accept the loss, try again"
+                    ),
+                    active: None,
+                },
                 Denied::Restored => NoLease {
                     text: format!(
                         "cluster {cluster} was restored from a backup and awaits readmission to the quorum, try \

@@ -3,7 +3,7 @@
 //! The backup may predate a failover, a policy or the quorum itself. So the cluster asks its peers whether it is a
 //! member. If it is, it waits until the quorum has readmitted it. A namespace under a policy then gets its new failover
 //! version through a log entry. That entry names a revision, so it has no effect if the quorum has failed the namespace
-//! over in the meantime.
+//! over in the meantime. Lost workflow IDs get no new version, so they stay suspended.
 
 use std::{
     collections::BTreeMap,
@@ -13,7 +13,11 @@ use std::{
 use metadata::{Arbiter, Metadata, Peer, Ruling};
 use proto::meridian::quorum::v1::{GreetRequest, Membership};
 use quorum::{Accept, Action, Governed, LeaseState, Mode, Ownership};
-use replicator::{namespace::Namespace, placement::VersionMap, version::ClusterName};
+use replicator::{
+    namespace::Namespace,
+    placement::{IdSet, VersionMap},
+    version::ClusterName,
+};
 use tonic::Code;
 
 use crate::{Quorum, local_member::GroupView, transport::Transport};
@@ -67,6 +71,8 @@ impl Restore {
         if governed.policy.mode == Mode::Manual || !is_member {
             return Ok(Ruling::Ungoverned);
         }
+        let lost = governed.shares.get(&self.quorum.cluster).map_or(IdSet::NONE, |share| share.lost.clone());
+        let intact = namespace.share_of(&self.quorum.cluster).without(&lost);
         if namespace.has_share_in(&self.quorum.cluster) {
             // The newest member of this name is that of the restored store.
             let members = lease_state.decisions.members.values().filter(|peer| peer.name == self.quorum.cluster);
@@ -76,9 +82,11 @@ impl Restore {
                     "the backup may lack acknowledged writes, so another cluster must take the namespace over".into()
                 );
             }
-            self.take_new_version(namespace, governed, lease_state.incarnation).await?;
         }
-        Ok(Ruling::Decided)
+        if !intact.is_empty() {
+            self.take_new_version(namespace, intact, governed, lease_state.incarnation).await?;
+        }
+        Ok(Ruling::Decided { suspended: (!lost.is_empty()).then(|| governed.placement.version_of(&lost)) })
     }
 
     /// Succeeds if no quorum counts this cluster as a member.
@@ -119,16 +127,16 @@ impl Restore {
         Ok(response)
     }
 
-    /// Has the quorum assign a failover version that no lost event has to this cluster's share. Waits until
+    /// Has the quorum assign a failover version that no lost event has to these IDs of this cluster. Waits until
     /// the namespace record has that version.
     async fn take_new_version(
         &self,
         mut namespace: Arc<Namespace>,
+        ids: IdSet,
         governed: &Governed,
         incarnation: u64,
     ) -> Result<(), String> {
         let here = &self.quorum.cluster;
-        let ids = namespace.placement.share_of(here);
         let mut others = governed.shares.values().filter(|it| it.cluster != *here && it.ids.overlaps(&ids));
         if let Some(other) = others.find(|it| it.ownership != Ownership::Unleased) {
             return Err(format!("according to the quorum, it is active in cluster {}", other.cluster));

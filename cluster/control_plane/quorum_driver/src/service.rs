@@ -62,6 +62,8 @@ pub(super) async fn describe(member: &LocalMember) -> Result<GetQuorumResponse, 
         namespace: it.name,
         reason: it.reason,
         blocks_writes: it.blocks_writes,
+        is_partial: !it.ids.is_all(),
+        is_restored: it.is_restored,
         force_target: it.force_target.map(|name| name.to_string()).unwrap_or_default(),
     });
     Ok(GetQuorumResponse {

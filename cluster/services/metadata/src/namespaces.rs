@@ -318,10 +318,15 @@ impl Namespaces {
         let known = name.clone();
         let resume = move |table: &Table, federation: &Federation| {
             let old = table.by_name(&known).ok_or_else(|| Refusal::NotFound(known.clone()))?;
+            let unchanged = |suspended| {
+                recovery::needs_recovery(old, store_incarnation).then(|| {
+                    recovery::resume_unchanged(old, store_incarnation, federation.topology.current(), suspended)
+                })
+            };
             Ok(match ruling {
                 Ruling::Ungoverned if old.is_global => recovery::resume(old, store_incarnation, clock(), federation),
-                _ => recovery::needs_recovery(old, store_incarnation)
-                    .then(|| recovery::resume_unchanged(old, store_incarnation, federation.topology.current())),
+                Ruling::Ungoverned => unchanged(None),
+                Ruling::Decided { suspended } => unchanged(suspended),
             })
         };
         self.write(resume).await?;
@@ -583,5 +588,8 @@ pub enum Ruling {
     /// No quorum governs it. If it is active here, this cluster takes a new failover version by itself.
     Ungoverned,
     /// Its record reflects what the quorum has decided since the restore.
-    Decided,
+    Decided {
+        /// If some of this cluster's workflow IDs wait for an operator: their highest failover version.
+        suspended: Option<FailoverVersion>,
+    },
 }

@@ -146,8 +146,10 @@ impl SetPolicy {
                         Kept::Remote => "remote",
                         Kept::RemoteOrWait => "remote-or-wait",
                     },
-                    confirmed_by: (!governed.partner.is_empty() && governed.unconfirmed.is_empty())
-                        .then(|| governed.partner.into()),
+                    confirmed_by: (!governed.partner.is_empty()
+                        && governed.unconfirmed.is_empty()
+                        && governed.lost.is_empty())
+                    .then(|| governed.partner.into()),
                     shares,
                     paused: governed.is_paused,
                     allow_data_loss: policy.allows_data_loss,
@@ -318,7 +320,7 @@ struct ShareRow {
 fn shares_of(governed: &Governed) -> Vec<ShareRow> {
     let row = |share: &Share| ShareRow {
         active: share.cluster.as_str().into(),
-        confirmed_by: (!share.sync_replica.is_empty() && share.unconfirmed.is_empty())
+        confirmed_by: (!share.sync_replica.is_empty() && share.unconfirmed.is_empty() && share.lost.is_empty())
             .then(|| share.sync_replica.as_str().into()),
     };
     governed.shares.iter().map(row).collect()

@@ -118,7 +118,11 @@ impl Draft<'_> {
             let is_current = *self.current == Some(*id);
             let has_own_events =
                 !run.changes.passive && (!run.changes.batches.is_empty() || !run.changes.events.is_empty());
-            debug_assert!(!self.is_recovering || !has_own_events, "run {id} is written during a recovery");
+            let is_suspended = self.namespace.may_write(self.assignment, self.topology.current()) && !self.is_active();
+            debug_assert!(
+                !(self.is_recovering || is_suspended) || !has_own_events,
+                "run {id} is written during a recovery"
+            );
             match run.state.execution.phase {
                 Phase::Running => assert!(is_current, "run {id} is running but not current"),
                 Phase::Zombie => assert!(!is_current, "run {id} is current and a zombie"),

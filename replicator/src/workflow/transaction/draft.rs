@@ -412,7 +412,7 @@ impl Draft<'_> {
     /// Whether the workflow is active in this cluster.
     #[must_use]
     pub fn is_active(&self) -> bool {
-        self.namespace.may_write(self.assignment, self.topology.current())
+        self.namespace.executes(self.assignment, self.topology.current())
     }
 
     /// See [`Quiescence::is_quiesced`].
@@ -435,6 +435,11 @@ impl Draft<'_> {
             return Err(Failure::FailedPrecondition(format!(
                 "namespace {name} runs nothing until `meridian import --activate`"
             )));
+        }
+        if self.namespace.may_write(self.assignment, self.topology.current()) {
+            return Err(Failure::Unavailable(
+                "the workflow is suspended since the store was restored from a backup".into(),
+            ));
         }
         Err(self.not_active(self.assignment.cluster.as_str().into()))
     }

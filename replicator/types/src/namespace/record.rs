@@ -364,6 +364,25 @@ impl Namespace {
         if self.is_global { assignment.cluster == *cluster } else { !self.is_importing() }
     }
 
+    /// Whether an assignment of this cluster is from before a restore, and has got no new version since. This cluster is like a
+    /// standby for its IDs meanwhile, although no other is active.
+    #[must_use]
+    pub fn is_suspended(&self, assignment: &Assignment) -> bool {
+        assignment.version < self.version_floor
+    }
+
+    /// Whether this cluster, `here`, executes the workflows of an assignment.
+    #[must_use]
+    pub fn executes(&self, assignment: &Assignment, here: &ClusterName) -> bool {
+        self.may_write(assignment, here) && !self.is_suspended(assignment)
+    }
+
+    /// The share of this cluster, `here`, without what is suspended.
+    #[must_use]
+    pub fn executed_ids(&self, here: &ClusterName) -> IdSet {
+        self.placement.map(|it| self.executes(it, here))
+    }
+
     /// Whether runs are being imported from a server that still runs them. The namespace is like a standby meanwhile.
     #[must_use]
     pub fn is_importing(&self) -> bool {

@@ -5,6 +5,9 @@
 //! far above any that it may have had since the backup, so that new events never reuse the id and version of a lost
 //! event. The same applies to a namespace that has no other cluster left, because operators remove clusters that are
 //! permanently lost.
+//!
+//! A quorum may keep some workflow IDs of a split namespace for an operator's decision. The namespace resumes without them:
+//! they keep their version, and are [suspended](Namespace::is_suspended) until they get a new one.
 
 use proto::temporal::server::api::enums::v1::NamespaceOperation;
 
@@ -42,7 +45,7 @@ pub fn resume(
         return None;
     }
     let me = federation.topology.current();
-    let mut change = resume_unchanged(old, store_incarnation, me);
+    let mut change = resume_unchanged(old, store_incarnation, me, None);
     // Two restores of one backup must not resume under the same version.
     let offset = i64::from(store_incarnation.random_part() % RANDOM_ROUNDS) * federation.topology.increment();
     let version =
@@ -58,14 +61,22 @@ pub fn resume(
     Some(change)
 }
 
-/// Resumes under the record's version: the quorum has already assigned a new one, or the namespace is local.
+/// Resumes under the record's version: the quorum has already assigned a new one, or the namespace is local. This
+/// cluster's IDs with versions up to `suspended` stay suspended.
 #[must_use]
-pub fn resume_unchanged(old: &Namespace, store_incarnation: StoreIncarnation, here: &ClusterName) -> Change {
+pub fn resume_unchanged(
+    old: &Namespace,
+    store_incarnation: StoreIncarnation,
+    here: &ClusterName,
+    suspended: Option<FailoverVersion>,
+) -> Change {
+    let lowest = suspended.map_or(FailoverVersion::EMPTY, |it| FailoverVersion(it.0.saturating_add(1)));
     // Other IDs may have moved since this cluster's share got its new version.
-    let own = old.placement.values().filter(|it| it.cluster == *here).min();
+    let own = old.placement.values().filter(|it| it.cluster == *here && lowest <= it.version).min();
     let namespace = Namespace {
         resumed_in: Some(store_incarnation),
-        version_floor: own.unwrap_or(old.placement.highest()).version,
+        version_floor: own.unwrap_or(old.placement.highest()).version.max(lowest),
+        min_next_version: old.min_next_version.max(lowest),
         resumed_at: None,
         ..super::handover::change::release(old).namespace
     };
@@ -122,7 +133,7 @@ mod tests {
     use super::*;
     use crate::{
         namespace::tests::{abc, at, global, summary},
-        placement::Placement,
+        placement::{IdSet, Placement},
     };
 
     #[test]
@@ -180,6 +191,23 @@ mod tests {
             Namespace { placement: Placement::whole("a".into(), FailoverVersion(50_011)), ..active.clone() };
         earlier.record_failover(at(5));
         assert_eq!(suspend_if_outdated(&active, earlier, &"a".into()).resumed_in, None);
+    }
+
+    #[test]
+    fn suspended_ids_wait_for_a_new_version_and_ids_that_move_in_do_not() {
+        let (here, europe) = (ClusterName::from("a"), IdSet::select("eu-", 100));
+        let assign = |namespace: &mut Namespace, ids: &IdSet, cluster: &str, version| {
+            namespace.assign(ids, &Assignment { version: FailoverVersion(version), cluster: cluster.into() }, at(1));
+        };
+        let mut split = global(&["b", "a"], 2);
+        assign(&mut split, &europe, "a", 11);
+        let mut resumed =
+            resume_unchanged(&split, StoreIncarnation::from_number(2), &here, Some(FailoverVersion(11))).namespace;
+        assert_eq!((resumed.share_of(&here), resumed.executed_ids(&here)), (europe.clone(), IdSet::NONE));
+        assign(&mut resumed, &europe.complement(), "a", 21);
+        assert_eq!(resumed.executed_ids(&here), europe.complement());
+        assign(&mut resumed, &europe, "a", 10_021);
+        assert_eq!(resumed.executed_ids(&here), IdSet::ALL);
     }
 
     #[track_caller]

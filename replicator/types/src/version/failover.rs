@@ -278,10 +278,7 @@ impl Topology {
     /// latest versions. `None` for an unknown cluster.
     #[must_use]
     pub fn version_after_restore(&self, cluster: &ClusterName, version: FailoverVersion) -> Option<FailoverVersion> {
-        self.next_version(
-            cluster,
-            FailoverVersion(version.0.saturating_add(self.increment.saturating_mul(RESTORE_SKIP_ROUNDS))),
-        )
+        Some(version_after_restore(self.id_of(cluster)?, self.increment, version))
     }
 
     /// The id of the cluster that owns `version`. Version 0 has no owner.
@@ -321,6 +318,16 @@ pub fn next_version(id: ClusterId, increment: i64, version: FailoverVersion) -> 
     let same_round = version.0 / increment * increment + i64::from(id.0);
     let is_behind = same_round < version.0 && !planted(Defect::VersionGoesBack);
     FailoverVersion(if is_behind { same_round + increment } else { same_round })
+}
+
+/// See [`Topology::version_after_restore`].
+#[must_use]
+pub fn version_after_restore(id: ClusterId, increment: i64, version: FailoverVersion) -> FailoverVersion {
+    next_version(
+        id,
+        increment,
+        FailoverVersion(version.0.saturating_add(increment.saturating_mul(RESTORE_SKIP_ROUNDS))),
+    )
 }
 
 /// Failover version settings that would not distinguish clusters.

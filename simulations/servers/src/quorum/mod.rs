@@ -279,10 +279,11 @@ impl World {
             self.plan.steps.iter().any(|(_, step)| matches!(step, Step::Restore(..) | Step::RollBack(..)));
         let governed =
             quorum.decisions.iter().flat_map(|it| &it.namespaces).filter_map(|it| Governed::try_from(it).ok());
-        let shares = governed.flat_map(|it| it.shares.into_values());
+        let shares = Vec::from_iter(governed.flat_map(|it| it.shares.into_values()));
+        let erased = shares.iter().flat_map(|it| it.parts()).filter(|it| it.in_sync.is_empty() || !it.lost.is_empty());
         let advised = NAMES.iter().position(|name| quorum.unprotected.iter().any(|it| it.force_target == *name));
         let Some(to) = advised.filter(|_| has_restored) else { return Ok(()) };
-        for erased in Vec::from_iter(shares.filter(|it| it.in_sync.is_empty() && it.cluster.as_str() != NAMES[to])) {
+        for erased in Vec::from_iter(erased.filter(|it| it.cluster.as_str() != NAMES[to])) {
             self.ledger.count("operator: accepted a loss");
             self.force(&erased.ids, to).await?;
         }

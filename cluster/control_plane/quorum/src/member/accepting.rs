@@ -78,8 +78,12 @@ impl Member {
             (!is_held || self.stepped_down.contains_key(&namespace))
                 && self.is_ready_to_accept(namespace, governed, own)
         };
+        let awaits_takeover = |own: &Share| {
+            self.decisions().has_lost_writes(governed, own, self.me.id)
+                && !self.decisions().may_accept_as_lost(governed, own, self.me.id)
+        };
         if (!raised.is_empty() || own.is_some_and(needs_acceptance))
-            && !own.is_some_and(|own| self.decisions().has_lost_writes(governed, own, self.me.id))
+            && !own.is_some_and(awaits_takeover)
             && !self.is_proposed(namespace, revision, &ids)
         {
             let (member, incarnation, versions) = (Some(self.me.id), self.incarnation, recorded.only(&ids));

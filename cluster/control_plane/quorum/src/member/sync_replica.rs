@@ -153,7 +153,8 @@ impl Member {
     /// cannot take over and another cluster can.
     fn desired_sync_replica<'a>(&self, judged: Judged<'a>, status: &'a NamespaceStatus) -> Option<&'a ClusterName> {
         let (policy, logged) = (&judged.governed.policy, judged.share.sync_replica.as_ref());
-        if !policy.is_synchronous() || policy.durability == Durability::Remote && status.is_replica_late {
+        let needs_replica = policy.is_synchronous() && judged.share.lost != judged.share.ids;
+        if !needs_replica || policy.durability == Durability::Remote && status.is_replica_late {
             return None;
         }
         let is_eligible = |name: &&ClusterName| policy.order.contains(name) && !status.evacuated.contains(name);
