@@ -17,7 +17,7 @@
 //! the active cluster confirms that it has their earlier writes.
 //!
 //! If a cluster is restored while its share of a split namespace has no replica, it accepts the share with all IDs marked as
-//! [lost](Share::lost). It can then protect and take over other IDs, and the set is about those.
+//! [lost](Share::lost). It can then protect and take over other IDs, and its in-sync set covers only those.
 
 use std::{
     collections::{BTreeMap, VecDeque},

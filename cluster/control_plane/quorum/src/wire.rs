@@ -49,7 +49,7 @@ pub(crate) fn ids_of(ranges: &[IdRange]) -> Result<IdSet, Malformed> {
     IdSet::from_wire(ranges).ok_or(Malformed("ids"))
 }
 
-/// Encodes the IDs that have a mark. Unlike in other sets, no entries stand for no IDs.
+/// Encodes unconfirmed or lost IDs. An empty list means no IDs here, whereas in [`IdSet::to_wire`] it means all.
 fn marks_to_wire(ids: &IdSet) -> Vec<IdRange> {
     match ids {
         _ if ids.is_empty() => Vec::new(),

@@ -127,7 +127,7 @@ impl Restore {
         Ok(response)
     }
 
-    /// Has the quorum assign a failover version that no lost event has to these IDs of this cluster. Waits until
+    /// Asks the quorum to give these IDs a new failover version, which no lost event has. Waits until
     /// the namespace record has that version.
     async fn take_new_version(
         &self,
