@@ -165,6 +165,8 @@ class Remote(Governed):
         self.assertEqual(await asyncio.wait_for(us.result(), DEADLINE), "confirmed")
         await self.order("b", "us-after")
         self.assertFalse(await self.signal("b", "eu", "refused"))
+        refused = await self.command("meridian placement shop --coalesce", "b")
+        self.assertIn("wait for an operator", refused.stderr)
         suspended = await eu.describe()
         self.assertEqual((suspended.status, suspended.history_length), (WorkflowExecutionStatus.RUNNING, 2))
         pages = [await self.page("b", f"/namespaces/shop/{it}") for it in ("served", "routable")]

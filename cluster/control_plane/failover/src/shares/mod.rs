@@ -17,7 +17,7 @@ use proto::{
 };
 use quorum_driver::Author;
 use replicator::namespace::{Namespace, moves};
-use tonic::{Request, Response};
+use tonic::{Request, Response, Status};
 
 use crate::{Failovers, splitting::parse_ids};
 
@@ -47,6 +47,20 @@ impl Shares {
         self.canaries.get().by_namespace.get(namespace).cloned()
     }
 
+    /// A new version would resume the workflows of lost IDs from their backup, although nobody has accepted that loss.
+    fn check_none_lost(&self, name: &str) -> Result<(), Status> {
+        let (namespace, decisions) = (self.failovers.resolve(name)?, self.failovers.driver.quorum.decisions());
+        let mut shares = decisions.namespaces.get(&namespace.id).into_iter().flat_map(|it| it.shares.values());
+        match shares.find(|share| !share.lost.is_empty()) {
+            Some(share) => Err(Status::failed_precondition(format!(
+                "namespace {name} has workflows that wait for an operator since cluster {} was restored ({}): `meridian \
+                 doctor` shows how to resume them",
+                share.cluster, share.lost
+            ))),
+            None => Ok(()),
+        }
+    }
+
     fn describe(&self, namespace: &Namespace) -> Response<Placement> {
         Response::new(Placement { entries: namespace.placement.to_entries(), canary: self.canary(&namespace.name) })
     }
@@ -71,6 +85,7 @@ impl ShareService for Shares {
     fn coalesce(&self, request: Request<CoalesceRequest>) -> Reply<'_, Placement> {
         Box::pin(async move {
             let (namespaces, name) = (self.failovers.driver.metadata.namespaces(), request.into_inner().namespace);
+            self.check_none_lost(&name)?;
             namespaces.change(name, |old, now, _| moves::coalesce(old, now)).await.map(|it| self.describe(&it))
         })
     }
