@@ -1,6 +1,8 @@
 //! Requests that undo what a losing branch did to other workflows. They are kept with the run whose branch lost, or with
-//! the winner if that waits for a child of the orphan's id. They are sent like other external requests;
+//! the winner if that has a twin of the orphan (`external/orphans.rs`). They are sent like other external requests;
 //! `request/compensation.rs` handles them.
+
+use alloc::vec::Vec;
 
 use proto::{
     meridian::{
@@ -20,7 +22,6 @@ use crate::{
     ids::{EventId, RunId},
     version::{FailoverVersion, Feature},
     workflow::{
-        MutableState,
         api_values::execution,
         external::{external_request::sender, pending::MAX_WAIT_FOR_TARGET},
         kinds::schedules,
@@ -30,7 +31,7 @@ use crate::{
 
 impl Draft<'_> {
     /// Apply the parent close policy to the child that an event of a losing branch of `source` initiated.
-    /// If the winner waits for a child of that id, the orphan may become that child. The winner then keeps the request,
+    /// If the winner has a twin, the orphan may become that child. The winner then keeps the request,
     /// suspended until it has recorded the close of its child.
     pub fn close_orphan(
         &mut self,
@@ -51,11 +52,33 @@ impl Draft<'_> {
             return;
         }
         let request = What::CloseOrphan(CloseOrphan { asks: policy == ParentClosePolicy::RequestCancel });
-        let has_twin = |winner: &&MutableState| {
-            winner.pending_externals.children_with_id(&child.namespace_id, &child.workflow_id).next().is_some()
-        };
-        let holder = winners.find(has_twin).map_or(source, |winner| winner.run.run);
-        self.compensate(holder, (source, event), (&child.namespace_id, execution(&child.workflow_id, "")), request);
+        let request =
+            self.compensation(source, event, (&child.namespace_id, execution(&child.workflow_id, "")), request);
+        let holder = winners.find(|winner| winner.has_twin(&request)).map_or(source, |winner| winner.run.run);
+        self.add_compensation(holder, event, request);
+        if holder != source {
+            self.runs.get_mut(&holder).expect("the run is loaded").note_bookkeeping();
+        }
+    }
+
+    /// A reset run that has taken over a twin also takes over the request that closes its orphan.
+    pub(in crate::workflow) fn hand_over_orphans(&mut self) {
+        let current = self.current.and_then(|current| self.runs.get(&current));
+        let Some(current) = current.filter(|run| run.changes.is_touched() && run.state.is_open()) else { return };
+        let mut moved = Vec::new();
+        for (id, run) in self.runs.iter().filter(|(_, run)| !run.state.is_open()) {
+            let requests = run.state.pending_externals.compensations().filter(|(.., it)| current.state.has_twin(it));
+            moved.extend(requests.map(|(key, external, request)| (*id, key, external.version, request.clone())));
+        }
+        let current = current.state.run.run;
+        for (id, key, version, request) in moved {
+            let closed = self.runs.get_mut(&id).expect("the run is loaded");
+            closed.state.pending_externals.table.remove(&key);
+            closed.note_bookkeeping();
+            let current = self.runs.get_mut(&current).expect("the run is loaded");
+            current.state.put_compensation(key, version, request);
+            current.note_bookkeeping();
+        }
     }
 
     /// A host of an earlier release would send a suspended request.
@@ -74,16 +97,17 @@ impl Draft<'_> {
             initiated_event_id: start.parent_initiated_event_id,
             initiated_event_version: start.parent_initiated_event_version,
         });
-        self.compensate(source, (source, close), (&start.parent_workflow_namespace_id, parent), request);
+        let request = self.compensation(source, close, (&start.parent_workflow_namespace_id, parent), request);
+        self.add_compensation(source, close, request);
     }
 
-    fn compensate(
-        &mut self,
-        holder: RunId,
-        (source, cause): (RunId, &HistoryEvent),
+    fn compensation(
+        &self,
+        source: RunId,
+        cause: &HistoryEvent,
         to: (&str, WorkflowExecution),
         request: What,
-    ) {
+    ) -> Compensation {
         let version = FailoverVersion(cause.version);
         let from = sender(&self.runs[&source].state, self.namespace, EventId(cause.event_id), version);
         let request = ExternalRequest {
@@ -91,12 +115,12 @@ impl Draft<'_> {
             what: Some(request),
             wait_until: Some((self.now + MAX_WAIT_FOR_TARGET).into()),
         };
-        let compensation = Compensation { namespace_id: to.0.into(), target: Some(to.1), request: Some(request) };
+        Compensation { namespace_id: to.0.into(), target: Some(to.1), request: Some(request) }
+    }
+
+    fn add_compensation(&mut self, holder: RunId, cause: &HistoryEvent, request: Compensation) {
         let run = self.runs.get_mut(&holder).expect("the run is loaded");
-        run.state.pending_externals.add_compensation(self.task_ids.next(), version, compensation);
-        if holder != source {
-            run.note_bookkeeping();
-        }
+        run.state.put_compensation(EventId(-self.task_ids.next().0), FailoverVersion(cause.version), request);
     }
 }
 

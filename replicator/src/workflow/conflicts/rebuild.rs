@@ -94,7 +94,7 @@ impl Run {
                 state.reapplied.table.insert(*origin, *provenance);
             }
         }
-        state.pending_externals.carry_over_compensations(&old.pending_externals);
+        state.carry_over_compensations(old);
         state.carry_over_attempts(old);
         state.diff_against_stored(old);
         if state.is_open() && old.execution.is_zombie() {

@@ -2,6 +2,7 @@
 
 pub mod external_request;
 pub mod lost_children;
+mod orphans;
 pub mod pending;
 pub mod revocation;
 pub mod signal_ids;

@@ -9,7 +9,7 @@ use core::time::Duration;
 use bytes::Bytes;
 use prost::Message;
 use proto::{
-    meridian::{errand::v1::errand::What, persistence::v1 as wire},
+    meridian::persistence::v1 as wire,
     temporal::api::{
         common::v1::Payloads,
         enums::v1::ParentClosePolicy,
@@ -25,7 +25,7 @@ use proto::{
 use crate::{
     defects::{Defect, planted},
     history::event::{self, Attributes, ExternalEvent, HistoryEvent},
-    ids::{EventId, RunId, TaskId},
+    ids::{EventId, RunId},
     io::ItemKind,
     time::Timestamp,
     version::FailoverVersion,
@@ -117,8 +117,8 @@ impl PendingExternal {
         !self.is_response_buffered && !self.is_suspended() && (self.is_after_close || !is_running_child)
     }
 
-    /// Whether it closes an orphan, which may yet become a child that the run waits for.
-    fn is_suspended(&self) -> bool {
+    /// Whether it closes an orphan, which may yet become a child that the run waits for (`orphans.rs`).
+    pub(super) fn is_suspended(&self) -> bool {
         matches!(self.kind, ExternalKind::Compensation(_)) && !self.is_after_close
     }
 }
@@ -149,26 +149,10 @@ impl PendingExternals {
     }
 
     pub(in crate::workflow) fn add(&mut self, at: EventContext, kind: ExternalKind) {
-        let child = if let ExternalKind::Child(child) = &kind { Some(child.attributes.clone()) } else { None };
         self.table.insert(
             at.event,
             PendingExternal { version: at.version, kind, is_after_close: false, is_response_buffered: false },
         );
-        if let Some(child) = child {
-            self.update_orphans(&child, at.time);
-        }
-    }
-
-    /// Suspends or resumes the requests that close orphans, after a child with their id was initiated or has ended.
-    fn update_orphans(&mut self, child: &StartChildWorkflowExecutionInitiatedEventAttributes, time: Timestamp) {
-        let twins =
-            self.compensations().filter(|(.., it)| orphan_of(it) == Some((&child.namespace_id, &child.workflow_id)));
-        for (key, version, mut request) in
-            Vec::from_iter(twins.map(|(key, it, request)| (key, it.version, request.clone())))
-        {
-            request.request.iter_mut().for_each(|it| it.wait_until = Some((time + MAX_WAIT_FOR_TARGET).into()));
-            self.put_compensation(key, version, request);
-        }
     }
 
     /// Attach the user metadata of a child's initiated event, which is not part of its attributes.
@@ -203,8 +187,12 @@ impl PendingExternals {
         }
     }
 
-    /// Apply an event that advances or resolves a pending external.
-    pub(in crate::workflow) fn apply(&mut self, at: EventContext, attributes: &Attributes) -> Result<(), Reason> {
+    /// Apply an event that advances or resolves a pending external. Returns the child that it has ended, if any.
+    pub(in crate::workflow) fn apply(
+        &mut self,
+        at: EventContext,
+        attributes: &Attributes,
+    ) -> Result<Option<Child>, Reason> {
         let (initiated, event_kind) = event::external_event(attributes).ok_or("it is about no other workflow")?;
         let external = self.table.get_mut(&initiated).ok_or("nothing was begun that it ends")?;
         match (event_kind, &mut external.kind, attributes) {
@@ -216,7 +204,7 @@ impl PendingExternals {
                 // A workflow started by a schedule is not a child.
                 if schedules::is_initiated_by_schedule(child.attributes.workflow_task_completed_event_id) {
                     self.table.remove(&initiated);
-                    return Ok(());
+                    return Ok(None);
                 }
                 let run = started.workflow_execution.as_ref().and_then(|run| RunId::parse(&run.run_id).ok());
                 child.started = Some((at.event, run.ok_or("the child has no proper run id")?));
@@ -229,12 +217,12 @@ impl PendingExternals {
             (ExternalEvent::ChildStarted, ..) => return Err("the child cannot start here"),
             (ExternalEvent::ChildClosed, ExternalKind::Child(_), _) | (ExternalEvent::Resolved, ..) => {
                 if let Some(PendingExternal { kind: ExternalKind::Child(child), .. }) = self.table.remove(&initiated) {
-                    self.update_orphans(&child.attributes, at.time);
+                    return Ok(Some(child));
                 }
             }
             (ExternalEvent::ChildClosed, ..) => return Err("no child was begun there"),
         }
-        Ok(())
+        Ok(None)
     }
 
     /// Add the parent notification for a run that closed with this event.
@@ -253,34 +241,21 @@ impl PendingExternals {
         self.table.keys().copied().filter(move |initiated| self.child(*initiated).is_some_and(has_id))
     }
 
-    /// Add a compensation. `unique` has not been used for another.
-    pub(in crate::workflow) fn add_compensation(
+    pub(super) fn insert_compensation(
         &mut self,
-        unique: TaskId,
+        key: EventId,
         version: FailoverVersion,
         request: wire::Compensation,
+        is_suspended: bool,
     ) {
-        self.put_compensation(EventId(-unique.0), version, request);
-    }
-
-    fn put_compensation(&mut self, key: EventId, version: FailoverVersion, request: wire::Compensation) {
-        let has_twin =
-            orphan_of(&request).is_some_and(|(namespace, id)| self.children_with_id(namespace, id).next().is_some());
         let kind = ExternalKind::Compensation(Arc::new(request));
         self.table
-            .insert(key, PendingExternal { version, kind, is_after_close: !has_twin, is_response_buffered: false });
+            .insert(key, PendingExternal { version, kind, is_after_close: !is_suspended, is_response_buffered: false });
     }
 
     pub(in crate::workflow) fn drop_suspended(&mut self) {
         for key in Vec::from_iter(self.compensations().filter(|(_, it, _)| it.is_suspended()).map(|(key, ..)| key)) {
             self.table.remove(&key);
-        }
-    }
-
-    /// Keep the compensations of the state that this one was rebuilt from.
-    pub(in crate::workflow) fn carry_over_compensations(&mut self, old: &Self) {
-        for (key, external, request) in old.compensations() {
-            self.put_compensation(key, external.version, request.clone());
         }
     }
 
@@ -294,7 +269,9 @@ impl PendingExternals {
         self.table.keys().any(|key| *key > EventId::NONE)
     }
 
-    fn compensations(&self) -> impl Iterator<Item = (EventId, &PendingExternal, &wire::Compensation)> {
+    pub(in crate::workflow) fn compensations(
+        &self,
+    ) -> impl Iterator<Item = (EventId, &PendingExternal, &wire::Compensation)> {
         self.table.iter().map_while(|(key, external)| match &external.kind {
             ExternalKind::Compensation(request) => Some((*key, external, &**request)),
             _ => None,
@@ -307,12 +284,6 @@ impl PendingExternals {
             self.table.remove(&key);
         }
     }
-}
-
-/// The namespace id and workflow id of the child that a compensation closes.
-fn orphan_of(compensation: &wire::Compensation) -> Option<(&str, &str)> {
-    let is_close = matches!(compensation.request.as_ref()?.what, Some(What::CloseOrphan(_)));
-    is_close.then_some((&compensation.namespace_id, &compensation.target.as_ref()?.workflow_id))
 }
 
 impl ItemCollection for PendingExternals {
@@ -405,7 +376,6 @@ impl ItemCollection for PendingExternals {
             _ => None,
         });
         let taken: BTreeMap<_, _> = started.collect();
-        // A suspended compensation stays so: the policy of its twin applies.
         for key in self.table.keys().copied().filter(|key| *key > EventId::NONE).collect::<Vec<_>>() {
             let is_done = self.table.get(&key).is_some_and(|external| match &external.kind {
                 ExternalKind::Child(child) => {

@@ -23,7 +23,7 @@ use super::{Operation, events::failure};
 use crate::{
     defects::{Defect, planted},
     history::event::{self, Attributes},
-    ids::{EventId, RunId, TaskId},
+    ids::{EventId, RunId},
     io::{CallOutcome, RefusalReason},
     workflow::{
         MutableState,
@@ -82,8 +82,8 @@ pub fn recheck(draft: &mut Draft<'_>, id: RunId) {
     };
     for (scheduled, version, request) in state.operations.open().filter_map(ask).collect::<Vec<_>>() {
         let run = draft.runs.get_mut(&id).expect("it was just read");
-        // No task has so low an id.
-        run.state.pending_externals.add_compensation(TaskId(scheduled.0), version, request);
+        // Other compensations have the negated id of a task as their key, and no task has so low an id.
+        run.state.put_compensation(EventId(-scheduled.0), version, request);
         run.note_bookkeeping();
     }
 }

@@ -73,7 +73,11 @@ impl MutableState {
             return Err(inconsistent("its attributes are those of another type"));
         }
         self.workflow_task.forget_speculative();
+        let adopted = event::closes_run(attributes).then(|| self.adopted_orphans());
         self.route(at, event, attributes).map_err(|refused| refused.map_or_else(unsupported, inconsistent))?;
+        if let Some(adopted) = adopted {
+            self.release_orphans(&adopted, at.time);
+        }
         self.pending_externals.set_child_metadata(at.event, event.user_metadata.as_ref());
         if event::closes_run(attributes) && self.must_report_close(attributes) {
             self.pending_externals.add_parent_notification(at, event);
@@ -204,6 +208,7 @@ impl MutableState {
 
             A::StartChildWorkflowExecutionInitiatedEventAttributes(a) => {
                 self.pending_externals.add(at, ExternalKind::Child(Child::initiated(a.clone())));
+                self.update_orphans_of(a, at.time);
                 Ok(())
             }
             A::SignalExternalWorkflowExecutionInitiatedEventAttributes(a) => {
@@ -216,7 +221,13 @@ impl MutableState {
                 self.pending_externals.add(at, ExternalKind::Cancel(a.clone().into()));
                 Ok(())
             }
-            attributes if event::external_event(attributes).is_some() => self.pending_externals.apply(at, attributes),
+            attributes if event::external_event(attributes).is_some() => {
+                self.pending_externals.apply(at, attributes).map(|ended| {
+                    if let Some(child) = ended {
+                        self.update_orphans_of(&child.attributes, at.time);
+                    }
+                })
+            }
 
             A::NexusOperationScheduledEventAttributes(a) => {
                 self.operations.apply_scheduled(at, a);
