@@ -31,8 +31,7 @@ use crate::{
 
 impl Draft<'_> {
     /// Apply the parent close policy to the child that an event of a losing branch of `source` initiated.
-    /// If the winner has a twin, the orphan may become that child. The winner then keeps the request,
-    /// suspended until it has recorded the close of its child.
+    /// If the winner has a twin, the orphan may become that child, so the winner keeps the request suspended.
     pub fn close_orphan(
         &mut self,
         source: RunId,
@@ -61,8 +60,9 @@ impl Draft<'_> {
         }
     }
 
-    /// A reset run that has taken over a twin also takes over the request that closes its orphan.
-    pub(in crate::workflow) fn hand_over_orphans(&mut self) {
+    /// A reset run that inherits a twin also inherits the request that closes its orphan. Otherwise the closed base run
+    /// would send that request, and close a child that the reset run has adopted.
+    pub(in crate::workflow) fn inherit_orphans(&mut self) {
         let current = self.current.and_then(|current| self.runs.get(&current));
         let Some(current) = current.filter(|run| run.changes.is_touched() && run.state.is_open()) else { return };
         let mut moved = Vec::new();

@@ -82,16 +82,16 @@ impl MutableState {
     }
 
     /// The keys of the requests whose orphan has a twin that has started.
-    pub(in crate::workflow) fn adopted_orphans(&self) -> Vec<EventId> {
+    pub(in crate::workflow) fn orphans_with_started_twin(&self) -> Vec<EventId> {
         let requests = self.pending_externals.compensations();
-        let adopted = requests.filter(|(.., request)| self.twins(request).any(|twin| twin.started.is_some()));
-        adopted.map(|(key, ..)| key).collect()
+        let started = requests.filter(|(.., request)| self.twins(request).any(|twin| twin.started.is_some()));
+        started.map(|(key, ..)| key).collect()
     }
 
-    /// Resume the requests whose twin was dropped by the run's close before it had started. The `adopted` orphans follow
-    /// the parent close policy of their twins.
-    pub(in crate::workflow) fn release_orphans(&mut self, adopted: &[EventId], time: Timestamp) {
-        self.update_orphans(time, |key, _| !adopted.contains(&key));
+    /// After the run's close, resume the requests that have no twin left. Those in `with_started_twin` stay suspended: the
+    /// parent close policy of a twin that had started applies instead, even if it is `ABANDON`.
+    pub(in crate::workflow) fn resume_orphans(&mut self, with_started_twin: &[EventId], time: Timestamp) {
+        self.update_orphans(time, |key, _| !with_started_twin.contains(&key));
     }
 
     fn update_orphans(&mut self, time: Timestamp, is_selected: impl Fn(EventId, &Orphan<'_>) -> bool) {

@@ -73,13 +73,15 @@ impl MutableState {
             return Err(inconsistent("its attributes are those of another type"));
         }
         self.workflow_task.forget_speculative();
-        let adopted = event::closes_run(attributes).then(|| self.adopted_orphans());
+        let closes_run = event::closes_run(attributes);
+        // A close drops pending children, so this is read first.
+        let with_started_twin = closes_run.then(|| self.orphans_with_started_twin());
         self.route(at, event, attributes).map_err(|refused| refused.map_or_else(unsupported, inconsistent))?;
-        if let Some(adopted) = adopted {
-            self.release_orphans(&adopted, at.time);
+        if let Some(with_started_twin) = with_started_twin {
+            self.resume_orphans(&with_started_twin, at.time);
         }
         self.pending_externals.set_child_metadata(at.event, event.user_metadata.as_ref());
-        if event::closes_run(attributes) && self.must_report_close(attributes) {
+        if closes_run && self.must_report_close(attributes) {
             self.pending_externals.add_parent_notification(at, event);
         }
         self.apply_to_update_callbacks(at, attributes);

@@ -67,7 +67,7 @@ impl Draft<'_> {
     #[must_use]
     pub fn close(mut self) -> ClosedDraft {
         self.decide_schedules();
-        self.hand_over_orphans();
+        self.inherit_orphans();
         // Existing runs come first: peers must receive a run's close before the run that replaces it.
         let (created, older): (Vec<RunId>, Vec<RunId>) =
             self.runs.keys().partition(|run| self.runs[run].changes.created);

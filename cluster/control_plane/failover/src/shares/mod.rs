@@ -47,15 +47,16 @@ impl Shares {
         self.canaries.get().by_namespace.get(namespace).cloned()
     }
 
-    /// A new version would resume the workflows of lost IDs from their backup, although nobody has accepted that loss.
+    /// Fails if this cluster's copy of the quorum's log marks some IDs as lost. A new version would resume their workflows
+    /// from the backup, although no operator has accepted that loss.
     fn check_none_lost(&self, name: &str) -> Result<(), Status> {
         let (namespace, decisions) = (self.failovers.resolve(name)?, self.failovers.driver.quorum.decisions());
         let mut shares = decisions.namespaces.get(&namespace.id).into_iter().flat_map(|it| it.shares.values());
         match shares.find(|share| !share.lost.is_empty()) {
             Some(share) => Err(Status::failed_precondition(format!(
-                "namespace {name} has workflows that wait for an operator since cluster {} was restored ({}): `meridian \
-                 doctor` shows how to resume them",
-                share.cluster, share.lost
+                "in namespace {name}, the workflows of {} wait for an operator, because cluster {} was restored from a \
+                 backup: `meridian doctor` shows how to resume them",
+                share.lost, share.cluster
             ))),
             None => Ok(()),
         }
