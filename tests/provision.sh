@@ -1,11 +1,17 @@
 #!/bin/sh
-# Provisions what the tests drive: the published Python SDK, CLI and dev server below tests/.provision, the published
-# TypeScript SDK in tests/sdk/typescript/node_modules, and programs with the published Go and Java SDKs. The test run
-# calls it by itself. Does nothing when nothing changed.
-# As root, it installs Debian's packages of missing system tools. It leaves out whatever needs a tool that is still
-# missing, and those tests are skipped.
+# Provisions what a set of tests needs, mostly below tests/.provision. tests/run calls it by itself.
+#   provision.sh default        the published Python SDK, Temporal's CLI with its dev server, and Python's linters
+#   provision.sh integration    also the TypeScript, Go and Java SDKs, database servers, proxies and a browser
+#   provision.sh [long]         also the oldest release of Temporal that migrations are tested with
+# It does nothing when nothing has changed. As root, it installs Debian's packages of missing system tools for the last
+# two. It leaves out whatever needs a tool that is still missing, and those tests are skipped.
 set -eu
 cd "$(dirname "$0")"
+tests=${1:-long}
+case $tests in
+default | integration | long) ;;
+*) echo "tests/provision.sh: expected default, integration or long, not $tests" >&2 && exit 2 ;;
+esac
 provision=.provision
 python=sdk/python/requirements.txt
 compatibility=compatibility/requirements.txt
@@ -61,9 +67,10 @@ has() {
 }
 
 mkdir -p "$provision"
-requirements/check --install postgresql mariadb faketime java chromium iproute2 curl openssl haproxy nginx >&2 || true
 once python python_sdk "$python" "$compatibility"
-once temporal-1.29 old_temporal "$python"
+if [ "$tests" = default ]; then exit; fi
+requirements/check --install postgresql mariadb java chromium iproute2 curl openssl haproxy nginx >&2 || true
+if [ "$tests" = long ]; then once temporal-1.29 old_temporal "$python"; fi
 if has node; then
     once typescript typescript_sdk "$typescript/package.json" "$typescript/package-lock.json"
     once workflows typescript_workflows "$typescript"/*.js "$typescript/package-lock.json"

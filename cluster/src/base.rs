@@ -134,13 +134,13 @@ impl Base {
         let archiving = Archiving::new(config, &store, &metadata, &metrics, ports);
         let upgrades =
             Upgrades::new(store.clone(), ports.release, membership.clone(), hosts.clone(), metadata.clone(), upgrade);
-        (ports.spawn)(Box::pin(upgrades.clone().follow()));
+        (ports.spawn)(upgrades.clone().follow());
         let (clusters, spawn) = (metadata.clusters().clone(), ports.spawn.clone());
         let parts = documents::document::Parts { store: store.clone(), clusters, hosts: hosts.clone(), spawn };
         let documents = Documents::open(&parts).await.map_err(StartError::Unavailable)?;
         let failover_log = FailoverRecorder::new(documents.failovers.clone(), metadata.clone(), ports.now.clone());
         let heartbeats = Heartbeats::new(metadata.clusters().clone());
-        (ports.spawn)(Box::pin(heartbeats.clone().run()));
+        (ports.spawn)(heartbeats.clone().run());
         (ports.spawn)(Box::pin(probe));
         Ok(Self {
             heartbeats,

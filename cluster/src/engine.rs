@@ -188,7 +188,7 @@ impl Engine {
         metadata.set_arbiter(quorum_driver::arbiter(self.quorum.clone(), base.transport.clone(), metadata.clone()));
         let (name, quorum) = (metadata.clusters().own().name.to_string(), self.quorum.clone());
         base.archiving.iter().for_each(|archiving| archiving.set_quorum(quorum.clone()));
-        (ports.spawn)(Box::pin(base.rollbacks.clone().run(name, quorum, Some(metadata.clone()), base.hosts.clone())));
+        (ports.spawn)(base.rollbacks.clone().run(name, quorum, Some(metadata.clone()), base.hosts.clone()));
         match self.multi_host.clone() {
             None => {
                 metadata.start();
@@ -198,9 +198,9 @@ impl Engine {
                 history.hold_all();
             }
             Some(MultiHost { hosts, offers, claims }) => {
-                (ports.spawn)(Box::pin(DemandAnnouncer::new(hosts.clone(), matching.clone()).run()));
+                (ports.spawn)(DemandAnnouncer::new(hosts.clone(), matching.clone()).run());
                 let follower = Follower { hosts, history, matching, metadata, claims, offers };
-                (ports.spawn)(Box::pin(follower.run()));
+                (ports.spawn)(follower.run());
             }
         }
         let runs = self.matching.clone();

@@ -230,7 +230,7 @@ impl Services {
             // Health checks and reflection need no authorization.
             .add_service(health_service);
         let (public, internal) = recovery.add_to(public, internal, &doors);
-        (ports.spawn)(Box::pin(recovery.scheduler.run(public.clone())));
+        (ports.spawn)(recovery.scheduler.run(public.clone()));
         let (timeline, doctor) = (recovery.timeline, recovery.doctor);
         Self {
             public: reflection::add_to(public),
@@ -259,7 +259,7 @@ fn start_monitor(parts: &Parts<'_>, quorum: &quorum_driver::Service) -> Monitor 
         go_away: Arc::default(),
         state: Arc::default(),
     };
-    (ports.spawn)(Box::pin(monitor.clone().run()));
+    (ports.spawn)(monitor.clone().run());
     if let Some(declared) = config.deployment.clone() {
         monitor.set_setup_obstacle(Some("this process has just started".into()));
         let (store, namespaces, quorum) = (base.store.clone(), namespaces.clone(), quorum.clone());
@@ -292,7 +292,7 @@ impl Recovery {
         shares.start().await;
         let anti_entropy =
             AntiEntropy { here: (*failovers.operations).clone(), results: documents.verifications.clone() };
-        (ports.spawn)(Box::pin(anti_entropy.run()));
+        (ports.spawn)(anti_entropy.run());
         let scheduler = Scheduler {
             document: documents.drill_schedules.clone(),
             metadata: base.metadata.clone(),

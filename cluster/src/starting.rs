@@ -4,6 +4,7 @@ use std::sync::{Arc, Mutex, PoisonError, atomic::AtomicBool};
 
 use config::{Config, Redirection};
 use frontend::{Frontend, Policy, Registry};
+use futures_util::future::BoxFuture;
 use metadata::{
     Metadata,
     service::{FailoverHandler, NamespaceCalls},
@@ -29,55 +30,57 @@ impl Cluster {
     /// # Errors
     ///
     /// [`StartError`].
-    pub async fn start_on(store: Arc<dyn Store>, config: &Config, ports: Ports) -> Result<Self, StartError> {
-        let mut entropy = Entropy::new(ports.seed);
-        let base = Base::open(store, config, &ports, &mut entropy).await?;
-        let mut engine = Engine::new(&base, config, &ports, &mut entropy).await?;
-        engine.subscribe_to_namespaces(&base, &ports).await;
-        engine.begin(&base, &ports).await;
-        let namespaces = NamespaceCalls::new(base.metadata.namespaces().clone(), offer());
-        let namespaces = namespaces
-            .with_failover_handler(failover_hook(engine.quorum.clone()))
-            .with_confirmation(engine.confirm_settings.clone());
-        let frontend = frontend(&base, &engine, &namespaces, config, &ports, &mut entropy);
-        engine.dispatcher.set_frontend(frontend.clone());
-        if let Some(jobs) = engine.jobs.take() {
-            (ports.spawn)(Box::pin(frontend.clone().run_batch_jobs(jobs)));
-        }
-        let notifications = notifications(&base, &engine, config, &ports).await;
-        let parts = services::Parts {
-            base: &base,
-            engine: &engine,
-            frontend: &frontend,
-            namespaces: &namespaces,
-            config,
-            ports: &ports,
-        };
-        let services = Box::pin(Services::new(&parts, notifications)).await;
-        Ok(Self {
-            name: config.cluster.name.clone(),
-            store: base.store,
-            visibility: base.visibility,
-            archiving: base.archiving,
-            history: engine.history,
-            matching: engine.matching,
-            metadata: base.metadata,
-            membership: base.membership,
-            upgrades: base.upgrades,
-            namespaces,
-            lags: services.lags,
-            operations: services.operations,
-            metrics: base.metrics,
-            timeline: services.timeline,
-            doctor: services.doctor,
-            health: services.health,
-            quorum: engine.quorum,
-            is_serving: AtomicBool::new(true),
-            is_multi_host: config.host.is_some(),
-            draining: services.draining,
-            routes: services.public,
-            frontend,
-            internal_routes: services.internal,
+    pub fn start_on(store: Arc<dyn Store>, config: &Config, ports: Ports) -> BoxFuture<'_, Result<Self, StartError>> {
+        Box::pin(async move {
+            let mut entropy = Entropy::new(ports.seed);
+            let base = Base::open(store, config, &ports, &mut entropy).await?;
+            let mut engine = Engine::new(&base, config, &ports, &mut entropy).await?;
+            engine.subscribe_to_namespaces(&base, &ports).await;
+            engine.begin(&base, &ports).await;
+            let namespaces = NamespaceCalls::new(base.metadata.namespaces().clone(), offer());
+            let namespaces = namespaces
+                .with_failover_handler(failover_hook(engine.quorum.clone()))
+                .with_confirmation(engine.confirm_settings.clone());
+            let frontend = frontend(&base, &engine, &namespaces, config, &ports, &mut entropy);
+            engine.dispatcher.set_frontend(frontend.clone());
+            if let Some(jobs) = engine.jobs.take() {
+                (ports.spawn)(frontend.clone().run_batch_jobs(jobs));
+            }
+            let notifications = notifications(&base, &engine, config, &ports).await;
+            let parts = services::Parts {
+                base: &base,
+                engine: &engine,
+                frontend: &frontend,
+                namespaces: &namespaces,
+                config,
+                ports: &ports,
+            };
+            let services = Box::pin(Services::new(&parts, notifications)).await;
+            Ok(Self {
+                name: config.cluster.name.clone(),
+                store: base.store,
+                visibility: base.visibility,
+                archiving: base.archiving,
+                history: engine.history,
+                matching: engine.matching,
+                metadata: base.metadata,
+                membership: base.membership,
+                upgrades: base.upgrades,
+                namespaces,
+                lags: services.lags,
+                operations: services.operations,
+                metrics: base.metrics,
+                timeline: services.timeline,
+                doctor: services.doctor,
+                health: services.health,
+                quorum: engine.quorum,
+                is_serving: AtomicBool::new(true),
+                is_multi_host: config.host.is_some(),
+                draining: services.draining,
+                routes: services.public,
+                frontend,
+                internal_routes: services.internal,
+            })
         })
     }
 }

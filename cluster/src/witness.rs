@@ -5,6 +5,7 @@ use std::sync::Arc;
 use authorization::ClusterTokens;
 use config::Witness;
 use doctor::WitnessFacts;
+use futures_util::future::BoxFuture;
 use network::{access_control::secrets, security, security::Security};
 use observability::metrics::Metrics;
 use ports::Ports;
@@ -82,47 +83,50 @@ pub async fn run(witness: Witness, listener: TcpListener, overrides: &Overrides)
 /// # Errors
 ///
 /// If the store is unavailable, or the stored state cannot be decoded.
-pub async fn start_on(
+pub fn start_on<'a>(
     store: Arc<dyn Store>,
-    name: &str,
-    address: &str,
+    name: &'a str,
+    address: &'a str,
     tokens: ClusterTokens,
-    ports: &Ports,
-) -> Result<Routes, Unavailable> {
-    let mut entropy = Entropy::new(ports.seed);
-    let id = MemberId(entropy.next_u64() | 1);
-    let transport = Transport::new(ports.connect.clone(), crate::base::sign(name, tokens.clone()), ports.spawn.clone());
-    let store_id = store.begin_incarnation(entropy.uuid()).await?.id;
-    let rollbacks =
-        RollbackDetector::start(store.clone(), store_id, [], transport.clone(), ports, entropy.next_u64()).await?;
-    let parts = Parts {
-        rollbacks: rollbacks.clone(),
-        store,
-        me: Peer { id, name: name.into(), address: address.to_owned(), versions: None, joined: 0 },
-        clock: ports.now.clone(),
-        monotonic: ports.monotonic.clone(),
-        spawn: ports.spawn.clone(),
-        seed: entropy.next_u64(),
-        transport: transport.clone(),
-        metadata: None,
-        hand_over: Arc::new(|_, _, _| {}),
-    };
-    let service = Service {
-        quorum: quorum_driver::start_witness(parts).await?,
-        transport,
-        metadata: None,
-        hosts: None,
-        rollbacks: rollbacks.clone(),
-        is_internal: false,
-    };
-    (ports.spawn)(Box::pin(rollbacks.run(name.to_owned(), service.quorum.clone(), None, None)));
-    (ports.spawn)(Box::pin(service.clone().readmit_restored_members()));
-    let (health, health_service) = tonic_health::server::health_reporter();
-    health.set_service_status("", ServingStatus::Serving).await;
-    let guard = RequireClusterToken { tokens, name: name.to_owned() };
-    let members = InterceptedService::new(MemberServiceServer::new(service), guard.clone());
-    let doctor = InterceptedService::new(DoctorServiceServer::new(WitnessFacts(ports.clone())), guard);
-    Ok(Routes::new(members).add_service(doctor).add_service(health_service))
+    ports: &'a Ports,
+) -> BoxFuture<'a, Result<Routes, Unavailable>> {
+    Box::pin(async move {
+        let mut entropy = Entropy::new(ports.seed);
+        let id = MemberId(entropy.next_u64() | 1);
+        let transport =
+            Transport::new(ports.connect.clone(), crate::base::sign(name, tokens.clone()), ports.spawn.clone());
+        let store_id = store.begin_incarnation(entropy.uuid()).await?.id;
+        let rollbacks =
+            RollbackDetector::start(store.clone(), store_id, [], transport.clone(), ports, entropy.next_u64()).await?;
+        let parts = Parts {
+            rollbacks: rollbacks.clone(),
+            store,
+            me: Peer { id, name: name.into(), address: address.to_owned(), versions: None, joined: 0 },
+            clock: ports.now.clone(),
+            monotonic: ports.monotonic.clone(),
+            spawn: ports.spawn.clone(),
+            seed: entropy.next_u64(),
+            transport: transport.clone(),
+            metadata: None,
+            hand_over: Arc::new(|_, _, _| {}),
+        };
+        let service = Service {
+            quorum: quorum_driver::start_witness(parts).await?,
+            transport,
+            metadata: None,
+            hosts: None,
+            rollbacks: rollbacks.clone(),
+            is_internal: false,
+        };
+        (ports.spawn)(rollbacks.run(name.to_owned(), service.quorum.clone(), None, None));
+        (ports.spawn)(Box::pin(service.clone().readmit_restored_members()));
+        let (health, health_service) = tonic_health::server::health_reporter();
+        health.set_service_status("", ServingStatus::Serving).await;
+        let guard = RequireClusterToken { tokens, name: name.to_owned() };
+        let members = InterceptedService::new(MemberServiceServer::new(service), guard.clone());
+        let doctor = InterceptedService::new(DoctorServiceServer::new(WitnessFacts(ports.clone())), guard);
+        Ok(Routes::new(members).add_service(doctor).add_service(health_service))
+    })
 }
 
 /// Rejects callers that do not present a cluster's secret, if any secrets are configured.

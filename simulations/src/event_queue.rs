@@ -9,7 +9,7 @@ use replicator::time::Timestamp;
 
 /// A priority queue of events. Events at the same time are taken in insertion order.
 #[derive(Debug)]
-pub(crate) struct EventQueue<T> {
+pub struct EventQueue<T> {
     entries: BinaryHeap<Reverse<Entry<T>>>,
     next: u64,
 }
@@ -29,13 +29,13 @@ impl<T> Default for EventQueue<T> {
 
 impl<T> EventQueue<T> {
     /// Schedules an event.
-    pub(crate) fn put(&mut self, at: Timestamp, event: T) {
+    pub fn put(&mut self, at: Timestamp, event: T) {
         self.entries.push(Reverse(Entry { at, sequence: self.next, event }));
         self.next += 1;
     }
 
     /// Removes and returns the next event.
-    pub(crate) fn take(&mut self) -> Option<(Timestamp, T)> {
+    pub fn take(&mut self) -> Option<(Timestamp, T)> {
         self.entries.pop().map(|Reverse(entry)| (entry.at, entry.event))
     }
 }
@@ -57,20 +57,5 @@ impl<T> PartialOrd for Entry<T> {
 impl<T> Ord for Entry<T> {
     fn cmp(&self, other: &Self) -> Ordering {
         (self.at, self.sequence).cmp(&(other.at, other.sequence))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn events_at_the_same_time_keep_insertion_order() {
-        let mut agenda = EventQueue::default();
-        for (at, event) in [(2, 'c'), (1, 'a'), (2, 'd'), (1, 'b')] {
-            agenda.put(Timestamp(at), event);
-        }
-        let order: String = std::iter::from_fn(|| agenda.take()).map(|(_, event)| event).collect();
-        assert_eq!(order, "abcd");
     }
 }

@@ -354,7 +354,7 @@ impl Exemptions {
     }
 
     /// Returns the result of a check, unless it failed and the exemption applies. That counts as one use.
-    pub(crate) fn excuse<E>(&mut self, result: Result<(), E>, applies: bool, exemption: Exemption) -> Result<(), E> {
+    pub fn excuse<E>(&mut self, result: Result<(), E>, applies: bool, exemption: Exemption) -> Result<(), E> {
         self.hit_if(applies && result.is_err(), exemption);
         if applies { Ok(()) } else { result }
     }
@@ -381,41 +381,4 @@ impl Exemptions {
 /// The first of the exemptions that applies.
 pub(crate) fn first_applicable<const N: usize>(candidates: [(bool, Exemption); N]) -> Option<Exemption> {
     candidates.into_iter().find_map(|(applies, exemption)| applies.then_some(exemption))
-}
-
-#[cfg(test)]
-mod tests {
-    use std::collections::BTreeSet;
-
-    use super::{Exemption, Exemptions, Reason};
-
-    #[test]
-    fn the_exemptions_stand_for_exactly_the_documented_limits_of_failovers() {
-        let (_, section) =
-            include_str!("../../docs/reference/supported.md").split_once("\n## Known limits of failovers").unwrap();
-        let items = section.split("\n## ").next().unwrap().split("\n- ").skip(1);
-        let documented: BTreeSet<_> = items.map(|item| item.split(".**").next().unwrap().trim_matches('*')).collect();
-        let limits = Exemption::ALL.iter().map(|it| it.reason()).filter(|it| matches!(it, Reason::KnownLimit(_)));
-        assert_eq!(limits.map(Reason::text).collect::<BTreeSet<_>>(), documented);
-    }
-
-    #[test]
-    fn names_are_unique_and_in_kebab_case() {
-        let names: BTreeSet<&str> = Exemption::ALL.iter().map(|exemption| exemption.name()).collect();
-        assert_eq!(names.len(), Exemption::ALL.len());
-        let is_word = |word: &str| !word.is_empty() && word.bytes().all(|byte| byte.is_ascii_lowercase());
-        for name in names {
-            assert!(name.split('-').all(is_word), "{name}");
-        }
-    }
-
-    #[test]
-    fn only_an_excused_failure_counts() {
-        let (mut exemptions, exemption) = (Exemptions::default(), Exemption::OnlyCopyLost);
-        assert_eq!(exemptions.excuse(Ok::<(), &str>(()), true, exemption), Ok(()));
-        assert_eq!(exemptions.excuse(Err("wrong"), false, exemption), Err("wrong"));
-        assert_eq!(exemptions.used().count(), 0);
-        assert_eq!(exemptions.excuse(Err("wrong"), true, exemption), Ok(()));
-        assert_eq!(exemptions.of(exemption), 1);
-    }
 }

@@ -17,7 +17,7 @@ pub mod written;
 
 mod bank;
 pub mod coverage;
-mod event_queue;
+pub mod event_queue;
 pub mod exemption;
 pub mod trace;
 

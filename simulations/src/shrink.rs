@@ -186,7 +186,7 @@ impl Search<'_> {
 }
 
 /// Removes a cluster and all of its steps.
-fn drop_cluster(plan: &mut Plan, gone: usize) {
+pub fn drop_cluster(plan: &mut Plan, gone: usize) {
     plan.shards.remove(gone);
     plan.old_wire.remove(gone);
     plan.temporal = None;
@@ -239,7 +239,7 @@ fn drop_cluster(plan: &mut Plan, gone: usize) {
 }
 
 /// Removes a namespace and all of its steps.
-fn drop_namespace(plan: &mut Plan, gone: usize) {
+pub fn drop_namespace(plan: &mut Plan, gone: usize) {
     plan.namespaces.remove(gone);
     plan.steps.retain(|step| references(&step.what).1 != Some(gone));
     for step in &mut plan.steps {
@@ -316,26 +316,3 @@ fn rounded(time: Duration) -> Duration {
 const QUICK: Range = Range(Duration::from_micros(200), Duration::from_micros(200));
 /// Faults are not made shorter than this.
 const MIN_FAULT_DURATION: Duration = Duration::from_millis(20);
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::{swarm, written};
-
-    #[test]
-    fn removing_clusters_and_namespaces_leaves_a_valid_plan() {
-        for seed in 0..100 {
-            let mut plan = swarm::plan(seed);
-            while plan.clusters() > 1 {
-                let gone = seed as usize % plan.clusters();
-                drop_cluster(&mut plan, gone);
-                assert_eq!(written::read(&written::write(&plan)).as_ref(), Ok(&plan), "seed {seed}");
-            }
-            assert!(!plan.has_sync_replica, "seed {seed}: a single cluster has no synchronous replica");
-            while plan.namespaces.len() > 1 {
-                drop_namespace(&mut plan, 0);
-                assert_eq!(written::read(&written::write(&plan)).as_ref(), Ok(&plan), "seed {seed}");
-            }
-        }
-    }
-}

@@ -37,7 +37,7 @@ const INSPECT_SCRIPT: &str = r##"<script>
 </script>"##;
 
 #[test]
-#[ignore = "needs Chromium; tests/run includes it"]
+#[ignore = "needs Chromium"]
 fn the_page_shows_lanes_messages_faults_failovers_branches_and_the_violation() {
     let browser = browser().expect("cannot run: needs Chromium (Debian: chromium)");
     let conflict = scenario::named("conflict").unwrap();

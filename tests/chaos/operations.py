@@ -11,7 +11,7 @@ from pathlib import Path
 
 from temporalio.service import RPCError
 
-from harness import Failed, earlier_meridian, meridian, until
+from harness import Failed, earlier_meridian, meridian, release_of, until
 
 from .application import LEDGERS
 from .deployment import CLUSTERS, NAMESPACE, NO_FORWARDING, WITNESS, other
@@ -127,6 +127,7 @@ class Operations(Faults):
         regions = self.regions
         earlier: Release = (regions.program, {})
         later: Release = (meridian(), {} if earlier_meridian() else NEXT_RELEASE)
+        lacks_in_sync_sets = release_of(regions.program) < (0, 4)
         async with self.calls_with_retries():
             for regions.program, regions.variables in (later, earlier, later):
                 await self.restart_witness()
@@ -137,7 +138,7 @@ class Operations(Faults):
                     await until(f"a failover to {to}", partial(regions.json, to, f"failover {NAMESPACE} --to {to}"))
                     await self.settle()
                     self.log(f"failed over to {to}")
-                is_pending = bool(earlier_meridian()) and cluster != CLUSTERS[-1]
+                is_pending = lacks_in_sync_sets and cluster != CLUSTERS[-1]
                 await until("the state of the guarantee", partial(self.expect_guarantee, cluster, is_pending))
 
     async def expect_guarantee(self, cluster: str, is_pending: bool) -> None:

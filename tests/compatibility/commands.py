@@ -10,6 +10,7 @@ HIDDEN = [
     "meridian manual",
     "meridian server: --service takes a value",
     "meridian validate-config: --service takes a value",
+    *(f"meridian status: --tls-{part}-data takes a value" for part in ("ca", "cert", "key")),
     *(f"meridian demo: --{flag} takes a value" for flag in ("member", "member-dir", "member-proxy")),
     *(
         f"meridian {name}: {entry}"

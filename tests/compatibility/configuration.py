@@ -79,6 +79,8 @@ DYNAMIC: Json = {
 # These refuse a constraint, where others only have a notice about one that has no effect.
 WITHOUT_CONSTRAINTS: Json = {
     "frontend.httpAllowedHosts": ["a.example"],
+    "system.namespaceMinRetentionGlobal": "1h",
+    "system.namespaceMinRetentionLocal": "1h",
     "nexus.allowedPrivateAddresses": ["127.0.0.1:8080"],
     "component.nexusoperations.callback.endpoint.template": "https://a.example/nexus/callback",
 }
@@ -147,6 +149,9 @@ def samples(folder: Path) -> list[Json]:
         roles | below(AUTHORIZATION, issuer="https://login.example"),
         {"global.temporalAPIKeys.temporal:7233": "gossip.key"},
         below(RPC, httpPort=7243, webUIURL="https://ui.example"),
+        {key: value for key, value in postgres.items() if not key.endswith(".password")}
+        | below(f"{STORE}.sql.passwordCommand", command="echo", args=["secret"], timeout="5s"),
+        *deployments(),
     ]
     for service in ("history", "matching", "worker"):
         for bind in ({"bindOnLocalHost": True}, {"bindOnIP": "127.0.0.1"}):
@@ -184,12 +189,29 @@ def samples(folder: Path) -> list[Json]:
     return found
 
 
+def deployments() -> list[Json]:
+    """The section `deployment`, with every key of a policy."""
+    a, b, w = ({"name": name, "address": f"{name}.example:7233"} for name in "abw")
+    base = below("deployment", clusters=[a, b], witnesses=[w], retention="72h", createSchema=True)
+    base |= {"deployment.policyFile": "policies.yaml"}
+    automatic = {"mode": "automatic", "order": ["a", "b"], "detection": "fast", "minimumStay": "10m", "returns": True}
+    placements = {"europe": {"prefix": "eu-", "order": ["b", "a"]}, "sample": {"percent": 5}}
+    policies = [
+        automatic | {"durability": "remote", "replicaTimeout": "3s", "allowDataLoss": True},
+        automatic | {"maxLag": "30s", "retryActivities": True},
+        {"mode": "manual", "borrowWorkers": False, "placements": placements},
+        {"mode": "recommend"},
+    ]
+    return [base | {"deployment.policies.shop": policy} for policy in policies]
+
+
 def entries(owner: unittest.TestCase) -> set[str]:
     folder = temporary_folder(owner)
     tool("openssl")
     run(REPOSITORY / "deploy/tls/certificates.sh", folder)
     (folder / "keys.json").write_text('{"keys": []}')
     (folder / "empty.yaml").write_text("{}")
+    (folder / "policies.yaml").write_text("policies: {bank: {mode: manual}}")
     return static_keys(folder) | dynamic_keys(folder) | witness_keys(owner, folder)
 
 

@@ -62,6 +62,10 @@ class Deployment:
                 cluster.set_dynamic(
                     {"frontend.workflowRulesAPIsEnabled": True, "frontend.workerVersioningRuleAPIs": True}
                 )
+        if self.since("0.4"):
+            # A namespace can be split only with this policy.
+            for cluster in (self.a, self.b):
+                cluster.config["dcRedirectionPolicy"]["policy"] = "all-apis-forwarding"
 
     def since(self, release: str) -> bool:
         return version(self.release) >= version(release)

@@ -61,7 +61,8 @@ class Temporal(Frontend):
 class Migration:
     """Temporal and cluster `b`, both stopped. `switched` is active in `b`, and the copy of `copying` was interrupted.
 
-    Faketime cannot set Temporal's clock, so both run on the real one. All runs are open and have no timers.
+    A preloaded library cannot set the clock of a Go program, so both run on the real one. All runs are open and have
+    no timers.
     """
 
     def __init__(self, owner: unittest.TestCase, *, anonymous: bool = False) -> None:

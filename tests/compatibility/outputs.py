@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
+import shares
 from deployment import Deployment
 from from_temporal import Temporal
 from scenario import Scenario, quarantine, replace_state, wait_for_quarantine, wait_for_quorum
@@ -49,6 +50,7 @@ class Outputs:
         self.a, self.b = self.deployment.a, self.deployment.b
         self.has_0_2 = self.deployment.since("0.2")
         self.has_0_3 = self.deployment.since("0.3")
+        self.has_0_4 = self.deployment.since("0.4")
 
     def observe(self) -> None:
         a, b = self.a, self.b
@@ -67,6 +69,9 @@ class Outputs:
         if self.has_0_2:
             self.maintenance()
             self.drills()
+            if self.has_0_4:
+                self.shares()
+                self.diagnosis()
             self.quorum()
         if self.has_0_3:
             self.evacuation()
@@ -78,6 +83,9 @@ class Outputs:
         self.without_a_server()
         if self.has_0_3:
             self.demo()
+        if self.has_0_4:
+            self.set_up()
+            self.scenarios()
 
     def run(self, name: str, *arguments: object, at: Cluster | None = None, exit_code: int = 0) -> Json:
         """Run a command until it ends as expected, and note its fields. The name has the flags that choose a form."""
@@ -162,6 +170,9 @@ class Outputs:
         register("twin", b)
         b.stop()
         Workflow(a, "shop", "unsent").start()
+        if self.has_0_4:
+            Workflow(a, "shop", "hidden").start().call("DeleteWorkflowExecution")
+            self.scrape_until(a, "erasure_waiting_runs")
         if self.has_0_2:
             both = {"clusters": [{"clusterName": "a"}, {"clusterName": "b"}], "activeClusterName": "a"}
             register("twin", a, isGlobalNamespace=True, **both)
@@ -220,6 +231,45 @@ class Outputs:
         # Like `failover --abort`, this prints no JSON.
         run(meridian(), "drill", "abort", *eventually("a running drill", running), "--address", a.address)
         process.wait(300)
+
+    def shares(self) -> None:
+        a, prefix = self.a, ["split", "--prefix", "eu-", "--to"]
+        register("split", a, self.b)
+        self.run("drill run --percent", 5, "split", "--to", "b", "--stay", "100ms", "--max-pause", "60s", at=a)
+        self.run("placement --coalesce", "split", at=a)
+        self.note("failover --steps", shares.hand_back_a_canary("split", a))
+        self.run("failover --plan", *prefix, "b", at=a)
+        self.run("failover", *prefix, "b", "--max-pause", "60s", at=a)
+        self.run("placement", "split", at=a)
+        self.run("placement --workflow-id", "eu-1", "split", at=a)
+        self.run("status", at=a)
+        self.scrape_until(a, "namespace_share_percent")
+        self.run("failover --force", *prefix, "a", "--yes", at=a)
+        self.run("placement --coalesce", "split", at=a)
+
+    def diagnosis(self) -> None:
+        worker = start_worker(self.a, "reports/main")
+        Workflow(self.a, "reports", "pending").start("queued_activity").wait_for("ACTIVITY_TASK_SCHEDULED")
+        worker.stop()
+        self.run("workflow pending", "-n", "reports", "-w", "pending", at=self.a)
+        self.run("workflow top", at=self.a)
+
+    def set_up(self) -> None:
+        places = ["--region", "a=a.example:7233", "--region", "b=b.example:7233", "--witness", "w=w.example:7300"]
+        self.run("init", temporary_folder(self.owner) / "prod", *places, "--namespace", "shop")
+
+    def scenarios(self) -> None:
+        folder, examples = temporary_folder(self.owner), REPOSITORY / "deploy/scenarios"
+        self.run("scenario validate", examples / "region-lost.yaml")
+        self.run("simulate", examples / "failing/bad-afternoon.yaml", "--seed=1", "--no-shrink", exit_code=1)
+        (folder / "local.yaml").write_text("clusters: [a]\nload: [{rate: 5/s, steps: [activity]}]\nduration: 2s\n")
+        self.run("test", folder / "local.yaml")
+        port = free_port(self.owner, [0, 10, 20, 30, 40, 50, 100, 110, 120])
+        options = ["--faults", "--port", port, "--log-level", "never", "-o", "json"]
+        process = start(self.owner, folder, meridian(), "dev", *options)
+        running = self.note("dev --faults", logged_json(folder))
+        self.run("fault", "freeze", "b", "--endpoint", running["fault_endpoint"])
+        process.stop()
 
     def quorum(self) -> None:
         a, witness = self.a, self.deployment.witness
@@ -297,6 +347,11 @@ class Outputs:
         register("shop", old, isGlobalNamespace=True)
         register("local", old)
         self.run("cluster add", new.address, at=old)
+        if self.has_0_4:
+            new.stop()
+            new.config["persistence"]["datastores"]["default"] = Sqlite().datastore
+            new.start()
+            self.run("cluster replace", "b", "--yes", at=old)
         self.run("cluster move", "a", "--to", "b", "--max-pause", "60s", at=old)
         self.run("cluster retire", "a", "--yes", at=new)
         old.stop()

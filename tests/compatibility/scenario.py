@@ -1,15 +1,17 @@
 """Fills a deployment with everything that its release can store, and records the release's responses about it."""
 
 import math
+import re
 import time
 from pathlib import Path
 
+import shares
 from deployment import ARCHIVE, Deployment
 from servers import Cluster, Json, clock, command_json, payload, payloads, start_worker
 from stores import Sqlite
 from worker import DUE
 
-from harness import eventually
+from harness import eventually, page
 from workflows import Workflow, connect, diverge, listed, move, register, set_clusters
 
 DUE_SECONDS = int(DUE.total_seconds())
@@ -17,6 +19,8 @@ DUE_SECONDS = int(DUE.total_seconds())
 SYNCHRONOUS = {"payments": "remote", "ledger": "remote-or-wait"}
 # The group of namespaces that an evacuation has moved from `b` to `a`.
 EVACUATED = ["bank", "billing"]
+# Since release 0.4, the workflows `deleted` and `hidden` stay on the disk of `a` while `b` is down.
+HIDDEN_RUNS = 2
 
 
 def quarantine(workflow: Workflow, standby: Cluster, store: Sqlite) -> bytes:
@@ -96,6 +100,9 @@ class Scenario:
             self.quorum()
         if deployment.since("0.3"):
             self.evacuation()
+        if deployment.since("0.4"):
+            shares.split_manually(a, b)
+            self.bounded_loss()
         self.replication_backlog()
         worker.stop()
         self.buffered_signal()
@@ -192,6 +199,18 @@ class Scenario:
             self.a.meridian("policy", namespace, "--mode", "automatic", "--order", "a,b", "--durability", durability)
             wait_for_replica(self.a, namespace, "b")
             Workflow(self.a, namespace, "confirmed").start("wait", queue="nobody")
+
+    def bounded_loss(self) -> None:
+        """The options of a policy that release 0.4 has added."""
+        self.a.meridian("policy", "reports", "--max-lag", "30s")
+
+    def hidden_run(self) -> None:
+        """A run that `b` has never seen, and that is deleted. Its rows wait until `b` has had its events."""
+        hidden = self.shop("hidden").start("activity")
+        hidden.result()
+        hidden.call("DeleteWorkflowExecution")
+        eventually("the deletion", hidden.is_absent)
+        eventually("the hidden runs", lambda: hidden_runs(self.a, "shop") == HIDDEN_RUNS)
 
     def conflict(self) -> None:
         diverged = self.shop("diverged").start("wait", queue="later")
@@ -373,6 +392,9 @@ class Scenario:
         sound = quarantine(damaged, b, store)
         if self.deployment.since("0.3"):
             self.synchronous_replication()
+            if self.deployment.since("0.4"):
+                self.a.meridian("policy", "ledger", "--replica-timeout", "3s", "--allow-data-loss")
+                shares.split_under_the_quorum(a, b)
             # A majority would give up the synchronous replica once `b` is down.
             self.deployment.witness.stop()
         b.stop()
@@ -381,6 +403,8 @@ class Scenario:
         for workflow in deleted:
             workflow.call("DeleteWorkflowExecution")
             eventually("the deletion", workflow.is_absent)
+        if self.deployment.since("0.4"):
+            self.hidden_run()
         self.shop("unsent-closed").start("activity").result()
         self.expect(
             self.shop("unsent-open").start("activity", "wait").wait_for("WORKFLOW_TASK_COMPLETED", 2), "activity"
@@ -426,6 +450,9 @@ class Scenario:
                 self.note_command(*line.split())
             for namespace in SYNCHRONOUS:
                 wait_for_replica(self.a, namespace, "b")
+        if self.deployment.since("0.4"):
+            for namespace in (shares.MANUAL, shares.GOVERNED):
+                self.note_command("placement", namespace)
         for query in queries:
             assert self.note_call("ListWorkflowExecutions", namespace="shop", query=query), query
 
@@ -459,6 +486,12 @@ def wait_for_recovery_to_block(cluster: Cluster) -> None:
         return any(one["namespace"] == "shop" and "b" in one["waits_for"] for one in waiting)
 
     eventually("the restored cluster to wait for its peer", waits)
+
+
+def hidden_runs(cluster: Cluster, namespace: str) -> int:
+    """How many deleted or expired runs a cluster keeps for its peers."""
+    _, text = eventually("the metrics", lambda: page(cluster.metrics, "/metrics"))
+    return sum(map(int, re.findall(rf'(?m)^erasure_waiting_runs\{{.*namespace="{namespace}".*\}} (\d+)', text)))
 
 
 def wait_for_replica(cluster: Cluster, namespace: str, replica: str | None) -> None:

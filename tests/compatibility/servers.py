@@ -1,6 +1,7 @@
 """Meridian's processes, and how they are called: commands, clusters, witnesses and workers."""
 
 import base64
+import copy
 import json
 import os
 import subprocess
@@ -10,7 +11,7 @@ import unittest
 import uuid
 from collections.abc import Mapping
 from pathlib import Path
-from typing import Any
+from typing import Any, Self
 
 from support import HERE
 
@@ -71,17 +72,8 @@ def decoded(encoded: Json) -> Any:
 
 def clock(at: float, *, frozen: bool) -> dict[str, str]:
     """The variables under which a process sees this time of day now. Its monotonic clock stays real."""
-    libraries = [*Path("/usr/lib").glob("*/faketime/libfaketimeMT.so.1"), *Path("/usr/lib/faketime").glob("*MT.so.1")]
-    if not libraries:
-        raise unittest.SkipTest("needs faketime (Debian: faketime)")
-    setting = time.strftime("%Y-%m-%d %H:%M:%S", time.gmtime(at)) if frozen else f"{round(at - time.time()):+}"
-    return {
-        "LD_PRELOAD": str(libraries[0]),
-        "FAKETIME": setting,
-        "FAKETIME_DONT_FAKE_MONOTONIC": "1",
-        "FAKETIME_FORCE_MONOTONIC_FIX": "0",
-        "TZ": "UTC",
-    }
+    setting = {"CLOCK_STOPPED_AT": str(int(at))} if frozen else {"CLOCK_SHIFTED_BY": str(round(at - time.time()))}
+    return {"LD_PRELOAD": str(harness.clock_library()), **setting}
 
 
 class CallError(AssertionError):
@@ -98,6 +90,14 @@ class Frontend:
     name: str
     address: str
     channel: grpc.Channel
+    # The tests compare clusters, so each must respond itself.
+    headers: tuple[tuple[str, str], ...] = (("xdc-redirection", "false"),)
+
+    def forwarding(self) -> Self:
+        """The same cluster, for calls that it may forward to the active one."""
+        twin = copy.copy(self)
+        twin.headers = ()
+        return twin
 
     def call(self, name: str, /, **request: object) -> Json:
         """Call Temporal's API with the SDK's messages, in their JSON form. Like an SDK, it retries UNAVAILABLE."""
@@ -112,7 +112,7 @@ class Frontend:
         deadline = time.monotonic() + 120
         while True:
             try:
-                answer = send(message.SerializeToString(), timeout=120)
+                answer = send(message.SerializeToString(), timeout=120, metadata=self.headers)
                 return json_format.MessageToDict(getattr(messages, f"{name}Response").FromString(answer))
             except grpc.RpcError as error:
                 if error.code() != grpc.StatusCode.UNAVAILABLE or time.monotonic() > deadline:
@@ -130,7 +130,6 @@ class Server:
 
     def start(self, variables: Mapping[str, str] | None = None) -> None:
         file = harness.write_config(self.folder / "config.yaml", self.config)
-        # Faketime frees its shared memory only if the first program that loads it exits normally.
         program = ["env", *(f"{name}={value}" for name, value in (variables or {}).items()), harness.meridian()]
         self.process = harness.start_meridian(self.owner, file, *self.arguments, program=program)
         self.owner.addCleanup(self.process.stop)

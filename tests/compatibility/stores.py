@@ -96,6 +96,10 @@ class Sqlite(Store):
         with self.connect() as database:
             return {" ".join(map(str, row)) for row in database.execute(query)}
 
+    def has_workflow(self, workflow: str) -> bool:
+        with self.connect() as database:
+            return bool(database.execute("SELECT 1 FROM name WHERE workflow = ?", [workflow]).fetchall())
+
     def connect(self) -> contextlib.closing[sqlite3.Connection]:
         return contextlib.closing(sqlite3.connect(self.url, isolation_level=None))
 

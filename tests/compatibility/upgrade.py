@@ -6,8 +6,15 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
+import shares
 from deployment import Deployment, kinds_of, unpack, version
-from scenario import EVACUATED, SYNCHRONOUS, wait_for_quorum, wait_for_recovery_to_block, wait_for_replica
+from scenario import (
+    EVACUATED,
+    SYNCHRONOUS,
+    wait_for_quorum,
+    wait_for_recovery_to_block,
+    wait_for_replica,
+)
 from servers import Cluster, Json, clock, command_json, decoded, payloads, start_worker
 from stores import Sqlite, Store
 from support import PROCESS, releases
@@ -20,6 +27,8 @@ NOT_STORED = {"last_heard_seconds", "lease_seconds", "leader", "spare", "finding
 # A restored cluster continues under a new failover version, and joins its quorum again. Until then, the quorum may
 # fail its namespace over.
 CHANGED_BY_A_RESTORE = {"failoverVersion", "failoverHistory", "members", "deeds", "active", "activeClusterName"}
+# Since release 0.4 the quorum always does that, and also moves the cluster's share of a split namespace.
+MOVED_BY_A_RESTORE = {"confirmed_by", "shares", "meridian.shares", "entries"}
 
 
 def differences(recorded: Any, found: Any, ignored: set[str], path: str = "") -> Iterator[str]:
@@ -99,6 +108,8 @@ class Upgrade:
         for line in self.expected["commands"]:
             eventually("the recorded answer", functools.partial(self.compare_command, line))
         self.find_by_search_attribute()
+        if self.deployment.since("0.4") and not self.restored:
+            self.check_hidden_run(self.a, is_stored=True)
         if is_witness_late:
             self.check_earlier_restore()
             self.witness.start(stopped)
@@ -129,6 +140,9 @@ class Upgrade:
             self.check_removed_runs()
             self.fail_back()
             self.write_synchronously()
+        if self.deployment.since("0.4"):
+            shares.continue_shares(self.test, self.a, self.b)
+            self.check_hidden_run(self.a, self.b, is_stored=False)
         self.compare_standby()
 
     def recorded(self, method: str) -> list[Json]:
@@ -136,11 +150,14 @@ class Upgrade:
 
     def waits_for_b(self, call: Json) -> bool:
         """After a start, reads of a synchronous namespace wait until the replica has confirmed earlier writes."""
-        return not self.restored and call["request"].get("namespace") in SYNCHRONOUS and "execution" in call["request"]
+        is_synchronous = call["request"].get("namespace") in (*SYNCHRONOUS, shares.GOVERNED)
+        return not self.restored and is_synchronous and "execution" in call["request"]
 
     @property
     def ignored(self) -> set[str]:
-        return NOT_STORED | (CHANGED_BY_A_RESTORE if self.restored else set())
+        if not self.restored:
+            return NOT_STORED
+        return NOT_STORED | CHANGED_BY_A_RESTORE | (MOVED_BY_A_RESTORE if self.deployment.since("0.4") else set())
 
     def compare_answers(self, calls: list[Json]) -> None:
         found = []
@@ -221,6 +238,13 @@ class Upgrade:
         for workflow in (Workflow(b, "expiring", "expired"), Workflow(b, "shop", "deleted")):
             eventually(f"b to remove the run {workflow.id}", workflow.is_absent)
             self.test.assertTrue(workflow.at(a).is_absent(), f"the run {workflow.id} is back")
+
+    def check_hidden_run(self, *clusters: Cluster, is_stored: bool) -> None:
+        """No caller sees a hidden run. Its rows stay while `b` lacks its events, and are erased afterwards."""
+        for cluster in clusters:
+            eventually("the run to be hidden", Workflow(cluster, "shop", "hidden").is_absent)
+            if isinstance(store := self.deployment.stores[cluster.name], Sqlite):
+                eventually(f"its rows in {cluster.name}", lambda store=store: store.has_workflow("hidden") == is_stored)
 
     def fail_back(self) -> None:
         moves = self.a.meridian("failback", "b", "--max-pause", "60s")["moves"]

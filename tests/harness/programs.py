@@ -27,7 +27,15 @@ def meridian() -> Path:
     paths = [REPOSITORY / "target" / profile / "meridian" for profile in ("dist", "release", "debug")]
     if built := [path for path in paths if path.exists()]:
         return max(built, key=lambda path: path.stat().st_mtime)
-    raise SystemExit("no meridian: `cargo build --bin meridian`, or name it in MERIDIAN_BIN")
+    raise SystemExit("no meridian: `tests/run --build meridian`, or name it in MERIDIAN_BIN")
+
+
+def clock_library() -> Path:
+    """The library that changes the time of day of a process: tests/clock."""
+    library = Path(os.environ.get("TESTS_CLOCK_LIBRARY") or REPOSITORY / "target/debug/libclock.so")
+    if not library.exists():
+        raise SystemExit(f"no {library}: `tests/run --build clock`, or name it in TESTS_CLOCK_LIBRARY")
+    return library
 
 
 def earlier_meridian() -> Path | None:
@@ -38,6 +46,8 @@ def earlier_meridian() -> Path | None:
 
 def tool(name: str, *folders: Path, advice: str = "add it to PATH") -> str:
     """A program in one of the folders, or else the system's. Without it the test is skipped."""
+    if os.environ.get("TESTS_HIDE_TOOLS") == "true" and name != "setpriv":
+        raise unittest.SkipTest(f"needs {name}, so it belongs to the integration tests (tests/sets.toml)")
     # Debian has servers in /usr/sbin, which is not on the path of an ordinary user.
     if found := shutil.which(name, path=os.pathsep.join([*map(str, folders), os.environ["PATH"], "/usr/sbin"])):
         return found

@@ -81,6 +81,12 @@ async def activities(pair):
     else:
         expect(False, "the reset of an activity was accepted")
 
+    await pair.migrate("back")
+    # Temporal's services learn of the failover one after another.
+    unpause = pair.clients[TEMPORAL].workflow_service.unpause_activity
+    await until("Temporal to take a write", lambda: unpause(api.UnpauseActivityRequest(**TARGET)))
+    expect_equal(await agree(pair), (False, 1, 77, 420), "the activity after Temporal has taken it back")
+
 
 async def imported_activities(pair):
     await pair.start(is_global=False)

@@ -11,7 +11,18 @@ from pathlib import Path
 from clusters import pair
 from machine import tool
 
-from harness import earlier_meridian, free_port, mariadb, meridian, poll, postgres, run, start, temporary_folder
+from harness import (
+    earlier_meridian,
+    free_port,
+    mariadb,
+    meridian,
+    poll,
+    postgres,
+    release_of,
+    run,
+    start,
+    temporary_folder,
+)
 
 EARLIER = earlier_meridian()
 
@@ -89,15 +100,16 @@ class Upgrade(unittest.TestCase):
         self.assertEqual(signals(b), ["won", "lost"])
         b.meridian("replication", "verify", "shop", "--to", "a")
 
-    def test_a_namespace_is_split_only_after_every_member_is_upgraded(self):
+    def test_a_namespace_is_split_only_when_every_member_supports_it(self):
         a, b = pair(self, self.folder, [EARLIER])
         split = ["failover", "shop", "--prefix", "eu-", "--to", "b"]
         self.upgrade(a, lambda cluster: None)
         a.meridian("upgrade", "finalize")
-        for options in [[], ["--force", "--yes"]]:
-            self.assertIn("cannot be split: cluster b ", a.meridian(*split, *options, fails=True))
-        self.upgrade(b, lambda cluster: None)
-        b.meridian("upgrade", "finalize")
+        if release_of(EARLIER) < (0, 4):
+            for options in [[], ["--force", "--yes"]]:
+                self.assertIn("cannot be split: cluster b ", a.meridian(*split, *options, fails=True))
+            self.upgrade(b, lambda cluster: None)
+            b.meridian("upgrade", "finalize")
 
         def is_split():
             a.meridian(*split, fails=None)

@@ -1,77 +1,86 @@
-"""The options of `tests/run`, and the order of its steps."""
+"""The options of `tests/run`."""
 
 import argparse
 import os
 import sys
-from concurrent.futures import ThreadPoolExecutor
+from collections.abc import Sequence
 
-from . import cargo, changes, extended, lint, machine, simulation, suites
+from . import cargo, changes, extended, machine, simulation, suites
 from .results import Report, allowed_skips
-from .steps import ROOT, Step, Stop
-
-# Each binary runs as many tests concurrently as there are processors. With more, quorum members respond too late.
-AT_ONCE = 3
+from .scheduler import Scheduler
+from .selection import Selection
+from .sets import Sets
+from .steps import ROOT, Stop, TestSet
 
 
 def read_arguments() -> argparse.Namespace:
-    parser = argparse.ArgumentParser(prog="tests/run", description="Provisions what the tests need, and runs them.")
-    which = parser.add_mutually_exclusive_group()
-    which.add_argument(
-        "--all",
-        action="store_true",
-        help="also packaging, upgrades, chaos, migrations, mutants, fuzzing, and the search",
+    parser = argparse.ArgumentParser(
+        prog="tests/run",
+        description="Provisions and builds what the selected tests need, and runs them. Without an option, it runs the "
+        "default set, which needs only Rust, a C compiler and Python.",
     )
-    which.add_argument("--search", action="store_true", help="only simulations and property tests, with fresh seeds")
-    which.add_argument(
+    instead = parser.add_argument_group("instead of the default set").add_mutually_exclusive_group()
+    instead.add_argument(
+        "--integration", action="store_true", help="the tests with other databases, SDKs, proxies and a browser"
+    )
+    instead.add_argument("--all", action="store_true", help="the default set, the integration tests and the long tests")
+    instead.add_argument("--search", action="store_true", help="simulations and property tests, with fresh seeds")
+    instead.add_argument(
+        "--build", nargs="+", metavar="PROGRAM", help="only build programs, such as meridian or simulate"
+    )
+    within = parser.add_argument_group("select within the set; the last three can be repeated")
+    within.add_argument(
         "--changed",
         nargs="?",
         const="HEAD",
         metavar="COMMIT",
-        help="only what the differences from this commit can have broken (default: HEAD)",
+        help="what the differences from this commit can have broken (default: HEAD)",
     )
-    parser.add_argument("--only", metavar="TEXT", help="only the steps whose names contain this text")
+    repeatable = {
+        ("-p", "--package"): ("NAME", "the tests of this cargo package"),
+        ("--only",): ("TEXT", "the steps whose names contain this text"),
+        ("--test",): ("TEXT", "the tests whose names contain this text"),
+    }
+    for flags, (value, meaning) in repeatable.items():
+        within.add_argument(*flags, action="append", default=[], metavar=value, help=meaning)
     return parser.parse_args()
 
 
-def ordinary_steps(build: cargo.Build) -> list[Step]:
-    steps = [*simulation.fixed(build), *suites.compatibility(build), *suites.rust(build), suites.short_chaos(build)]
-    steps += [*suites.python_package(build, "outages"), *suites.python_package(build, "scenarios")]
-    steps += [*suites.short_migrations(build), suites.unit_tests("runner"), suites.unit_tests("chaos"), *lint.steps()]
-    return sorted(steps, key=suites.longest_first)
-
-
-def run_all(arguments: argparse.Namespace, report: Report) -> None:
-    machine.check()
-    affected = changes.since(arguments.changed, cargo.packages()) if arguments.changed else None
-
-    def is_wanted(step: Step) -> bool:
-        return (affected is None or affected.has(step)) and (arguments.only or "") in step.name
-
-    def run(step: Step) -> None:
-        if is_wanted(step):
-            report.run(step)
-
-    pool, background = ThreadPoolExecutor(AT_ONCE), ThreadPoolExecutor(1)
-    try:
-        # Most of provisioning waits for the network, so it runs while cargo compiles.
-        provisioning = background.submit(report.require, machine.provisioning())
-        build = cargo.build(report)
-        provisioning.result()
-        # Tests of servers mostly wait. The simulation takes the processor time that they leave.
-        steps = [] if arguments.search else ordinary_steps(build)
-        running = [(background if step.is_background else pool).submit(run, step) for step in steps]
-        for one in running:
-            one.result()
-    finally:
-        for executor in (pool, background):
-            executor.shutdown(cancel_futures=True)
+def wanted_sets(arguments: argparse.Namespace) -> list[TestSet]:
     if arguments.all:
-        extended.run(build, report, is_wanted)
+        return list(TestSet)
+    return [TestSet.INTEGRATION if arguments.integration else TestSet.DEFAULT]
+
+
+def build_programs(names: Sequence[str], report: Report) -> None:
+    programs = {target.name: target for target in cargo.programs()}
+    if unknown := [name for name in names if name not in programs]:
+        raise Stop(f"--build: there is no program {unknown[0]!r}; there are {', '.join(sorted(programs))}")
+    paths = cargo.build(report, [programs[name] for name in names])
+    print("\n".join(os.path.relpath(paths[programs[name]], ROOT) for name in names))
+
+
+def run_tests(arguments: argparse.Namespace, report: Report) -> None:
+    packages, sets, steps = cargo.packages(), Sets.read(), suites.steps()
+    sets.check_steps(steps)
+    if unknown := set(arguments.package) - {package.name for package in packages}:
+        raise Stop(f"--package: there is no package {min(unknown)!r}")
+    affected = changes.since(arguments.changed, packages) if arguments.changed else None
+    selection = Selection(sets, wanted_sets(arguments), affected, arguments.package, arguments.only, arguments.test)
+    if wanted_sets(arguments) == [TestSet.DEFAULT]:
+        machine.hide_other_tools()
+    scheduler = Scheduler(report, selection)
+    if not arguments.search:
+        scheduler.run(steps)
+    if arguments.all:
+        extended.run(scheduler)
     if arguments.all or arguments.search:
-        for step in simulation.search(build):
-            run(step)
-    if report.is_empty():
-        raise Stop(f"no step has {arguments.only!r} in its name")
+        with_property_tests = suites.rust(package for package in packages if package.has_property_tests)
+        in_default_set = (step for step in with_property_tests if sets.sets_of(step) == {TestSet.DEFAULT})
+        scheduler.run(simulation.search(in_default_set))
+    if report.is_empty() and not arguments.changed:
+        hint = "" if arguments.all else "; --all also looks among the integration tests and the long tests"
+        raise Stop(f"no test is selected{hint}")
 
 
 def main() -> int:
@@ -79,7 +88,11 @@ def main() -> int:
     allowed = allowed_skips((ROOT / "tests/allowed-skips.txt").read_text()) if os.environ.get("CI") == "true" else None
     report = Report(allowed)
     try:
-        run_all(arguments, report)
+        machine.check()
+        if arguments.build:
+            build_programs(arguments.build, report)
+            return 0
+        run_tests(arguments, report)
     except Stop as stop:
         report.fail("tests/run", str(stop))
     except KeyboardInterrupt:

@@ -1,17 +1,34 @@
-"""The build of a run. Its flags are always the same, so a second run compiles nothing."""
+"""The one build that all selections of tests share.
 
+Cargo compiles a package again for each profile, compiler wrapper and set of features. So every build of the runner has
+the same profile and variables, and names the package `workspace-hack`, which fixes the features.
+"""
+
+import functools
 import json
 import os
 import tomllib
+from collections.abc import Collection, Iterator
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
 
 from .results import Report
-from .steps import ROOT, Finished, Outcome, Step, missing, output_of
+from .steps import ROOT, Finished, Kind, Outcome, Step, Target, missing, output_of
+
+WORKSPACE_HACK = "workspace-hack"
 
 # Clippy compiles what the tests run. So its warnings, which are errors here, need no compilation of their own.
 LINTING = {"RUSTC_WORKSPACE_WRAPPER": "clippy-driver", "CLIPPY_ARGS": "-Dwarnings"}
+# With the commit in `--version`, every commit would compile the server and the simulator again.
+WITHOUT_COMMIT = {"MERIDIAN_COMMIT": ""}
+
+MERIDIAN = Target("cluster", Kind.PROGRAM, "meridian")
+SIMULATE = Target("simulate", Kind.PROGRAM, "simulate")
+CLOCK = Target("clock", Kind.PRELOADED, "clock")
+POWERCUT = Target("powercut", Kind.PRELOADED, "powercut")
+
+TEST_KINDS = (Kind.LIBRARY_TESTS, Kind.PROGRAM_TESTS, Kind.TESTS)
 
 
 @dataclass(frozen=True)
@@ -22,23 +39,11 @@ class Package:
     links: frozenset[str]
     # What only its tests need.
     tests_link: frozenset[str]
-    has_property_tests: bool = False
+    has_property_tests: bool
+    targets: tuple[Target, ...]
 
 
-@dataclass(frozen=True)
-class TestProgram:
-    package: Package
-    # `lib`, `bin`, or the name of an integration test.
-    target: str
-    path: Path
-
-
-@dataclass(frozen=True)
-class Build:
-    tests: list[TestProgram]
-    programs: dict[str, Path]
-
-
+@functools.cache
 def metadata() -> Any:
     return json.loads(output_of("cargo", "metadata", "--locked", "--no-deps", "--format-version=1"))
 
@@ -54,32 +59,83 @@ def variables() -> dict[str, str]:
 
 
 def packages() -> list[Package]:
+    """The packages of the workspace, without the one that is never compiled."""
+
     def package(described: Any) -> Package:
         ours = [(other["name"], other["kind"]) for other in described["dependencies"] if "path" in other]
         links, tests_link = (frozenset(name for name, kind in ours if (kind == "dev") == dev) for dev in (False, True))
         folder = Path(described["manifest_path"]).parent.relative_to(ROOT)
         has_property_tests = any(other["name"] == "proptest" for other in described["dependencies"])
-        return Package(described["name"], folder, links, tests_link, has_property_tests)
+        targets = tuple(
+            Target(described["name"], kind, target["name"])
+            for target in described["targets"]
+            for as_test in ([False, True] if target["test"] else [False])
+            if (kind := kind_of(target, as_test))
+        )
+        return Package(described["name"], folder, links, tests_link, has_property_tests, targets)
 
-    return [package(described) for described in metadata()["packages"]]
+    return [package(described) for described in metadata()["packages"] if described["name"] != WORKSPACE_HACK]
 
 
-def build(report: Report) -> Build:
-    """Every test binary, and `meridian` and `simulate`, which tests start."""
-    command = ["cargo", "test", "--locked", "--workspace", "--no-run", "--message-format=json-render-diagnostics"]
+def programs() -> list[Target]:
+    """All that can be built, other than tests."""
+    return [target for package in packages() for target in package.targets if target.kind not in TEST_KINDS]
+
+
+def kind_of(target: Any, as_test: bool) -> Kind | None:
+    """What a target in cargo's JSON becomes. `None` for what only other targets use, such as a library."""
+    if as_test:
+        kinds = {"lib": Kind.LIBRARY_TESTS, "bin": Kind.PROGRAM_TESTS, "test": Kind.TESTS}
+    else:
+        kinds = {"bin": Kind.PROGRAM, "example": Kind.EXAMPLE, "cdylib": Kind.PRELOADED}
+    return kinds.get(target["kind"][0])
+
+
+def commands(targets: Collection[Target]) -> Iterator[list[str]]:
+    """The calls of cargo that build these targets.
+
+    `--lib` applies to every package that a call names. So the packages whose library is wanted get a call of their own.
+    """
+    tests = [target for target in targets if target.kind in TEST_KINDS]
+    others = [target for target in targets if target.kind not in TEST_KINDS]
+    for verb, wanted in ((["test", "--no-run"], tests), (["build", "--profile=test"], others)):
+        with_library = {target.package for target in wanted if option(target) == "--lib"}
+        for needs_library in (True, False):
+            if group := [target for target in wanted if (target.package in with_library) == needs_library]:
+                names = sorted({WORKSPACE_HACK, *(target.package for target in group)})
+                selection = [*(f"--package={name}" for name in names), *sorted(set(map(option, group)))]
+                yield ["cargo", *verb, "--locked", "--message-format=json-render-diagnostics", *selection]
+
+
+def option(target: Target) -> str:
+    """The option of cargo that selects a target."""
+    match target.kind:
+        case Kind.LIBRARY_TESTS | Kind.PRELOADED:
+            return "--lib"
+        case Kind.PROGRAM_TESTS | Kind.PROGRAM:
+            return f"--bin={target.name}"
+        case Kind.TESTS:
+            return f"--test={target.name}"
+        case Kind.EXAMPLE:
+            return f"--example={target.name}"
+
+
+def build(report: Report, targets: Collection[Target]) -> dict[Target, Path]:
+    """Builds the targets and what they depend on. Returns their files."""
+    if not targets:
+        return {}
     if no_clippy := missing("clippy"):
         report.count("clippy", Outcome(skipped=[("", no_clippy)]))
-    finished = report.require(Step("build", command, read, variables={} if no_clippy else LINTING))
-    by_manifest = {ROOT / package.folder / "Cargo.toml": package for package in packages()}
-    tests, programs = [], {}
-    for artifact in artifacts(finished):
-        target, path = artifact["target"], artifact["executable"]
-        if path and artifact["profile"]["test"]:
-            label = target["name"] if target["kind"] == ["test"] else target["kind"][0]
-            tests.append(TestProgram(by_manifest[Path(artifact["manifest_path"])], label, Path(path)))
-        elif path:
-            programs[target["name"]] = Path(path)
-    return Build(tests, programs)
+    environment = {**WITHOUT_COMMIT, **({} if no_clippy else LINTING)}
+    steps = [Step("build", command, read, variables=environment) for command in commands(targets)]
+    names = {ROOT / package.folder / "Cargo.toml": package.name for package in packages()}
+    paths = {}
+    for artifact in artifacts(report.require(*steps)):
+        package = names.get(Path(artifact["manifest_path"]))
+        if package and (kind := kind_of(artifact["target"], artifact["profile"]["test"])):
+            target = Target(package, kind, artifact["target"]["name"])
+            paths[target] = Path(artifact["executable"] or artifact["filenames"][0])
+    return paths
 
 
 def artifacts(finished: Finished) -> list[Any]:
@@ -89,7 +145,9 @@ def artifacts(finished: Finished) -> list[Any]:
 
 def read(finished: Finished) -> Outcome:
     if finished.code:
-        noise = ("{", "Compiling ", "Downloaded ")
+        noise = ("{", "Compiling ", "Downloaded ", "Executable ", "Finished ")
         lines = [line for line in finished.output.splitlines() if not line.lstrip().startswith(noise)]
         return Outcome(failed=[("", "\n".join(lines))])
-    return Outcome(remark=f"{sum(not artifact['fresh'] for artifact in artifacts(finished))} crates compiled")
+    compiled = [artifact["target"]["name"] for artifact in artifacts(finished) if not artifact["fresh"]]
+    names = f" ({', '.join(compiled)})" if 0 < len(compiled) <= 12 else ""
+    return Outcome(remark=f"{len(compiled)} crates compiled{names}")

@@ -1,6 +1,6 @@
 """Which steps a set of changed files can have broken."""
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 
@@ -17,17 +17,22 @@ FOUNDATIONS = (
     "tests/provision.sh",
     "tests/requirements/",
     "tests/allowed-skips.txt",
+    "tests/sets.toml",
+    "tests/workspace_hack/",
 )
 
 # Files that are read by the tests of other packages than their own. The first prefix that matches names all readers.
 READERS = {
     "docs/reference/http-api.md": ["tests api http_api"],
     "docs/reference/supported.md": ["config", "simulations"],
+    "docs/guides/disaster-recovery.md": ["tests replication runbooks"],
+    "docs/start/production.md": ["config", "outages setup"],
+    "README.md": ["tests replication runbooks", "scenarios examples"],
     "docs/": ["config"],
     "deploy/cluster-": ["config", "cluster", "fuzz-targets", "tests", "compatibility"],
     "deploy/tls/": ["config", "cluster", "tests", "compatibility"],
-    "simulations/corpus/": ["simulate"],
-    "simulations/open-failures/": ["simulate"],
+    "simulations/corpus/": ["simulate", "worlds"],
+    "simulations/open-failures/": ["worlds"],
     "deploy/scenarios/": ["scenarios"],
     "tests/scenarios/": ["scenarios"],
     "tests/outages/": ["outages"],
@@ -44,10 +49,52 @@ READERS = {
 
 # What runs a package's binary or library without linking it.
 USERS = {
-    "cluster": ["tests", "compatibility", "chaos", "migration", "outages", "scenarios"],
-    "simulate": ["scenarios"],
+    "clock": ["tests", "compatibility"],
+    "conversations": ["worlds"],
     "powercut": ["tests deployment crash"],
     "scratch-servers": ["compatibility"],
+}
+# The simulator's binary links the whole server. These run it, and only an edit of its own folders selects them.
+SIMULATOR_USERS = {"simulations/cli/": ["worlds", "scenarios"], "simulations/": ["scenarios"]}
+
+# An edit of the server can break any of these, unless `SERVER_PARTS` has its file.
+PROCESS_SUITES = ["tests", "compatibility", "chaos", "migration", "outages", "scenarios"]
+
+MIGRATIONS = [
+    "migration",
+    "compatibility migration",
+    "compatibility interface",
+    "tests api history_files",
+    "tests deployment authorization",
+    "tests replication restore",
+]
+LOCAL_CLUSTERS = ["scenarios", "tests replication demo", "compatibility interface"]
+
+# The parts of the server that only some process tests reach. The first prefix that matches counts.
+SERVER_PARTS = {
+    "cluster/control_plane/migration/": MIGRATIONS,
+    "cluster/control_plane/replacement/": ["tests replication", "outages", "chaos", "compatibility interface"],
+    "cluster/services/http_api/": ["tests api", "tests replication console", "migration", "compatibility interface"],
+    "cluster/storage/archive/": ["tests deployment stores", "tests replication", "compatibility"],
+    "cluster/storage/store/src/cassandra/": ["tests deployment stores", "compatibility cassandra"],
+    "cluster/storage/store/src/mysql/": ["tests deployment", "tests replication", "compatibility mariadb"],
+    "cluster/storage/visibility/": ["tests deployment stores", "compatibility"],
+    "cluster/tools/cli/src/migration/": MIGRATIONS,
+    "cluster/tools/cli/": [
+        "tests replication",
+        "tests deployment authorization",
+        "tests deployment hosts",
+        "tests deployment tls",
+        "outages",
+        "scenarios",
+        "compatibility interface",
+        "compatibility sqlite",
+        "migration holdups",
+    ],
+    "cluster/tools/console/": ["tests replication", "tests deployment authorization", "compatibility interface"],
+    "cluster/tools/scenario/": LOCAL_CLUSTERS,
+    "cluster/tools/scenario_runner/": LOCAL_CLUSTERS,
+    "cluster/tools/testbed/": LOCAL_CLUSTERS,
 }
 
 # The subjects of lint.py.
@@ -57,12 +104,12 @@ LANGUAGES |= dict.fromkeys([".js", ".mjs", ".ts"], "javascript")
 
 @dataclass
 class Affected:
-    """Subjects of steps, and names of steps. The house rules hold for every file."""
+    """Subjects of steps, and the first words of their names. The house rules hold for every file."""
 
     names: set[str] = field(default_factory=lambda: {"tests house"})
 
     def has(self, step: Step) -> bool:
-        return step.subject in self.names or step.name in self.names
+        return step.subject in self.names or any(f"{step.name} ".startswith(f"{name} ") for name in self.names)
 
 
 def since(commit: str, packages: list[Package]) -> Affected | None:
@@ -73,26 +120,44 @@ def since(commit: str, packages: list[Package]) -> Affected | None:
 
 
 def affected_by(files: Iterable[str], packages: list[Package]) -> Affected | None:
-    affected, rebuilt = Affected(), set()
+    affected = Affected()
     for name in files:
         if name.startswith(FOUNDATIONS):
             return None
-        file = Path(name)
-        affected.names.add(LANGUAGES.get(file.suffix, "tests house"))
-        owners = [package for package in packages if file.is_relative_to(package.folder)]
-        owner = max(owners, key=lambda package: len(package.folder.parts), default=None)
-        if (readers := next((READERS[prefix] for prefix in READERS if name.startswith(prefix)), None)) is not None:
-            affected.names.update(readers)
-        elif owner is None or file.suffix == ".md":
-            continue
-        elif file.is_relative_to("tests/tests") and file.name != "main.rs":
-            affected.names.add(f"tests {file.parts[2]} {Path(file.parts[3]).stem}")
-        elif "tests" in file.relative_to(owner.folder).parts or file.name.endswith("tests.rs"):
-            affected.names.add(owner.name)
-        else:
-            rebuilt.add(owner.name)
-    while more := {package.name for package in packages if package.links & rebuilt} - rebuilt:
-        rebuilt |= more
-    affected.names |= rebuilt | {package.name for package in packages if package.tests_link & rebuilt}
-    affected.names.update(user for name in rebuilt for user in USERS.get(name, []))
+        affected.names.add(LANGUAGES.get(Path(name).suffix, "tests house"))
+        affected.names.update(affected_by_file(name, packages))
     return affected
+
+
+def affected_by_file(name: str, packages: list[Package]) -> Iterable[str]:
+    file = Path(name)
+    owners = [package for package in packages if file.is_relative_to(package.folder)]
+    owner = max(owners, key=lambda package: len(package.folder.parts), default=None)
+    if (readers := first_match(READERS, name)) is not None:
+        return readers
+    if owner is None or file.suffix == ".md":
+        return []
+    if file.is_relative_to("tests/tests"):
+        program, module = file.parts[2], Path(file.parts[3]).stem
+        return [f"tests {program}" if module == "main" else f"tests {program} {module}"]
+    if "tests" in file.relative_to(owner.folder).parts or file.name.endswith("tests.rs"):
+        return [owner.name]
+    rebuilt = with_dependents(owner.name, packages)
+    names = rebuilt | {package.name for package in packages if package.tests_link & rebuilt}
+    names.update(user for package in rebuilt for user in USERS.get(package, []))
+    names.update(first_match(SIMULATOR_USERS, name) or [])
+    if "cluster" in rebuilt:
+        names.update(first_match(SERVER_PARTS, name) or PROCESS_SUITES)
+    return names
+
+
+def with_dependents(name: str, packages: list[Package]) -> set[str]:
+    """A package, and all that link it directly or indirectly."""
+    found = {name}
+    while more := {package.name for package in packages if package.links & found} - found:
+        found |= more
+    return found
+
+
+def first_match(table: Mapping[str, list[str]], file: str) -> list[str] | None:
+    return next((names for prefix, names in table.items() if file.startswith(prefix)), None)

@@ -1,18 +1,18 @@
-"""What `tests/run --all` adds. Each step has the machine to itself."""
+"""The steps that only `tests/run --all` has. Each has the machine to itself."""
 
 import os
 import re
 import tempfile
-from collections.abc import Callable
+from collections.abc import Iterable
 from dataclasses import replace
 from pathlib import Path
 
-from . import cargo, libtest, suites
-from .results import Report
-from .steps import ROOT, Finished, Outcome, Step, by_exit_code, output_of
+from . import cargo, suites
+from .scheduler import Scheduler
+from .steps import ROOT, Finished, Outcome, Step, TestSet, by_exit_code, output_of
 
 # The commits of the earlier releases, which are upgraded under load.
-RELEASES = ("4c97147", "250960a6", "f98a7849")
+RELEASES = ("4c97147", "250960a6", "f98a7849", "915f2542")
 # These cannot share a cluster with a later release. The others are also upgraded one process at a time.
 RELEASES_THAT_NEED_A_STOP = ("4c97147", "250960a6")
 # Inputs a second. At the default rate, eight unoptimised servers saturate two cores.
@@ -53,80 +53,78 @@ FUZZ_SECONDS = 10
 COVERAGE = ["level=4", "inline-8bit-counters", "pc-table", "trace-compares"]
 FUZZ_FLAGS = " ".join(["-Cpasses=sancov-module", *(f"-Cllvm-args=-sanitizer-coverage-{flag}" for flag in COVERAGE)])
 
-Wanted = Callable[[Step], bool]
+
+def run(scheduler: Scheduler) -> None:
+    for part in (packaging, elasticsearch, oldest_postgres, upgrades, chaos, migrations, mutants, fuzzing):
+        part(scheduler)
 
 
-def run(build: cargo.Build, report: Report, is_wanted: Wanted) -> None:
-    for part in (packaging, cassandra, elasticsearch, oldest_postgres, upgrades, chaos, migrations, mutants, fuzzing):
-        part(build, report, is_wanted)
+def selected(scheduler: Scheduler, steps: Iterable[Step]) -> list[Step]:
+    """Those of the steps that the options select, as long tests."""
+    long = (replace(step, test_set=TestSet.LONG, is_alone=True) for step in steps)
+    return list(filter(scheduler.selection.has, long))
 
 
-def packaging(build: cargo.Build, report: Report, is_wanted: Wanted) -> None:
+def rust_step(name: str) -> Step:
+    (step,) = (step for step in suites.rust(cargo.packages()) if step.name == name)
+    return step
+
+
+def packaging(scheduler: Scheduler) -> None:
     folder = ROOT / "tests/packaging"
     files = sorted(set(folder.glob("test_*.py")) - {folder / "test_upgrade.py"})
-    steps = [suites.python(file, suites.under_test(build)) for file in files]
+    # The packages have the simulator too.
+    steps = [replace(suites.python(file, suites.UNDER_TEST), builds=[cargo.SIMULATE]) for file in files]
     steps.append(Step("packaging go vet dockerfile", ["go", "vet", "."], folder=folder / "dockerfile"))
-    if steps := list(filter(is_wanted, steps)):
-        report.require(Step("provision the tools of packaging", [folder / "provision.sh"]))
-    for step in steps:
-        report.run(step)
+    if steps := selected(scheduler, steps):
+        scheduler.report.require(Step("provision the tools of packaging", [folder / "provision.sh"]))
+        scheduler.run(steps)
 
 
-def cassandra(build: cargo.Build, report: Report, is_wanted: Wanted) -> None:
-    (program,) = (one for one in build.tests if (one.package.name, one.target) == ("tests", "deployment"))
-    command: list[str | Path] = [program.path, "--ignored", "stores::cassandra"]
-    step = Step("three nodes of cassandra", command, libtest.read, "tests", ROOT / "tests", suites.under_test(build))
-    if is_wanted(step):
-        report.run(step)
-
-
-def elasticsearch(build: cargo.Build, report: Report, is_wanted: Wanted) -> None:
-    (indexes,) = (step for step in suites.rust(build) if step.name == "visibility indexes")
+def elasticsearch(scheduler: Scheduler) -> None:
+    indexes = rust_step("visibility indexes")
     for release in ELASTICSEARCH_RELEASES:
         variables = {**indexes.variables, "ELASTICSEARCH_RELEASE": release}
         command = [*indexes.command, "cassandra_and_opensearch", "limits", "--skip", NEEDS_PAINLESS]
-        step = replace(indexes, name=f"elasticsearch {release}", command=command, variables=variables)
-        if is_wanted(step):
-            report.run(step)
-            report.count(step.name, Outcome(skipped=[(NEEDS_PAINLESS, "the minimal distribution has no Painless")]))
+        step = replace(indexes, name=f"elasticsearch {release}", command=command, variables=variables, test_prefix=None)
+        if steps := selected(scheduler, [step]):
+            scheduler.run(steps)
+            skip = (NEEDS_PAINLESS, "the minimal distribution has no Painless")
+            scheduler.report.count(step.name, Outcome(skipped=[skip]))
 
 
-def oldest_postgres(build: cargo.Build, report: Report, is_wanted: Wanted) -> None:
-    (step,) = (step for step in suites.rust(build) if step.name == "store postgres")
-    step = replace(step, name=f"postgresql {OLDEST_POSTGRES}")
-    if not is_wanted(step):
-        return
-    # Outside the repository, where the server's user can read it.
-    with tempfile.TemporaryDirectory() as folder:
-        Path(folder).chmod(0o755)
-        command = ["micromamba", "create", "--yes", f"--root-prefix={folder}/cache", f"--prefix={folder}/server"]
-        command += ["--channel=conda-forge", f"postgresql={OLDEST_POSTGRES}"]
-        report.require(Step(f"provision {step.name}", command))
-        report.run(replace(step, variables={**step.variables, "POSTGRES_BIN": f"{folder}/server/bin"}))
+def oldest_postgres(scheduler: Scheduler) -> None:
+    for step in selected(scheduler, [replace(rust_step("store postgres"), name=f"postgresql {OLDEST_POSTGRES}")]):
+        # Outside the repository, where the server's user can read it.
+        with tempfile.TemporaryDirectory() as folder:
+            Path(folder).chmod(0o755)
+            command = ["micromamba", "create", "--yes", f"--root-prefix={folder}/cache", f"--prefix={folder}/server"]
+            command += ["--channel=conda-forge", f"postgresql={OLDEST_POSTGRES}"]
+            scheduler.report.require(Step(f"provision {step.name}", command))
+            scheduler.run([replace(step, variables={**step.variables, "POSTGRES_BIN": f"{folder}/server/bin"})])
 
 
-def upgrades(build: cargo.Build, report: Report, is_wanted: Wanted) -> None:
+def upgrades(scheduler: Scheduler) -> None:
     folder = cargo.target_folder() / "earlier"
     for commit in RELEASES:
         program = folder / f"meridian-{commit}"
-        variables = {**suites.under_test(build), "MERIDIAN_EARLIER": str(program)}
-        steps = [suites.python(ROOT / "tests/packaging/test_upgrade.py", variables, f"upgrade from {commit}")]
+        variables = {**suites.UNDER_TEST, "MERIDIAN_EARLIER": program}
+        with_a_stop = suites.python(ROOT / "tests/packaging/test_upgrade.py", variables)
+        steps = [replace(with_a_stop, name=f"upgrade from {commit}")]
         if commit not in RELEASES_THAT_NEED_A_STOP:
-            name = f"upgrade from {commit} without a stop"
-            steps.append(replace(rolling_upgrade(build), name=name, variables=variables))
-        if not (steps := list(filter(is_wanted, steps))):
+            steps.append(replace(rolling_upgrade(), name=f"upgrade from {commit} without a stop", variables=variables))
+        if not (steps := selected(scheduler, steps)):
             continue
         if not program.exists():
             # Outside the repository, or cargo would take it for a part of this workspace.
             with tempfile.TemporaryDirectory() as source:
-                report.require(earlier_build(commit, Path(source), folder))
+                scheduler.report.require(earlier_build(commit, Path(source), folder))
             (folder / "debug/meridian").replace(program)
-        for step in steps:
-            report.run(step)
+        scheduler.run(steps)
 
 
-def rolling_upgrade(build: cargo.Build) -> Step:
-    step = suites.chaos(build, "upgrade", "upgrade", f"--rate={UPGRADE_RATE}")
+def rolling_upgrade() -> Step:
+    step = suites.chaos("upgrade", "upgrade", f"--rate={UPGRADE_RATE}")
     return replace(step, needs=[*step.needs, "postgresql"])
 
 
@@ -139,32 +137,26 @@ def earlier_build(commit: str, source: Path, target: Path) -> Step:
     return Step(f"build {commit}", command, folder=source, variables=flags)
 
 
-def chaos(build: cargo.Build, report: Report, is_wanted: Wanted) -> None:
-    steps = [
-        suites.chaos(build, f"{mode} {seed}", mode, f"--seed={seed}") for mode in CHAOS_MODES for seed in CHAOS_SEEDS
-    ]
-    steps += [suites.chaos(build, operation, operation) for operation in CHAOS_OPERATIONS]
-    steps.append(rolling_upgrade(build))
-    for step in filter(is_wanted, steps):
-        report.run(step)
+def chaos(scheduler: Scheduler) -> None:
+    steps = [suites.chaos(f"{mode} {seed}", mode, f"--seed={seed}") for mode in CHAOS_MODES for seed in CHAOS_SEEDS]
+    steps += [suites.chaos(operation, operation) for operation in CHAOS_OPERATIONS]
+    scheduler.run(selected(scheduler, [*steps, rolling_upgrade()]))
 
 
-def migrations(build: cargo.Build, report: Report, is_wanted: Wanted) -> None:
-    for step in filter(is_wanted, (suites.migration(build, *words.split()) for words in MIGRATIONS)):
-        report.run(step)
+def migrations(scheduler: Scheduler) -> None:
+    scheduler.run(selected(scheduler, (suites.migration(*words.split()) for words in MIGRATIONS)))
 
 
-def mutants(build: cargo.Build, report: Report, is_wanted: Wanted) -> None:
-    step = Step("mutants", [build.programs["simulate"], "mutants", "--sample=10", "--seeds=200"], with_output)
-    if is_wanted(step):
-        report.run(step)
+def mutants(scheduler: Scheduler) -> None:
+    step = Step("mutants", [cargo.SIMULATE, "mutants", "--sample=10", "--seeds=200"], with_output)
+    scheduler.run(selected(scheduler, [step]))
 
 
 def with_output(finished: Finished) -> Outcome:
     return by_exit_code(finished) if finished.code else Outcome(passed=1, remark=finished.output)
 
 
-def fuzzing(_: cargo.Build, report: Report, is_wanted: Wanted) -> None:
+def fuzzing(scheduler: Scheduler) -> None:
     folder, target = ROOT / "tests/fuzz", cargo.target_folder() / "fuzz"
     host = re.findall(r"^host: (.*)", output_of("rustc", "--version", "--verbose"), re.MULTILINE)[0]
     steps = []
@@ -176,9 +168,9 @@ def fuzzing(_: cargo.Build, report: Report, is_wanted: Wanted) -> None:
         steps.append(
             Step(f"fuzzing {name}", [target / host / "debug" / name, *options, found, folder / "corpus" / name])
         )
-    if steps := list(filter(is_wanted, steps)):
+    if steps := selected(scheduler, steps):
         # With a target named, the flags do not reach build scripts.
         command = ["cargo", "build", "--locked", f"--target={host}", f"--target-dir={target}"]
-        report.require(Step("build the fuzz targets", command, folder=folder, variables={"RUSTFLAGS": FUZZ_FLAGS}))
-    for step in steps:
-        report.run(step)
+        flags = {"RUSTFLAGS": FUZZ_FLAGS}
+        scheduler.report.require(Step("build the fuzz targets", command, folder=folder, variables=flags))
+        scheduler.run(steps)

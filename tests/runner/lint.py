@@ -2,9 +2,11 @@
 
 import os
 from collections.abc import Iterator
+from dataclasses import replace
 from pathlib import Path
 
-from .steps import PYTHON_TOOLS, ROOT, Step
+from . import cargo
+from .steps import PYTHON_TOOLS, ROOT, Kind, Step, TestSet
 
 # The product's Python that is older than its type check.
 UNTYPED = (Path("deploy/package"), Path("deploy/packaging/licences.py"))
@@ -17,16 +19,28 @@ NODE = ROOT / "tests/sdk/typescript"
 
 def steps() -> Iterator[Step]:
     sources = list(files(ROOT))
+    yield from of_rust_and_python(sources)
+    yield from (replace(step, test_set=TestSet.INTEGRATION) for step in of_other_languages(sources))
+    # Clippy checks what is built, and no test needs the benchmarks and the examples.
+    unused = [target for target in cargo.programs() if target.name == "bench" or target.kind is Kind.EXAMPLE]
+    name = "clippy of benchmarks and examples"
+    yield Step(name, ["true"], subject="rust", builds=unused, test_set=TestSet.INTEGRATION)
+
+
+def of_rust_and_python(sources: list[Path]) -> Iterator[Step]:
     python = [file for file in sources if is_python(ROOT / file)]
     yield Step("rustfmt", ["cargo", "fmt", "--all", "--check"], subject="rust", needs=["rustfmt"])
     lock = ["cargo", "tree", "--locked", "--depth=0", "--manifest-path=tests/fuzz/Cargo.toml"]
     yield Step("lock file of tests/fuzz", lock, subject="manifests")
     for command in (["check"], ["format", "--check"]):
         ruff: list[str | Path] = [PYTHON_TOOLS / "ruff", *command, "--no-cache", *python]
-        yield Step(f"ruff {command[0]}", ruff, subject="python")
+        yield Step(f"ruff {command[0]}", ruff, subject="python", needs_python_packages=True)
     mypy: list[str | Path] = [PYTHON_TOOLS / "mypy", "--strict", "--scripts-are-modules"]
     mypy += ["--cache-dir=tests/.provision/mypy", *filter(needs_types, python)]
-    yield Step("mypy", mypy, subject="python")
+    yield Step("mypy", mypy, subject="python", needs_python_packages=True)
+
+
+def of_other_languages(sources: list[Path]) -> Iterator[Step]:
     scripts = [file for file in sources if is_product(file) and file.suffix in (".js", ".mjs", ".ts")]
     tsc: list[str | Path] = [NODE / "node_modules/.bin/tsc", "--noEmit", "--allowJs", "--checkJs", "--strict"]
     declarations = [file for file in sources if is_vendored(file) and file.name.endswith(".d.ts")]

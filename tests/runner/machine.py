@@ -1,8 +1,9 @@
 """What the machine must have before anything is built."""
 
+import os
 import subprocess
 
-from .steps import ROOT, Step, Stop
+from .steps import ROOT, Stop
 
 # What every test needs, each with a command that succeeds if it is there.
 NEEDED = {
@@ -19,5 +20,9 @@ def check() -> None:
         raise Stop("\n".join(missing))
 
 
-def provisioning() -> Step:
-    return Step("provision", [ROOT / "tests/provision.sh"])
+def hide_other_tools() -> None:
+    """Makes tests/requirements/check report every optional tool as missing.
+
+    A test of the default set that needs one is then skipped on every machine, which fails in CI.
+    """
+    os.environ["TESTS_HIDE_TOOLS"] = "true"

@@ -37,11 +37,14 @@ class Report:
         finished = step.run()
         self.show(step.name, finished, self.count(step.name, step.read(finished)))
 
-    def require(self, step: Step) -> Finished:
-        """Run a step that is no test, and that later ones need."""
+    def require(self, step: Step, *more: Step) -> Finished:
+        """Run a step that is no test, and that later ones need. More steps follow it, and are reported with it."""
         with self.lock:
             print(f"{'':28}{step.name} ...", flush=True)
         finished = step.run()
+        for following in more:
+            if finished.code == 0:
+                finished = finished.followed_by(following.run())
         outcome = step.read(finished)
         self.show(step.name, finished, "FAILED" if outcome.failed else outcome.remark or "done")
         if outcome.failed:

@@ -2,45 +2,44 @@
 
 import json
 import time
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
-from . import suites
-from .cargo import Build
+from .cargo import SIMULATE
 from .steps import ROOT, Finished, Outcome, Step, by_exit_code
 
 SEEDS = 2_000
 SPLIT_SEEDS = 500
 QUORUM_SPLIT_SEEDS = 200
 OPEN_FAILURES = Path("simulations/open-failures")
+# These worlds run the core and the quorum, and nothing else of the server.
+SUBJECT = "worlds"
 
 
-def fixed(build: Build) -> Iterator[Step]:
-    simulate = build.programs["simulate"]
-    command: list[str | Path] = [simulate, "run", "--corpus=simulations/corpus", "--from=1", f"--seeds={SEEDS}"]
-    yield Step("simulation", command, read, "simulate", is_background=True)
-    command = [simulate, "run", "--no-conversations", "--from=7000000000000001", f"--seeds={SEEDS}"]
-    yield Step("swarm worlds", command, read, "simulate")
-    command = [simulate, "run", "--no-conversations", "--from=7500000000000001", f"--seeds={SPLIT_SEEDS}"]
-    yield Step("split worlds", command, read, "simulate")
-    command = [simulate, "run", "--no-conversations", "--from=8500000000000001", f"--seeds={QUORUM_SPLIT_SEEDS}"]
-    yield Step("split worlds with a quorum", command, read, "simulate")
+def fixed() -> Iterator[Step]:
+    def worlds(name: str, *options: str) -> Step:
+        return Step(name, [SIMULATE, "run", *options], read, SUBJECT)
+
+    first = worlds("simulation", "--corpus=simulations/corpus", "--from=1", f"--seeds={SEEDS}")
+    yield replace(first, is_background=True)
+    yield worlds("swarm worlds", "--no-conversations", "--from=7000000000000001", f"--seeds={SEEDS}")
+    yield worlds("split worlds", "--no-conversations", "--from=7500000000000001", f"--seeds={SPLIT_SEEDS}")
+    options = ["--no-conversations", "--from=8500000000000001", f"--seeds={QUORUM_SPLIT_SEEDS}"]
+    yield worlds("split worlds with a quorum", *options)
     if plans := sorted(file.stem for file in (ROOT / OPEN_FAILURES).glob("*.json")):
-        command = [simulate, "run", f"--corpus={OPEN_FAILURES}", "--seeds=0", "--keep-going", "--format=json"]
-        yield Step("open failures", command, partial(read_open_failures, plans), "simulate")
+        step = worlds("open failures", f"--corpus={OPEN_FAILURES}", "--seeds=0", "--keep-going", "--format=json")
+        yield replace(step, read=partial(read_open_failures, plans))
 
 
-def search(build: Build) -> Iterator[Step]:
+def search(property_tests: Iterable[Step]) -> Iterator[Step]:
     """The seeds come from the clock, so these steps can fail on code that has passed before."""
-    simulate = build.programs["simulate"]
-    yield Step("search of worlds", [simulate, "run", "--for=5m", "--keep-going"], read)
-    yield Step("search of servers", [simulate, "servers", "--seeds=100"], read)
-    yield Step("search of quorums", [simulate, "servers", "--quorum", "--for=5m"], read)
+    yield Step("search of worlds", [SIMULATE, "run", "--for=5m", "--keep-going"], read, is_alone=True)
+    yield Step("search of servers", [SIMULATE, "servers", "--seeds=100"], read, is_alone=True)
+    yield Step("search of quorums", [SIMULATE, "servers", "--quorum", "--for=5m"], read, is_alone=True)
     seed = str(int(time.time()))
-    programs = [program for program in build.tests if program.package.has_property_tests]
-    for step in suites.rust(replace(build, tests=programs)):
+    for step in property_tests:
         name = f"search of {step.name} with PROPTEST_RNG_SEED={seed}"
         yield replace(step, name=name, variables={**step.variables, "PROPTEST_RNG_SEED": seed})
 

@@ -1,16 +1,19 @@
-"""The steps that run tests."""
+"""The steps of the default set and of the integration tests. tests/sets.toml moves single steps and tests."""
 
 import json
-from collections import defaultdict
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import replace
 from pathlib import Path
 
-from . import cargo, libtest, unittests
-from .cargo import Build, TestProgram
-from .steps import PYTHON_TOOLS, ROOT, Finished, Outcome, Step, by_exit_code, output_of
+from . import cargo, libtest, lint, simulation, unittests
+from .cargo import CLOCK, MERIDIAN, POWERCUT, SIMULATE, TEST_KINDS, Package
+from .steps import PYTHON_TOOLS, ROOT, Finished, Kind, Outcome, Step, Target, TestSet, Word, by_exit_code
 
-# A plain `cargo test` ignores the tests of these programs, because they need more than Rust.
-IGNORED_BY_CARGO = ("simulations browser",)
+# Tests use the files of this build, even if other builds exist.
+UNDER_TEST: Mapping[str, Word] = {"MERIDIAN_BIN": MERIDIAN, "TESTS_CLOCK_LIBRARY": CLOCK}
+
+# The test programs of the package `tests` that start servers.
+PROCESS_TESTS = ("api", "deployment", "replication")
 
 # The other scenarios also have workers of the Go SDK.
 PYTHON_ONLY_MIGRATIONS = ("blocked", "holdups", "activities", "imported-activities", "leftovers", "imported-state")
@@ -31,84 +34,109 @@ LONGEST = (
 )
 
 
+def steps() -> list[Step]:
+    found = [*simulation.fixed(), *compatibility(), *rust(cargo.packages()), short_chaos(), *short_migrations()]
+    found += [*python_package("outages"), *python_package("scenarios"), unit_tests("runner"), unit_tests("chaos")]
+    return sorted([*found, *lint.steps()], key=longest_first)
+
+
 def longest_first(step: Step) -> tuple[int, str]:
     return next((rank for rank, name in enumerate(LONGEST) if step.name.startswith(name)), len(LONGEST)), step.name
 
 
-def rust(build: Build) -> Iterator[Step]:
-    for program in build.tests:
-        folder = ROOT / program.package.folder
-        variables = {"CARGO_MANIFEST_DIR": str(folder), **cargo.variables(), **under_test(build)}
-        for name, filters in parts(program).items():
-            command: list[str | Path] = [program.path, *filters]
-            yield Step(name, command, libtest.read, program.package.name, folder, variables)
+def rust(packages: Iterable[Package]) -> Iterator[Step]:
+    for package in packages:
+        for target in (target for target in package.targets if target.kind in TEST_KINDS):
+            label = {Kind.LIBRARY_TESTS: "lib", Kind.PROGRAM_TESTS: "bin"}.get(target.kind, target.name)
+            folder = ROOT / package.folder
+            variables = {"CARGO_MANIFEST_DIR": str(folder), **cargo.variables()}
+            # `#[ignore]` keeps a test out of a plain `cargo test`. Here its set decides.
+            command: list[Word] = [target, "--include-ignored"]
+            step = Step(f"{package.name} {label}", command, libtest.read, package.name, folder, variables)
+            if package.name == "tests" and label in PROCESS_TESTS:
+                yield from modules(step, target)
+            else:
+                yield replace(step, test_prefix="")
 
 
-def parts(program: TestProgram) -> dict[str, list[str]]:
-    """The processes of a test binary, by name. Each module of the package `tests` gets one; its servers end with it."""
-    name = f"{program.package.name} {program.target}"
-    if program.package.name != "tests" or program.target in ("lib", "house"):
-        return {name: ["--include-ignored"] if name in IGNORED_BY_CARGO else []}
-    modules: dict[str, list[str]] = defaultdict(lambda: ["--exact"])
-    for line in output_of(program.path, "--list", "--format=terse").splitlines():
-        modules[f"{name} {line.split(':')[0]}"].append(line.removesuffix(": test"))
-    return modules
+def modules(program: Step, target: Target) -> Iterator[Step]:
+    """Each module of the process tests runs in a process of its own, so that its servers end with it."""
+    files = (ROOT / "tests/tests" / target.name).iterdir()
+    for module in sorted({file.stem for file in files if file.is_dir() or file.suffix == ".rs"} - {"main"}):
+        yield replace(
+            program,
+            name=f"{program.name} {module}",
+            variables={**program.variables, **UNDER_TEST, "TESTS_POWERCUT_LIBRARY": POWERCUT},
+            test_set=TestSet.INTEGRATION,
+            needs_python_packages=True,
+            test_prefix=f"{module}::",
+        )
 
 
-def under_test(build: Build) -> dict[str, str]:
-    """Tests use the binary of this build, even if an older one exists."""
-    return {"MERIDIAN_BIN": str(build.programs["meridian"])}
-
-
-def compatibility(build: Build) -> Iterator[Step]:
+def compatibility() -> Iterator[Step]:
     for file in sorted((ROOT / "tests/compatibility").glob("test_*.py")):
-        yield python(file, under_test(build))
+        # The list of JSON fields has those of `meridian simulate`, which starts the simulator.
+        yield replace(python(file, UNDER_TEST), builds=[SIMULATE] if file.stem == "test_interface" else [])
 
 
-def python_package(build: Build, package: str) -> Iterator[Step]:
+def python_package(package: str) -> Iterator[Step]:
     """A step for each file of tests in a Python package in `tests/`."""
     for file in sorted((ROOT / "tests" / package).glob("test_*.py")):
-        command: list[str | Path] = [PYTHON_TOOLS / "python", unittests.__file__, package, file.name]
-        name = f"{package} {file.stem.removeprefix('test_')}"
-        yield Step(name, command, read_python, package, ROOT / "tests", under_test(build))
+        step = python(file, UNDER_TEST, top=ROOT / "tests")
+        # `meridian simulate` starts the simulator.
+        yield replace(step, builds=[SIMULATE]) if package == "scenarios" else step
 
 
-def chaos(build: Build, name: str, *options: str) -> Step:
-    command: list[str | Path] = [PYTHON_TOOLS / "python", "-m", "chaos", *options]
+def chaos(name: str, *options: str) -> Step:
+    return replace(scenario("chaos", *options), name=f"chaos {name}", needs=["go"])
+
+
+def short_chaos() -> Step:
+    """The seed has two forced failovers with writes on both sides, and a crash."""
+    return chaos("short", "forced", "--seed=1", "--faults=3")
+
+
+def migration(*words: str) -> Step:
+    return replace(scenario("migration", *words), needs=[] if words[0] in PYTHON_ONLY_MIGRATIONS else ["go"])
+
+
+def short_migrations() -> Iterator[Step]:
+    return map(migration, ("move", "back", "import", "file", *PYTHON_ONLY_MIGRATIONS))
+
+
+def scenario(package: str, *words: str) -> Step:
+    """A Python package in `tests/` that is a program, and counts as one test."""
     return Step(
-        f"chaos {name}", command, subject="chaos", folder=ROOT / "tests", variables=under_test(build), needs=["go"]
+        " ".join([package, *words]),
+        [PYTHON_TOOLS / "python", "-m", package, *words],
+        subject=package,
+        folder=ROOT / "tests",
+        variables=UNDER_TEST,
+        test_set=TestSet.INTEGRATION,
+        needs_python_packages=True,
     )
 
 
-def short_chaos(build: Build) -> Step:
-    """The seed has two forced failovers with writes on both sides, and a crash."""
-    return chaos(build, "short", "forced", "--seed=1", "--faults=3")
-
-
-def migration(build: Build, *words: str) -> Step:
-    command: list[str | Path] = [PYTHON_TOOLS / "python", "-m", "migration", *words]
-    name = " ".join(["migration", *words])
-    needs = [] if words[0] in PYTHON_ONLY_MIGRATIONS else ["go"]
-    return Step(name, command, subject="migration", folder=ROOT / "tests", variables=under_test(build), needs=needs)
-
-
-def short_migrations(build: Build) -> Iterator[Step]:
-    scenarios = ("move", "back", "import", "file", *PYTHON_ONLY_MIGRATIONS)
-    return (migration(build, scenario) for scenario in scenarios)
-
-
 def unit_tests(package: str) -> Step:
-    """The tests of a Python package in `tests/`."""
-    command: list[str | Path] = [PYTHON_TOOLS / "python", unittests.__file__, package, "test_*.py"]
-    return Step(package, command, read_python, package, ROOT / "tests")
+    """The tests of a Python package in `tests/` that start no server."""
+    step = python(ROOT / "tests" / package / "test_*.py", {}, top=ROOT / "tests")
+    return replace(step, name=package, test_set=TestSet.DEFAULT)
 
 
-def python(file: Path, variables: Mapping[str, str], name: str = "") -> Step:
-    """The tests in a file."""
+def python(file: Path, variables: Mapping[str, Word], top: Path | None = None) -> Step:
+    """The tests in a file. Their imports begin in the folder `top`, by default that of the file."""
     subject = file.parent.name
-    command: list[str | Path] = [PYTHON_TOOLS / "python", unittests.__file__, ".", file.name]
-    name = name or f"{subject} {file.stem.removeprefix('test_')}"
-    return Step(name, command, read_python, subject, file.parent, variables)
+    return Step(
+        f"{subject} {file.stem.removeprefix('test_')}",
+        [PYTHON_TOOLS / "python", unittests.__file__, file.parent, file.name],
+        read_python,
+        subject,
+        top or file.parent,
+        variables,
+        test_set=TestSet.INTEGRATION,
+        needs_python_packages=True,
+        test_prefix="",
+    )
 
 
 def read_python(finished: Finished) -> Outcome:

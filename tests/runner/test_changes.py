@@ -4,22 +4,48 @@ import re
 import unittest
 from pathlib import Path
 
-from . import cargo, lint
-from .changes import affected_by
+from . import cargo, lint, suites
+from .changes import READERS, SERVER_PARTS, Affected, affected_by
 from .steps import ROOT
 
 PACKAGES = cargo.packages()
+STEPS = suites.steps()
 
 
 def affected(file):
     return affected_by([file], PACKAGES).names - {"tests house"}
 
 
+def steps_after(file):
+    return {step.name for step in STEPS if affected_by([file], PACKAGES).has(step)}
+
+
 class Changes(unittest.TestCase):
     def test_an_edit_of_the_engine_reaches_its_users_and_no_store(self):
         names = affected("replicator/src/shard/workflows/turn.rs")
-        self.assertLessEqual({"replicator", "history", "cluster", "simulate", "tests", "compatibility", "rust"}, names)
+        self.assertLessEqual({"replicator", "history", "cluster", "worlds", "tests", "compatibility", "rust"}, names)
         self.assertFalse({"store", "metadata", "matching", "cli", "console", "replicator-types"} & names)
+
+    def test_an_edit_of_a_command_reaches_no_database_migration_or_simulated_world(self):
+        steps = steps_after("cluster/tools/cli/src/status.rs")
+        self.assertLessEqual({"cli lib", "tests replication runbooks", "compatibility interface"}, steps)
+        others = {"compatibility cassandra", "tests deployment stores", "migration move", "tests api sdk", "simulation"}
+        self.assertEqual(others & steps, set())
+        self.assertIn("migration move", steps_after("cluster/tools/cli/src/migration/migrate.rs"))
+
+    def test_an_edit_of_a_service_reaches_every_process_test(self):
+        steps = steps_after("cluster/services/frontend/src/pipeline.rs")
+        self.assertLessEqual({step.name for step in STEPS if cargo.MERIDIAN in step.targets()}, steps)
+
+    def test_the_tables_name_files_and_steps_that_exist(self):
+        for prefix, names in {**READERS, **SERVER_PARTS}.items():
+            self.assertTrue(list(ROOT.glob(prefix.removesuffix("/") + "*")), prefix)
+            for name in set(names) - {"packaging"}:
+                self.assertTrue(any(Affected({name}).has(step) for step in STEPS), f"{prefix}: {name}")
+
+    def test_no_document_is_compiled_into_a_program(self):
+        for source in (file for file in lint.files(ROOT) if file.suffix == ".rs"):
+            self.assertNotRegex((ROOT / source).read_text(), r'include_str!\([^)]*\.md"', source)
 
     def test_an_edit_of_a_test_reaches_no_other_package(self):
         self.assertEqual(affected("replicator/src/shard/tests/world.rs"), {"replicator", "rust"})
@@ -37,7 +63,7 @@ class Changes(unittest.TestCase):
                 self.assertIn(file.parent.name, affected(f"tests/{package}/__init__.py"), file)
 
     def test_a_document_is_checked_by_the_house_rules(self):
-        self.assertEqual(affected_by(["README.md", "tests/fuzz/README.md"], PACKAGES).names, {"tests house"})
+        self.assertEqual(affected_by(["CONTRIBUTING.md", "tests/fuzz/README.md"], PACKAGES).names, {"tests house"})
 
     def test_the_lock_file_affects_everything(self):
         self.assertIsNone(affected_by(["README.md", "Cargo.lock"], PACKAGES))

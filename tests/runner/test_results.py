@@ -106,6 +106,14 @@ class Summary(unittest.TestCase):
         with self.assertRaisesRegex(SystemExit, "allowed-skips.txt:2: say why"):
             allowed_skips("\nstep: one\n")
 
+    def test_the_default_set_finds_no_optional_tool_even_if_it_is_installed(self):
+        folder = Path(self.enterContext(tempfile.TemporaryDirectory()))
+        (folder / "openssl").touch(mode=0o755)
+        report = Report(None)
+        with mock.patch.dict(os.environ, PATH=str(folder), TESTS_HIDE_TOOLS="true"):
+            report.run(Step("sign", ["openssl"], needs=["openssl"]))
+        self.assertRegex(report.skipped[0][1], "needs openssl, so it belongs to the integration tests")
+
     def test_a_step_without_its_tool_is_skipped_and_names_the_package(self):
         report = Report(None)
         with mock.patch.dict(os.environ, PATH=self.enterContext(tempfile.TemporaryDirectory())):

@@ -22,7 +22,9 @@ class Local(Case):
         self.assert_nothing_is_left()
 
     def test_the_payment_in_python(self):
-        self.check_payment(sys.executable, "-m", "unittest", "discover", PAYMENTS / "python")
+        # Like `-m unittest`, without the interpreter's shutdown, during which a thread of the SDK can abort Python.
+        main = "import os, unittest; os._exit(not unittest.main(module=None, exit=False).result.wasSuccessful())"
+        self.check_payment(sys.executable, "-u", "-c", main, "discover", PAYMENTS / "python")
 
     def test_the_payment_in_go(self):
         harness.run(harness.tool("go"), "test", "-c", "-o", self.folder / "shop", cwd=PAYMENTS / "go")

@@ -20,17 +20,26 @@ pub(crate) fn folder() -> PathBuf {
     package().join(".provision")
 }
 
-/// Runs `provision.sh`, one process of the test run at a time.
-static DONE: LazyLock<()> = LazyLock::new(|| {
+/// Runs `provision.sh` for a set of tests, in one process of the test run at a time.
+fn provision(set: &str) {
     let folder = folder();
     fs::create_dir_all(&folder).expect("create tests/.provision");
     let lock = File::create(folder.join("lock")).expect("create tests/.provision/lock");
     lock.lock().expect("lock tests/.provision/lock");
-    let done = Command::new(package().join("provision.sh")).output().expect("run tests/provision.sh");
+    let done = Command::new(package().join("provision.sh")).arg(set).output().expect("run tests/provision.sh");
     assert!(done.status.success(), "tests/provision.sh: {}", String::from_utf8_lossy(&done.stderr));
-});
+}
 
+/// A program among the Python packages.
+fn python_program(name: &str) -> PathBuf {
+    static DONE: LazyLock<()> = LazyLock::new(|| provision("default"));
+    LazyLock::force(&DONE);
+    folder().join("python/bin").join(name)
+}
+
+/// A file that only the integration tests provision.
 fn provisioned(path: &str) -> PathBuf {
+    static DONE: LazyLock<()> = LazyLock::new(|| provision("integration"));
     LazyLock::force(&DONE);
     package().join(path)
 }
@@ -38,13 +47,13 @@ fn provisioned(path: &str) -> PathBuf {
 /// The published CLI, which is also the real dev server.
 #[must_use]
 pub fn temporal() -> PathBuf {
-    provisioned(".provision/python/bin/temporal")
+    python_program("temporal")
 }
 
 /// The command that runs the Python driver.
 #[must_use]
 pub fn python() -> Command {
-    let mut command = Command::new(provisioned(".provision/python/bin/python"));
+    let mut command = Command::new(python_program("python"));
     command.arg("-u").arg(package().join("sdk/python/driver.py"));
     command
 }
@@ -87,7 +96,7 @@ pub fn meridian() -> PathBuf {
     let built = ["dist", "release", "debug"].map(|profile| target().join(profile).join("meridian"));
     let age = |path: &PathBuf| fs::metadata(path).and_then(|metadata| metadata.modified()).ok();
     let newest = built.into_iter().filter_map(|path| Some((age(&path)?, path))).max();
-    newest.expect("no meridian: `cargo build -p cluster`, or name it in MERIDIAN_BIN").1
+    newest.expect("no meridian: `tests/run --build meridian`, or name it in MERIDIAN_BIN").1
 }
 
 /// Cargo's target directory, on the same file system as the checkout.
@@ -131,20 +140,24 @@ pub fn scratch(name: &str) -> PathBuf {
 }
 
 /// Environment variables that shift a process's clock forward by `days`.
+#[must_use]
+pub fn later(days: u32) -> [(&'static str, String); 2] {
+    clock_shifted_by(i64::from(days) * 86_400)
+}
+
+/// Environment variables that shift a process's clock by some seconds. A negative number shifts it back.
+#[must_use]
+pub fn clock_shifted_by(seconds: i64) -> [(&'static str, String); 2] {
+    [("LD_PRELOAD", library("clock")), ("CLOCK_SHIFTED_BY", seconds.to_string())]
+}
+
+/// The path of a library that tests preload into a server: the package `clock` or `powercut`.
 ///
 /// # Panics
 ///
-/// When `libfaketime` is not installed.
+/// When `tests/run` has not named it.
 #[must_use]
-pub fn later(days: u32) -> [(&'static str, String); 3] {
-    let library = faketime().to_str().expect("a path in UTF-8").to_owned();
-    [("LD_PRELOAD", library), ("FAKETIME", format!("+{days}d")), ("FAKETIME_DONT_FAKE_MONOTONIC", "1".to_owned())]
-}
-
-fn faketime() -> PathBuf {
-    require("faketime");
-    let places = std::fs::read_dir("/usr/lib").expect("a system").flatten().map(|folder| folder.path());
-    let library = |folder: PathBuf| folder.join("faketime/libfaketimeMT.so.1");
-    let mut found = places.chain([PathBuf::from("/usr/lib")]).map(library).filter(|library| library.exists());
-    found.next().expect("the library of faketime")
+pub fn library(package: &str) -> String {
+    let variable = format!("TESTS_{}_LIBRARY", package.to_uppercase());
+    std::env::var(&variable).unwrap_or_else(|_| panic!("cannot run: needs {variable}, which tests/run sets"))
 }

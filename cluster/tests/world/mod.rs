@@ -106,9 +106,8 @@ impl World {
         let (address, spawned) = (address(&public), tasks.clone());
         let spawn = Arc::new(move |task| spawned.spawn(task));
         let ports = Ports { seed: 1, spawn, ..Ports::real(tracing::Span::none()) };
-        let cluster = Box::pin(Cluster::start_on(self.store.clone(), &config(&address, self.number), ports))
-            .await
-            .expect("it starts");
+        let cluster =
+            Cluster::start_on(self.store.clone(), &config(&address, self.number), ports).await.expect("it starts");
         tasks.serve(public, cluster.routes());
         Host { cluster, address, tasks }
     }
@@ -145,7 +144,7 @@ impl World {
             },
             ..Ports::real(tracing::Span::none())
         };
-        let cluster = Box::pin(Cluster::start_on(self.store.clone(), &config, ports)).await.expect("it starts");
+        let cluster = Cluster::start_on(self.store.clone(), &config, ports).await.expect("it starts");
         tasks.serve(public, cluster.routes());
         tasks.serve(inside, cluster.internal_routes());
         Host { cluster, address, tasks }

@@ -9,7 +9,7 @@
 //!
 //! Modules in reading order.
 
-mod notation;
+pub mod notation;
 pub mod script;
 
 mod names;

@@ -83,19 +83,5 @@ const TITLE: &str = "== ";
 const OUTPUT: &str = "  ";
 const CONTINUATION: &str = "      ";
 
-const WIDTH: usize = 120;
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn long_lines_are_wrapped_and_read_as_they_were() {
-        let long = ["word"; 60].join(" ");
-        let conversations = read("f", &format!("== One\n{long}\n  {long}\n  short\n"));
-        assert_eq!(conversations[0].steps[0].output, [&long, "short"]);
-        let text = write(&conversations);
-        assert!(text.lines().all(|line| line.len() <= WIDTH));
-        assert_eq!(read("f", &text), conversations);
-    }
-}
+/// The longest line of a script. Longer output is wrapped.
+pub const WIDTH: usize = 120;

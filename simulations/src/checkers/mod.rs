@@ -76,7 +76,7 @@ pub use api_conformance::{
     ClusterContext, Exchange, has_evicted_worker, has_inherited_signal, is_pending_task, is_refused_for,
 };
 pub use defaults::priority;
-pub use one_worker_per_attempt::Attempt;
+pub use one_worker_per_attempt::{Attempt, OneWorkerPerAttempt};
 pub use replay::{Replay, history};
 pub use sync_replica_has_writes::has_write;
 
@@ -403,7 +403,7 @@ pub fn is_ordinary(state: &MutableState) -> bool {
 }
 
 /// Checks one invariant.
-trait Checker {
+pub trait Checker {
     /// The invariant, as a sentence.
     fn invariant(&self) -> &'static str;
 

@@ -27,7 +27,7 @@ use crate::exemption::{Exemption, first_applicable};
 pub(super) type Workflows<'a> = BTreeMap<WorkflowKey, Workflow<'a>>;
 
 /// The runs of one workflow id.
-pub(super) struct Workflow<'a> {
+pub struct Workflow<'a> {
     pub(super) key: WorkflowKey,
     pub(super) runs: BTreeMap<RunId, Run<'a>>,
     /// The runs of the surviving history, newest first, each with the index of its branch.

@@ -64,30 +64,3 @@ impl Scenario {
         outcome
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use std::collections::BTreeSet;
-
-    use super::*;
-
-    #[test]
-    fn every_scenario_has_its_expected_outcome() {
-        let violation_of = |scenario: &Scenario| {
-            let violation = scenario.run().violation?;
-            Some(format!(
-                "{}: {}: {} at {:?}",
-                scenario.name, violation.invariant, violation.finding.text, violation.at
-            ))
-        };
-        let broken: Vec<String> = all().filter_map(violation_of).collect();
-        assert!(broken.is_empty(), "\n{}\n", broken.join("\n"));
-    }
-
-    #[test]
-    fn names_are_unique() {
-        let names: BTreeSet<&str> = all().map(|scenario| scenario.name).collect();
-        assert_eq!(names.len(), all().count());
-        assert!(named("conflict").is_some() && named("nothing").is_none());
-    }
-}

@@ -141,13 +141,3 @@ const CALLERS: u32 = 210;
 const SPLIT: u32 = 99;
 /// How long client requests and faults continue in a large world.
 const DURATION: Duration = Duration::from_secs(60);
-
-#[cfg(test)]
-mod tests {
-    use super::plan;
-
-    #[test]
-    fn every_seed_is_a_plan() {
-        assert!((0..5_000).all(|seed| !plan(seed).steps.is_empty()));
-    }
-}

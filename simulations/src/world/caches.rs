@@ -15,7 +15,7 @@ use crate::trace::name;
 
 /// A worker process with a cache.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
-pub(super) enum Process {
+pub enum Process {
     /// It polls one cluster.
     Local(usize),
     /// It polls every cluster.
@@ -24,7 +24,7 @@ pub(super) enum Process {
 
 impl Process {
     /// The name of its sticky queue.
-    pub(super) fn queue(self) -> String {
+    pub fn queue(self) -> String {
         match self {
             Self::Local(cluster) => format!("sticky-{}", name(cluster)),
             Self::Shared => SHARED_QUEUE.into(),
@@ -32,14 +32,14 @@ impl Process {
     }
 
     /// The process that polls a sticky queue of a cluster.
-    pub(super) fn of_queue(cluster: usize, queue: &str) -> Self {
+    pub fn of_queue(cluster: usize, queue: &str) -> Self {
         if queue == SHARED_QUEUE { Self::Shared } else { Self::Local(cluster) }
     }
 }
 
 /// The caches of all worker processes.
 #[derive(Default)]
-pub(super) struct Caches(BTreeMap<(Process, RunId), Entry>);
+pub struct Caches(BTreeMap<(Process, RunId), Entry>);
 
 #[derive(Default)]
 struct Entry {
@@ -55,17 +55,18 @@ struct Entry {
 
 /// A task that a worker processes with its cache.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct CachedTask {
-    pub(super) process: Process,
+pub struct CachedTask {
+    /// The worker.
+    pub process: Process,
     /// The first event in which the worker's state differs from the task's history.
-    pub(super) differs_at: Option<EventId>,
+    pub differs_at: Option<EventId>,
     /// Whether the state includes a task that came after one of a higher version.
-    pub(super) has_gone_back: bool,
+    pub has_gone_back: bool,
 }
 
 impl Caches {
     /// Applies the events that a worker has not seen. `None` if it is busy with another task of the run.
-    pub(super) fn begin(
+    pub fn begin(
         &mut self,
         process: Process,
         run: RunId,
@@ -85,7 +86,7 @@ impl Caches {
     }
 
     /// A completion was accepted. If the server discarded its task, the worker goes back to `reset_to`.
-    pub(super) fn keep(&mut self, process: Process, run: RunId, reset_to: Option<EventId>) {
+    pub fn keep(&mut self, process: Process, run: RunId, reset_to: Option<EventId>) {
         let entry = self.0.entry((process, run)).or_default();
         entry.is_busy = false;
         if let Some(last) = reset_to {
@@ -94,46 +95,10 @@ impl Caches {
     }
 
     /// A worker drops a run, and with it the task that it is processing.
-    pub(super) fn evict(&mut self, process: Process, run: RunId) {
+    pub fn evict(&mut self, process: Process, run: RunId) {
         let entry = self.0.entry((process, run)).or_default();
         *entry = Entry { highest: entry.highest, ..Entry::default() };
     }
 }
 
 const SHARED_QUEUE: &str = "sticky-shared";
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_worker_skips_the_events_that_it_has_seen_until_it_evicts_the_run() {
-        let mut caches = Caches::default();
-        assert_eq!(complete(&mut caches, &[1, 1, 1]), (None, false));
-        assert_eq!(complete(&mut caches, &[1, 1, 1, 1, 1]), (None, false));
-        assert_eq!(complete(&mut caches, &[1, 1, 1, 2, 2, 2]), (Some(EventId(4)), false));
-        caches.evict(Process::Shared, run());
-        assert_eq!(complete(&mut caches, &[1, 1, 1, 2, 2, 2]), (None, false));
-        assert_eq!(complete(&mut caches, &[1; 7]), (Some(EventId(4)), true));
-    }
-
-    #[test]
-    fn a_discarded_task_leaves_nothing_in_the_cache() {
-        let mut caches = Caches::default();
-        complete(&mut caches, &[1; 6]);
-        caches.keep(Process::Shared, run(), Some(EventId(3)));
-        assert_eq!(complete(&mut caches, &[1, 1, 1, 1, 2, 2, 2]), (None, false));
-    }
-
-    fn run() -> RunId {
-        RunId::from_bytes([1; 16])
-    }
-
-    fn complete(caches: &mut Caches, versions: &[i64]) -> (Option<EventId>, bool) {
-        let events = Vec::from_iter(versions.iter().map(|&version| HistoryEvent { version, ..Default::default() }));
-        let version = FailoverVersion(*versions.last().unwrap());
-        let task = caches.begin(Process::Shared, run(), version, &Vec::from_iter(&events)).unwrap();
-        caches.keep(Process::Shared, run(), None);
-        (task.differs_at, task.has_gone_back)
-    }
-}

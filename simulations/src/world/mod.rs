@@ -7,7 +7,7 @@
 
 mod archive;
 mod batches;
-mod caches;
+pub mod caches;
 mod calls;
 mod clients;
 mod edits;
@@ -72,6 +72,7 @@ use crate::{
 pub use calls::peer_history;
 pub use final_runs::FinalRun;
 pub use storage::is_decided_here;
+pub use streams::shard_pairs;
 
 use caches::Caches;
 use calls::{Call, CallId};

@@ -79,7 +79,7 @@ impl World {
     /// A starting shard dials every peer shard with which it shares workflows.
     pub(super) fn dial_from(&mut self, cluster: usize, shard: u32) {
         for peer in (0..self.clusters.len()).filter(|peer| *peer != cluster) {
-            for (ours, theirs) in pairs(self.plan.shards[cluster], self.plan.shards[peer]) {
+            for (ours, theirs) in shard_pairs(self.plan.shards[cluster], self.plan.shards[peer]) {
                 if ours == shard {
                     let pair = ShardPair { target: cluster, target_shard: ours, source: peer, source_shard: theirs };
                     let delay = self.random.streams.duration(Range::micros(100, 5_000));
@@ -311,7 +311,7 @@ fn strip_newest_fields(frame: &mut Frame) {
 }
 
 /// Shards that share a stream: those that are congruent modulo the smaller count.
-fn pairs(ours: u32, theirs: u32) -> Vec<(u32, u32)> {
+pub fn shard_pairs(ours: u32, theirs: u32) -> Vec<(u32, u32)> {
     let fewer = ours.min(theirs);
     let all = (1..=ours).flat_map(|one| (1..=theirs).map(move |other| (one, other)));
     all.filter(|(one, other)| (one - 1) % fewer == (other - 1) % fewer).collect()
@@ -344,17 +344,5 @@ impl std::fmt::Display for FrameSummary<'_> {
                 write!(f, "below {}", messages.exclusive_high_watermark)
             }
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::pairs;
-
-    #[test]
-    fn shards_share_a_stream_when_they_share_workflows() {
-        assert_eq!(pairs(2, 2), [(1, 1), (2, 2)]);
-        assert_eq!(pairs(2, 4), [(1, 1), (1, 3), (2, 2), (2, 4)]);
-        assert_eq!(pairs(4, 2), [(1, 1), (2, 2), (3, 1), (4, 2)]);
     }
 }

@@ -11,13 +11,12 @@
 use std::{
     env, fs,
     path::{Path, PathBuf},
-    process::Command,
     sync::atomic::{AtomicUsize, Ordering},
 };
 
 use scratch_postgres::link::{AmbiguousError, Link, MARIADB_AMBIGUOUS_ERRORS, POSTGRES_AMBIGUOUS_ERRORS};
-use serde_json::{Value, json};
-use tests::{load::Load, pair, raw::Client, server::Server};
+use serde_json::json;
+use tests::{load::Load, pair, provision, raw::Client, server::Server};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn kill_under_load() {
@@ -117,8 +116,7 @@ async fn with_namespace(server: Server) -> Server {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn power_cuts_under_load() {
-    let library = powercut();
-    let preload = format!("LD_PRELOAD={}", library.to_str().expect("a path in UTF-8"));
+    let preload = format!("LD_PRELOAD={}", provision::library("powercut"));
     let server = Server::meridian_on_disk_with("powercut", 2, &[preload]);
     survive(server, |server| {
         server.kill();
@@ -126,18 +124,6 @@ async fn power_cuts_under_load() {
         server.restart();
     })
     .await;
-}
-
-/// The library to preload. No test binary depends on it, so it is built explicitly.
-fn powercut() -> PathBuf {
-    let mut cargo = Command::new(env!("CARGO"));
-    cargo.args(["build", "--locked", "--package", "powercut", "--message-format", "json"]);
-    let output = cargo.current_dir(env!("CARGO_MANIFEST_DIR")).output().expect("run cargo build");
-    assert!(output.status.success(), "cargo build: {}", String::from_utf8_lossy(&output.stderr));
-    let messages = output.stdout.split(|byte| *byte == b'\n').filter_map(|line| serde_json::from_slice(line).ok());
-    let names = messages.filter(|message: &Value| message["target"]["name"] == "powercut");
-    let name = names.filter_map(|message| Some(message["filenames"][0].as_str()?.into())).next();
-    name.expect("cargo says what it built")
 }
 
 /// Discards the unsynced data of every database file in `folder`.

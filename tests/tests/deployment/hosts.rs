@@ -1,7 +1,7 @@
 //! A multi-process cluster on PostgreSQL, under load. Its hosts are killed, suspended and restarted one after another.
 //! Everything that was acknowledged is there afterwards exactly once, and every workflow finishes.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
 use tests::{
@@ -134,8 +134,13 @@ async fn polls_wait_at_a_frontend_that_an_operator_drains() {
     let poll = json!({"namespace": "default", "taskQueue": {"name": "rare"}, "identity": "patient"});
     let waiting = client.clone();
     let polled = tokio::spawn(async move { waiting.call("PollWorkflowTaskQueue", poll).await });
-    // Long enough for the other hosts to learn of the drain.
-    tokio::time::sleep(Duration::from_secs(1)).await;
+    for host in [1, 2] {
+        wait::until("the other hosts to learn of the drain", || {
+            let members = cli::meridian(&["cluster", "members", "--address", &cluster.internal_address(host)]).ok();
+            if members.contains("draining") { Ok(()) } else { Err(members) }
+        });
+    }
+    wait::until_eq(&Ok(1.0), || Ok::<_, String>(cluster.metrics_yet(2)?.sum("pending_polls", &[])));
     client.call("StartWorkflowExecution", request::start("rare", "rare")).await.expect("started");
     let task = polled.await.expect("no panic").expect("an answer");
     assert_eq!(task["workflowExecution"]["workflowId"], "rare", "{task}");

@@ -356,7 +356,9 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
     ("scratch-servers", &["requirements", "scratch-postgres"]),
     ("tests", &["proto", "requirements", "scratch-mariadb", "scratch-ports", "scratch-postgres", "scratch-servers"]),
     ("bench", &["proto", "scratch-mariadb", "scratch-ports", "scratch-postgres", "scratch-servers", "tests"]),
+    ("clock", &[]),
     ("powercut", &[]),
+    ("workspace-hack", &["conversations", "fuzz-targets", "model", "mutants", "servers", "store", "tests"]),
     // Everything that parses external input.
     (
         "fuzz-targets",

@@ -1,11 +1,10 @@
 //! A namespace fails over while an SDK's workflow runs: the workflow continues in the other cluster, and both stores
 //! hold the same bytes.
 
-use std::time::Duration;
-
 use serde_json::{Value, json};
 use tests::{
     cli,
+    pages::{self, Metrics},
     pair::{self, Keep},
     proxy::Proxy,
     raw::Client,
@@ -99,8 +98,12 @@ async fn a_call_to_a_cluster_that_stands_still_ends_with_the_failover() {
 
     links.iter().for_each(Proxy::clog);
     let failover = async {
-        // The call is forwarded in the meantime.
-        tokio::time::sleep(Duration::from_secs(1)).await;
+        let pending = || {
+            let metrics = Metrics::read(&pages::metrics(b.address(0)));
+            metrics.sum("service_pending_requests", &[("operation", "StartWorkflowExecution")])
+        };
+        wait::until_async("b to forward the call", async || if 0.0 < pending() { Ok(()) } else { Err("no call") })
+            .await;
         let to_b = json!({"namespace": "default", "replicationConfig": {"activeClusterName": "b"}});
         client.call("UpdateNamespace", to_b).await.expect("a forced failover");
     };

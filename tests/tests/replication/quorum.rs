@@ -33,7 +33,7 @@ fn a_policy_that_the_active_cluster_has_not_accepted_comes_with_a_warning() {
 #[test]
 fn a_cluster_that_dies_is_replaced_and_comes_back_as_the_standby() {
     let mut quorum = Quorum::start("quorum-replaces");
-    let _ = quorum.at_a(&AUTOMATIC).ok();
+    let _ = quorum.at_a(&["policy", "shop", "--mode", "automatic"]).ok();
     let _ = start(quorum.a.address(0), "before").ok();
 
     quorum.a.kill();

@@ -1,6 +1,6 @@
 //! What a synchronous namespace does when its replica or its active cluster goes silent.
 
-use std::{fs, sync::mpsc, time::Duration};
+use std::{fs, sync::mpsc};
 
 use serde_json::{Value, json};
 use tests::{
@@ -142,8 +142,9 @@ async fn with_a_frozen_replica_nothing_is_revealed_and_the_operator_has_ways_out
 
 #[tokio::test]
 async fn what_is_answered_during_a_workflow_task_survives_its_cluster() {
-    let mut quorum = protected("rpo-buffered", "remote-or-wait");
-    let _ = quorum.at_a(&["policy", "shop", "--detection=normal"]).ok();
+    let mut quorum = Quorum::start("rpo-buffered");
+    let _ = quorum.at_a(&["policy", "shop", "--mode=automatic", "--durability=remote-or-wait"]).ok();
+    until_protected(&quorum);
     let (a, poll) = (&quorum.a, json!({"taskQueue": {"name": "w"}, "identity": "worker"}));
     start(a, "w").await;
     let task = retried(a, "PollWorkflowTaskQueue", poll.clone()).await;
@@ -156,7 +157,6 @@ async fn what_is_answered_during_a_workflow_task_survives_its_cluster() {
     retried(a, "RequestCancelWorkflowExecution", json!({"workflowExecution": {"workflowId": "w"}})).await;
     let described = retried(a, "DescribeWorkflowExecution", execution("w")).await;
     assert_eq!(described["pendingWorkflowTask"]["state"], "PENDING_WORKFLOW_TASK_STATE_STARTED");
-    tokio::time::sleep(Duration::from_secs(60)).await;
     retried(
         a,
         "SignalWorkflowExecution",

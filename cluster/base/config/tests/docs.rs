@@ -1,18 +1,19 @@
 //! The configurations in the documentation are accepted unchanged.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, fs, path::Path};
 
 use config::{Dynamic, Service, Services, parse};
 
+/// The pages with examples, below `docs/`.
 const PAGES: [&str; 8] = [
-    include_str!("../../../../docs/reference/configuration.md"),
-    include_str!("../../../../docs/start/production.md"),
-    include_str!("../../../../docs/guides/archival.md"),
-    include_str!("../../../../docs/guides/cassandra.md"),
-    include_str!("../../../../docs/guides/databases.md"),
-    include_str!("../../../../docs/guides/visibility.md"),
-    include_str!("../../../../docs/start/running.md"),
-    include_str!("../../../../docs/guides/tls.md"),
+    "reference/configuration.md",
+    "start/production.md",
+    "guides/archival.md",
+    "guides/cassandra.md",
+    "guides/databases.md",
+    "guides/visibility.md",
+    "start/running.md",
+    "guides/tls.md",
 ];
 
 /// Where a page shows a part of a file, the rest comes from here.
@@ -21,7 +22,7 @@ const REST: &str = include_str!("../../../../deploy/cluster-a.yaml");
 #[test]
 fn examples_are_accepted() {
     let mut whole = 0;
-    for example in PAGES.iter().flat_map(|page| examples(page)) {
+    for example in PAGES.iter().flat_map(|name| examples(&page(name))) {
         let own = sections(&example);
         if own.keys().any(|key| key.contains('.')) {
             let (_, notices) = Dynamic::parse(&example).unwrap_or_else(|problems| panic!("{problems:?} in\n{example}"));
@@ -47,7 +48,8 @@ fn examples_are_accepted() {
 
 #[test]
 fn dynamic_keys_are_known() {
-    let (_, table) = PAGES[0].split_once("## Dynamic configuration").expect("the section");
+    let reference = page("reference/configuration.md");
+    let (_, table) = reference.split_once("## Dynamic configuration").expect("the section");
     let keys = table.lines().filter_map(|line| line.strip_prefix("| `")?.split_once('`').map(|(key, _)| key));
     let keys: Vec<&str> = keys.filter(|key| key.contains('.')).collect();
     assert!(keys.len() >= 20, "{keys:?}");
@@ -58,6 +60,11 @@ fn dynamic_keys_are_known() {
         let (_, notices) = values.into_iter().find_map(|value| read(value).ok()).expect(key);
         assert!(notices.is_empty(), "{key}: {notices:?}");
     }
+}
+
+/// Pages are read at run time, so that an edit of the manual compiles nothing.
+fn page(name: &str) -> String {
+    fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../docs").join(name)).expect(name)
 }
 
 /// The blocks of YAML in a page.

@@ -9,6 +9,7 @@ use std::{
 
 use documents::document::Documents;
 use frontend::{Frontend, LeaseScope, NoLease, Outlook, Policy};
+use futures_util::future::BoxFuture;
 use health::{Contact, Observations, Route};
 use metadata::Metadata;
 use multi_host::missing_service;
@@ -61,32 +62,38 @@ pub struct State {
 
 impl Monitor {
     /// Keeps the frontend informed, for as long as the process runs.
-    pub async fn run(self) {
-        let mut next_go_away = Instant::now();
-        loop {
-            let seen = self.observe().await;
-            let mut outlooks = BTreeMap::from_iter(seen.all_namespaces().filter_map(|it| match seen.route(it) {
-                Route::Unavailable(_) => Some((it.id, Outlook::Unavailable)),
-                Route::FailingOver(_) => Some((it.id, Outlook::FailingOver)),
-                _ => self.quorum.controls_failover(it.id).then_some((it.id, Outlook::Automatic)),
-            }));
-            // The loss of one share must not end the polls for the others.
-            let is_served =
-                |it: &&Arc<Namespace>| !matches!(seen.route(it), Route::Unavailable(_) | Route::FailingOver(_));
-            let shares =
-                seen.namespaces.chunk_by(|one, other| one.id == other.id).filter(|shares| 1 < shares.len()).flatten();
-            for it in shares.filter(is_served) {
-                outlooks.remove(&it.id);
-                outlooks.extend(self.quorum.controls_failover(it.id).then_some((it.id, Outlook::Automatic)));
+    pub fn run(self) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let mut next_go_away = Instant::now();
+            loop {
+                let seen = self.observe().await;
+                let mut outlooks = BTreeMap::from_iter(seen.all_namespaces().filter_map(|it| match seen.route(it) {
+                    Route::Unavailable(_) => Some((it.id, Outlook::Unavailable)),
+                    Route::FailingOver(_) => Some((it.id, Outlook::FailingOver)),
+                    _ => self.quorum.controls_failover(it.id).then_some((it.id, Outlook::Automatic)),
+                }));
+                // The loss of one share must not end the polls for the others.
+                let is_served =
+                    |it: &&Arc<Namespace>| !matches!(seen.route(it), Route::Unavailable(_) | Route::FailingOver(_));
+                let shares = seen
+                    .namespaces
+                    .chunk_by(|one, other| one.id == other.id)
+                    .filter(|shares| 1 < shares.len())
+                    .flatten();
+                for it in shares.filter(is_served) {
+                    outlooks.remove(&it.id);
+                    outlooks.extend(self.quorum.controls_failover(it.id).then_some((it.id, Outlook::Automatic)));
+                }
+                let serves_nothing =
+                    seen.all_namespaces().all(|it| outlooks.get(&it.id) == Some(&Outlook::Unavailable));
+                if serves_nothing && !seen.namespaces.is_empty() && next_go_away <= Instant::now() {
+                    self.go_away.notify_waiters();
+                    next_go_away = Instant::now() + GO_AWAY_INTERVAL;
+                }
+                self.frontend.outlooks.set(outlooks);
+                sleep(INTERVAL).await;
             }
-            let serves_nothing = seen.all_namespaces().all(|it| outlooks.get(&it.id) == Some(&Outlook::Unavailable));
-            if serves_nothing && !seen.namespaces.is_empty() && next_go_away <= Instant::now() {
-                self.go_away.notify_waiters();
-                next_go_away = Instant::now() + GO_AWAY_INTERVAL;
-            }
-            self.frontend.outlooks.set(outlooks);
-            sleep(INTERVAL).await;
-        }
+        })
     }
 
     /// What routing depends on. The quorum's view is large, and decides nothing while all peers answer.

@@ -10,6 +10,7 @@ use documents::{
 };
 use drills::{execution, sites::Sites, window::Window};
 use frontend::{DRILL_HEADER, OwnCall};
+use futures_util::future::BoxFuture;
 use metadata::Metadata;
 use ports::Clock;
 use proto::meridian::drill::v1::{DrillPlan, DrillSchedule, DrillScheduleProgress, DrillSchedules};
@@ -125,27 +126,32 @@ impl Scheduler {
     }
 
     /// Runs this cluster's drills, one at a time, for as long as the process runs.
-    pub async fn run(self, services: Routes) {
-        let (mut changes, here) = (self.document.subscribe(), self.metadata.clusters().own().name.to_string());
-        loop {
-            let (all, now) = (changes.borrow_and_update().clone(), (self.clock)());
-            let due = |it: &DrillSchedule| if is_in_progress(it) { Some(Timestamp::ZERO) } else { next_time(it, now) };
-            let own = all.by_name.values().filter(|it| it.cluster == here);
-            match own.filter_map(|it| Some((due(it)?, it))).min_by_key(|(due, _)| *due) {
-                None => _ = changes.changed().await,
-                Some((due, schedule)) if due <= now && self.document.is_owner() => {
-                    if let Err(status) = self.run_once(schedule, &self.sites(&services)).await {
-                        warn!(
-                            schedule = schedule.name,
-                            status = status.message(),
-                            "cannot run a scheduled drill; retrying"
-                        );
-                        sleep(CHECK_INTERVAL).await;
+    pub fn run(self, services: Routes) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let (mut changes, here) = (self.document.subscribe(), self.metadata.clusters().own().name.to_string());
+            loop {
+                let (all, now) = (changes.borrow_and_update().clone(), (self.clock)());
+                let due =
+                    |it: &DrillSchedule| if is_in_progress(it) { Some(Timestamp::ZERO) } else { next_time(it, now) };
+                let own = all.by_name.values().filter(|it| it.cluster == here);
+                match own.filter_map(|it| Some((due(it)?, it))).min_by_key(|(due, _)| *due) {
+                    None => _ = changes.changed().await,
+                    Some((due, schedule)) if due <= now && self.document.is_owner() => {
+                        if let Err(status) = self.run_once(schedule, &self.sites(&services)).await {
+                            warn!(
+                                schedule = schedule.name,
+                                status = status.message(),
+                                "cannot run a scheduled drill; retrying"
+                            );
+                            sleep(CHECK_INTERVAL).await;
+                        }
+                    }
+                    Some((due, _)) => {
+                        _ = timeout(due.since(now).clamp(MIN_WAIT, CHECK_INTERVAL), changes.changed()).await
                     }
                 }
-                Some((due, _)) => _ = timeout(due.since(now).clamp(MIN_WAIT, CHECK_INTERVAL), changes.changed()).await,
             }
-        }
+        })
     }
 
     /// Runs the next drill, or ends the one whose host was lost.

@@ -9,7 +9,7 @@ use documents::{
     document::Document,
     verifications::{Pair, pair},
 };
-use futures_util::TryStreamExt;
+use futures_util::{TryStreamExt, future::BoxFuture};
 use proto::meridian::{
     status::v1::{
         GetReplicationStatusRequest, GetReplicationStatusResponse, status_service_client::StatusServiceClient,
@@ -54,42 +54,47 @@ enum Outcome {
 impl AntiEntropy {
     /// Runs for as long as the process does. Each start verifies everything, because a store is most often damaged while
     /// its cluster is down.
-    pub async fn run(self) {
-        let (own, mut attempts) = (self.here.metadata.clusters().own().name.clone(), BTreeMap::<Pair, Attempt>::new());
-        loop {
-            sleep(CHECK_INTERVAL).await;
-            let (results, mut unstored, before) = (self.results.get(), Vec::new(), std::mem::take(&mut attempts));
-            let known =
-                BTreeMap::from_iter(results.entries.iter().map(|it| (pair(&it.namespace, &it.cluster, &it.peer), it)));
-            let mut unready = Vec::new();
-            for namespace in
-                self.here.metadata.namespaces().list().iter().filter(|it| it.is_on(&own) && !it.is_removed())
-            {
-                for peer in namespace.clusters.iter().filter(|peer| **peer != own) {
-                    let key = pair(&namespace.name, own.as_str(), peer.as_str());
-                    let mut last = before.get(&key).copied();
-                    let is_due = is_due(last, known.get(&key).map_or(0, |it| it.different)) && !unready.contains(peer);
-                    if is_due && !self.may_verify(namespace, peer).await {
-                        unready.push(peer.clone());
-                    } else if is_due {
-                        let result = self.verify_and_recheck(namespace, peer).await.inspect_err(|status| {
+    pub fn run(self) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let (own, mut attempts) =
+                (self.here.metadata.clusters().own().name.clone(), BTreeMap::<Pair, Attempt>::new());
+            loop {
+                sleep(CHECK_INTERVAL).await;
+                let (results, mut unstored, before) = (self.results.get(), Vec::new(), std::mem::take(&mut attempts));
+                let known = BTreeMap::from_iter(
+                    results.entries.iter().map(|it| (pair(&it.namespace, &it.cluster, &it.peer), it)),
+                );
+                let mut unready = Vec::new();
+                for namespace in
+                    self.here.metadata.namespaces().list().iter().filter(|it| it.is_on(&own) && !it.is_removed())
+                {
+                    for peer in namespace.clusters.iter().filter(|peer| **peer != own) {
+                        let key = pair(&namespace.name, own.as_str(), peer.as_str());
+                        let mut last = before.get(&key).copied();
+                        let is_due =
+                            is_due(last, known.get(&key).map_or(0, |it| it.different)) && !unready.contains(peer);
+                        if is_due && !self.may_verify(namespace, peer).await {
+                            unready.push(peer.clone());
+                        } else if is_due {
+                            let result = self.verify_and_recheck(namespace, peer).await.inspect_err(|status| {
                             info!(namespace = namespace.name, %peer, status = status.message(), "a verification did not finish");
                         });
-                        last = Some(Attempt {
-                            time: Instant::now(),
-                            different: result.as_ref().ok().map(|it| it.different),
-                        });
-                        unstored.extend(result);
-                        if BATCH_SIZE <= unstored.len() {
-                            self.store(&mut unstored).await;
+                            last = Some(Attempt {
+                                time: Instant::now(),
+                                different: result.as_ref().ok().map(|it| it.different),
+                            });
+                            unstored.extend(result);
+                            if BATCH_SIZE <= unstored.len() {
+                                self.store(&mut unstored).await;
+                            }
+                            sleep(PAUSE).await;
                         }
-                        sleep(PAUSE).await;
+                        attempts.extend(last.map(|last| (key, last)));
                     }
-                    attempts.extend(last.map(|last| (key, last)));
                 }
+                self.store(&mut unstored).await;
             }
-            self.store(&mut unstored).await;
-        }
+        })
     }
 
     /// Differences are expected while either side is away, or is being resynced.

@@ -7,7 +7,7 @@ use std::{
     time::Duration,
 };
 
-use futures_util::future::join_all;
+use futures_util::future::{BoxFuture, join_all};
 use health::{Contact, HEARTBEAT_INTERVAL, HEARTBEAT_TIMEOUT};
 use metadata::{Clusters, Peer};
 use proto::{
@@ -52,17 +52,19 @@ impl Heartbeats {
     }
 
     /// Sends heartbeats for as long as the process runs.
-    pub async fn run(self) {
-        let mut changes = self.clusters.watch();
-        loop {
-            let view = changes.borrow_and_update().clone();
-            self.lock().retain(|name, _| view.peers.contains_key(name));
-            select! {
-                biased;
-                changed = changes.changed() => if changed.is_err() { return },
-                _ = join_all(view.peers.values().map(|peer| self.follow(peer))), if !view.peers.is_empty() => {}
+    pub fn run(self) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let mut changes = self.clusters.watch();
+            loop {
+                let view = changes.borrow_and_update().clone();
+                self.lock().retain(|name, _| view.peers.contains_key(name));
+                select! {
+                    biased;
+                    changed = changes.changed() => if changed.is_err() { return },
+                    _ = join_all(view.peers.values().map(|peer| self.follow(peer))), if !view.peers.is_empty() => {}
+                }
             }
-        }
+        })
     }
 
     /// The evidence about a peer.

@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
+use futures_util::future::BoxFuture;
 use history::History;
 use hosts::{Hosts, Service};
 use matching::Matching;
@@ -31,43 +32,45 @@ pub struct Follower {
 
 impl Follower {
     /// Acquires the shards, task queues and singletons that the ring assigns to this host, as the membership changes.
-    pub async fn run(self) {
-        let mut views = self.hosts.membership().watch();
-        let mut seen = MemberSets::default();
-        let mut singleton: Option<CancellationToken> = None;
-        let (mut rechecks, mut deaths) = (0, 0);
-        loop {
-            let view = views.borrow_and_update().clone();
-            let died = self.hosts.membership().traffic().deaths;
-            let is_back = died != deaths;
-            if is_back {
-                deaths = died;
-                tracing::warn!("other hosts had declared this host dead");
-                self.history.reacquire();
-            }
-            self.reconcile_shards();
-            self.reconcile_singleton(&mut singleton);
-            let now = MemberSets::of(&view);
-            if now.matching != seen.matching {
-                self.history.offer_again();
-            }
-            let has_changed = now != seen || is_back;
-            seen = now;
-            rechecks = if has_changed { RECHECKS } else { rechecks.saturating_sub(1) };
-            if rechecks > 0 {
-                self.reconcile_queues(&view);
-                if let Err(status) = self.metadata.refresh_from_store().await {
-                    tracing::warn!(reason = status.message(), "cannot reload namespaces and clusters; retrying");
-                    rechecks = RECHECKS;
+    pub fn run(self) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let mut views = self.hosts.membership().watch();
+            let mut seen = MemberSets::default();
+            let mut singleton: Option<CancellationToken> = None;
+            let (mut rechecks, mut deaths) = (0, 0);
+            loop {
+                let view = views.borrow_and_update().clone();
+                let died = self.hosts.membership().traffic().deaths;
+                let is_back = died != deaths;
+                if is_back {
+                    deaths = died;
+                    tracing::warn!("other hosts had declared this host dead");
+                    self.history.reacquire();
+                }
+                self.reconcile_shards();
+                self.reconcile_singleton(&mut singleton);
+                let now = MemberSets::of(&view);
+                if now.matching != seen.matching {
+                    self.history.offer_again();
+                }
+                let has_changed = now != seen || is_back;
+                seen = now;
+                rechecks = if has_changed { RECHECKS } else { rechecks.saturating_sub(1) };
+                if rechecks > 0 {
+                    self.reconcile_queues(&view);
+                    if let Err(status) = self.metadata.refresh_from_store().await {
+                        tracing::warn!(reason = status.message(), "cannot reload namespaces and clusters; retrying");
+                        rechecks = RECHECKS;
+                    }
+                }
+                tokio::select! {
+                    biased;
+                    changed = views.changed() => if changed.is_err() { return },
+                    () = self.offers.wait_for_overflow() => self.history.offer_again(),
+                    () = sleep(RECHECK_INTERVAL) => {}
                 }
             }
-            tokio::select! {
-                biased;
-                changed = views.changed() => if changed.is_err() { return },
-                () = self.offers.wait_for_overflow() => self.history.offer_again(),
-                () = sleep(RECHECK_INTERVAL) => {}
-            }
-        }
+        })
     }
 
     /// Holds exactly the shards that this host owns.

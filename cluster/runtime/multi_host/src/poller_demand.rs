@@ -47,17 +47,19 @@ impl DemandAnnouncer {
     }
 
     /// Runs the announcement loop.
-    pub async fn run(mut self) {
-        let mut calls = FuturesUnordered::new();
-        let matching = self.matching.clone();
-        loop {
-            self.send_pending(&calls);
-            tokio::select! {
-                biased;
-                Some(result) = calls.next(), if !calls.is_empty() => self.handle_result(result),
-                queues = matching.demand_changes() => self.mark_pending(queues),
+    pub fn run(mut self) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let mut calls = FuturesUnordered::new();
+            let matching = self.matching.clone();
+            loop {
+                self.send_pending(&calls);
+                tokio::select! {
+                    biased;
+                    Some(result) = calls.next(), if !calls.is_empty() => self.handle_result(result),
+                    queues = matching.demand_changes() => self.mark_pending(queues),
+                }
             }
-        }
+        })
     }
 
     /// Marks the demand of these queues as pending for the other hosts.

@@ -1,6 +1,7 @@
 //! Copies a stopped cluster to another store, which may have another number of shards.
 
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use proto::temporal::server::api::persistence::v1::ClusterMetadata;
 use replicator::{
     ids::{ClusterId, RangeId, ShardId},
@@ -22,31 +23,33 @@ use visibility::rebuild;
 /// # Errors
 ///
 /// [`Failed`]. The source is unchanged, and no server starts on an incomplete copy.
-pub async fn copy_store(
-    from: &dyn CopyableStore,
-    to: &dyn CopyableStore,
+pub fn copy_store<'a>(
+    from: &'a dyn CopyableStore,
+    to: &'a dyn CopyableStore,
     shards: Option<u32>,
-    progress: impl FnMut(u64),
-) -> Result<u64, Failed> {
-    let Some(shards) = shards else { return copy::copy(from, to, decode_run, progress).await };
-    let refused = |why: &dyn std::fmt::Display| Failed(format!("--shards {shards}: {why}"));
-    let plan = |source: &Source<'_>| {
-        if source.own.history_shard_count.unsigned_abs() == shards {
-            return Ok(None);
+    progress: impl FnMut(u64) + Send + 'a,
+) -> BoxFuture<'a, Result<u64, Failed>> {
+    Box::pin(async move {
+        let Some(shards) = shards else { return copy::copy(from, to, decode_run, progress).await };
+        let refused = |why: &dyn std::fmt::Display| Failed(format!("--shards {shards}: {why}"));
+        let plan = |source: &Source<'_>| {
+            if source.own.history_shard_count.unsigned_abs() == shards {
+                return Ok(None);
+            }
+            let topology = topology(source).map_err(|error| refused(&error))?;
+            let plan = Resharding::new(topology, source.shards, shards).map_err(|refusal| refused(&refusal))?;
+            Ok(Some(Box::new(Layout(plan)) as _))
+        };
+        let runs = copy::copy_with_layout(from, to, decode_run, plan, progress).await?;
+        // A rebuild of a visibility index keeps its progress by shard.
+        let indexes = rebuild::describe(to).await?.indexes.into_iter();
+        let unfinished: Vec<_> =
+            indexes.filter(|(_, progress)| !progress.shard_ids.is_empty()).map(|(name, _)| name).collect();
+        if !unfinished.is_empty() {
+            rebuild::begin(to, &unfinished, shards).await?;
         }
-        let topology = topology(source).map_err(|error| refused(&error))?;
-        let plan = Resharding::new(topology, source.shards, shards).map_err(|refusal| refused(&refusal))?;
-        Ok(Some(Box::new(Layout(plan)) as _))
-    };
-    let runs = copy::copy_with_layout(from, to, decode_run, plan, progress).await?;
-    // A rebuild of a visibility index keeps its progress by shard.
-    let indexes = rebuild::describe(to).await?.indexes.into_iter();
-    let unfinished: Vec<_> =
-        indexes.filter(|(_, progress)| !progress.shard_ids.is_empty()).map(|(name, _)| name).collect();
-    if !unfinished.is_empty() {
-        rebuild::begin(to, &unfinished, shards).await?;
-    }
-    Ok(runs)
+        Ok(runs)
+    })
 }
 
 fn decode_run(stored: StoredRun) -> Result<RunOutline, Failed> {

@@ -8,6 +8,7 @@
 use std::{env, sync::Arc, time::Duration};
 
 use config::Config;
+use futures_util::future::BoxFuture;
 use ports::process::restart;
 use store::{Fence, Spawner, Store};
 use tokio::time::sleep;
@@ -15,35 +16,38 @@ use tokio_util::sync::CancellationToken;
 use tracing::{Instrument as _, Span, error, warn};
 
 /// Opens the store of a cluster, and restarts the process whenever another server becomes the store's primary.
-pub async fn open(config: &Config, spawn: &Spawner) -> Result<Arc<dyn Store>, store::Failed> {
-    let variable = format!("{LAST_INCARNATION_PREFIX}{}", config.cluster.initial_failover_version);
-    let last_incarnation: Option<i64> =
-        env::var(&variable).ok().and_then(|store_incarnation| store_incarnation.parse().ok());
-    let mut may_create = config.deployment.as_ref().is_some_and(|it| it.creates_schema);
-    let (store, replaced) = loop {
-        let replaced = CancellationToken::new();
-        let trigger = replaced.clone();
-        // The new primary may be a former one that came back, and is unaware of the store incarnation since then.
-        let first_incarnation = last_incarnation.map_or(1, |store_incarnation| store_incarnation.saturating_add(1));
-        let fence = Fence { min_store_incarnation: first_incarnation, replaced: Arc::new(move || trigger.cancel()) };
-        match crate::open(&config.persistence.location, config.host.is_none(), Some(fence), spawn).await {
-            Ok(store) => break (store, replaced),
-            // The database's host name may resolve to different servers for a while, and nothing would restart the
-            // process.
-            Err(cause) if last_incarnation.is_some() => warn!(%cause, "cannot open the new primary; retrying"),
-            Err(_) if std::mem::take(&mut may_create) => crate::create_schema(&config.persistence.location).await?,
-            Err(cause) => return Err(cause),
-        }
-        sleep(RETRY).await;
-    };
-    let store_incarnation = store.store_incarnation().await?.number();
-    let watch = async move {
-        replaced.cancelled().await;
-        error!("the database has a new primary, which may lack the last commits; restarting");
-        restart(Some((variable, store_incarnation.to_string())));
-    };
-    spawn(Box::pin(watch.instrument(Span::current())));
-    Ok(store)
+pub fn open<'a>(config: &'a Config, spawn: &'a Spawner) -> BoxFuture<'a, Result<Arc<dyn Store>, store::Failed>> {
+    Box::pin(async move {
+        let variable = format!("{LAST_INCARNATION_PREFIX}{}", config.cluster.initial_failover_version);
+        let last_incarnation: Option<i64> =
+            env::var(&variable).ok().and_then(|store_incarnation| store_incarnation.parse().ok());
+        let mut may_create = config.deployment.as_ref().is_some_and(|it| it.creates_schema);
+        let (store, replaced) = loop {
+            let replaced = CancellationToken::new();
+            let trigger = replaced.clone();
+            // The new primary may be a former one that came back, and is unaware of the store incarnation since then.
+            let first_incarnation = last_incarnation.map_or(1, |store_incarnation| store_incarnation.saturating_add(1));
+            let fence =
+                Fence { min_store_incarnation: first_incarnation, replaced: Arc::new(move || trigger.cancel()) };
+            match crate::open(&config.persistence.location, config.host.is_none(), Some(fence), spawn).await {
+                Ok(store) => break (store, replaced),
+                // The database's host name may resolve to different servers for a while, and nothing would restart the
+                // process.
+                Err(cause) if last_incarnation.is_some() => warn!(%cause, "cannot open the new primary; retrying"),
+                Err(_) if std::mem::take(&mut may_create) => crate::create_schema(&config.persistence.location).await?,
+                Err(cause) => return Err(cause),
+            }
+            sleep(RETRY).await;
+        };
+        let store_incarnation = store.store_incarnation().await?.number();
+        let watch = async move {
+            replaced.cancelled().await;
+            error!("the database has a new primary, which may lack the last commits; restarting");
+            restart(Some((variable, store_incarnation.to_string())));
+        };
+        spawn(Box::pin(watch.instrument(Span::current())));
+        Ok(store)
+    })
 }
 
 /// The prefix, followed by a cluster's id, of the environment variable in which a process passes the store incarnation

@@ -11,8 +11,10 @@ use std::sync::LazyLock;
 use prost::Name;
 use prost_reflect::{DescriptorPool, DynamicMessage, EnumDescriptor, EnumValueDescriptor};
 
-pub(crate) use read::{change, duration, message};
-pub(crate) use write::{changes, fields, show, time};
+pub use read::message;
+pub(crate) use read::{change, duration};
+pub use write::show;
+pub(crate) use write::{changes, fields, time};
 
 /// Converts a message to one whose fields can be accessed by name.
 pub(crate) fn reflect<M: Name>(message: &M) -> DynamicMessage {
@@ -30,26 +32,4 @@ fn decode(name: &str, bytes: &[u8]) -> DynamicMessage {
 fn short_name(all: &EnumDescriptor, value: &EnumValueDescriptor) -> String {
     let first = all.default_value();
     value.name().trim_start_matches(first.name().strip_suffix("UNSPECIFIED").unwrap_or_default()).into()
-}
-
-#[cfg(test)]
-mod tests {
-    use proto::temporal::api::workflowservice::v1::StartWorkflowExecutionRequest as Start;
-
-    use super::*;
-
-    #[test]
-    fn a_message_is_shown_as_it_was_written() {
-        let text = "task_queue=q input=[1 2] identity='two words' workflow_id_reuse_policy=REJECT_DUPLICATE \
-                    retry_policy={initial_interval=1.5s maximum_attempts=3} memo={colour=red}";
-        let start: Start = message(text).unwrap();
-        assert_eq!(start.task_queue.as_ref().unwrap().name, "q");
-        assert_eq!(show(&start), text);
-    }
-
-    #[test]
-    fn a_parse_error_names_its_cause() {
-        assert!(format!("{:#}", message::<Start>("task_queue.nmae=q").unwrap_err()).contains("no field nmae"));
-        assert!(message::<Start>("memo={a=1").is_err());
-    }
 }

@@ -12,7 +12,7 @@ use simulations::plan::BEGIN;
 use super::{reflect, short_name};
 
 /// A message with these fields.
-pub(crate) fn message<M: Name + Default>(text: &str) -> Result<M> {
+pub fn message<M: Name + Default>(text: &str) -> Result<M> {
     change(&M::default(), text)
 }
 

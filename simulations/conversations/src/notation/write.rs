@@ -9,7 +9,7 @@ use simulations::plan::BEGIN;
 use super::{reflect, short_name};
 
 /// All fields that are set.
-pub(crate) fn show(message: &impl Name) -> String {
+pub fn show(message: &impl Name) -> String {
     fields(&reflect(message), &|_| true)
 }
 

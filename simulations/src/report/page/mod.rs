@@ -92,7 +92,7 @@ fn subject(outcome: &Outcome) -> Option<WorkflowId> {
 }
 
 /// Text that is escaped for HTML, including attribute values.
-struct Escaped<'a>(&'a str);
+pub struct Escaped<'a>(pub &'a str);
 
 impl fmt::Display for Escaped<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -110,25 +110,3 @@ impl fmt::Display for Escaped<'_> {
 }
 
 const STYLE: &str = include_str!("page.css");
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::{run, swarm};
-
-    #[test]
-    fn a_page_stands_alone_and_has_a_lane_for_each_cluster() {
-        let plan = swarm::plan(7);
-        let page = page("seed 7", "simulate replay 7", &plan, &run::run(&plan, true, None));
-        for cluster in 0..plan.clusters() {
-            assert!(page.contains(&format!("data-cluster=\"{}\"", name(cluster))));
-        }
-        assert!(page.contains("class=\"message"), "clusters exchanged messages");
-        assert!(!page.contains("http") && !page.contains("<link") && !page.contains("@import"));
-    }
-
-    #[test]
-    fn text_is_escaped() {
-        assert_eq!(Escaped("a <b> & \"c\"").to_string(), "a &lt;b&gt; &amp; &quot;c&quot;");
-    }
-}

@@ -23,13 +23,13 @@ fn every_file_of_every_corpus_is_taken() {
     }
 }
 
-/// `FUZZ_SECONDS` is the time per target (60), `FUZZ_SEED` the seed (1), and `FUZZ_TARGET` selects a single target.
+/// `FUZZ_SECONDS` is the time per target (5), `FUZZ_SEED` the seed (1), and `FUZZ_TARGET` selects a single target.
 #[test]
-#[ignore = "takes a minute for each target"]
+#[ignore = "runs for a time, so its inputs differ from run to run"]
 #[expect(clippy::print_stderr, reason = "says how to repeat it")]
 fn mutations_of_every_corpus_are_taken() {
     let number = |name: &str, default| env::var(name).map_or(default, |text| text.parse::<u64>().expect(name));
-    let (seconds, seed) = (number("FUZZ_SECONDS", 60), number("FUZZ_SEED", 1));
+    let (seconds, seed) = (number("FUZZ_SECONDS", 5), number("FUZZ_SEED", 1));
     let only = env::var("FUZZ_TARGET").ok();
     for (name, target) in TARGETS.into_iter().filter(|(name, _)| only.as_deref().is_none_or(|only| only == *name)) {
         let corpus: Vec<Vec<u8>> = corpus(name).into_iter().map(|(_, data)| data).collect();

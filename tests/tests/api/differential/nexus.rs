@@ -5,6 +5,7 @@ use tests::{
     pages,
     raw::{base64, payload},
     request::{
+        self,
         command::{cancel, cancel_operation, complete, continue_as_new, fail, operation},
         merged,
     },
@@ -15,11 +16,41 @@ use super::{compare::compare, side::Side};
 
 /// Creates an endpoint, named after the script, that targets the script's queue. Returns its path.
 pub(crate) async fn endpoint(side: &Side) -> String {
-    let target = json!({"worker": {"namespace": "default", "taskQueue": side.script}});
-    let created = side.quietly("CreateNexusEndpoint", json!({"spec": {"name": side.script, "target": target}})).await;
-    // The real server's services learn of the endpoint a moment later, and no call reveals when.
-    tokio::time::sleep(std::time::Duration::from_millis(500)).await;
+    let created = create_endpoint(side, &side.script).await;
+    until_endpoints_are_known(side).await;
     created["endpoint"]["urlPrefix"].as_str().expect("a path").to_owned()
+}
+
+async fn create_endpoint(side: &Side, name: &str) -> Value {
+    let target = json!({"worker": {"namespace": "default", "taskQueue": name}});
+    side.quietly("CreateNexusEndpoint", json!({"spec": {"name": name, "target": target}})).await
+}
+
+/// The real server's services learn of endpoints a moment after their creation, and in the order of their creation.
+/// Only a call of an endpoint reveals that it is known, and the script must not see that call. So this creates one
+/// more endpoint, and calls it from a workflow and without one.
+async fn until_endpoints_are_known(side: &Side) {
+    let probe = format!("{}-probe", side.script);
+    create_endpoint(side, &probe).await;
+    let mut attempts = 0;
+    wait::until_async("a workflow to know the endpoint", async || {
+        // After a refused command, the next task of the same workflow may take seconds.
+        attempts += 1;
+        let name = format!("{probe}-{attempts}");
+        side.quietly("StartWorkflowExecution", request::start(&name, &name)).await;
+        let poll = json!({"namespace": "default", "taskQueue": {"name": name}});
+        let task = side.quietly("PollWorkflowTaskQueue", poll).await;
+        let commands = [operation(&probe, json!({})), complete()];
+        let completion = json!({"namespace": "default", "taskToken": task["taskToken"], "commands": commands});
+        side.quietly_or_not("RespondWorkflowTaskCompleted", completion).await
+    })
+    .await;
+    let start = json!({
+        "namespace": "default", "operationId": probe, "requestId": probe, "endpoint": probe, "service": "bank",
+        "operation": "charge", "scheduleToCloseTimeout": "1s",
+    });
+    let call = async || side.quietly_or_not("StartNexusOperationExecution", start.clone()).await;
+    wait::until_async("the frontend to know the endpoint", call).await;
 }
 
 /// Takes the next Nexus task. Only the caller's own header is compared, because the real server adds HTTP headers.

@@ -1,7 +1,10 @@
 //! Updates: accepted, completed, rejected, ignored, and all that may go wrong with them.
 
 use serde_json::{Value, json};
-use tests::raw::{Refusal, payloads};
+use tests::{
+    raw::{Refusal, payloads},
+    wait,
+};
 use tokio::task::JoinHandle;
 
 use tests::request::{self, command, merged};
@@ -44,6 +47,12 @@ fn poll(side: &Side, name: &str, id: &str, stage: &str) -> Value {
         "waitPolicy": {"lifecycleStage": stage},
         "identity": "client",
     })
+}
+
+/// Waits until the server knows an update that was sent in the background.
+async fn until_admitted(side: &Side, name: &str, id: &str) {
+    let request = poll(side, name, id, NOW);
+    wait::until_async(id, async || side.quietly_or_not("PollWorkflowExecutionUpdate", request.clone()).await).await;
 }
 
 fn message(id: &str, what: &str, body: Value) -> Value {
@@ -209,7 +218,7 @@ fn with_the_first_task() {
     compare("update of a new run", async |side| {
         side.start("run").await;
         let asked = ask(side, "UpdateWorkflowExecution", update(side, "run", "u", COMPLETED));
-        tokio::time::sleep(std::time::Duration::from_millis(300)).await;
+        until_admitted(side, "run", "u").await;
         let task = side.workflow_task().await;
         complete_with_messages(side, &task, &[accept(&task, "u"), respond("u")]).await;
         record_outcome(side, "UpdateWorkflowExecution", asked).await;
@@ -257,7 +266,7 @@ fn run_closes() {
         let ignored = ask(side, "UpdateWorkflowExecution", update(side, "run", "ignored", ACCEPTED));
         let task = side.workflow_task().await;
         let late = ask(side, "UpdateWorkflowExecution", update(side, "run", "late", ACCEPTED));
-        tokio::time::sleep(std::time::Duration::from_millis(300)).await;
+        until_admitted(side, "run", "late").await;
         side.complete(&task, json!([command::complete()])).await;
         record_outcome(side, "accepted", waits).await;
         record_outcome(side, "ignored", ignored).await;
@@ -393,8 +402,8 @@ fn too_many() {
         let mut waiting = Vec::new();
         for number in 0..10 {
             waiting.push(ask(side, "UpdateWorkflowExecution", update(side, "run", &number.to_string(), ACCEPTED)));
+            until_admitted(side, "run", &number.to_string()).await;
         }
-        tokio::time::sleep(std::time::Duration::from_millis(500)).await;
         side.call("UpdateWorkflowExecution", update(side, "run", "more", ACCEPTED)).await;
         waiting.iter().for_each(JoinHandle::abort);
     });

@@ -24,10 +24,7 @@ async fn eight_processes_and_their_servers_are_killed_in_turn_under_load() {
     CASSANDRA.kill();
     OPENSEARCH.restart(&[]);
     // Cassandra's clock also jumps back.
-    let earlier = provision::later(1).map(|(name, value)| format!("{name}={}", value.replace("+1d", "-1h")));
-    assert!(earlier.concat().contains("-1h"), "{earlier:?}");
-    // Without this setting, Java threads never sleep under faketime.
-    CASSANDRA.restart(&[&earlier[..], &["FAKETIME_FORCE_MONOTONIC_FIX=0".into()]].concat());
+    CASSANDRA.restart(&provision::clock_shifted_by(-3_600).map(|(name, value)| format!("{name}={value}")));
     load.more(50).await;
     let (ledger, client) = (load.end().await, Client::connect(&cluster.addresses()[0]).await.expect("connect"));
     ledger.check(&client).await;
@@ -35,7 +32,7 @@ async fn eight_processes_and_their_servers_are_killed_in_turn_under_load() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "starts three nodes; tests/run --all runs it"]
+#[ignore = "starts three nodes"]
 async fn one_of_three_nodes_is_killed_under_load() {
     let first = scratch_servers::Server::start("cassandra", &[]);
     let others = [2, 3].map(|number| first.cassandra_node(number));

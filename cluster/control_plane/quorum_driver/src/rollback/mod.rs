@@ -75,32 +75,40 @@ impl RollbackDetector {
 
     /// Takes checkpoints and compares them with all peers and quorum members. One host does that for its cluster. A
     /// witness has no metadata.
-    pub async fn run(self, name: String, quorum: Quorum, metadata: Option<Metadata>, hosts: Option<Hosts>) {
-        loop {
-            let (next, decisions) = (Instant::now() + INTERVAL, quorum.decisions());
-            let is_synchronous = decisions.namespaces.values().any(|governed| governed.policy.is_synchronous());
-            self.shared.is_synchronous.store(is_synchronous, Ordering::Relaxed);
-            let members = decisions.members.values().map(|it| (it.name.to_string(), it.address.clone()));
-            let mut contacts = BTreeMap::from_iter(members);
-            if let Some(view) = metadata.as_ref().map(|metadata| metadata.clusters().view()) {
-                let peers = view.peers.values().filter(|peer| peer.temporal.is_none());
-                contacts.extend(peers.map(|peer| (peer.name.to_string(), peer.address.clone())));
-            }
-            contacts.remove(&name);
-            if contacts.is_empty() && self.shared.lock().record.contacts.is_empty() {
-                // A cluster on its own writes nothing.
-            } else if hosts.as_ref().is_none_or(|hosts| hosts.is_my_singleton(writer::DOCUMENT)) {
-                self.submit_within(INTERVAL, Job::Contacts(contacts.clone())).await;
-                for (name, address) in contacts {
-                    let detector = self.clone();
-                    (self.transport.spawn)(Box::pin(async move { detector.compare(&name, &address, false).await }));
+    pub fn run(
+        self,
+        name: String,
+        quorum: Quorum,
+        metadata: Option<Metadata>,
+        hosts: Option<Hosts>,
+    ) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            loop {
+                let (next, decisions) = (Instant::now() + INTERVAL, quorum.decisions());
+                let is_synchronous = decisions.namespaces.values().any(|governed| governed.policy.is_synchronous());
+                self.shared.is_synchronous.store(is_synchronous, Ordering::Relaxed);
+                let members = decisions.members.values().map(|it| (it.name.to_string(), it.address.clone()));
+                let mut contacts = BTreeMap::from_iter(members);
+                if let Some(view) = metadata.as_ref().map(|metadata| metadata.clusters().view()) {
+                    let peers = view.peers.values().filter(|peer| peer.temporal.is_none());
+                    contacts.extend(peers.map(|peer| (peer.name.to_string(), peer.address.clone())));
                 }
-            } else {
-                let job = if self.shared.lock().unsaved.is_empty() { Job::Read } else { Job::Checkpoint };
-                self.submit_within(INTERVAL, job).await;
+                contacts.remove(&name);
+                if contacts.is_empty() && self.shared.lock().record.contacts.is_empty() {
+                    // A cluster on its own writes nothing.
+                } else if hosts.as_ref().is_none_or(|hosts| hosts.is_my_singleton(writer::DOCUMENT)) {
+                    self.submit_within(INTERVAL, Job::Contacts(contacts.clone())).await;
+                    for (name, address) in contacts {
+                        let detector = self.clone();
+                        (self.transport.spawn)(Box::pin(async move { detector.compare(&name, &address, false).await }));
+                    }
+                } else {
+                    let job = if self.shared.lock().unsaved.is_empty() { Job::Read } else { Job::Checkpoint };
+                    self.submit_within(INTERVAL, job).await;
+                }
+                sleep_until(next).await;
             }
-            sleep_until(next).await;
-        }
+        })
     }
 
     /// Exchanges new checkpoints with a peer, for writes that no frame carries.

@@ -10,7 +10,7 @@ mod service;
 
 use std::{sync::Arc, time::Duration};
 
-use futures_util::future::join_all;
+use futures_util::future::{BoxFuture, join_all};
 use hosts::Hosts;
 use membership::{Member, Membership};
 use metadata::Metadata;
@@ -80,28 +80,30 @@ impl Upgrades {
 
     /// Follows the document for as long as it may change: while processes support a format that is not finalized, and
     /// while backfills are pending. Otherwise it reads nothing.
-    pub async fn follow(self) {
-        let (mut members, mut changes) = (self.membership.watch(), self.known.subscribe());
-        loop {
-            let known = changes.borrow_and_update().clone();
-            let has_newer = members.borrow_and_update().all().any(|member| known.format < member.release.format);
-            if !(has_newer && self.hosts.is_some()) && known.backfills.is_empty() {
-                tokio::select! {
-                    biased;
-                    _ = changes.changed() => {}
-                    _ = members.changed() => {}
+    pub fn follow(self) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let (mut members, mut changes) = (self.membership.watch(), self.known.subscribe());
+            loop {
+                let known = changes.borrow_and_update().clone();
+                let has_newer = members.borrow_and_update().all().any(|member| known.format < member.release.format);
+                if !(has_newer && self.hosts.is_some()) && known.backfills.is_empty() {
+                    tokio::select! {
+                        biased;
+                        _ = changes.changed() => {}
+                        _ = members.changed() => {}
+                    }
+                    continue;
                 }
-                continue;
+                let followed = match self.refresh().await {
+                    Ok(_) => self.run_backfills().await,
+                    Err(cause) => Err(cause),
+                };
+                if let Err(cause) = followed {
+                    warn!(%cause, "cannot follow the cluster's upgrade; retrying");
+                }
+                sleep(POLL_INTERVAL).await;
             }
-            let followed = match self.refresh().await {
-                Ok(_) => self.run_backfills().await,
-                Err(cause) => Err(cause),
-            };
-            if let Err(cause) = followed {
-                warn!(%cause, "cannot follow the cluster's upgrade; retrying");
-            }
-            sleep(POLL_INTERVAL).await;
-        }
+        })
     }
 
     /// Whether this process may still use the store, according to a new read.

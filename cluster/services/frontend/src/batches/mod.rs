@@ -5,7 +5,11 @@ mod operations;
 
 use std::{collections::BTreeSet, time::Duration};
 
-use futures_util::{FutureExt, StreamExt, future::join_all, stream::FuturesUnordered};
+use futures_util::{
+    FutureExt, StreamExt,
+    future::{BoxFuture, join_all},
+    stream::FuturesUnordered,
+};
 use proto::{
     meridian::batch::v1::Progress,
     temporal::api::{
@@ -60,22 +64,24 @@ enum Outcome {
 
 impl Frontend {
     /// Executes the jobs that this host's shards offer, until the channel is closed.
-    pub async fn run_batch_jobs(self, mut offers: mpsc::UnboundedReceiver<WorkflowKey>) {
-        let (mut running, mut work) = (BTreeSet::new(), FuturesUnordered::new());
-        loop {
-            select! {
-                biased;
-                Some(job) = work.next(), if !work.is_empty() => {
-                    running.remove(&job);
+    pub fn run_batch_jobs(self, mut offers: mpsc::UnboundedReceiver<WorkflowKey>) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let (mut running, mut work) = (BTreeSet::new(), FuturesUnordered::new());
+            loop {
+                select! {
+                    biased;
+                    Some(job) = work.next(), if !work.is_empty() => {
+                        running.remove(&job);
+                    }
+                    offered = offers.recv() => match offered {
+                        // Offers may repeat.
+                        Some(job) if running.insert(job.clone()) => work.push(self.run_batch_job(job)),
+                        Some(_) => {}
+                        None => return,
+                    },
                 }
-                offered = offers.recv() => match offered {
-                    // Offers may repeat.
-                    Some(job) if running.insert(job.clone()) => work.push(self.run_batch_job(job)),
-                    Some(_) => {}
-                    None => return,
-                },
             }
-        }
+        })
     }
 
     async fn run_batch_job(&self, key: WorkflowKey) -> WorkflowKey {

@@ -65,16 +65,20 @@ use crate::{
 ///
 /// The keyspace is unreachable, or its schema is missing, belongs to another application, or has a version that this
 /// release does not support.
-pub async fn open(options: &Options, spawner: &Spawner) -> Result<CassandraStore, Failed> {
-    let tables = Arc::new(Tables::open(options).await?);
-    let store_incarnation =
-        tables.store_incarnation(false).await.map_err(|cause| Failed(format!("{options} cannot be read: {cause}")))?;
-    spawner(Box::pin(sweep::run(Arc::downgrade(&tables))));
-    Ok(CassandraStore {
-        tables,
-        store_incarnation: StoreIncarnation::from_number(store_incarnation),
-        spawner: spawner.clone(),
-        writers: Mutex::new(Some(BTreeMap::new())),
+pub fn open<'a>(options: &'a Options, spawner: &'a Spawner) -> StoreFuture<'a, Result<CassandraStore, Failed>> {
+    Box::pin(async move {
+        let tables = Arc::new(Tables::open(options).await?);
+        let store_incarnation = tables
+            .store_incarnation(false)
+            .await
+            .map_err(|cause| Failed(format!("{options} cannot be read: {cause}")))?;
+        spawner(Box::pin(sweep::run(Arc::downgrade(&tables))));
+        Ok(CassandraStore {
+            tables,
+            store_incarnation: StoreIncarnation::from_number(store_incarnation),
+            spawner: spawner.clone(),
+            writers: Mutex::new(Some(BTreeMap::new())),
+        })
     })
 }
 

@@ -7,7 +7,7 @@ use uuid::Uuid;
 
 use super::{Options, session};
 pub use crate::server::schema::SchemaState;
-use crate::{Failed, Unavailable, cassandra::tables::Tables, release::Release, server};
+use crate::{Failed, StoreFuture, Unavailable, cassandra::tables::Tables, release::Release, server};
 
 /// The schema version of the tables below. Later versions are [steps](crate::release::Step). Version 1 has the same
 /// tables; version 2 keeps release 0.2 from opening a keyspace with tasks that it cannot read.
@@ -45,8 +45,8 @@ const COMMENT_PREFIX: &str = "meridian schema ";
 /// # Errors
 ///
 /// The keyspace is unreachable.
-pub async fn inspect(options: &Options) -> Result<SchemaState, Failed> {
-    Ok(read_state(&session::connect(options).await?, options).await?.0)
+pub fn inspect(options: &Options) -> StoreFuture<'_, Result<SchemaState, Failed>> {
+    Box::pin(async move { Ok(read_state(&session::connect(options).await?, options).await?.0) })
 }
 
 /// Create the tables unless they exist. With `replicas`, also create the keyspace. Returns the schema version.
@@ -54,29 +54,31 @@ pub async fn inspect(options: &Options) -> Result<SchemaState, Failed> {
 /// # Errors
 ///
 /// The keyspace is unreachable, is missing, or holds other tables.
-pub async fn setup(options: &Options, replicas: Option<u32>) -> Result<i64, Failed> {
-    let session = session::connect(options).await?;
-    match read_state(&session, options).await?.0 {
-        SchemaState::Empty => {}
-        found => return server::schema::check_version(options, found, latest()),
-    }
-    let keyspace = quoted(options);
-    let datacenter = options.datacenter.as_deref().unwrap_or("replication_factor").replace('\'', "''");
-    let first = replicas.map(|replicas| {
-        format!(
-            "CREATE KEYSPACE IF NOT EXISTS {keyspace} \
+pub fn setup(options: &Options, replicas: Option<u32>) -> StoreFuture<'_, Result<i64, Failed>> {
+    Box::pin(async move {
+        let session = session::connect(options).await?;
+        match read_state(&session, options).await?.0 {
+            SchemaState::Empty => {}
+            found => return server::schema::check_version(options, found, latest()),
+        }
+        let keyspace = quoted(options);
+        let datacenter = options.datacenter.as_deref().unwrap_or("replication_factor").replace('\'', "''");
+        let first = replicas.map(|replicas| {
+            format!(
+                "CREATE KEYSPACE IF NOT EXISTS {keyspace} \
              WITH replication = {{'class': 'NetworkTopologyStrategy', '{datacenter}': {replicas}}}"
-        )
-    });
-    let tables = TABLES.map(|(name, rest)| {
-        format!("CREATE TABLE IF NOT EXISTS {keyspace}.{name} {rest} AND comment = '{COMMENT_PREFIX}{VERSION}'")
-    });
-    for statement in first.into_iter().chain(tables) {
-        let done = session.query_unpaged(statement, ()).await;
-        let hint = if replicas.is_none() { "; use --replicas to create a missing keyspace" } else { "" };
-        done.map_err(|error| Failed(format!("{options} cannot be prepared: {error}{hint}")))?;
-    }
-    migrate(&session, options, VERSION).await
+            )
+        });
+        let tables = TABLES.map(|(name, rest)| {
+            format!("CREATE TABLE IF NOT EXISTS {keyspace}.{name} {rest} AND comment = '{COMMENT_PREFIX}{VERSION}'")
+        });
+        for statement in first.into_iter().chain(tables) {
+            let done = session.query_unpaged(statement, ()).await;
+            let hint = if replicas.is_none() { "; use --replicas to create a missing keyspace" } else { "" };
+            done.map_err(|error| Failed(format!("{options} cannot be prepared: {error}{hint}")))?;
+        }
+        migrate(&session, options, VERSION).await
+    })
 }
 
 /// Upgrade the schema to [`latest`]. From [`VERSION`] on, servers may be running. Returns the resulting version.
@@ -84,12 +86,14 @@ pub async fn setup(options: &Options, replicas: Option<u32>) -> Result<i64, Fail
 /// # Errors
 ///
 /// The keyspace is unreachable, or has no schema that this binary supports.
-pub async fn update(options: &Options) -> Result<i64, Failed> {
-    let session = session::connect(options).await?;
-    match read_state(&session, options).await?.0 {
-        SchemaState::Ours(version) if (1..latest()).contains(&version) => migrate(&session, options, version).await,
-        found => server::schema::check_version(options, found, latest()),
-    }
+pub fn update(options: &Options) -> StoreFuture<'_, Result<i64, Failed>> {
+    Box::pin(async move {
+        let session = session::connect(options).await?;
+        match read_state(&session, options).await?.0 {
+            SchemaState::Ours(version) if (1..latest()).contains(&version) => migrate(&session, options, version).await,
+            found => server::schema::check_version(options, found, latest()),
+        }
+    })
 }
 
 /// The version is raised last, so an interrupted migration can be run again.
@@ -120,12 +124,14 @@ fn quoted(options: &Options) -> String {
 /// # Errors
 ///
 /// The keyspace is unreachable, or is not ours.
-pub async fn restored(options: &Options) -> Result<i64, Failed> {
-    Tables::open(options)
-        .await?
-        .store_incarnation(true)
-        .await
-        .map_err(|cause| Failed(format!("{options} cannot be changed: {cause}")))
+pub fn restored(options: &Options) -> StoreFuture<'_, Result<i64, Failed>> {
+    Box::pin(async move {
+        Tables::open(options)
+            .await?
+            .store_incarnation(true)
+            .await
+            .map_err(|cause| Failed(format!("{options} cannot be changed: {cause}")))
+    })
 }
 
 /// The schema state of a keyspace, and a fingerprint that differs in a copy of it.

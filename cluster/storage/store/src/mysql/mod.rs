@@ -28,7 +28,7 @@ mod writer;
 use self::writer::Writer;
 pub use self::{options::Options, pool::Pool};
 use crate::{
-    Failed, Spawner,
+    Failed, Spawner, StoreFuture,
     copy::CopyableStore,
     server::{self, CONNECT_TIMEOUT, ServerStore, primary::Primary, shared, writer::Writers},
 };
@@ -43,18 +43,20 @@ pub type MysqlStore = ServerStore<Pool>;
 /// The database is unreachable; its schema is missing, belongs to another application, or has a version that this
 /// release does not support; another process has exclusive use of it; or it is configured so that it could lose
 /// commits.
-pub async fn open(options: &Options, spawner: &Spawner) -> Result<MysqlStore, Failed> {
-    schema::check_version(options, schema::inspect(options).await?)?;
-    schema::add_fingerprint_sequence(options).await;
-    let primary = Primary::new(options.fence.clone());
-    let pool = connections(options, &primary).await?;
-    let mut writer = Writer::new(options.clone(), primary.clone());
-    writer.open().await?;
-    let writers = Writers::start(writer, |options| Writer::new(options, primary.clone()), options, spawner);
-    let store_incarnation = shared::store_incarnation(&pool, &primary)
-        .await
-        .map_err(|cause| Failed(format!("{options} cannot be read: {cause}")))?;
-    Ok(ServerStore::new(writers, pool, options.pool_size(), store_incarnation))
+pub fn open<'a>(options: &'a Options, spawner: &'a Spawner) -> StoreFuture<'a, Result<MysqlStore, Failed>> {
+    Box::pin(async move {
+        schema::check_version(options, schema::inspect(options).await?)?;
+        schema::add_fingerprint_sequence(options).await;
+        let primary = Primary::new(options.fence.clone());
+        let pool = connections(options, &primary).await?;
+        let mut writer = Writer::new(options.clone(), primary.clone());
+        writer.open().await?;
+        let writers = Writers::start(writer, |options| Writer::new(options, primary.clone()), options, spawner);
+        let store_incarnation = shared::store_incarnation(&pool, &primary)
+            .await
+            .map_err(|cause| Failed(format!("{options} cannot be read: {cause}")))?;
+        Ok(ServerStore::new(writers, pool, options.pool_size(), store_incarnation))
+    })
 }
 
 /// Open a read-only snapshot of a database, unaffected by concurrent writes.
@@ -62,12 +64,15 @@ pub async fn open(options: &Options, spawner: &Spawner) -> Result<MysqlStore, Fa
 /// # Errors
 ///
 /// As [`open`].
-pub async fn snapshot(options: &Options) -> Result<Arc<dyn CopyableStore>, Failed> {
-    schema::check_version(options, schema::inspect(options).await?)?;
-    let begin = ["COMMIT", "SET SESSION TRANSACTION ISOLATION LEVEL REPEATABLE READ", "START TRANSACTION READ ONLY"];
-    let primary = Primary::new(None);
-    let pool = connections(options, &primary).await?;
-    Ok(server::snapshot::snapshot(pool, &primary, &begin).await?)
+pub fn snapshot(options: &Options) -> StoreFuture<'_, Result<Arc<dyn CopyableStore>, Failed>> {
+    Box::pin(async move {
+        schema::check_version(options, schema::inspect(options).await?)?;
+        let begin =
+            ["COMMIT", "SET SESSION TRANSACTION ISOLATION LEVEL REPEATABLE READ", "START TRANSACTION READ ONLY"];
+        let primary = Primary::new(None);
+        let pool = connections(options, &primary).await?;
+        Ok(server::snapshot::snapshot(pool, &primary, &begin).await?)
+    })
 }
 
 async fn connections(options: &Options, primary: &Primary) -> Result<Pool, Failed> {

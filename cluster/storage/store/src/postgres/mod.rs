@@ -26,7 +26,7 @@ mod writer;
 use self::writer::Writer;
 pub use self::{options::Options, pool::Pool};
 use crate::{
-    Failed, Spawner,
+    Failed, Spawner, StoreFuture,
     copy::CopyableStore,
     server::{self, CONNECT_TIMEOUT, ServerStore, primary::Primary, shared, writer::Writers},
 };
@@ -40,17 +40,19 @@ pub type PostgresStore = ServerStore<Pool>;
 ///
 /// The database is unreachable; its schema is missing, belongs to another application, or has a version that this
 /// release does not support; or another process has exclusive use of it.
-pub async fn open(options: &Options, spawner: &Spawner) -> Result<PostgresStore, Failed> {
-    schema::check_version(options, schema::inspect(options).await?)?;
-    let primary = Primary::new(options.fence.clone());
-    let pool = connections(options, &primary).await?;
-    let mut writer = Writer::new(options.clone(), primary.clone());
-    writer.open().await?;
-    let writers = Writers::start(writer, |options| Writer::new(options, primary.clone()), options, spawner);
-    let store_incarnation = shared::store_incarnation(&pool, &primary)
-        .await
-        .map_err(|cause| Failed(format!("{options} cannot be read: {cause}")))?;
-    Ok(ServerStore::new(writers, pool, options.pool_size(), store_incarnation))
+pub fn open<'a>(options: &'a Options, spawner: &'a Spawner) -> StoreFuture<'a, Result<PostgresStore, Failed>> {
+    Box::pin(async move {
+        schema::check_version(options, schema::inspect(options).await?)?;
+        let primary = Primary::new(options.fence.clone());
+        let pool = connections(options, &primary).await?;
+        let mut writer = Writer::new(options.clone(), primary.clone());
+        writer.open().await?;
+        let writers = Writers::start(writer, |options| Writer::new(options, primary.clone()), options, spawner);
+        let store_incarnation = shared::store_incarnation(&pool, &primary)
+            .await
+            .map_err(|cause| Failed(format!("{options} cannot be read: {cause}")))?;
+        Ok(ServerStore::new(writers, pool, options.pool_size(), store_incarnation))
+    })
 }
 
 /// Open a read-only snapshot of a database, unaffected by concurrent writes.
@@ -58,15 +60,17 @@ pub async fn open(options: &Options, spawner: &Spawner) -> Result<PostgresStore,
 /// # Errors
 ///
 /// As [`open`].
-pub async fn snapshot(options: &Options) -> Result<Arc<dyn CopyableStore>, Failed> {
-    schema::check_version(options, schema::inspect(options).await?)?;
-    let begin = [
-        "SET TRANSACTION ISOLATION LEVEL REPEATABLE READ, READ ONLY",
-        "SET idle_in_transaction_session_timeout = 600000",
-    ];
-    let primary = Primary::new(None);
-    let pool = connections(options, &primary).await?;
-    Ok(server::snapshot::snapshot(pool, &primary, &begin).await?)
+pub fn snapshot(options: &Options) -> StoreFuture<'_, Result<Arc<dyn CopyableStore>, Failed>> {
+    Box::pin(async move {
+        schema::check_version(options, schema::inspect(options).await?)?;
+        let begin = [
+            "SET TRANSACTION ISOLATION LEVEL REPEATABLE READ, READ ONLY",
+            "SET idle_in_transaction_session_timeout = 600000",
+        ];
+        let primary = Primary::new(None);
+        let pool = connections(options, &primary).await?;
+        Ok(server::snapshot::snapshot(pool, &primary, &begin).await?)
+    })
 }
 
 async fn connections(options: &Options, primary: &Primary) -> Result<Pool, Failed> {

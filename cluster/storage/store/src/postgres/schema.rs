@@ -15,7 +15,7 @@ use super::{
 };
 pub use crate::server::schema::SchemaState;
 use crate::{
-    Failed,
+    Failed, StoreFuture,
     release::Release,
     server::schema,
     table::{Columns as _, Record as _, Values, attribute, visibility},
@@ -119,11 +119,13 @@ UPDATE meridian_schema SET version = 7;
 /// # Errors
 ///
 /// The database is unreachable or cannot be read.
-pub async fn inspect(options: &Options) -> Result<SchemaState, Failed> {
-    let mut connection = connect(options).await?;
-    let found = read_state(&mut connection, options).await;
-    let _ = connection.close().await;
-    found
+pub fn inspect(options: &Options) -> StoreFuture<'_, Result<SchemaState, Failed>> {
+    Box::pin(async move {
+        let mut connection = connect(options).await?;
+        let found = read_state(&mut connection, options).await;
+        let _ = connection.close().await;
+        found
+    })
 }
 
 /// Create the schema in an empty database, or leave an existing one of ours unchanged. Returns the schema version.
@@ -131,12 +133,14 @@ pub async fn inspect(options: &Options) -> Result<SchemaState, Failed> {
 /// # Errors
 ///
 /// The database is unreachable, cannot be changed, is not ours, or has another schema version.
-pub async fn setup(options: &Options) -> Result<i64, Failed> {
-    migrate(options, |found| match found {
-        SchemaState::Empty => Ok(0),
-        found => check_version(options, found),
+pub fn setup(options: &Options) -> StoreFuture<'_, Result<i64, Failed>> {
+    Box::pin(async move {
+        migrate(options, |found| match found {
+            SchemaState::Empty => Ok(0),
+            found => check_version(options, found),
+        })
+        .await
     })
-    .await
 }
 
 /// Upgrade the schema to [`latest`]. From [`VERSION`] on, servers may be running. Returns the resulting version.
@@ -144,12 +148,14 @@ pub async fn setup(options: &Options) -> Result<i64, Failed> {
 /// # Errors
 ///
 /// The database is unreachable, cannot be changed, is not ours, or has no schema yet.
-pub async fn update(options: &Options) -> Result<i64, Failed> {
-    migrate(options, |found| match found {
-        SchemaState::Ours(version) if (1..latest()).contains(&version) => Ok(version),
-        found => check_version(options, found),
+pub fn update(options: &Options) -> StoreFuture<'_, Result<i64, Failed>> {
+    Box::pin(async move {
+        migrate(options, |found| match found {
+            SchemaState::Ours(version) if (1..latest()).contains(&version) => Ok(version),
+            found => check_version(options, found),
+        })
+        .await
     })
-    .await
 }
 
 /// Start a new store incarnation after the database was restored from a backup. Returns its number.
@@ -157,16 +163,18 @@ pub async fn update(options: &Options) -> Result<i64, Failed> {
 /// # Errors
 ///
 /// The database is unreachable, cannot be changed, is in use, or has no schema of this version.
-pub async fn restored(options: &Options) -> Result<i64, Failed> {
-    let failed = |error: sqlx::Error| Failed(format!("{options} cannot be changed: {}", text(&error)));
-    let mut connection = connect_exclusive(options).await?;
-    let read = sqlx::query("SELECT value FROM counter WHERE counter = 5");
-    let before = read.fetch_one(&mut connection).await.and_then(|row| row.integer(0)).map_err(failed)?;
-    let store_incarnation = crate::incarnation::after_restore(before.unwrap_or_default());
-    let write = sqlx::query("UPDATE counter SET value = $1 WHERE counter = 5").bind(store_incarnation);
-    write.execute(&mut connection).await.map_err(failed)?;
-    let _ = connection.close().await;
-    Ok(store_incarnation)
+pub fn restored(options: &Options) -> StoreFuture<'_, Result<i64, Failed>> {
+    Box::pin(async move {
+        let failed = |error: sqlx::Error| Failed(format!("{options} cannot be changed: {}", text(&error)));
+        let mut connection = connect_exclusive(options).await?;
+        let read = sqlx::query("SELECT value FROM counter WHERE counter = 5");
+        let before = read.fetch_one(&mut connection).await.and_then(|row| row.integer(0)).map_err(failed)?;
+        let store_incarnation = crate::incarnation::after_restore(before.unwrap_or_default());
+        let write = sqlx::query("UPDATE counter SET value = $1 WHERE counter = 5").bind(store_incarnation);
+        write.execute(&mut connection).await.map_err(failed)?;
+        let _ = connection.close().await;
+        Ok(store_incarnation)
+    })
 }
 
 /// Check that no server is using the database.
@@ -174,9 +182,11 @@ pub async fn restored(options: &Options) -> Result<i64, Failed> {
 /// # Errors
 ///
 /// The database is in use, is unreachable, or is not ours.
-pub async fn check_unused(options: &Options) -> Result<(), Failed> {
-    let _ = connect_exclusive(options).await?.close().await;
-    Ok(())
+pub fn check_unused(options: &Options) -> StoreFuture<'_, Result<(), Failed>> {
+    Box::pin(async move {
+        let _ = connect_exclusive(options).await?.close().await;
+        Ok(())
+    })
 }
 
 /// Open a connection that locks out all servers.

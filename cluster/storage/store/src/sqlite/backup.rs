@@ -48,15 +48,17 @@ impl CopyableStore for SqliteStore {
 /// # Errors
 ///
 /// The file is not ours, or the new one cannot be written.
-pub async fn back_up(from: &Path, to: &Path) -> Result<(), Failed> {
-    let failed = |error: sqlx::Error| Failed(format!("{} cannot be backed up: {error}", from.display()));
-    let options = SqliteConnectOptions::new().filename(from).busy_timeout(BUSY_TIMEOUT).disable_statement_logging();
-    let mut connection = options.connect().await.map_err(failed)?;
-    schema::inspect(&mut connection, from).await?;
-    sqlx::query("VACUUM INTO ?")
-        .bind(to.to_string_lossy().into_owned())
-        .execute(&mut connection)
-        .await
-        .map_err(failed)?;
-    connection.close().await.map_err(failed)
+pub fn back_up<'a>(from: &'a Path, to: &'a Path) -> StoreFuture<'a, Result<(), Failed>> {
+    Box::pin(async move {
+        let failed = |error: sqlx::Error| Failed(format!("{} cannot be backed up: {error}", from.display()));
+        let options = SqliteConnectOptions::new().filename(from).busy_timeout(BUSY_TIMEOUT).disable_statement_logging();
+        let mut connection = options.connect().await.map_err(failed)?;
+        schema::inspect(&mut connection, from).await?;
+        sqlx::query("VACUUM INTO ?")
+            .bind(to.to_string_lossy().into_owned())
+            .execute(&mut connection)
+            .await
+            .map_err(failed)?;
+        connection.close().await.map_err(failed)
+    })
 }

@@ -87,8 +87,8 @@ pub enum Location {
 /// # Errors
 ///
 /// The file is not ours, is newer than this binary, is in use by another process, or cannot be read or written.
-pub async fn open(location: &Location, spawner: &Spawner) -> Result<SqliteStore, Failed> {
-    open_tuned(location, &Tuning::default(), spawner).await
+pub fn open<'a>(location: &'a Location, spawner: &'a Spawner) -> StoreFuture<'a, Result<SqliteStore, Failed>> {
+    Box::pin(async move { open_tuned(location, &Tuning::default(), spawner).await })
 }
 
 /// Like [`open`], with custom tuning.
@@ -96,50 +96,58 @@ pub async fn open(location: &Location, spawner: &Spawner) -> Result<SqliteStore,
 /// # Errors
 ///
 /// As [`open`].
-pub async fn open_tuned(location: &Location, tuning: &Tuning, spawner: &Spawner) -> Result<SqliteStore, Failed> {
-    let (mut connection, target, options, lock) = match location {
-        Location::File(path) => {
-            let lock = lock(path)?;
-            let (connection, options) = connect(path, tuning).await?;
-            (connection, Target::File(path.clone(), tuning.clone()), Some(options), Some(lock))
-        }
-        Location::Memory => {
-            // Both connections use one cache. A read that was abandoned must not lock a table against the runner.
-            let name = format!("file:meridian-{}?mode=memory&cache=shared", IN_MEMORY.fetch_add(1, Ordering::Relaxed));
-            let options = common_options(SqliteConnectOptions::new().filename(&name)).pragma("read_uncommitted", "ON");
-            let mut connection = options
-                .connect()
-                .await
-                .map_err(|error| Failed(format!("the in-memory database cannot be opened: {error}")))?;
-            schema::migrate(&mut connection, schema::SchemaState::Empty, Path::new("memory")).await?;
-            (connection, Target::Memory(name), None, None)
-        }
-    };
-    let mut runner = Runner::new(target);
-    let store_incarnation = match location {
-        Location::File(path) => {
-            file_identity::store_incarnation(&mut connection, &mut runner, &FileIdentity::of(path)?)
-                .await
-                .map_err(|error| Failed(format!("the store incarnation cannot be determined: {}", error.text)))?
-        }
-        Location::Memory => StoreIncarnation::FIRST,
-    };
-    let numbers = numbers(&mut connection)
-        .await
-        .map_err(|error| Failed(format!("the tables of the database cannot be read: {error}")))?;
-    let connection = Arc::new(Mutex::new(connection));
-    let readers = match &options {
-        None => Readers::Memory(connection.clone()),
-        Some(options) => Readers::File {
-            options: Box::new(options.clone().read_only(true)),
-            idle: Arc::default(),
-            permits: Arc::new(Semaphore::new(READERS as usize)),
-        },
-    };
-    let (jobs, queue) = mpsc::channel(group::QUEUE_CAPACITY);
-    let (view, queue) = (View::default(), Queue::new(queue));
-    spawner(Box::pin(Writer { connection, options, queue, numbers, view, runner, lock }.run()));
-    Ok(SqliteStore { jobs, readers, store_incarnation })
+pub fn open_tuned<'a>(
+    location: &'a Location,
+    tuning: &'a Tuning,
+    spawner: &'a Spawner,
+) -> StoreFuture<'a, Result<SqliteStore, Failed>> {
+    Box::pin(async move {
+        let (mut connection, target, options, lock) = match location {
+            Location::File(path) => {
+                let lock = lock(path)?;
+                let (connection, options) = connect(path, tuning).await?;
+                (connection, Target::File(path.clone(), tuning.clone()), Some(options), Some(lock))
+            }
+            Location::Memory => {
+                // Both connections use one cache. A read that was abandoned must not lock a table against the runner.
+                let name =
+                    format!("file:meridian-{}?mode=memory&cache=shared", IN_MEMORY.fetch_add(1, Ordering::Relaxed));
+                let options =
+                    common_options(SqliteConnectOptions::new().filename(&name)).pragma("read_uncommitted", "ON");
+                let mut connection = options
+                    .connect()
+                    .await
+                    .map_err(|error| Failed(format!("the in-memory database cannot be opened: {error}")))?;
+                schema::migrate(&mut connection, schema::SchemaState::Empty, Path::new("memory")).await?;
+                (connection, Target::Memory(name), None, None)
+            }
+        };
+        let mut runner = Runner::new(target);
+        let store_incarnation = match location {
+            Location::File(path) => {
+                file_identity::store_incarnation(&mut connection, &mut runner, &FileIdentity::of(path)?)
+                    .await
+                    .map_err(|error| Failed(format!("the store incarnation cannot be determined: {}", error.text)))?
+            }
+            Location::Memory => StoreIncarnation::FIRST,
+        };
+        let numbers = numbers(&mut connection)
+            .await
+            .map_err(|error| Failed(format!("the tables of the database cannot be read: {error}")))?;
+        let connection = Arc::new(Mutex::new(connection));
+        let readers = match &options {
+            None => Readers::Memory(connection.clone()),
+            Some(options) => Readers::File {
+                options: Box::new(options.clone().read_only(true)),
+                idle: Arc::default(),
+                permits: Arc::new(Semaphore::new(READERS as usize)),
+            },
+        };
+        let (jobs, queue) = mpsc::channel(group::QUEUE_CAPACITY);
+        let (view, queue) = (View::default(), Queue::new(queue));
+        spawner(Box::pin(Writer { connection, options, queue, numbers, view, runner, lock }.run()));
+        Ok(SqliteStore { jobs, readers, store_incarnation })
+    })
 }
 
 /// The store.
@@ -222,24 +230,26 @@ async fn connect(path: &Path, tuning: &Tuning) -> Result<(SqliteConnection, Sqli
 /// # Errors
 ///
 /// The file is missing, is not ours, is in use, or cannot be written.
-pub async fn restored(path: &Path) -> Result<i64, Failed> {
-    if !path.exists() {
-        return Err(Failed(format!("{} does not exist", path.display())));
-    }
-    let _lock = lock(path)?;
-    let (mut connection, _) = connect(path, &Tuning::default()).await?;
-    let failed = |error: WriteError| Failed(format!("{} cannot be changed: {}", path.display(), error.text));
-    let store_incarnation = counter(&mut connection, Counter::StoreIncarnation, 1)
-        .await
-        .map(crate::incarnation::after_restore)
-        .map_err(failed)?;
-    let mut script = Script::default();
-    put_counter(&mut script, Counter::StoreIncarnation, store_incarnation);
-    FileIdentity::of(path)?.store_fingerprints(&mut script);
-    Runner::new(Target::File(path.to_owned(), Tuning::default())).write(script).await.map_err(failed)?;
-    let closed = connection.close().await;
-    closed.map_err(|error| Failed(format!("{} cannot be closed: {error}", path.display())))?;
-    Ok(store_incarnation)
+pub fn restored(path: &Path) -> StoreFuture<'_, Result<i64, Failed>> {
+    Box::pin(async move {
+        if !path.exists() {
+            return Err(Failed(format!("{} does not exist", path.display())));
+        }
+        let _lock = lock(path)?;
+        let (mut connection, _) = connect(path, &Tuning::default()).await?;
+        let failed = |error: WriteError| Failed(format!("{} cannot be changed: {}", path.display(), error.text));
+        let store_incarnation = counter(&mut connection, Counter::StoreIncarnation, 1)
+            .await
+            .map(crate::incarnation::after_restore)
+            .map_err(failed)?;
+        let mut script = Script::default();
+        put_counter(&mut script, Counter::StoreIncarnation, store_incarnation);
+        FileIdentity::of(path)?.store_fingerprints(&mut script);
+        Runner::new(Target::File(path.to_owned(), Tuning::default())).write(script).await.map_err(failed)?;
+        let closed = connection.close().await;
+        closed.map_err(|error| Failed(format!("{} cannot be closed: {error}", path.display())))?;
+        Ok(store_incarnation)
+    })
 }
 
 async fn numbers(connection: &mut SqliteConnection) -> Result<Numbers, sqlx::Error> {

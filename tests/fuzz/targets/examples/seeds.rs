@@ -1,7 +1,7 @@
 //! Writes the fuzzers' seed inputs: messages captured from a real cluster, output of our code, and text that people
 //! write.
 //!
-//! `cargo test -p fuzz-targets --test seeds -- --ignored` regenerates the `seed-*` files of every corpus. Ids are
+//! `tests/run --build seeds` builds this program. It regenerates the `seed-*` files of every corpus. Ids are
 //! generated from fixed seeds, so the files change only when formats do.
 
 use std::{
@@ -53,9 +53,7 @@ use replicator::{
 /// File contents by corpus and file name.
 type Seeds = BTreeMap<(&'static str, String), Vec<u8>>;
 
-#[test]
-#[ignore = "writes into the repository"]
-fn write() {
+fn main() {
     let mut seeds = Seeds::new();
     written_by_people(&mut seeds);
     tokens(&mut seeds);
