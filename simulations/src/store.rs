@@ -69,7 +69,7 @@ impl Store {
     /// The store incarnation.
     #[must_use]
     pub fn store_incarnation(&self) -> StoreIncarnation {
-        self.incarnation.unwrap_or(StoreIncarnation::FIRST)
+        self.incarnation.unwrap_or(StoreIncarnation::of_new_store(0))
     }
 
     /// A copy of this backup in a new store incarnation. Like a real store, it knows nothing of the store that was lost.

@@ -7,6 +7,8 @@ from harness import expect
 
 from .deployment import Deployment
 
+EARLIER_WRITES, LATER_WRITES = 200, 20
+
 
 class Claims(Deployment):
     async def begin(self, options="", places="wba"):
@@ -61,6 +63,26 @@ class Claims(Deployment):
         self.assertIn("1 of 1 namespace moved", await self.output("meridian failback a", "b"))
         await self.until_healthy()
         await self.check(a="Nothing is down.*", b="Nothing is down.*")
+
+    async def lose_the_region_again(self):
+        """After a replacement and a failback: what the new database acknowledges must outlive it."""
+        for _ in range(LATER_WRITES):
+            self.assertTrue(await self.write("a"))
+        await self.output("meridian replication verify shop")
+        self.kill("a")
+        await self.output("meridian evacuate a --force --yes", "b")
+
+        async def has_every_write():
+            stored = {run.id async for run in (await self.client("b")).list_workflows()}
+            expect(self.started <= stored, f"b lacks {len(self.started - stored)} of {len(self.started)} workflows")
+
+        await self.eventually("every acknowledged start", has_every_write)
+
+    async def write_much(self):
+        """The old database gets further in its task IDs than the new one will."""
+        for _ in range(EARLIER_WRITES):
+            self.assertTrue(await self.write("a"))
+        await self.output("meridian replication verify shop")
 
     def lose_database(self):
         self.kill("a")

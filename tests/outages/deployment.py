@@ -49,6 +49,8 @@ class Deployment(unittest.IsolatedAsyncioTestCase):
         self.ports = {name: harness.free_ports(self.cleanup, 4) for name in "abw"}
         self.proxy = f"127.0.0.1:{harness.free_port(self.cleanup)}"
         self.processes = {}
+        # The workflows whose start `write` has seen acknowledged.
+        self.started = set()
         self.links = Links(lambda: {name: process.pid for name, process in self.processes.items()})
         self.variables = {**os.environ, "PATH": PATH}
 
@@ -147,4 +149,5 @@ class Deployment(unittest.IsolatedAsyncioTestCase):
             await service.start_workflow_execution(request, timeout=timedelta(seconds=seconds))
         except RPCError:
             return False
+        self.started.add(name)
         return True

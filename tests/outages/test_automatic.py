@@ -52,10 +52,12 @@ class Automatic(Claims):
 
     async def test_database_empty(self):
         await self.begin()
+        await self.write_much()
         self.lose_database()
         await self.check(a="a has another database.", b=f"a has another database; {MOVED}")
         await self.follow_advice("b", "cluster replace a")
         await self.fail_back()
+        await self.lose_the_region_again()
 
     async def test_replica_missing(self):
         await self.begin("--durability remote-or-wait")

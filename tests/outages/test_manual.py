@@ -36,12 +36,14 @@ class Manual(Claims):
         await self.fail_back()
 
     async def test_database_empty(self):
+        await self.write_much()
         self.lose_database()
         await self.check(a="a has another database.", b="a has another database; not served: shop.")
         await self.follow_advice("b", "evacuate a --force")
         await self.check(b=f"a has another database; {MOVED}")
         await self.follow_advice("b", "cluster replace a")
         await self.fail_back()
+        await self.lose_the_region_again()
 
     async def test_second_outage_before_the_failback(self):
         await self.output("meridian evacuate a", "a")

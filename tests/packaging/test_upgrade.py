@@ -1,5 +1,6 @@
 """An earlier release is replaced under load. `MERIDIAN_EARLIER` names its binary."""
 
+import itertools
 import json
 import re
 import sqlite3
@@ -13,6 +14,7 @@ from machine import tool
 
 from harness import (
     earlier_meridian,
+    eventually,
     free_port,
     mariadb,
     meridian,
@@ -25,6 +27,7 @@ from harness import (
 )
 
 EARLIER = earlier_meridian()
+ASK_ONLY_THIS_CLUSTER = ["--grpc-meta", "xdc-redirection=false"]
 
 
 def is_0_3_or_later():
@@ -116,6 +119,44 @@ class Upgrade(unittest.TestCase):
             return "eu-" in b.meridian("placement", "shop")
 
         poll("the split", is_split)
+
+    def test_the_writes_of_a_replaced_cluster_reach_its_peer(self):
+        """Release 0.4 confirms them without storing them. Once upgraded, `b` stores new ones and gets the others."""
+        a, b = pair(self, self.folder, [EARLIER])
+        if "replace" not in run(EARLIER, "cluster", "--help"):
+            return
+        names = (f"order-{number}" for number in itertools.count())
+
+        def start_workflows(count):
+            for name in itertools.islice(names, count):
+                a.temporal("workflow", "start", "-n", "shop", "--type=T", "--task-queue=q", "-w", name)
+
+        def stored(cluster):
+            return int(cluster.temporal("workflow", "count", "-n", "shop", *ASK_ONLY_THIS_CLUSTER).split()[-1])
+
+        start_workflows(100)
+        poll("the first workflows in b", lambda: stored(b) == 100)
+        a.kill()
+        for file in a.folder.glob("cluster-a.db*"):
+            file.unlink()
+        a.start()
+        b.meridian("evacuate", "a", "--force", "--yes")
+        b.meridian("cluster", "replace", "a", "--yes")
+        self.move(a)
+        start_workflows(10)
+        poll("b to confirm them", lambda: "safe" in a.meridian("failover", "shop", "--to", "b", "--plan", fails=None))
+        if release_of(EARLIER) == (0, 4):
+            self.assertLess(stored(b), 110, "the earlier release has dropped nothing, so this test shows nothing")
+
+        for cluster in (b, a):
+            self.upgrade(cluster, lambda cluster: None)
+        start_workflows(10)
+        eventually("every workflow in both", lambda: stored(a) == stored(b) == 120, seconds=180)
+        b.meridian("replication", "verify", "shop", "--to", "a")
+        start_workflows(10)
+        poll("b to confirm them", lambda: "safe" in a.meridian("failover", "shop", "--to", "b", "--plan", fails=None))
+        a.kill()
+        poll("the last workflows in b", lambda: stored(b) == 130)
 
     def upgraded_on(self, stores, sql):
         for name in "ab":

@@ -155,8 +155,12 @@ fn acknowledged<'a>(old: &'a [OldStream<'a>]) -> impl Iterator<Item = Acknowledg
     let first = old.first().into_iter().flat_map(|(_, rows)| &rows.acknowledged);
     first.filter_map(|row| {
         let watermarks = old.iter().map(|(_, rows)| rows.acknowledged.iter().find(|other| other.life == row.life));
-        let below_task_id = watermarks.map(|other| Some(other?.below_task_id)).min()??;
-        Some(Acknowledged { below_task_id, ..(*row).clone() })
+        let watermarks: Vec<_> = watermarks.collect::<Option<_>>()?;
+        let below_task_id = watermarks.iter().map(|other| other.below_task_id).min()?;
+        // If one of them may stem from a lost store, so may the lowest.
+        let least_certain =
+            watermarks.into_iter().min_by_key(|other| (other.is_of_present_store, other.covers_until))?;
+        Some(Acknowledged { below_task_id, ..(*least_certain).clone() })
     })
 }
 

@@ -187,7 +187,12 @@ fn generated(shard: ShardId, topology: &Topology, entropy: &mut Entropy) -> OldS
         let (cluster_id, shard_id, features) = (peer.0, theirs.0, Feature::numbers(&Feature::ALL));
         let acked_task_id = first + below(TASKS_PER_SHARD);
         record.readers.push(Reader { cluster_id, shard_id, acked_task_id, features, ..Reader::default() });
-        record.acknowledged.push(Acknowledged { cluster_id, shard_id, life: Bytes::new(), below_task_id: below(100) });
+        record.acknowledged.push(Acknowledged {
+            cluster_id,
+            shard_id,
+            below_task_id: below(100),
+            ..Default::default()
+        });
     }
     record.floor = match below(8) {
         0 => first + below(TASKS_PER_SHARD),

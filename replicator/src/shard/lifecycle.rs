@@ -114,7 +114,7 @@ impl Shard {
         let is_first = !core::mem::replace(&mut self.meta.is_record_loaded, true);
         self.sender.restore(&record, self.storage.next_task_id(), is_first);
         if is_first {
-            self.receiver.restore(&record);
+            self.receiver.restore(now, &record);
         }
         if is_restored {
             self.sender.assume_sent_below(self.storage.next_task_id());

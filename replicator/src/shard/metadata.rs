@@ -86,7 +86,7 @@ impl Metadata {
 
     /// Since when the store has lost no run; `None` if an earlier release restored it.
     pub(super) fn intact_since(&self) -> Option<Timestamp> {
-        let is_original = self.store_incarnation == Some(StoreIncarnation::FIRST);
+        let is_original = self.store_incarnation.is_some_and(|incarnation| !incarnation.is_restored());
         self.restore.map(|restore| restore.time).or(is_original.then_some(Timestamp::ZERO))
     }
 

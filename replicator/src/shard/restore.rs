@@ -80,7 +80,7 @@ impl UsedTaskIds {
     /// Whether a restored store must skip further, because another incarnation may have used its next id.
     pub(super) fn may_contain(&self, own: StoreIncarnation, next: TaskId) -> bool {
         let mut others = self.0.iter().filter(|(incarnation, _)| **incarnation != own.number());
-        own != StoreIncarnation::FIRST && others.any(|(_, below)| next.0 < below + TaskIds::restore_distance())
+        own.is_restored() && others.any(|(_, below)| next.0 < below + TaskIds::restore_distance())
     }
 }
 

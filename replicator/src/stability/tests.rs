@@ -87,7 +87,7 @@ fn a_restart_keeps_the_horizon_and_a_restore_only_the_vector() {
     let (mut tracker, mut record) = (waiting_tracker(), ShardRecord::default());
     assert!(!pass_barrier(&mut tracker) && pass_barrier(&mut tracker));
     tracker.save(&mut record, &namespaces());
-    let mut tracker = StabilityTracker::from_record(&record, StoreIncarnation::FIRST);
+    let mut tracker = StabilityTracker::from_record(&record, StoreIncarnation::of_new_store(0));
     assert!(is_stable(&tracker, 50));
     tracker.on_restored();
     tracker.save(&mut record, &namespaces());

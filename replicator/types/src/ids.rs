@@ -183,8 +183,21 @@ impl RangeId {
 }
 
 impl StoreIncarnation {
-    /// The first incarnation: the store was never restored.
-    pub const FIRST: Self = Self(Uuid::from_u128(1));
+    /// The incarnation with which releases before 0.5 began every store. It does not tell two stores apart.
+    pub const LEGACY_FIRST: Self = Self(Uuid::from_u128(1));
+
+    /// The first incarnation of a new store. A store that replaces a lost one counts its task ids from the start again,
+    /// so only `random` tells its peers that they have not seen those tasks.
+    #[must_use]
+    pub fn of_new_store(random: u32) -> Self {
+        Self::from_number(1 << 32 | i64::from(random))
+    }
+
+    /// Whether a restore began the incarnation, and not the creation of the store.
+    #[must_use]
+    pub fn is_restored(self) -> bool {
+        self.sequence() != 1
+    }
 
     /// The incarnation that a store records as this number.
     #[must_use]
@@ -200,7 +213,7 @@ impl StoreIncarnation {
         Self::from_number((self.sequence() + 1) << 32 | i64::from(random))
     }
 
-    /// What tells it from other restores of its backup; zero if an earlier release began it.
+    /// What tells it from other new stores, or from other restores of its backup; zero if an earlier release began it.
     #[must_use]
     pub fn random_part(self) -> u32 {
         if self.number() >> 32 == 0 { 0 } else { self.number() as u32 }

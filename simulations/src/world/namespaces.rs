@@ -10,7 +10,7 @@ use proto::temporal::{
     },
 };
 use replicator::{
-    ids::{NamespaceId, StoreIncarnation},
+    ids::NamespaceId,
     namespace::{
         Federation, Namespace,
         merge::{ExistingNamespaces, merge, operation_to_forward},
@@ -53,7 +53,7 @@ impl World {
         }
         // As in the server, a new namespace needs no recovery.
         let store_incarnation = self.clusters[first_cluster].store.store_incarnation();
-        record.resumed_in = Some(store_incarnation).filter(|it| *it != StoreIncarnation::FIRST);
+        record.resumed_in = Some(store_incarnation).filter(|it| it.is_restored());
         self.clusters[first_cluster].records.insert(id, record);
         self.announce(first_cluster, id);
         self.publish(first_cluster, number);

@@ -240,6 +240,7 @@ fn is_due(last: Option<Attempt>, different: i64) -> bool {
     last.is_none_or(|last| match last.different {
         Some(0) if different == 0 => INTERVAL <= last.time.elapsed(),
         Some(0) => true,
+        None if 0 < different => INTERRUPTED_REPAIR_INTERVAL <= last.time.elapsed(),
         Some(_) | None => RETRY_INTERVAL <= last.time.elapsed(),
     })
 }
@@ -248,6 +249,9 @@ const INTERVAL: Duration = Duration::from_secs(24 * 3600);
 
 /// After a verification that left differences, or did not finish.
 const RETRY_INTERVAL: Duration = Duration::from_secs(3600);
+
+/// After a verification that did not finish, as when the peer restarts for an upgrade, while runs are known to differ.
+const INTERRUPTED_REPAIR_INTERVAL: Duration = Duration::from_secs(60);
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(20);
 

@@ -15,7 +15,7 @@ use metadata::Metadata;
 use ports::MonotonicClock;
 use quorum::{Identity, Kind, LeaseState, Member, MonotonicTime, Output, Peer, Rules, timing::TICK};
 use replicator::{
-    ids::{NamespaceId, StoreIncarnation},
+    ids::NamespaceId,
     placement::IdSet,
     version::{ClusterName, Feature},
 };
@@ -80,8 +80,7 @@ pub(super) async fn load(parts: &Parts, is_multi_host: bool) -> Result<(Member, 
         me: parts.me.clone(),
         store_incarnation: store_incarnation.number(),
         // Whether the cluster joined a quorum after the backup is learned from the other clusters (`restore`).
-        is_restored: store_incarnation != StoreIncarnation::FIRST
-            && bytes.as_deref().is_some_and(quorum::belonged_to_group),
+        is_restored: store_incarnation.is_restored() && bytes.as_deref().is_some_and(quorum::belonged_to_group),
         is_multi_host,
     };
     let member = Member::new(identity, bytes.as_deref(), parts.seed, MonotonicTime((parts.monotonic)()));

@@ -46,7 +46,7 @@ use std::{
 use futures_util::future::join;
 use proto::{meridian::migration::v1::Migration, temporal::api::workflowservice::v1::RegisterNamespaceRequest};
 use replicator_types::{
-    ids::{ClusterId, NamespaceId, StoreIncarnation},
+    ids::{ClusterId, NamespaceId},
     namespace::{Collision, Namespace, NamespaceState, register::register},
     placement::VersionMap,
     version::ClusterName,
@@ -333,7 +333,7 @@ impl Metadata {
     /// Whether the store was ever restored from a backup.
     #[must_use]
     pub fn is_restored(&self) -> bool {
-        self.namespaces.store_incarnation() != StoreIncarnation::FIRST
+        self.namespaces.store_incarnation().is_restored()
     }
 
     /// Namespaces that await recovery after a restore of the store, each with the clusters that have yet to send their

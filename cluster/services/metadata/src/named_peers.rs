@@ -4,7 +4,7 @@
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
-use replicator_types::{ids::StoreIncarnation, namespace::recovery};
+use replicator_types::namespace::recovery;
 use store::{Store, Unavailable};
 use tonic::{Code, Status};
 
@@ -44,11 +44,11 @@ impl NamedPeers {
     ) -> Result<Self, Unavailable> {
         let (mut pending, store_incarnation, all) =
             (BTreeSet::new(), namespaces.store_incarnation(), namespaces.list());
-        if store_incarnation != StoreIncarnation::FIRST {
+        if store_incarnation.is_restored() {
             pending.extend(read(&*store).await?.1);
         }
         // Once every namespace has resumed, a cluster that the store does not know is one that an operator has removed.
-        if store_incarnation != StoreIncarnation::FIRST
+        if store_incarnation.is_restored()
             && (all.is_empty() || all.iter().any(|known| recovery::needs_recovery(known, store_incarnation)))
         {
             let view = clusters.view();

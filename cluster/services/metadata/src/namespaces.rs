@@ -361,7 +361,7 @@ impl Namespaces {
                 let mut change = decide(table.by_name.contains_key(&name), shared.fresh_id(table), federation)?;
                 // A new namespace has lost nothing by the restore.
                 change.namespace.resumed_in =
-                    (shared.store_incarnation != StoreIncarnation::FIRST).then_some(shared.store_incarnation);
+                    shared.store_incarnation.is_restored().then_some(shared.store_incarnation);
                 Ok(Some(change))
             })
             .await?;

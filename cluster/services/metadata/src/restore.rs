@@ -18,7 +18,7 @@ use futures_util::{
     stream,
 };
 use replicator_types::{
-    ids::{NamespaceId, StoreIncarnation},
+    ids::NamespaceId,
     namespace::{Namespace, recovery},
     version::ClusterName,
 };
@@ -174,7 +174,7 @@ impl RestoreRecovery {
 
     /// A store that was never restored has lost nothing.
     fn is_restored(&self) -> bool {
-        self.namespaces.store_incarnation() != StoreIncarnation::FIRST
+        self.namespaces.store_incarnation().is_restored()
     }
 }
 

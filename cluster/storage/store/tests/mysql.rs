@@ -82,7 +82,9 @@ async fn a_restored_database_starts_a_new_store_incarnation() {
     let restored = StoreIncarnation::from_number(schema::restored(&scratch.0).await.expect("it is marked"));
     assert_eq!(restored.sequence(), 2);
     let after = scratch.open().await.store_incarnation().await;
-    assert_eq!((before, after), (StoreIncarnation::FIRST, Ok(restored)));
+    assert_eq!((before.is_restored(), after), (false, Ok(restored)));
+    let other = Scratch::new();
+    assert_ne!(other.open().await.store_incarnation().await, Ok(before), "two new stores differ");
 }
 
 /// Each process stores the database's fingerprints, because none has done so before.
@@ -97,9 +99,11 @@ async fn processes_that_start_together_find_the_same_database() {
             mysql::open(&scratch.0, &spawner).await.expect("opens").store_incarnation().await
         })
     });
+    let mut found = Vec::new();
     for store_incarnation in starting.collect::<Vec<_>>() {
-        assert_eq!(store_incarnation.await.expect("it starts"), Ok(StoreIncarnation::FIRST));
+        found.push(store_incarnation.await.expect("it starts").expect("it says"));
     }
+    assert!(found.iter().all(|one| *one == found[0] && !one.is_restored()), "{found:?}");
 }
 
 /// Optimizing tables also changes their creation time, but is not a restore. Creation times have a resolution of one
@@ -119,14 +123,15 @@ async fn loading_a_dump_starts_a_new_store_incarnation_and_optimizing_does_not()
         let tables = "SELECT group_concat(table_name) FROM information_schema.tables WHERE table_schema = database()";
         server.query(&name, &format!("OPTIMIZE TABLE {}", server.ask(&name, tables)));
     };
-    assert_eq!(store_incarnation().await, Ok(StoreIncarnation::FIRST));
+    let original = store_incarnation().await.expect("it opens");
+    assert!(!original.is_restored());
     optimize();
-    assert_eq!(store_incarnation().await, Ok(StoreIncarnation::FIRST));
+    assert_eq!(store_incarnation().await, Ok(original));
     // The state that older releases left.
     server.query(&name, "DROP SEQUENCE meridian_sign; DELETE FROM counter WHERE counter = 7");
-    assert_eq!(store_incarnation().await, Ok(StoreIncarnation::FIRST));
+    assert_eq!(store_incarnation().await, Ok(original));
     optimize();
-    assert_eq!(store_incarnation().await, Ok(StoreIncarnation::FIRST));
+    assert_eq!(store_incarnation().await, Ok(original));
     server.query(&name, &server.dump(&name));
     let restored = store_incarnation().await.expect("it opens");
     assert_eq!((restored.sequence(), store_incarnation().await), (2, Ok(restored)));

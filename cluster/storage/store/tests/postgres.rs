@@ -72,7 +72,9 @@ async fn a_restored_database_starts_a_new_store_incarnation() {
     let restored = StoreIncarnation::from_number(schema::restored(&scratch.0).await.expect("it is marked"));
     assert_eq!(restored.sequence(), 2);
     let after = scratch.open().await.store_incarnation().await;
-    assert_eq!((before, after), (StoreIncarnation::FIRST, Ok(restored)));
+    assert_eq!((before.is_restored(), after), (false, Ok(restored)));
+    let other = Scratch::new();
+    assert_ne!(other.open().await.store_incarnation().await, Ok(before), "two new stores differ");
 }
 
 /// Each process stores the database's fingerprints, because none has done so before.
@@ -87,9 +89,11 @@ async fn processes_that_start_together_find_the_same_database() {
             postgres::open(&scratch.0, &spawner).await.expect("opens").store_incarnation().await
         })
     });
+    let mut found = Vec::new();
     for store_incarnation in starting.collect::<Vec<_>>() {
-        assert_eq!(store_incarnation.await.expect("it starts"), Ok(StoreIncarnation::FIRST));
+        found.push(store_incarnation.await.expect("it starts").expect("it says"));
     }
+    assert!(found.iter().all(|one| *one == found[0] && !one.is_restored()), "{found:?}");
 }
 
 #[tokio::test]
@@ -104,13 +108,13 @@ async fn a_copy_of_a_database_starts_a_new_store_incarnation() {
         store.close().await;
         store_incarnation
     };
-    assert_eq!(store_incarnation(&original).await, Ok(StoreIncarnation::FIRST));
+    let first = store_incarnation(&original).await.expect("it opens");
     let copy = format!("copy_of_{}", original.database());
     server.query("postgres", &format!("CREATE DATABASE {copy} TEMPLATE {}", original.database()));
     let copy = Options::from_url(&server.url(&copy)).expect("a URL");
     let restored = store_incarnation(&copy).await.expect("it opens");
     assert_eq!((restored.sequence(), store_incarnation(&copy).await), (2, Ok(restored)));
-    assert_eq!(store_incarnation(&original).await, Ok(StoreIncarnation::FIRST));
+    assert_eq!(store_incarnation(&original).await, Ok(first));
 }
 
 #[tokio::test]

@@ -450,5 +450,5 @@ async fn a_hosted_database_is_prepared_and_opened() {
     server.query(&name, "REVOKE EXECUTE ON FUNCTION pg_current_wal_lsn FROM PUBLIC");
     let hosted = Options::from_url(&server.url(&name).replace("meridian@", "hosted@")).expect("a URL");
     let store_incarnation = store::Store::store_incarnation(&open(&hosted).await).await;
-    assert_eq!(store_incarnation, Ok(replicator_types::ids::StoreIncarnation::FIRST));
+    assert_eq!(store_incarnation.map(|it| it.is_restored()), Ok(false));
 }

@@ -61,10 +61,10 @@ async fn a_restored_file_starts_a_new_store_incarnation() {
         store.close().await;
         store_incarnation
     };
-    assert_eq!(
-        (store_incarnation().await, store_incarnation().await),
-        (StoreIncarnation::FIRST, StoreIncarnation::FIRST)
-    );
+    let original = store_incarnation().await;
+    assert_eq!((original.is_restored(), store_incarnation().await), (false, original));
+    let other = Scratch::new();
+    assert_ne!(other.open().await.store_incarnation().await, Ok(original), "two new stores differ");
     let (file, copy) = (scratch.0.path().join("cluster.db"), scratch.0.path().join("copy.db"));
     std::fs::copy(&file, &copy).expect("copied");
     std::fs::rename(&copy, &file).expect("moved");
@@ -87,6 +87,7 @@ async fn a_restored_file_starts_a_new_store_incarnation() {
 async fn a_renumbered_device_keeps_the_store_incarnation() {
     let scratch = Scratch::new();
     let store = scratch.open().await;
+    let original = store.store_incarnation().await;
     store.close().await;
     let path = scratch.0.path().join("cluster.db");
     let file = std::fs::metadata(&path).expect("it is there");
@@ -102,7 +103,7 @@ async fn a_renumbered_device_keeps_the_store_incarnation() {
         connection.execute(AssertSqlSafe(note)).await.expect("written");
         connection.close().await.expect("closes");
         let store = scratch.open().await;
-        assert_eq!(store.store_incarnation().await, Ok(StoreIncarnation::FIRST), "{forget}");
+        assert_eq!(store.store_incarnation().await, original, "{forget}");
         store.close().await;
     }
 }

@@ -121,7 +121,7 @@ impl Quiescence for WorkflowStreams<'_> {
     }
 
     fn is_restored(&self) -> bool {
-        self.meta.store_incarnation.is_some_and(|incarnation| incarnation != StoreIncarnation::FIRST)
+        self.meta.store_incarnation.is_some_and(StoreIncarnation::is_restored)
     }
 
     fn has_caught_up_with(&self, peer: ClusterId, state: &MutableState) -> bool {

@@ -4,8 +4,13 @@
 //! closed and been removed in every cluster, without leaving a tombstone (`sender/memberships.rs`). Such a task must
 //! not recreate its run.
 //!
-//! A cluster that is rebuilt, or restored from a backup, has a new store incarnation. Acknowledgements to the previous
-//! incarnation apply only to the tasks that it has from the backup, which it may send again on any later stream.
+//! A watermark holds for the store incarnation that it was given to. A cluster that is rebuilt, or restored from a backup,
+//! has a new one. Acknowledgements to the previous incarnation apply only to the tasks that it has from the backup, which
+//! it may send again on any later stream.
+//!
+//! Releases before 0.5 began every store with the same incarnation. Suppose that `a` wrote tasks 1 to 200, and was rebuilt.
+//! Its new store writes task 5, and `b` takes that for a duplicate. So a watermark that such a release has stored covers
+//! only tasks that are older than it, until the peer's present store has earned a watermark of its own.
 
 use alloc::{collections::BTreeMap, vec::Vec};
 
@@ -15,6 +20,7 @@ use proto::meridian::persistence::v1::{Acknowledged as Stored, ShardRecord};
 use crate::{
     ids::{ClusterId, ShardId, StoreIncarnation, TaskId},
     io::{StreamKey, StreamRole},
+    time::Timestamp,
     version::Topology,
 };
 
@@ -27,17 +33,42 @@ pub(super) struct AckedWatermarks(BTreeMap<StreamKey, Vec<Watermark>>);
 struct Watermark {
     incarnation: StoreIncarnation,
     below: TaskId,
+    /// Set if the watermark may stem from a lost store with the same incarnation: when it was stored.
+    covers_until: Option<Timestamp>,
+}
+
+impl Watermark {
+    fn from_stored(stored: &Stored, record_time: Timestamp) -> Option<Self> {
+        let incarnation = StoreIncarnation::from_bytes(stored.life.as_ref().try_into().ok()?);
+        let may_be_of_lost_store = incarnation == StoreIncarnation::LEGACY_FIRST && !stored.is_of_present_store;
+        let stored_at = if stored.covers_until == 0 { record_time } else { Timestamp(stored.covers_until) };
+        let covers_until = may_be_of_lost_store.then_some(stored_at);
+        Some(Self { incarnation, below: TaskId(stored.below_task_id), covers_until })
+    }
+
+    fn covers(self, task: TaskId, written_at: Timestamp) -> bool {
+        task < self.below && self.covers_until.is_none_or(|end| written_at <= end)
+    }
+
+    /// The watermark after an acknowledgement to the peer's present store, whose newest task is from `newest_task_time`.
+    fn advanced(self, below: TaskId, newest_task_time: Option<Timestamp>) -> Self {
+        let Some(end) = self.covers_until else { return Self { below: below.max(self.below), ..self } };
+        let is_resending_old_tasks = below < self.below && newest_task_time <= Some(end);
+        if is_resending_old_tasks { self } else { Self { below, covers_until: None, ..self } }
+    }
 }
 
 impl AckedWatermarks {
     /// Restores from the shard record the watermarks that are not known yet.
-    pub(super) fn restore(&mut self, record: &ShardRecord) {
+    pub(super) fn restore(&mut self, now: Timestamp, record: &ShardRecord) {
+        // The records of the earliest releases have no time.
+        let record_time = if record.written_at == 0 { now } else { Timestamp(record.written_at) };
         for stored in &record.acknowledged {
             let (cluster, shard) = (ClusterId(stored.cluster_id), ShardId(stored.shard_id));
-            let Ok(incarnation) = stored.life.as_ref().try_into().map(StoreIncarnation::from_bytes) else { continue };
+            let Some(watermark) = Watermark::from_stored(stored, record_time) else { continue };
             let known = self.of_stream(StreamKey { cluster, shard, role: StreamRole::Target });
-            if known.len() < MAX_INCARNATIONS && known.iter().all(|known| known.incarnation != incarnation) {
-                known.push(Watermark { incarnation, below: TaskId(stored.below_task_id) });
+            if known.len() < MAX_INCARNATIONS && known.iter().all(|known| known.incarnation != watermark.incarnation) {
+                known.push(watermark);
             }
         }
     }
@@ -50,18 +81,30 @@ impl AckedWatermarks {
                 shard_id: key.shard.0,
                 life: Bytes::copy_from_slice(watermark.incarnation.as_bytes()),
                 below_task_id: watermark.below.0,
+                is_of_present_store: watermark.incarnation == StoreIncarnation::LEGACY_FIRST
+                    && watermark.covers_until.is_none(),
+                covers_until: watermark.covers_until.map_or(0, |end| end.0),
             })
         });
         record.acknowledged = stored.collect();
     }
 
     /// Records that every task of an incarnation with a lower id is acknowledged.
-    pub(super) fn advance(&mut self, key: StreamKey, incarnation: StoreIncarnation, below: TaskId) {
+    pub(super) fn advance(
+        &mut self,
+        key: StreamKey,
+        incarnation: StoreIncarnation,
+        below: TaskId,
+        newest_task_time: Option<Timestamp>,
+    ) {
         let known = self.of_stream(key);
         let index = known.iter().position(|known| known.incarnation == incarnation);
-        let below = index.map_or(below, |index| below.max(known.remove(index).below));
+        let watermark = match index {
+            Some(index) => known.remove(index).advanced(below, newest_task_time),
+            None => Watermark { incarnation, below, covers_until: None },
+        };
         known.truncate(MAX_INCARNATIONS - 1);
-        known.insert(0, Watermark { incarnation, below });
+        known.insert(0, watermark);
     }
 
     /// The watermarks of a stream, by the number of the peer's store incarnation.
@@ -75,8 +118,15 @@ impl AckedWatermarks {
     }
 
     /// Whether the task was already acknowledged.
-    pub(super) fn contains_task(&self, key: StreamKey, incarnation: Option<StoreIncarnation>, task: TaskId) -> bool {
-        self.0.get(&key).into_iter().flatten().any(|known| Some(known.incarnation) == incarnation && task < known.below)
+    pub(super) fn contains_task(
+        &self,
+        key: StreamKey,
+        incarnation: Option<StoreIncarnation>,
+        task: TaskId,
+        written_at: Timestamp,
+    ) -> bool {
+        let mut watermarks = self.0.get(&key).into_iter().flatten();
+        watermarks.any(|known| Some(known.incarnation) == incarnation && known.covers(task, written_at))
     }
 
     /// Forgets the clusters that will never return.
@@ -102,15 +152,62 @@ mod tests {
     fn the_watermark_of_a_backup_outlasts_acknowledgements_to_the_restored_store() {
         let [backup, restored] = [1, 2].map(|byte| StoreIncarnation::from_bytes([byte; 16]));
         let mut watermarks = AckedWatermarks::default();
-        watermarks.advance(STREAM, backup, TaskId(50));
-        watermarks.advance(STREAM, restored, TaskId(1000));
-        watermarks.advance(STREAM, backup, TaskId(20));
+        watermarks.advance(STREAM, backup, TaskId(50), None);
+        watermarks.advance(STREAM, restored, TaskId(1000), None);
+        watermarks.advance(STREAM, backup, TaskId(20), None);
         let mut record = ShardRecord::default();
         watermarks.save(&mut record);
         let mut read = AckedWatermarks::default();
-        read.restore(&record);
+        read.restore(Timestamp::ZERO, &record);
         let tasks = [(backup, 49), (backup, 50), (restored, 999)];
-        assert_eq!(tasks.map(|(by, task)| read.contains_task(STREAM, Some(by), TaskId(task))), [true, false, true]);
+        assert_eq!(
+            tasks.map(|(by, task)| read.contains_task(STREAM, Some(by), TaskId(task), Timestamp::ZERO)),
+            [true, false, true]
+        );
+    }
+
+    #[test]
+    fn a_watermark_of_an_earlier_release_covers_no_later_task() {
+        let mut watermarks = reloaded(&of_earlier_release(200, seconds(60)));
+        assert_eq!([(5, 60), (5, 61), (200, 60)].map(|task| covers(&watermarks, task)), [true, false, false]);
+        // The peer sends old tasks again, and this shard restarts.
+        watermarks.advance(STREAM, LEGACY, TaskId(3), Some(seconds(50)));
+        let mut record = ShardRecord { written_at: seconds(90).0, ..ShardRecord::default() };
+        watermarks.save(&mut record);
+        assert_eq!([(5, 60), (5, 61)].map(|task| covers(&reloaded(&record), task)), [true, false]);
+    }
+
+    #[test]
+    fn the_present_store_earns_its_own_watermark_in_place_of_that_of_an_earlier_release() {
+        for (below, newest) in [(10, 70), (300, 50)] {
+            let (mut watermarks, mut record) =
+                (reloaded(&of_earlier_release(200, seconds(60))), ShardRecord::default());
+            watermarks.advance(STREAM, LEGACY, TaskId(below), Some(seconds(newest)));
+            watermarks.save(&mut record);
+            assert_eq!([(below - 1, 999), (below, 0)].map(|task| covers(&reloaded(&record), task)), [true, false]);
+        }
+    }
+
+    const LEGACY: StoreIncarnation = StoreIncarnation::LEGACY_FIRST;
+
+    fn seconds(count: i64) -> Timestamp {
+        Timestamp::from_millis(1_000 * count)
+    }
+
+    fn of_earlier_release(below_task_id: i64, written_at: Timestamp) -> ShardRecord {
+        let life = Bytes::copy_from_slice(LEGACY.as_bytes());
+        let row = Stored { cluster_id: 2, shard_id: 1, life, below_task_id, ..Stored::default() };
+        ShardRecord { acknowledged: [row].into(), written_at: written_at.0, ..ShardRecord::default() }
+    }
+
+    fn reloaded(record: &ShardRecord) -> AckedWatermarks {
+        let mut watermarks = AckedWatermarks::default();
+        watermarks.restore(seconds(1_000), record);
+        watermarks
+    }
+
+    fn covers(watermarks: &AckedWatermarks, (task, written_at): (i64, i64)) -> bool {
+        watermarks.contains_task(STREAM, Some(LEGACY), TaskId(task), seconds(written_at))
     }
 
     #[test]
@@ -118,9 +215,9 @@ mod tests {
         let incarnations = [1, 2, 3, 4, 5].map(|byte| StoreIncarnation::from_bytes([byte; 16]));
         let mut watermarks = AckedWatermarks::default();
         for incarnation in incarnations {
-            watermarks.advance(STREAM, incarnation, TaskId(2));
+            watermarks.advance(STREAM, incarnation, TaskId(2), None);
         }
-        let known = incarnations.map(|by| watermarks.contains_task(STREAM, Some(by), TaskId(1)));
+        let known = incarnations.map(|by| watermarks.contains_task(STREAM, Some(by), TaskId(1), Timestamp::ZERO));
         assert_eq!(known, [false, true, true, true, true]);
     }
 }

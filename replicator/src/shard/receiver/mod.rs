@@ -26,6 +26,7 @@ use crate::{
     shard::work::{InboundOrigin, InboundTask},
     stream::{Target, resync::Resyncs},
     tables::TablePool,
+    time::Timestamp,
     version::Topology,
 };
 
@@ -110,18 +111,20 @@ impl Receiver {
 
     /// Whether the peer has resent a task that was already acknowledged.
     pub(crate) fn is_redelivered(&self, inbound: &InboundTask) -> bool {
-        let (key, task) = (inbound.stream, inbound.incoming.task);
+        let (key, task, written_at) = (inbound.stream, inbound.incoming.task, inbound.incoming.written_at);
         let is_acknowledged = |target: &Target| {
             let incarnations = [target.store_incarnation, target.incarnation_of(task)];
-            incarnations.into_iter().any(|incarnation| self.acknowledged.contains_task(key, incarnation, task))
+            incarnations
+                .into_iter()
+                .any(|incarnation| self.acknowledged.contains_task(key, incarnation, task, written_at))
         };
         matches!(inbound.origin, InboundOrigin::Streamed(_)) && self.target(key).is_some_and(is_acknowledged)
     }
 
     /// Restores the state when the shard record is first loaded.
-    pub(crate) fn restore(&mut self, record: &ShardRecord) {
+    pub(crate) fn restore(&mut self, now: Timestamp, record: &ShardRecord) {
         self.resyncs.restore(record);
-        self.acknowledged.restore(record);
+        self.acknowledged.restore(now, record);
         self.frontiers.restore(record);
         self.losses.restore(record);
     }

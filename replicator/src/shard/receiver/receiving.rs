@@ -245,7 +245,7 @@ impl Receiver {
             if let Some(below) = new_watermark.filter(|_| target.has_named_incarnation)
                 && let Some(store_incarnation) = target.incarnation_of(TaskId(below.0.saturating_sub(1)))
             {
-                self.acknowledged.advance(target.key, store_incarnation, below);
+                self.acknowledged.advance(target.key, store_incarnation, below, target.newest_task_time);
                 timers.set_for_progress(Timer::StoreAcks, now, meta);
             }
             if target.update_quarantine(first_quarantined, &quarantined_namespaces)

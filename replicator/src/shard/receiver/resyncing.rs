@@ -180,7 +180,7 @@ impl Receiver {
         // ones.
         let restore_distance = TaskIds::restore_distance();
         self.targets().filter(|target| target.key.cluster == from).any(|target| {
-            target.store_incarnation.is_some_and(|store_incarnation| store_incarnation != StoreIncarnation::FIRST)
+            target.store_incarnation.is_some_and(StoreIncarnation::is_restored)
                 || task.0 < target.low_watermark().0.saturating_sub(restore_distance)
         })
     }

@@ -23,7 +23,7 @@ use crate::{
 /// incarnation except the first. This includes a local namespace, which may have become global after the backup.
 #[must_use]
 pub fn needs_recovery(namespace: &Namespace, store_incarnation: StoreIncarnation) -> bool {
-    store_incarnation != StoreIncarnation::FIRST && namespace.resumed_in != Some(store_incarnation)
+    store_incarnation.is_restored() && namespace.resumed_in != Some(store_incarnation)
 }
 
 /// Like [`needs_recovery`], but only for a global namespace, whose shards also wait.

@@ -303,7 +303,7 @@ impl World {
         let loaded = match load {
             Load::AcquireShard { skip_ahead } => {
                 self.stored.range = RangeId(self.stored.range).next(skip_ahead).0;
-                let store_incarnation = StoreIncarnation::FIRST;
+                let store_incarnation = StoreIncarnation::of_new_store(0);
                 Loaded::Shard { range: RangeId(self.stored.range), state: self.stored.shard.clone(), store_incarnation }
             }
             Load::Current(workflow) => {

@@ -158,11 +158,12 @@ impl Tables {
     pub(super) async fn store_incarnation(&self, is_restored: bool) -> Result<i64, Unavailable> {
         let store_incarnation = self.change_counters(|counters, changes| {
             let before = value(counters, Counter::Fingerprint);
-            let mut store_incarnation = value(counters, Counter::StoreIncarnation);
+            let recorded = value(counters, Counter::StoreIncarnation);
+            let mut store_incarnation = crate::incarnation::identified(recorded, value(counters, Counter::Incarnation));
             if is_restored || ![0, self.fingerprint].contains(&before) {
                 store_incarnation = crate::incarnation::after_restore(store_incarnation);
             }
-            if is_restored || before != self.fingerprint {
+            if store_incarnation != recorded || before != self.fingerprint {
                 set(changes, Counter::StoreIncarnation, store_incarnation);
                 set(changes, Counter::Fingerprint, self.fingerprint);
             }

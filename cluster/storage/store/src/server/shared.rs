@@ -354,12 +354,15 @@ pub(crate) async fn store_incarnation<D: Database>(
     }
     let stored = |counter: Counter| stored.get(&counter.number()).copied();
     let least = primary.min_store_incarnation();
-    let store_incarnation = match primary::is_copy(&fingerprints, stored) || before < least {
+    let is_restored = primary::is_copy(&fingerprints, stored) || before < least;
+    let store_incarnation = match is_restored {
         true => crate::incarnation::after_restore(before.max(least - 1)),
-        false => before,
+        false => crate::incarnation::identified(before, counter(&mut connection, Counter::Incarnation).await?),
     };
     if store_incarnation != before {
         set_counter(&mut connection, Counter::StoreIncarnation, store_incarnation).await?;
+    }
+    if is_restored {
         tracing::warn!(
             life = store_incarnation,
             "the database is a copy of the one last opened: treating it as restored from a backup"

@@ -67,6 +67,14 @@ fn hash(name: &str) -> i64 {
     farmhash::hash64(name.as_bytes()).cast_signed() | 1
 }
 
+/// At least how often a process has started on the store. A witness before release 0.4 did not count its starts, but its
+/// state is a document.
+async fn starts(connection: &mut SqliteConnection) -> Result<i64, WriteError> {
+    let counted = counter(connection, Counter::Incarnation, 0).await?;
+    let document = sqlx::query("SELECT 1 FROM document LIMIT 1").fetch_optional(connection).await;
+    Ok(counted.max(document.map_err(|error| super::writer::unwritten(&error))?.is_some().into()))
+}
+
 /// Determine the store incarnation, which is incremented if the file is a different one than before.
 pub(crate) async fn store_incarnation(
     connection: &mut SqliteConnection,
@@ -77,8 +85,10 @@ pub(crate) async fn store_incarnation(
         counter(connection, Counter::SecondFingerprint, 0).await?,
         counter(connection, Counter::Fingerprint, 0).await?,
     );
-    let mut store_incarnation = counter(connection, Counter::StoreIncarnation, 1).await?;
-    if stored != (identity.fingerprint(), identity.legacy_fingerprint(identity.device)) {
+    let recorded = counter(connection, Counter::StoreIncarnation, 1).await?;
+    let mut store_incarnation = crate::incarnation::identified(recorded, starts(connection).await?);
+    if store_incarnation != recorded || stored != (identity.fingerprint(), identity.legacy_fingerprint(identity.device))
+    {
         let is_the_same = match stored {
             (0, 0) => true,
             (0, before) => identity.matches_legacy_fingerprint(before),

@@ -129,7 +129,7 @@ pub fn open_tuned<'a>(
                     .await
                     .map_err(|error| Failed(format!("the store incarnation cannot be determined: {}", error.text)))?
             }
-            Location::Memory => StoreIncarnation::FIRST,
+            Location::Memory => crate::incarnation::of_new_store(),
         };
         let numbers = numbers(&mut connection)
             .await
