@@ -32,7 +32,7 @@ READERS = {
     "deploy/cluster-": ["config", "cluster", "fuzz-targets", "tests", "compatibility"],
     "deploy/tls/": ["config", "cluster", "tests", "compatibility"],
     "simulations/corpus/": ["simulate", "worlds"],
-    "simulations/open-failures/": ["worlds"],
+    "simulations/open-failures/": ["simulate", "worlds"],
     "deploy/scenarios/": ["scenarios"],
     "tests/scenarios/": ["scenarios"],
     "tests/outages/": ["outages"],

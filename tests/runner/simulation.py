@@ -8,7 +8,7 @@ from functools import partial
 from pathlib import Path
 
 from .cargo import SIMULATE
-from .steps import ROOT, Finished, Outcome, Step, by_exit_code
+from .steps import ROOT, Finished, Outcome, Step, TestSet, Word, by_exit_code
 
 SEEDS = 2_000
 SPLIT_SEEDS = 500
@@ -31,6 +31,20 @@ def fixed() -> Iterator[Step]:
     if plans := sorted(file.stem for file in (ROOT / OPEN_FAILURES).glob("*.json")):
         step = worlds("open failures", f"--corpus={OPEN_FAILURES}", "--seeds=0", "--keep-going", "--format=json")
         yield replace(step, read=partial(read_open_failures, plans))
+    yield from runbook()
+
+
+def runbook() -> Iterator[Step]:
+    """The plans in which an operator runs the procedures on whole servers."""
+    servers: list[Word] = [SIMULATE, "servers"]
+    corpus = ["--runbook", "--corpus=simulations/corpus/runbook", "--seeds=0", "--keep-going", "--coverage"]
+    yield Step("runbook", [*servers, *corpus], subject=SIMULATE.package)
+    for file in sorted((ROOT / OPEN_FAILURES / "runbook").glob("*.json")):
+        plan = file.relative_to(ROOT)
+        command = [*servers, "--told-as-json", "--plan", plan]
+        step = Step(f"open failure {plan.stem}", command, partial(read_open_runbook_failure, plan), SIMULATE.package)
+        # Most of these worlds wait a long time for a way back.
+        yield replace(step, test_set=TestSet.INTEGRATION)
 
 
 def search(property_tests: Iterable[Step]) -> Iterator[Step]:
@@ -38,6 +52,9 @@ def search(property_tests: Iterable[Step]) -> Iterator[Step]:
     yield Step("search of worlds", [SIMULATE, "run", "--for=5m", "--keep-going"], read, is_alone=True)
     yield Step("search of servers", [SIMULATE, "servers", "--seeds=100"], read, is_alone=True)
     yield Step("search of quorums", [SIMULATE, "servers", "--quorum", "--for=5m"], read, is_alone=True)
+    yield Step(
+        "search of runbooks", [SIMULATE, "servers", "--runbook", "--for=5m", "--keep-going"], read, is_alone=True
+    )
     seed = str(int(time.time()))
     for step in property_tests:
         name = f"search of {step.name} with PROPTEST_RNG_SEED={seed}"
@@ -60,9 +77,19 @@ def read_open_failures(plans: list[str], finished: Finished) -> Outcome:
     except ValueError:
         return by_exit_code(replace(finished, code=finished.code or 1))
     failing = {Path(one["name"]).stem: f'violates "{one["promise"]}"' for one in violations}
-    notices = [
-        f"{OPEN_FAILURES}/{plan}.json passes now. If its cause is fixed, move it to simulations/corpus."
-        for plan in plans
-        if plan not in failing
-    ]
+    notices = [passes_now(OPEN_FAILURES / f"{plan}.json") for plan in plans if plan not in failing]
     return Outcome(len(notices), skipped=list(failing.items()), notices=notices)
+
+
+def read_open_runbook_failure(plan: Path, finished: Finished) -> Outcome:
+    try:
+        violation = json.loads(finished.output)["broken"]
+    except ValueError:
+        return by_exit_code(replace(finished, code=finished.code or 1))
+    if violation is None:
+        return Outcome(passed=1, notices=[passes_now(plan)])
+    return Outcome(skipped=[("", f'violates "{violation["promise"]}"')])
+
+
+def passes_now(plan: Path) -> str:
+    return f"{plan} passes now. If its cause is fixed, move it to simulations/corpus."

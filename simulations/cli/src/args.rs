@@ -196,9 +196,24 @@ pub(crate) struct Servers {
     /// Run worlds with a quorum, restores from backups, and members that join and leave.
     #[arg(long)]
     pub(crate) quorum: bool,
+    /// Run worlds in which an operator carries out procedures, each with a fault, and the active region is finally lost.
+    #[arg(long, conflicts_with = "quorum")]
+    pub(crate) runbook: bool,
     /// Run only this seed, in this process.
-    #[arg(long, value_name = "SEED", conflicts_with_all = ["seeds", "time", "from", "jobs", "keep_going"])]
+    #[arg(long, value_name = "SEED", group = "one", conflicts_with_all = MANY_WORLDS)]
     pub(crate) seed: Option<u64>,
+    /// Run only this plan of a runbook world, in this process.
+    #[arg(long, value_name = "FILE", group = "one", conflicts_with = "quorum", conflicts_with_all = MANY_WORLDS)]
+    pub(crate) plan: Option<PathBuf>,
+    /// Write the plan of the seed to this file, and do not run it.
+    #[arg(long, value_name = "FILE", requires_all = ["runbook", "seed"])]
+    pub(crate) keep: Option<PathBuf>,
+    /// Run the plans in this folder before the seeds.
+    #[arg(long, value_name = "FOLDER", requires = "runbook")]
+    pub(crate) corpus: Option<PathBuf>,
+    /// Fail if a method that changes a deployment is called in none of the worlds.
+    #[arg(long, requires = "runbook")]
+    pub(crate) coverage: bool,
     /// The first seed, instead of one derived from the clock.
     #[arg(long, value_name = "SEED")]
     pub(crate) from: Option<u64>,
@@ -209,12 +224,16 @@ pub(crate) struct Servers {
     #[arg(long)]
     pub(crate) keep_going: bool,
     /// Print the event log.
-    #[arg(long, requires = "seed")]
+    #[arg(long, requires = "one")]
     pub(crate) log: bool,
     /// Print the result as JSON, for the parent process.
-    #[arg(long, requires = "seed", hide = true)]
+    #[arg(long, requires = "one", hide = true)]
     pub(crate) told_as_json: bool,
 }
+
+/// The options of `simulate servers` that make no sense for one world.
+#[cfg(feature = "servers")]
+const MANY_WORLDS: [&str; 7] = ["seeds", "time", "from", "jobs", "keep_going", "corpus", "coverage"];
 
 #[cfg(feature = "mutants")]
 #[derive(Debug, clap::Args)]

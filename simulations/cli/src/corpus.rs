@@ -1,6 +1,9 @@
 //! The corpus: plans that once failed, one per file. A list of seeds can be used instead.
 
-use std::{fs, path::Path};
+use std::{
+    fs,
+    path::{Path, PathBuf},
+};
 
 use anyhow::{Context, anyhow, bail};
 use simulations::plans::Plans;
@@ -20,16 +23,24 @@ pub(crate) fn built_in() -> anyhow::Result<Vec<Case>> {
 
 /// The plans in a folder, or the seeds in a file.
 pub(crate) fn read(path: &Path) -> anyhow::Result<Vec<Case>> {
-    let unreadable = |path: &Path| format!("cannot read {}", path.display());
     let text = |file: &Path| fs::read_to_string(file).with_context(|| unreadable(file));
     if !path.is_dir() {
         return seeds(&text(path)?);
     }
-    let files = fs::read_dir(path).and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect());
-    let mut files: Vec<_> = files.with_context(|| unreadable(path))?;
+    plan_files(path)?.iter().map(|file| plan(file, &text(file)?)).collect()
+}
+
+/// The JSON files in a folder, by name.
+pub(crate) fn plan_files(folder: &Path) -> anyhow::Result<Vec<PathBuf>> {
+    let files = fs::read_dir(folder).and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect());
+    let mut files: Vec<_> = files.with_context(|| unreadable(folder))?;
     files.retain(|file| file.extension().is_some_and(|end| end == "json"));
     files.sort();
-    files.iter().map(|file| plan(file, &text(file)?)).collect()
+    Ok(files)
+}
+
+pub(crate) fn unreadable(path: &Path) -> String {
+    format!("cannot read {}", path.display())
 }
 
 fn plan(file: &Path, text: &str) -> anyhow::Result<Case> {

@@ -21,7 +21,7 @@ use cluster::{
 };
 use config::Config;
 use futures_util::FutureExt;
-use hyper::server::conn::http2;
+use hyper::{body::Incoming, server::conn::http2};
 use hyper_util::{
     rt::{TokioIo, TokioTimer},
     service::TowerToHyperService,
@@ -36,6 +36,7 @@ use tokio::{
     time::{Instant, sleep, sleep_until},
 };
 use tonic::service::Routes;
+use tower::ServiceExt;
 
 use crate::{
     callbacks::Callbacks,
@@ -175,7 +176,7 @@ impl Clock {
         Self { begin: Instant::now(), offset: AtomicI64::new(offset), wall_skew: AtomicI64::new(0) }
     }
 
-    fn now(&self) -> Timestamp {
+    pub(crate) fn now(&self) -> Timestamp {
         let passed = i64::try_from(self.begin.elapsed().as_nanos()).unwrap_or(i64::MAX);
         Timestamp(BEGIN + passed + self.offset.load(Ordering::Relaxed))
     }
@@ -254,6 +255,11 @@ impl Host {
     /// Sets the release of the next process.
     pub(crate) fn install(&self, release: &'static Release) {
         self.installed().1 = release;
+    }
+
+    /// Changes the configuration of the next process.
+    pub(crate) fn configure(&self, change: impl FnOnce(&mut Config)) {
+        change(&mut self.installed().0);
     }
 
     /// Sets the number of shards in the configuration of the next process.
@@ -439,6 +445,11 @@ fn ports(network: &Network, site: Site, clock: &Arc<Clock>, background: &Backgro
 
 /// Serves gRPC on a connection, as the real server does on its sockets.
 async fn serve(stream: Stream, routes: Routes, background: Background, closing: Arc<Closing>) {
+    let ledger = background.ledger.clone();
+    let routes = routes.map_request(move |request: http::Request<Incoming>| {
+        ledger.called(request.uri().path());
+        request
+    });
     let mut server = http2::Builder::new(background);
     server.timer(TokioTimer::new()).keep_alive_interval(Some(KEEP_ALIVE));
     server.initial_connection_window_size(CONNECTION_WINDOW_BYTES).initial_stream_window_size(STREAM_WINDOW_BYTES);

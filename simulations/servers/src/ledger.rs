@@ -1,7 +1,7 @@
 //! What is observed from outside the servers: violations, coverage counts and the event log.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
@@ -25,6 +25,7 @@ struct Inner {
     violation: Mutex<Option<Violation>>,
     violated: Notify,
     counts: Mutex<BTreeMap<&'static str, u64>>,
+    methods: Mutex<BTreeSet<String>>,
     log: Mutex<Vec<(Duration, String)>>,
 }
 
@@ -38,6 +39,7 @@ impl Ledger {
             violation: Mutex::default(),
             violated: Notify::new(),
             counts: Mutex::default(),
+            methods: Mutex::default(),
             log: Mutex::default(),
         }))
     }
@@ -124,6 +126,20 @@ impl Ledger {
     #[must_use]
     pub fn counts(&self) -> BTreeMap<&'static str, u64> {
         lock(&self.0.counts).clone()
+    }
+
+    /// Records that a server was called at this path.
+    pub fn called(&self, path: &str) {
+        let mut methods = lock(&self.0.methods);
+        if !methods.contains(path) {
+            methods.insert(path.into());
+        }
+    }
+
+    /// The paths of the gRPC methods that were called.
+    #[must_use]
+    pub fn methods(&self) -> BTreeSet<String> {
+        lock(&self.0.methods).clone()
     }
 
     /// Adds an entry to the event log.

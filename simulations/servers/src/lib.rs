@@ -32,6 +32,8 @@ mod quiescence;
 mod world;
 
 mod quorum;
+pub mod runbook;
 mod testbed;
 
+pub mod methods;
 pub mod run;

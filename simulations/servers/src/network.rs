@@ -20,7 +20,7 @@ use http::Uri;
 use hyper_util::rt::TokioIo;
 use simulations::random::{Random, Range};
 use tokio::time::{Instant, sleep_until};
-use tonic::transport::Channel;
+use tonic::transport::{Channel, Endpoint, Error};
 use tower::service_fn;
 
 use crate::{
@@ -183,16 +183,26 @@ impl Network {
 
     /// A channel to an address, as the servers dial their peers.
     pub(crate) fn channel(&self, from: Site, address: &str, background: Background) -> Channel {
-        let network = self.clone();
-        let dial = service_fn(move |uri: Uri| {
-            let address = uri.authority().map(ToString::to_string).unwrap_or_default();
-            network.clone().dial(from, address)
-        });
         let endpoint = endpoint(address).or_else(|_| endpoint("nobody:1")).expect("an address");
+        self.open_lazily(from, endpoint, background)
+    }
+
+    /// A channel that connects on its first use.
+    pub(crate) fn open_lazily(&self, from: Site, endpoint: Endpoint, background: Background) -> Channel {
+        let network = self.clone();
+        let dial = service_fn(move |uri: Uri| network.clone().dial(from, &uri));
         endpoint.executor(background).connect_with_connector_lazy(dial)
     }
 
-    fn dial(self, from: Site, address: String) -> Pin<Box<dyn Future<Output = io::Result<TokioIo<Stream>>> + Send>> {
+    /// A channel that is connected.
+    pub(crate) async fn open(&self, from: Site, endpoint: Endpoint, background: Background) -> Result<Channel, Error> {
+        let network = self.clone();
+        let dial = service_fn(move |uri: Uri| network.clone().dial(from, &uri));
+        endpoint.executor(background).connect_with_connector(dial).await
+    }
+
+    fn dial(self, from: Site, uri: &Uri) -> Pin<Box<dyn Future<Output = io::Result<TokioIo<Stream>>> + Send>> {
+        let address = uri.authority().map(ToString::to_string).unwrap_or_default();
         Box::pin(async move {
             let Some(to) = self.lock().any_at(&address) else {
                 return Err(io::ErrorKind::ConnectionRefused.into());

@@ -1,24 +1,30 @@
 //! Runs one seed to completion.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
+use serde::{Deserialize, Serialize};
 use simulations::checkers::Violation;
 
 use crate::{
     ledger::Ledger,
     network::{Network, Trace},
     plan::Plan,
-    quorum,
+    quorum, runbook,
     world::World,
 };
 
 /// The kind of world.
-#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+#[derive(Clone, Copy, Debug, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
 pub enum Kind {
     /// Workflows in two clusters, between which an operator fails their namespace over.
     Workflows,
     /// A quorum, with restored backups and membership changes.
     Quorum,
+    /// An operator's procedures, each with a fault, and then the loss of the active region.
+    Runbook,
 }
 
 /// The result of a world.
@@ -32,6 +38,8 @@ pub struct Outcome {
     pub elapsed: Duration,
     /// What was exercised, and how often.
     pub counts: BTreeMap<&'static str, u64>,
+    /// The paths of the gRPC methods that were called.
+    pub methods: BTreeSet<String>,
     /// The event log, with times.
     pub log: Vec<(Duration, String)>,
 }
@@ -39,7 +47,8 @@ pub struct Outcome {
 impl Outcome {
     fn new(ledger: &Ledger, network: &Network) -> Self {
         let (violation, elapsed) = (ledger.violation(), ledger.elapsed());
-        Self { violation, trace: network.trace(), elapsed, counts: ledger.counts(), log: ledger.log() }
+        let (counts, methods, log) = (ledger.counts(), ledger.methods(), ledger.log());
+        Self { violation, trace: network.trace(), elapsed, counts, methods, log }
     }
 }
 
@@ -65,8 +74,21 @@ pub fn run(seed: u64, kind: Kind) -> Outcome {
                 world.run().await;
                 Outcome::new(&world.ledger, &world.network)
             }
+            Kind::Runbook => follow(runbook::Plan::from_seed(seed)).await,
         }
     })
+}
+
+/// Runs the world of a plan that was kept, under the conditions of [`run`].
+#[must_use]
+pub fn run_plan(plan: runbook::Plan) -> Outcome {
+    run_to_end(plan.seed, follow(plan))
+}
+
+async fn follow(plan: runbook::Plan) -> Outcome {
+    let world = runbook::World::new(plan);
+    world.run().await;
+    Outcome::new(&world.ledger, &world.network)
 }
 
 /// Runs one seed of a scenario file, under the conditions of [`run`].

@@ -331,6 +331,7 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
         "servers",
         &[
             "chance",
+            "cli",
             "cluster",
             "config",
             "membership",

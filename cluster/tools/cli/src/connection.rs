@@ -13,10 +13,10 @@ use tonic::{
     Code, Request, Status, TimeoutExpired,
     metadata::{Ascii, MetadataValue},
     service::{Interceptor, interceptor::InterceptedService},
-    transport::Endpoint,
+    transport::{Channel, Endpoint},
 };
 
-use super::{encryption::Encryption, output::write_note, profile::ProfileOptions, tls_probe::diagnose};
+use super::{encryption::Encryption, output::write_note, profile::ProfileOptions, terminal, tls_probe::diagnose};
 
 /// Options for connecting to a server.
 #[derive(Clone, Debug, Default, clap::Args)]
@@ -132,25 +132,20 @@ impl Address {
             Failed(format!("{origin} {address:?} is not host:port, with a port from 1 to 65535"))
         })?;
         let endpoint = timeout.into_iter().fold(endpoint.connect_timeout(REQUEST_TIMEOUT), Endpoint::timeout);
-        let uri = endpoint.uri().clone();
+        let refused = |error: tonic::transport::Error| {
+            let cause = root_cause(&error);
+            Failed(format!("cannot connect to {address} ({cause}); start a server there or use another --address"))
+        };
+        if let Some(terminal) = terminal::current() {
+            let first = terminal.connect(endpoint.clone()).await.map_err(refused)?;
+            return Ok(pool(first, move || terminal.connect_lazily(endpoint.clone())));
+        }
         let connected = dial::connect_now(endpoint.clone(), &whole, client.clone()).await;
         // Some servers reject a client only after its first message, so a successful connect proves nothing.
-        match diagnose(&uri, client.as_ref()).await {
-            Some(problem) => Err(Failed(format!("{address} {}", encryption.explain(&problem)))),
-            None => {
-                let channel = connected.map_err(|error| {
-                    let cause = root_cause(&error);
-                    Failed(format!(
-                        "cannot connect to {address} ({cause}); start a server there or use another --address"
-                    ))
-                })?;
-                let first = Mutex::new(Some(channel));
-                Ok(Pool::new(move || {
-                    let first = first.lock().ok().and_then(|mut first| first.take());
-                    first.unwrap_or_else(|| dial::connect_lazily(endpoint.clone(), &whole, client.clone()))
-                }))
-            }
+        if let Some(problem) = diagnose(endpoint.uri(), client.as_ref()).await {
+            return Err(Failed(format!("{address} {}", encryption.explain(&problem))));
         }
+        Ok(pool(connected.map_err(refused)?, move || dial::connect_lazily(endpoint.clone(), &whole, client.clone())))
     }
 
     /// The address to dial. With TLS, one without a port defaults to the HTTPS port.
@@ -212,6 +207,12 @@ pub(crate) type Header = (&'static str, MetadataValue<Ascii>);
 /// The header of an operator's request.
 pub(crate) fn as_operator() -> Header {
     ("caller-type", MetadataValue::from_static("operator"))
+}
+
+/// A pool that begins with an open connection.
+fn pool(first: Channel, connect_another: impl Fn() -> Channel + Send + Sync + 'static) -> Pool {
+    let first = Mutex::new(Some(first));
+    Pool::new(move || first.lock().ok().and_then(|mut first| first.take()).unwrap_or_else(&connect_another))
 }
 
 /// The root cause of an error; the errors that wrap it only say "transport error".

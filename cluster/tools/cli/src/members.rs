@@ -8,9 +8,10 @@ use proto::meridian::membership::v1::{
 use replicator_types::time::Timestamp;
 use reports::{table::Table, text::Text};
 use serde::Serialize;
-use system::{Failed, wall_clock};
+use system::Failed;
 
 use super::{CommandResult, Output, connection::Address, replacement::Replacement};
+use crate::terminal::wall_clock;
 
 /// Commands for the processes of one cluster.
 #[derive(Debug, clap::Subcommand)]

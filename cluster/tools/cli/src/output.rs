@@ -9,6 +9,8 @@ use reports::text;
 use serde::Serialize;
 use system::Failed;
 
+use crate::terminal;
+
 /// Format of standard output.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, clap::ValueEnum)]
 pub enum Output {
@@ -53,6 +55,10 @@ impl<T: fmt::Display + Serialize> CommandResult for T {}
 ///
 /// [`Failed`] if the write fails. A broken pipe is not a failure: the reader has all the output it wants.
 pub fn write_all(text: &str) -> Result<(), Failed> {
+    if let Some(terminal) = terminal::current() {
+        terminal.print(text);
+        return Ok(());
+    }
     let mut out = io::stdout().lock();
     check_write(out.write_all(text.as_bytes()).and_then(|()| out.flush()))
 }
@@ -88,6 +94,9 @@ fn check_write(written: io::Result<()>) -> Result<(), Failed> {
 
 /// Prompt for confirmation. Only an explicit yes counts.
 pub(super) fn confirm(question: &str) -> bool {
+    if let Some(terminal) = terminal::current() {
+        return terminal.confirm(question);
+    }
     let question = text::line(&format!("{question} [y/N] "));
     let _ignored = write!(io::stderr(), "{question}");
     let mut answer = String::new();
@@ -102,8 +111,12 @@ pub fn write_failure(failed: &Failed) {
 
 /// Print a line to standard error, separately from the result.
 pub fn write_note(line: &str) {
-    let _ignored = writeln!(io::stderr().lock(), "{}", text::line(line));
+    match terminal::current() {
+        Some(terminal) => terminal.note(line),
+        None => drop(writeln!(io::stderr().lock(), "{}", text::line(line))),
+    }
 }
+
 #[cfg(test)]
 pub(crate) mod tests {
     use reports::text::{Text, json, line, lines, needs_escaping, shell_word};

@@ -8,7 +8,7 @@ use std::{
 use reports::{progress::REPORT_INTERVAL, text};
 use tokio::time::Instant;
 
-use crate::output::write_note;
+use crate::{output::write_note, terminal};
 
 /// Reports progress.
 pub(crate) fn note(text: &str) {
@@ -26,7 +26,8 @@ pub(crate) struct Bar {
 
 impl Bar {
     pub(crate) fn new(label: String, unit: &'static str) -> Self {
-        Self { label, unit, is_terminal: io::stderr().is_terminal(), reported: Instant::now() }
+        let is_terminal = terminal::current().is_none() && io::stderr().is_terminal();
+        Self { label, unit, is_terminal, reported: Instant::now() }
     }
 
     /// Shows how many are done. The total is an estimate.

@@ -17,7 +17,7 @@ use replicator_types::{
 };
 use reports::{table::Table, text::Text, time};
 use serde::Serialize;
-use system::{Failed, wall_clock};
+use system::Failed;
 use tonic::{Code, Response, Status};
 
 use super::{
@@ -26,6 +26,7 @@ use super::{
     output::{confirm, write_all},
     stall::{Stall, StallDetector},
 };
+use crate::terminal::wall_clock;
 
 /// Find open runs that may be stale copies of closed runs, and optionally terminate them.
 ///

@@ -35,13 +35,14 @@ use reports::{
     time::{format_duration, format_timestamp},
 };
 use serde::Serialize;
-use system::{Failed, Signals};
+use system::Failed;
 use tonic::{Code, Response};
 
 use super::{
     CommandResult, Output, connection::Address, doctor::Findings, quorum::QuorumStatus, upgrade::UpgradeStatus,
     write_all, write_failure,
 };
+use crate::terminal::Signals;
 
 /// Show what is wrong, and the clusters, namespaces and replication lag, as seen by the queried cluster.
 #[derive(Debug, clap::Args)]

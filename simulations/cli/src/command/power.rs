@@ -112,8 +112,11 @@ fn first_violation(args: &Power, defect: Defect, next: u64) -> anyhow::Result<Op
 /// Like [`search`], in worlds of whole servers. They have a quorum, unless the defect is one of polls.
 #[cfg(feature = "servers")]
 fn search_servers(args: &Power, defect: Defect) -> anyhow::Result<Option<Found>> {
-    let has_quorum = OF_SERVERS.contains(&defect);
-    let run = |seed, options: &str| super::servers::result::WorldResult::run_in_child(seed, has_quorum, options);
+    use servers::run::Kind;
+
+    use super::servers::result::{World, WorldResult};
+    let kind = if OF_SERVERS.contains(&defect) { Kind::Quorum } else { Kind::Workflows };
+    let run = |seed, options: &str| WorldResult::run_in_child(&World::Seed(kind, seed), options);
     for (seeds, seed) in (1..=args.most).zip(args.from..) {
         if let Some(violation) = run(seed, &format!("--defect {defect:?}"))?.broken
             && run(seed, "")?.broken.is_none()

@@ -18,13 +18,13 @@ use tonic::{Request, Status, metadata::MetadataValue, transport::Channel};
 use super::{calls::placement, plan::NAMES};
 use crate::{callbacks::Callbacks, client::NAMESPACE};
 
-/// A connection to a cluster, which forwards nothing.
+/// A connection to a cluster.
 #[derive(Clone)]
-pub(super) struct Api {
-    pub(super) cluster: usize,
-    pub(super) channel: Channel,
+pub(crate) struct Api {
+    pub(crate) cluster: usize,
+    pub(crate) channel: Channel,
     /// Whether the namespace may be split. The cluster would then forward calls, unless they forbid it.
-    pub(super) is_split: bool,
+    pub(crate) is_split: bool,
 }
 
 /// Calls a method in the namespace, within a time.
@@ -43,7 +43,7 @@ macro_rules! call {
 
 impl Api {
     /// The path of the workflow's callback is its id.
-    pub(super) async fn start(&self, id: &str, task_queue: &str) -> Result<(), Status> {
+    pub(crate) async fn start(&self, id: &str, task_queue: &str) -> Result<(), Status> {
         let to = callback::Nexus { url: format!("{}/{id}", Callbacks::URL), ..Default::default() };
         let callback = Callback { variant: Some(callback::Variant::Nexus(to)), ..Default::default() };
         call!(
@@ -151,7 +151,7 @@ impl Api {
         Ok(described.config.is_some_and(|config| config.queue_rate_limit.is_some()))
     }
 
-    pub(super) async fn poll_workflow_task(&self) -> Option<api::PollWorkflowTaskQueueResponse> {
+    pub(crate) async fn poll_workflow_task(&self) -> Option<api::PollWorkflowTaskQueueResponse> {
         let task = call!(
             self,
             POLL_TIMEOUT,
@@ -161,7 +161,7 @@ impl Api {
         task.ok().filter(|task| !task.task_token.is_empty())
     }
 
-    pub(super) async fn complete_workflow_task(
+    pub(crate) async fn complete_workflow_task(
         &self,
         task_token: bytes::Bytes,
         identity: &str,
@@ -212,7 +212,7 @@ pub(super) fn payloads(text: &str) -> Option<Payloads> {
 }
 
 /// The only task queue that has workers.
-pub(super) const POLLED_QUEUE: &str = "orders";
+pub(crate) const POLLED_QUEUE: &str = "orders";
 
 /// Of a workflow task, and of an activity.
 pub(super) const TASK_TIMEOUT: Duration = Duration::from_secs(4);

@@ -34,7 +34,7 @@ use crate::{client::NAMESPACE, configuration::address};
 pub(super) struct Calls(pub(super) Vec<Channel>);
 
 /// A response, or an error message.
-pub(super) type CallResult<T = ()> = Result<T, String>;
+pub(crate) type CallResult<T = ()> = Result<T, String>;
 
 impl Calls {
     /// Registers the namespace in the first cluster only.
@@ -175,7 +175,7 @@ impl Calls {
 }
 
 /// Where each workflow ID is active, as the cluster behind a channel knows it.
-pub(super) async fn placement(channel: Channel) -> CallResult<Placement> {
+pub(crate) async fn placement(channel: Channel) -> CallResult<Placement> {
     let request = GetPlacementRequest { namespace: NAMESPACE.into() };
     let entries = with_timeout(ShareServiceClient::new(channel).get_placement(request)).await?.entries;
     Ok(Placement::from_wire(&entries[0].cluster, entries[0].version, &entries).expect("a well-formed placement"))
@@ -186,7 +186,7 @@ fn clusters(count: usize) -> Vec<ClusterReplicationConfig> {
     NAMES[..count].iter().map(cluster).collect()
 }
 
-async fn with_timeout<T>(call: impl Future<Output = Result<Response<T>, Status>>) -> CallResult<T> {
+pub(crate) async fn with_timeout<T>(call: impl Future<Output = Result<Response<T>, Status>>) -> CallResult<T> {
     let response = timeout(CALL_TIMEOUT, call).await.map_err(|_| "no response".to_owned())?;
     response.map(Response::into_inner).map_err(|status| status.message().to_owned())
 }

@@ -3,10 +3,10 @@
 //! Members crash, stall and are partitioned, and so do single processes of a multi-host cluster. An operator restores clusters from backups of any age, removes and adds
 //! members, and fails the namespace or parts of it over. The operator never pauses automation or bypasses the quorum.
 
-mod api;
+pub(crate) mod api;
 mod application;
 mod auditor;
-mod calls;
+pub(crate) mod calls;
 mod faults;
 mod parts;
 mod plan;

@@ -129,6 +129,13 @@ impl Storage {
         tables.rows.set_store_incarnation(backup.rows.store_incarnation().after_restore(random));
     }
 
+    /// Puts an empty database in the place of the present one, which it returns. No process may have the disk open.
+    pub fn replace_with_empty(&self) -> Tables {
+        let mut empty = Tables::default();
+        empty.rows.set_store_incarnation(StoreIncarnation::of_new_store(lock(&self.state).random.number() as u32));
+        std::mem::replace(&mut self.tables(), empty)
+    }
+
     /// The durable state.
     pub fn tables(&self) -> MutexGuard<'_, Tables> {
         lock(&self.tables)

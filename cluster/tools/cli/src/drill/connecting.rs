@@ -33,5 +33,5 @@ pub(super) async fn connect(address: &Address) -> Result<Sites, Failed> {
             peers.push((cluster.cluster_name, Transport::new(channel)));
         }
     }
-    Ok(Sites::new((own, Transport::new(channel)), peers.into_iter(), Arc::new(system::wall_clock)))
+    Ok(Sites::new((own, Transport::new(channel)), peers.into_iter(), Arc::new(crate::terminal::wall_clock)))
 }

@@ -106,7 +106,7 @@ impl DrillSelector {
                 return Ok(());
             }
             let last_report = kept.told.as_ref().map(Timestamp::from).unwrap_or_default();
-            if system::wall_clock().since(last_report) > drills::progress::LIVENESS_TIMEOUT {
+            if crate::terminal::wall_clock().since(last_report) > drills::progress::LIVENESS_TIMEOUT {
                 write_note("meridian: the process that ran the drill is gone; this command cleans up instead");
                 let why = "whoever carried it out was gone, and an operator aborted it";
                 let ended = drills::execution::clean_up(

@@ -1,6 +1,6 @@
 //! `meridian drill run`: runs one or more drills and reports their progress.
 
-use std::{env, time::Duration};
+use std::time::Duration;
 
 use drills::{
     evidence::{Evidence, State},
@@ -11,9 +11,10 @@ use drills::{
 use proto::meridian::drill::v1::DrillPlan;
 use replicator_types::time::proto_duration;
 use reports::{time, time::format_duration};
-use system::{Failed, Signals, wall_clock};
+use system::Failed;
 use tokio::time::{Instant, sleep};
 
+use crate::terminal::{Signals, user_name, wall_clock};
 use crate::{CommandResult, Output, connection::Address, evacuation::Selection, output::write_note};
 
 /// Scope and schedule of a drill.
@@ -147,8 +148,7 @@ impl Run {
             let connection = Address { address: via.clone(), ..self.address.clone() }.connect().await?;
             sites = sites.via(via.clone(), channel::Transport::new(connection));
         }
-        let by = env::var("USER").or_else(|_| env::var("LOGNAME")).unwrap_or_else(|_| "an operator".to_owned());
-        let drill = ActiveDrill::start(&sites, &plan, new_id(wall_clock()), by).await;
+        let drill = ActiveDrill::start(&sites, &plan, new_id(wall_clock()), user_name()).await;
         let drill = drill.map_err(|status| self.address.failed("start the drill", &status))?;
         write_note(&format!("meridian: drill {} started; abort it with `meridian drill abort {0}`", drill.id));
         let (evidence, stored) = drill.run(signals.stop_requested()).await;

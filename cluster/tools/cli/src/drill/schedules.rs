@@ -52,7 +52,7 @@ impl Schedule {
         if self.run.via.is_some() {
             return Err(Failed("--via is only for `drill run`: the servers are not beside the application".into()));
         }
-        let now = system::wall_clock();
+        let now = crate::terminal::wall_clock();
         let is_now = self.first_in.unwrap_or_default().is_zero()
             && window.as_ref().is_none_or(|(_, it)| it.opens_in(now).is_zero());
         if is_now && !self.yes && io::stdin().is_terminal() && !confirm("The first drill fails over now. Go on?") {

@@ -11,9 +11,10 @@ use reports::{
     evacuation::{Progress, Report, is_running, label, total_loss},
     text::{plural, shell_word},
 };
-use system::{Failed, Signals};
+use system::Failed;
 use tokio::time::{Instant, sleep};
 
+use crate::terminal::Signals;
 use crate::{
     CommandResult, Output,
     connection::{Address, Connection},

@@ -8,10 +8,11 @@ use proto::meridian::failover::v1::{
 };
 use replicator_types::time::proto_duration;
 use reports::{handover::progress, time::format_duration};
-use system::{Failed, Signals};
+use system::Failed;
 use tonic::{Code, Streaming};
 
 use super::{Failover, FailoverResult};
+use crate::terminal::Signals;
 use crate::{connection::Connection, output::write_note};
 
 /// A client for the cluster given on the command line.

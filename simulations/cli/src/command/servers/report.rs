@@ -2,6 +2,7 @@
 
 use std::{
     collections::BTreeMap,
+    ffi::OsStr,
     io::{self, Write},
     time::Duration,
 };
@@ -12,6 +13,7 @@ use crate::report::{planted, text::number};
 /// Prints which seeds will run.
 pub(super) fn announce(first: u64, count: Option<u64>, out: &mut impl Write) -> io::Result<()> {
     match count {
+        Some(0) => {}
         Some(count) => {
             writeln!(out, "whole servers, seeds {first} to {}\n", first.wrapping_add(count.saturating_sub(1)))?
         }
@@ -55,22 +57,22 @@ pub(super) fn summary(result: &[WorldResult], took: Duration, out: &mut impl Wri
 /// Prints a one-line result of a world.
 pub(super) fn one(result: &WorldResult, out: &mut impl Write) -> io::Result<()> {
     let verdict = if result.broken.is_none() { "violated no invariant" } else { "violated an invariant" };
-    let WorldResult { seed, trace, bytes, elapsed, .. } = result;
+    let WorldResult { world, trace, bytes, elapsed, .. } = result;
     let (seconds, bytes) = (elapsed.as_secs_f64(), number(*bytes));
-    writeln!(out, "{seed} {verdict}: {seconds:.3} simulated s, {bytes} bytes on the wire, trace {trace:016x}")
+    writeln!(out, "{world} {verdict}: {seconds:.3} simulated s, {bytes} bytes on the wire, trace {trace:016x}")
 }
 
-/// Prints a violation. The seed is both the first and the last word.
+/// Prints a violation. The seed or the plan is both the first and the last word.
 pub(super) fn violation(result: &WorldResult, out: &mut impl Write) -> io::Result<()> {
     let Some(broken) = &result.broken else { return Ok(()) };
-    writeln!(out, "{} violated an invariant after {:.3} s", result.seed, broken.at.as_secs_f64())?;
+    writeln!(out, "{} violated an invariant after {:.3} s", result.world, broken.at.as_secs_f64())?;
     writeln!(out, "  invariant: {}", broken.promise)?;
     writeln!(out, "  found:     {}", broken.text)?;
     if let Some(subject) = &broken.subject {
         writeln!(out, "  about:     {subject}")?;
     }
-    let kind = if result.has_quorum { " --quorum" } else { "" };
-    writeln!(out, "\nReplay it: simulate servers{kind}{} --log --seed {}\n", planted(), result.seed)
+    let options = result.world.options().join(OsStr::new(" "));
+    writeln!(out, "\nReplay it: simulate servers{} --log {}\n", planted(), options.display())
 }
 
 /// Prints the event log and the counts.
@@ -91,7 +93,12 @@ fn trace(result: &[WorldResult]) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use super::{super::result::ReportedViolation, *};
+    use servers::run::Kind;
+
+    use super::{
+        super::result::{ReportedViolation, World},
+        *,
+    };
 
     #[test]
     fn a_violation_is_reported_with_its_replay_command() {
@@ -104,13 +111,13 @@ mod tests {
         let (elapsed, story) = (Duration::from_secs(20), Vec::new());
         let counts = [("fault: crash".to_owned(), 2)].into();
         let result = WorldResult {
-            seed: 7,
-            has_quorum: false,
+            world: World::Seed(Kind::Workflows, 7),
             broken: Some(broken),
             trace: 1,
             bytes: 2_000,
             elapsed,
             counts,
+            methods: Default::default(),
             story,
         };
         let mut output = Vec::new();
