@@ -30,12 +30,13 @@ use super::{
 use crate::{
     exemption::{Exemption, Exemptions, first_applicable},
     program::{Extra, Program},
+    world::INCREMENT,
 };
 
 /// Collects all acknowledgements.
 pub(super) struct AcknowledgedExactlyOnce {
-    /// Whether a cluster runs an earlier release, which does not pass on what a chain has consumed.
-    has_old_wire: bool,
+    /// Whether each cluster is Temporal or an earlier release, which does not know what a chain has consumed.
+    old_wire: Vec<bool>,
     facts: Vec<Fact>,
     lost: LostWrites,
     /// The buffered signals that a conflict report has as discarded, by request id.
@@ -43,8 +44,29 @@ pub(super) struct AcknowledgedExactlyOnce {
 }
 
 impl AcknowledgedExactlyOnce {
-    pub(super) fn new(has_old_wire: bool) -> Self {
-        Self { has_old_wire, facts: Vec::new(), lost: LostWrites::default(), discarded: BTreeSet::new() }
+    pub(super) fn new(old_wire: Vec<bool>) -> Self {
+        Self { old_wire, facts: Vec::new(), lost: LostWrites::default(), discarded: BTreeSet::new() }
+    }
+
+    /// No cluster writes or buffers an input twice, not even on a branch that will lose.
+    fn check_written(&self, run: &MutableState, events: &[&HistoryEvent], exemptions: &mut Exemptions) -> Verdict {
+        let (mut origins, mut signals) = (BTreeSet::new(), BTreeSet::new());
+        for event in events.iter().copied().chain(&run.local.buffered) {
+            let is_new = Origin::from_links(event).is_none_or(|origin| origins.insert(origin));
+            require(is_new, "a run gets an input once")?;
+            if let Some(Input::Signal(id)) = input_of(event) {
+                require(signals.insert(id), "a run has a signal once")?;
+                let is_repeated = has_inherited_signal(run, id);
+                require(!is_repeated || self.is_written_by_old_peer(event), "a chain has a signal once")?;
+                exemptions.hit_if(is_repeated, Exemption::InputRepeatedWithOldPeer);
+            }
+        }
+        Ok(())
+    }
+
+    fn is_written_by_old_peer(&self, event: &HistoryEvent) -> bool {
+        let writer = usize::try_from(event.version % INCREMENT - 1).ok();
+        writer.and_then(|writer| self.old_wire.get(writer)) == Some(&true)
     }
 
     fn note_discarded(&mut self, task: &HistoryTask) {
@@ -84,7 +106,7 @@ impl AcknowledgedExactlyOnce {
                 let is_concurrent = if is_copy { origin.version.0 < version } else { follows_copy };
                 let exemption = first_applicable([
                     (matches!(input, Input::Update(_)) && !is_concurrent, Exemption::UpdateRepeatedInLaterRun),
-                    (self.has_old_wire, Exemption::InputRepeatedWithOldPeer),
+                    (self.old_wire.contains(&true), Exemption::InputRepeatedWithOldPeer),
                 ]);
                 exemptions.hit(exemption.ok_or_else(|| twice("the surviving chain"))?);
             }
@@ -98,18 +120,19 @@ impl Checker for AcknowledgedExactlyOnce {
         "every acknowledged write is present exactly once"
     }
 
-    fn observe(&mut self, seen: &Observation<'_>, _: &mut Exemptions) -> Result<(), Finding> {
+    fn observe(&mut self, seen: &Observation<'_>, exemptions: &mut Exemptions) -> Result<(), Finding> {
         match seen {
             Observation::Removing { cluster, state, store } => self.lost.on_erasing(*cluster, state, store),
             Observation::Restoring { cluster, lost, others } => self.lost.on_restoring(*cluster, lost, others),
             Observation::Committed { transaction, runs, store, .. } => {
                 transaction.tasks.iter().for_each(|task| self.note_discarded(task));
                 for run in runs.iter().filter(|run| is_ordinary(run) && !run.local.buffered.is_empty()) {
-                    check_written(run, &history(run, store)).map_err(|text| Finding::of(&run.run, text))?;
+                    self.check_written(run, &history(run, store), exemptions)
+                        .map_err(|text| Finding::of(&run.run, text))?;
                 }
             }
             Observation::Decided { after, replay, .. } => {
-                check_written(after, &replay.events).map_err(|text| Finding::of(&after.run, text))?;
+                self.check_written(after, &replay.events, exemptions).map_err(|text| Finding::of(&after.run, text))?;
             }
             Observation::Acknowledged { fact } => self.facts.push((*fact).clone()),
             _ => {}
@@ -165,19 +188,6 @@ fn input_of(event: &HistoryEvent) -> Option<Input<'_>> {
         Attributes::WorkflowExecutionSignaledEventAttributes(it) => Some(Input::Signal(&it.request_id)),
         other => delivered_update_id(other).map(Input::Update),
     }
-}
-
-/// No cluster writes or buffers an input twice, not even on a branch that will lose.
-fn check_written(run: &MutableState, events: &[&HistoryEvent]) -> Verdict {
-    let (mut origins, mut signals) = (BTreeSet::new(), BTreeSet::new());
-    for event in events.iter().copied().chain(&run.local.buffered) {
-        require(Origin::from_links(event).is_none_or(|origin| origins.insert(origin)), "a run gets an input once")?;
-        if let Some(Input::Signal(id)) = input_of(event) {
-            require(signals.insert(id), "a run has a signal once")?;
-            require(!has_inherited_signal(run, id), "a chain has a signal once")?;
-        }
-    }
-    Ok(())
 }
 
 /// Whether the input is an update that the workflow has accepted.

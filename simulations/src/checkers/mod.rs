@@ -461,7 +461,7 @@ impl Checkers {
             Box::new(clusters_converge::ClustersConverge::new(has_old_wire, plan.temporal.map(|it| it.cluster))),
             Box::new(namespaces_converge::NamespacesConverge),
             Box::new(latest_setting_wins::LatestSettingWins::default()),
-            Box::new(acknowledged_exactly_once::AcknowledgedExactlyOnce::new(has_old_wire)),
+            Box::new(acknowledged_exactly_once::AcknowledgedExactlyOnce::new(plan.old_wire.clone())),
             Box::new(sync_replica_has_writes::SyncReplicaHasWrites),
             Box::new(peer_signals_delivered::PeerSignalsDelivered::default()),
             Box::new(signals_stay_ordered::SignalsStayOrdered::default()),
@@ -504,7 +504,7 @@ impl Checkers {
             Box::new(queues_match_state::QueuesMatchState::default()),
             Box::new(no_early_timers::NoEarlyTimers::default()),
             Box::new(clusters_converge::ClustersConverge::default()),
-            Box::new(acknowledged_exactly_once::AcknowledgedExactlyOnce::new(false)),
+            Box::new(acknowledged_exactly_once::AcknowledgedExactlyOnce::new(Vec::new())),
         ])
         .with_log(may_conflict)
     }
@@ -525,7 +525,7 @@ impl Checkers {
             Box::new(chain_inheritance::ChainInheritance::new(true)),
             Box::new(versioning_matches_history::VersioningMatchesHistory),
             Box::new(summary_matches_state::SummaryMatchesState),
-            Box::new(acknowledged_exactly_once::AcknowledgedExactlyOnce::new(false)),
+            Box::new(acknowledged_exactly_once::AcknowledgedExactlyOnce::new(Vec::new())),
             Box::new(sync_replica_has_writes::SyncReplicaHasWrites),
             Box::new(nexus_operation_ends_once::NexusOperationEndsOnce::new(true)),
             Box::new(schedule_acts_once::ScheduleFollowsCallers { has_two_clusters: clusters <= 2 }),

@@ -686,6 +686,6 @@ pub struct Outcome {
 }
 
 /// The failover version increment of every cluster.
-const INCREMENT: i64 = 10;
+pub(crate) const INCREMENT: i64 = 10;
 /// The maximum number of events at one instant. More than that means that a shard is in a busy loop.
 const MAX_EVENTS_PER_INSTANT: u64 = 100_000;
