@@ -69,7 +69,7 @@ has() {
 mkdir -p "$provision"
 once python python_sdk "$python" "$compatibility"
 if [ "$tests" = default ]; then exit; fi
-requirements/check --install postgresql mariadb java chromium iproute2 curl openssl haproxy nginx >&2 || true
+requirements/check --install postgresql mariadb java chromium iproute2 curl openssl haproxy nginx pgbouncer >&2 || true
 if [ "$tests" = long ]; then once temporal-1.29 old_temporal "$python"; fi
 if has node; then
     once typescript typescript_sdk "$typescript/package.json" "$typescript/package-lock.json"

@@ -1,4 +1,4 @@
-//! Cassandra, MySQL, OpenSearch and S3 for tests. The scripts next to this package fetch and run them. A server exits
+//! Cassandra, MySQL, OpenSearch, PgBouncer and S3 for tests. The scripts next to this package fetch and run them. A server exits
 //! with the process that started it. Everything here panics on error.
 
 use std::{
@@ -34,6 +34,7 @@ impl Server {
         let tools: &[&str] = match script {
             "cassandra" | "elasticsearch" | "opensearch" => &["java"],
             "mysql" => &["micromamba", "mariadb"],
+            "pgbouncer" => &["pgbouncer"],
             "s3-durable" => &["go"],
             _ => &[],
         };

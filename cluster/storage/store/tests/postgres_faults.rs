@@ -65,6 +65,38 @@ async fn what_a_killed_process_acknowledged_is_there() {
     acknowledged.check(&owner(&options).await).await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_pooler_in_transaction_mode_is_refused_by_name_also_when_it_appears_later() {
+    let server = Server::start(&["synchronous_commit=off"]);
+    let pooler =
+        scratch_servers::Server::start("pgbouncer", &[&format!("POSTGRES_FOLDER={}", server.folder().display())]);
+    let url = |database| format!("postgres://meridian@{}/{database}?sslmode=disable", pooler.address());
+    let mut console = raw(&url("pgbouncer")).await;
+    let options = Options::from_url(&url("postgres")).expect("a URL");
+    schema::setup(&options).await.expect("prepared");
+    let owner = owner(&options).await;
+    owner.commits(start(&run("in session mode", 1))).await;
+
+    for command in ["SET pool_mode = 'transaction'", "RECONNECT"] {
+        console.execute(command).await.expect("PgBouncer obeys");
+    }
+    let commit = async |number| {
+        owner.store.commit(Transaction { range: owner.range, ..start(&run(&format!("w{number}"), number)) }).await
+    };
+    // PgBouncer closes the writer's own session after its next transaction.
+    let _in_own_session = commit(2).await;
+    for number in 3..6 {
+        let refused = commit(number).await;
+        assert!(matches!(&refused, Err(Unavailable(text)) if text.contains("not in transaction mode")), "{refused:?}");
+    }
+    let spawner: Spawner = Arc::new(|task| drop(tokio::spawn(task)));
+    let refused = postgres::open(&options, &spawner).await.expect_err("it does not open");
+    assert!(refused.0.contains("not in transaction mode"), "{refused}");
+
+    console.execute("SET pool_mode = 'session'").await.expect("PgBouncer obeys");
+    assert_eq!(commit(6).await, Ok(CommitOutcome::Committed));
+}
+
 /// The store reconnects by itself, without being reopened.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_server_that_dies_is_unavailable_until_it_is_back() {

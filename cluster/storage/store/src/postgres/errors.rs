@@ -4,11 +4,14 @@ use std::{future::Future, time::Duration};
 
 use sqlx::{
     ConnectOptions as _, PgConnection,
-    postgres::{PgDatabaseError, PgSeverity},
+    postgres::{PgConnectOptions, PgDatabaseError, PgSeverity},
 };
 use tokio::time::timeout;
 
-use super::Options;
+use super::{
+    Options,
+    pooler::{MARK, TRANSACTION_MODE},
+};
 use crate::{
     Unavailable,
     group::{WriteError, WriteErrorKind},
@@ -17,7 +20,12 @@ use crate::{
 
 /// Connect, or return the reason for the failure.
 pub(crate) async fn connect(options: &Options) -> Result<PgConnection, String> {
-    match timeout(CONNECT_TIMEOUT, options.connect_options().await?.connect()).await {
+    connect_to(&options.connect_options().await?).await
+}
+
+/// Like [`connect`], with a password that is known already.
+pub(crate) async fn connect_to(options: &PgConnectOptions) -> Result<PgConnection, String> {
+    match timeout(CONNECT_TIMEOUT, options.connect()).await {
         Ok(connected) => connected.map_err(|error| text(&error)),
         Err(_) => Err(format!("connection timed out after {} s", CONNECT_TIMEOUT.as_secs())),
     }
@@ -98,14 +106,22 @@ pub(crate) fn unavailable(error: &sqlx::Error) -> Unavailable {
 /// The server's or the connection's error message on one line, without our prefix.
 pub(crate) fn text(error: &sqlx::Error) -> String {
     match error {
-        // A prepared statement exists twice, or not at all.
-        sqlx::Error::Database(cause) if matches!(cause.code().as_deref(), Some("42P05" | "26000")) => {
-            format!("{}; a connection pooler must be in session mode, not in transaction mode", cause.message())
-        }
+        sqlx::Error::Database(cause) if is_foreign_session(error) => format!("{}; {TRANSACTION_MODE}", cause.message()),
         sqlx::Error::Database(cause) => cause.message().to_owned(),
         sqlx::Error::Io(cause) => cause.to_string(),
         other => other.to_string(),
     }
+}
+
+/// Whether a statement has run in a session that is not the connection's own.
+fn is_foreign_session(error: &sqlx::Error) -> bool {
+    server_error(error).is_some_and(|cause| match cause.code() {
+        // A prepared statement exists twice, or not at all. PgBouncer 1.24 and later prevent that.
+        "42P05" | "26000" => true,
+        // A setting is unknown.
+        "42704" => cause.message().contains(MARK),
+        _ => false,
+    })
 }
 
 /// The error of the server or of a pooler, if it came from one.
@@ -121,8 +137,9 @@ fn class(error: &sqlx::Error) -> Option<String> {
     server_error(error).map(|cause| cause.code().chars().take(2).collect())
 }
 
-/// Whether the connection is unusable: it is broken, or the server is shutting down or read-only.
+/// Whether the connection is unusable: it is broken or has lost its session, or the server is shutting down or
+/// read-only.
 fn is_connection_lost(error: &sqlx::Error) -> bool {
     !matches!(error, sqlx::Error::RowNotFound | sqlx::Error::ColumnDecode { .. })
-        && (!is_rolled_back(error) || matches!(class(error).as_deref(), Some("25" | "57")))
+        && (!is_rolled_back(error) || is_foreign_session(error) || matches!(class(error).as_deref(), Some("25" | "57")))
 }

@@ -17,6 +17,7 @@ mod errors;
 mod lock;
 mod look_up;
 mod pool;
+mod pooler;
 mod primary;
 mod script;
 mod session;

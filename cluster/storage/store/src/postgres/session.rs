@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use sqlx::{AssertSqlSafe, Executor as _, PgConnection};
 
-use super::options::Options;
+use super::{options::Options, pooler::MARK};
 
 /// Settings of a pooled session, which reads, or changes data shared by all shards.
 pub(crate) fn pool_settings(options: &Options) -> String {
@@ -20,7 +20,7 @@ pub(crate) fn pool_settings(options: &Options) -> String {
 /// Settings of the writer's session.
 pub(crate) fn writer_settings(options: &Options) -> String {
     let silence = options.session_timeout.as_millis().max(1);
-    format!("{}; {PLANS} {COMPRESSION} {}", pool_settings(options), idle_session_timeout(silence))
+    format!("{}; {PLANS} {COMPRESSION} SET {MARK} = on; {}", pool_settings(options), idle_session_timeout(silence))
 }
 
 /// PostgreSQL 13 lacks this setting. There, only TCP keepalive ends the session of a writer that has disappeared.

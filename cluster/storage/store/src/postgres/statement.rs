@@ -14,7 +14,10 @@ use std::collections::BTreeMap;
 use replicator_types::ids::{RangeId, ShardId};
 use sqlx::postgres::PgArguments;
 
-use super::value::{Kind, bind_column};
+use super::{
+    pooler::IN_OWN_SESSION,
+    value::{Kind, bind_column},
+};
 use crate::table::{Value, Values};
 
 /// A subquery for the rows `t` of a table that satisfy a condition on earlier items of the `FROM` list.
@@ -100,7 +103,7 @@ impl Batch {
             let part = part.text.replace("{rows}", &rows).replace("{owned}", "(SELECT count FROM owned) = $3");
             text.push_str(&format!(", p{number} AS ({part}{replace})"));
         }
-        text.push_str(" SELECT count FROM owned");
+        text.push_str(&format!(" SELECT count, {IN_OWN_SESSION} FROM owned"));
         (text, arguments)
     }
 }

@@ -16,6 +16,7 @@ use super::{
     errors::{self, timed_out, unwritten, write_failed},
     lock, look_up,
     options::Options,
+    pooler::{self, IN_OWN_SESSION, TRANSACTION_MODE},
     primary, script, session,
     statement::Rows,
     value::{Kind, bind_column},
@@ -192,7 +193,7 @@ impl WriteBackend for Writer {
         let mut arguments = PgArguments::default();
         bind_column(&mut arguments, Kind::Integer, ids.iter());
         bind_column(&mut arguments, Kind::Integer, increments.iter());
-        let rows = self.execute(ACQUIRE.into(), arguments).await?;
+        let rows = self.execute(format!("{ACQUIRE}, {IN_OWN_SESSION}"), arguments).await?;
         self.view.workflows.clear();
         let mut taken = BTreeMap::new();
         for row in &rows {
@@ -222,7 +223,8 @@ impl WriteBackend for Writer {
 
     async fn heartbeat(&mut self) -> Result<(), WriteError> {
         let (response_timeout, connection) = self.connection().await?;
-        read_with_timeout(response_timeout, connection.execute("SELECT 1")).await.map(drop)
+        let check = connection.execute(AssertSqlSafe(format!("SELECT {IN_OWN_SESSION}")));
+        read_with_timeout(response_timeout, check).await.map(drop)
     }
 
     fn invalidate(&mut self, reconnect: bool) {
@@ -255,7 +257,11 @@ async fn connect<'c>(
         None => {
             let refused = |text| WriteError { text, kind: WriteErrorKind::Environment, reconnect: true };
             let failed = |text| refused(format!("the database request failed: {text}"));
-            let mut connection = errors::connect(options).await.map_err(failed)?;
+            let target = options.connect_options().await.map_err(failed)?;
+            let mut connection = errors::connect_to(&target).await.map_err(failed)?;
+            let probe = pooler::shares_sessions(&mut connection, &target);
+            let shares_sessions = read_with_timeout(options.response_timeout(), probe).await?;
+            primary.set_refusal(shares_sessions.then_some(TRANSACTION_MODE));
             let settings = session::writer_settings(options);
             read_with_timeout(options.response_timeout(), session::prepare(&mut connection, settings)).await?;
             let found = read_with_timeout(options.response_timeout(), primary::identify(&mut connection)).await?;

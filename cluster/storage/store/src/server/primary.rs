@@ -64,6 +64,8 @@ struct State {
     /// The fingerprints that the first connection found.
     fingerprints: Option<Vec<Fingerprint>>,
     is_replaced: bool,
+    /// Why no connection may be used, as the writer found when it last connected.
+    refusal: Option<&'static str>,
     /// When the writer last lost its connection.
     disconnected_at: Option<Instant>,
 }
@@ -79,6 +81,7 @@ impl Primary {
             return Err(STANDBY);
         }
         let mut state = self.lock();
+        state.refusal.map_or(Ok(()), Err)?;
         let first = state.fingerprints.get_or_insert_with(|| found.fingerprints.clone());
         let Some(fence) = &self.fence else { return Ok(()) };
         let before = |counter| first.iter().find(|fingerprint| fingerprint.counter == counter)?.value;
@@ -86,6 +89,11 @@ impl Primary {
             (fence.replaced)();
         }
         if state.is_replaced { Err(REPLACED) } else { Ok(()) }
+    }
+
+    /// Refuse all connections for a reason, or stop doing so.
+    pub(crate) fn set_refusal(&self, reason: Option<&'static str>) {
+        self.lock().refusal = reason;
     }
 
     /// Record that the writer lost its connection. Older connections may lead to a server that has stopped being the
@@ -97,7 +105,9 @@ impl Primary {
     /// Whether a connection of this age may still be used.
     pub(crate) fn trusts(&self, age: Duration) -> bool {
         let state = self.lock();
-        !state.is_replaced && state.disconnected_at.is_none_or(|disconnected_at| age < disconnected_at.elapsed())
+        !state.is_replaced
+            && state.refusal.is_none()
+            && state.disconnected_at.is_none_or(|disconnected_at| age < disconnected_at.elapsed())
     }
 
     /// The fingerprints of the database, once a connection has been admitted.
