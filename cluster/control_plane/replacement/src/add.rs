@@ -11,7 +11,7 @@ use proto::{
         AddOrUpdateRemoteClusterRequest, operator_service_client::OperatorServiceClient,
     },
 };
-use reports::text::Text;
+use reports::text::{Text, shell_word};
 use serde::Serialize;
 use system::Failed;
 
@@ -49,6 +49,16 @@ impl Add {
         [&here, &new].iter().try_for_each(|cluster| cluster.require_meridian("copy"))?;
         if new.name == here.name {
             return Err(Failed(format!("{} is the queried cluster {}, or has its name", self.new, here.name)));
+        }
+        for namespace in here.namespaces.iter().filter(|it| it.is_on(&here.name) && !it.is_on(&new.name)) {
+            if here.has_several_versions(namespace).await? {
+                return Err(Failed(format!(
+                    "the workflow IDs of namespace {} have different failover versions: move them to one cluster, and run \
+                     `meridian placement {} --coalesce`",
+                    namespace.name,
+                    shell_word(&namespace.name)
+                )));
+            }
         }
         connect(&here, &new).await?;
         let (here, name) = (Survey::take(&self.address).await?, &new.name);

@@ -8,6 +8,7 @@ use proto::{
         quorum::v1::{
             Decisions, GetQuorumRequest, Policy, SetPolicyRequest, quorum_service_client::QuorumServiceClient,
         },
+        shares::v1::{CoalesceRequest, GetPlacementRequest, share_service_client::ShareServiceClient},
         status::v1::{
             GetReplicationStatusRequest, GetReplicationStatusResponse, PeerStatus,
             status_service_client::StatusServiceClient,
@@ -193,6 +194,27 @@ impl Survey {
         let set = QuorumServiceClient::new(self.channel.clone()).set_policy(request).await;
         set.map(drop)
             .map_err(|status| self.address.failed(&format!("set the policy of namespace {namespace}"), &status))
+    }
+
+    /// Whether the IDs of a namespace have different failover versions, as they do after a split. No cluster can join
+    /// such a namespace.
+    pub(crate) async fn has_several_versions(&self, namespace: &GlobalNamespace) -> Result<bool, Failed> {
+        let request = GetPlacementRequest { namespace: namespace.name.clone() };
+        match ShareServiceClient::new(self.channel.clone()).get_placement(request).await {
+            Ok(placement) => Ok(1 < placement.into_inner().entries.len()),
+            // An earlier release splits no namespace.
+            Err(status) if status.code() == Code::Unimplemented => Ok(false),
+            Err(status) => Err(self.address.failed(&format!("read the placement of {}", namespace.name), &status)),
+        }
+    }
+
+    /// Gives all IDs of a namespace that is active here one failover version.
+    pub(crate) async fn coalesce(&self, namespace: &GlobalNamespace) -> Result<(), Failed> {
+        let name = &namespace.name;
+        self.address.note(&format!("all IDs of namespace {name} get one failover version"));
+        let request = CoalesceRequest { namespace: name.clone() };
+        let coalesced = ShareServiceClient::new(self.channel.clone()).coalesce(request).await;
+        coalesced.map(drop).map_err(|status| self.address.failed(&format!("coalesce namespace {name}"), &status))
     }
 
     /// Sets the clusters of a namespace, in its active cluster.
