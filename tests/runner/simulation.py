@@ -14,6 +14,8 @@ SEEDS = 2_000
 SPLIT_SEEDS = 500
 QUORUM_SPLIT_SEEDS = 200
 OPEN_FAILURES = Path("simulations/open-failures")
+# An open failure counts as skipped, and the default set skips nothing.
+OPEN_FAILURES_SET = TestSet.INTEGRATION
 # These worlds run the core and the quorum, and nothing else of the server.
 SUBJECT = "worlds"
 
@@ -30,7 +32,7 @@ def fixed() -> Iterator[Step]:
     yield worlds("split worlds with a quorum", *options)
     if plans := sorted(file.stem for file in (ROOT / OPEN_FAILURES).glob("*.json")):
         step = worlds("open failures", f"--corpus={OPEN_FAILURES}", "--seeds=0", "--keep-going", "--format=json")
-        yield replace(step, read=partial(read_open_failures, plans))
+        yield replace(step, read=partial(read_open_failures, plans), test_set=OPEN_FAILURES_SET)
     yield from runbook()
 
 
@@ -43,8 +45,7 @@ def runbook() -> Iterator[Step]:
         plan = file.relative_to(ROOT)
         command = [*servers, "--told-as-json", "--plan", plan]
         step = Step(f"open failure {plan.stem}", command, partial(read_open_runbook_failure, plan), SIMULATE.package)
-        # Most of these worlds wait a long time for a way back.
-        yield replace(step, test_set=TestSet.INTEGRATION)
+        yield replace(step, test_set=OPEN_FAILURES_SET)
 
 
 def search(property_tests: Iterable[Step]) -> Iterator[Step]:
