@@ -54,7 +54,8 @@ pub fn copy_store<'a>(
 
 fn decode_run(stored: StoredRun) -> Result<RunOutline, Failed> {
     let state = MutableState::decode(stored).map_err(|malformed| Failed(malformed.to_string()))?;
-    Ok(RunOutline { visibility: state.visibility(), histories: state.histories })
+    let visibility = state.local.hidden.is_none().then(|| state.visibility());
+    Ok(RunOutline { visibility, histories: state.histories })
 }
 
 fn topology(source: &Source<'_>) -> Result<Topology, TopologyError> {

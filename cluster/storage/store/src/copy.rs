@@ -50,8 +50,8 @@ pub struct Inventory {
 /// What a copy has to know of a run's state.
 #[derive(Debug)]
 pub struct RunOutline {
-    /// Its visibility record.
-    pub visibility: VisibilityWrite,
+    /// Its visibility record. A hidden run has none.
+    pub visibility: Option<VisibilityWrite>,
     /// Its branches.
     pub histories: VersionHistories,
 }
@@ -371,7 +371,8 @@ impl Copy<'_> {
         };
         let current =
             is_current.then(|| CurrentWrite { workflow: run.workflow.clone(), expected: None, next: Some(run.run) });
-        self.commit(Transaction { current, visibility: vec![visibility], ..write(None, stored.items.clone()) }).await?;
+        let visibility = Vec::from_iter(visibility);
+        self.commit(Transaction { current, visibility, ..write(None, stored.items.clone()) }).await?;
         for history in histories.all() {
             let (branch, tree) = (&history.branch, history.branch.tree);
             branches.owned.insert((tree, branch.id));
