@@ -93,7 +93,10 @@ async fn a_pooler_in_transaction_mode_is_refused_by_name_also_when_it_appears_la
     let refused = postgres::open(&options, &spawner).await.expect_err("it does not open");
     assert!(refused.0.contains("not in transaction mode"), "{refused}");
 
-    console.execute("SET pool_mode = 'session'").await.expect("PgBouncer obeys");
+    // Without RECONNECT, an earlier PgBouncer hands out sessions that still have the statements of other connections.
+    for command in ["SET pool_mode = 'session'", "RECONNECT"] {
+        console.execute(command).await.expect("PgBouncer obeys");
+    }
     assert_eq!(commit(6).await, Ok(CommitOutcome::Committed));
 }
 
