@@ -19,6 +19,9 @@ from support import RELEASES
 
 from harness import REPOSITORY, temporary_folder
 
+# It lasts only for a moment, but a slow machine shows it in every run.
+MOMENTARY = {"meridian status: .clusters[].resynced_runs number"}
+
 
 @contextlib.contextmanager
 def new_owner() -> Iterator[unittest.TestCase]:
@@ -64,7 +67,7 @@ def record_interface(release: Path) -> None:
             interface = Interface(owner, release.name)
             runs.append({name: interface.entries(name) for name in LISTS})
     for name in LISTS:
-        entries = set.intersection(*(run[name] for run in runs))
+        entries = set.intersection(*(run[name] for run in runs)) - MOMENTARY
         (release / f"{name}.txt").write_text("".join(f"{entry}\n" for entry in sorted(entries)))
 
 
