@@ -65,8 +65,8 @@ impl Replace {
         connect(&others[0], &new).await?;
         let marked = Vec::from_iter(owned(&others).filter(|(_, it)| self.mark(it).is_some()));
         for (active, namespace) in marked.iter().filter(|(_, it)| !it.is_on(name)) {
-            // That overrides no forced failover that `active` has missed: every other cluster has just answered, and the
-            // old one never returns.
+            // Coalescing can override a forced failover that `active` has not heard of. The risk is small here: every
+            // other cluster has just answered, and the old database never returns.
             if active.has_several_versions(namespace).await? {
                 active.coalesce(namespace).await?;
             }

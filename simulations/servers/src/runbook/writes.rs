@@ -99,7 +99,7 @@ impl Writes {
     }
 
     /// Whether every database that has stored a workflow was lost or restored afterwards. No software can keep such a
-    /// workflow; synchronous replication promises that one loss makes none.
+    /// workflow. With a synchronous replica, the loss of one database must leave a copy of every workflow.
     pub(super) fn has_no_copy(&self, id: &str) -> bool {
         let state = self.lock();
         let is_destroyed = |(cluster, stored): (&usize, &Instant)| state.destroyed_at[*cluster] >= Some(*stored);

@@ -12,10 +12,11 @@ use crate::table::Columns as _;
 
 pub(crate) const TRANSACTION_MODE: &str = "a connection pooler must be in session mode, not in transaction mode";
 
-/// A setting that only a writer's own session has.
+/// A setting that a session has only if a writer has prepared it, and so has made its commits durable.
 pub(crate) const MARK: &str = "meridian.writer";
 
-/// An expression that fails in any other session. Every statement of a writer has it, because a pooler's mode can change.
+/// An expression that fails in a session without [`MARK`]. A writer's commits, shard acquisitions and heartbeats have the
+/// expression, because a pooler's mode can change.
 pub(crate) const IN_OWN_SESSION: &str = "current_setting('meridian.writer')";
 
 /// Whether a connection shares a session with a second connection, or changes its session.
