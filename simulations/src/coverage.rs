@@ -42,6 +42,7 @@ impl Coverage {
 
 /// What many runs together must exercise. A count that stays at zero is a gap in the generated worlds.
 pub const EXPECTED: &[&str] = &[
+    "fault: another backup chosen",
     "fault: clock drifts",
     "fault: clock jumps",
     "fault: cluster crashes",

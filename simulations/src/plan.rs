@@ -245,7 +245,9 @@ pub enum StepKind {
     Crash(usize, #[serde(with = "written::time")] Duration),
     /// An operator backs up a cluster's store.
     BackUp(usize),
-    /// A cluster loses its store: it crashes, and restarts from the last backup.
+    /// The operator chooses the other of a cluster's last two backups for its next restore.
+    SwapBackups(usize),
+    /// A cluster loses its store: it crashes, and restarts from the last backup, unless the other was chosen.
     Restore(usize, #[serde(with = "written::time")] Duration),
     /// A cluster freezes, and then processes everything that it missed.
     Pause(usize, #[serde(with = "written::time")] Duration),
@@ -455,6 +457,7 @@ impl StepKind {
             | Self::Leave(_)
             | Self::Remove(_)
             | Self::BackUp(_)
+            | Self::SwapBackups(_)
             | Self::Edit { .. } => return None,
         })
     }
@@ -494,6 +497,7 @@ impl fmt::Display for StepKind {
                 write!(f, "operators disconnect {} and {} for {time:?}", name(*one), name(*other))
             }
             Self::Crash(cluster, time) => write!(f, "{} crashes for {time:?}", name(*cluster)),
+            Self::SwapBackups(cluster) => write!(f, "the operator chooses the other backup of {}", name(*cluster)),
             Self::BackUp(cluster) => write!(f, "the store of {} is backed up", name(*cluster)),
             Self::Restore(cluster, time) => {
                 write!(f, "{} loses its store, and restarts from the backup after {time:?}", name(*cluster))

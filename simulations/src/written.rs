@@ -92,6 +92,7 @@ pub(crate) fn references(what: &StepKind) -> (Vec<usize>, Option<usize>) {
         | StepKind::Leave(cluster)
         | StepKind::Crash(cluster, _)
         | StepKind::BackUp(cluster)
+        | StepKind::SwapBackups(cluster)
         | StepKind::Restore(cluster, _)
         | StepKind::Pause(cluster, _)
         | StepKind::Move(cluster, ..)

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use proto::meridian::persistence::v1::{BacklogSegment, Membership, PeerLoss, Restore, ShardCount, ShardRecord};
 
 use super::streams::{self, Parent, Peer, Slice, gcd};
-use crate::ids::ClusterId;
+use crate::{ids::ClusterId, stability::Gaps};
 
 /// The record of the shard `ours`. The first parent has no offset, and all records are for these counts of `peers`.
 pub(super) fn merge(ours: Slice, parents: &[Parent<'_>], peers: &[ShardCount]) -> ShardRecord {
@@ -32,6 +32,8 @@ pub(super) fn merge(ours: Slice, parents: &[Parent<'_>], peers: &[ShardCount]) -
         has_memberships: records().all(|record| record.has_memberships),
         written_at: records().map(|record| record.written_at).min().unwrap_or(0),
         restore: records().filter_map(|record| record.restore.clone()).reduce(last_restore),
+        // Like the end of a backup, a gap is compared with the task ids of events, and gets no offset.
+        gaps: Gaps::from_wire(records().flat_map(|record| &record.gaps)).to_wire(),
         peer_losses: losses(parents),
         interrupted_recoveries: Vec::from_iter(BTreeSet::from_iter(interrupted)),
         existed_since: records().map(|record| record.existed_since).max().unwrap_or(0),

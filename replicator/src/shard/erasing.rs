@@ -76,7 +76,7 @@ impl Shard {
         let has_passed = |it: &PendingBarrier| {
             (!self.is_multi_host || self.storage.has_committed_since(it.write)) && members.have_passed(it)
         };
-        for (to, response) in self.barriers.take_responses(has_passed) {
+        for (to, response) in self.barriers.take_responses(self.meta.store_incarnation, &self.meta.gaps, has_passed) {
             frames.entry(to).or_default().barrier_responses.push(response);
         }
         for (to, frame) in frames {

@@ -10,7 +10,7 @@ use proto::meridian::persistence::v1::ShardRecord;
 use super::{
     Shard,
     in_flight::InFlightWrite,
-    restore::Restore,
+    restore::{Restore, gaps_of},
     storage::ReadPurpose,
     timers::{LARGE_RECORD_NAMESPACES, RETRY_DELAY, Timer},
     work::Work,
@@ -98,6 +98,7 @@ impl Shard {
         (self.stability, self.barriers) =
             (StabilityTracker::from_record(&record, store_incarnation), Barriers::default());
         self.meta.restore = Restore::from_record(&record);
+        self.meta.gaps = gaps_of(&record, self.storage.next_task_id());
         self.existed_since = match record.existed_since {
             0 => self.existed_since.min(now),
             since => Timestamp(since),
@@ -307,6 +308,7 @@ impl Shard {
             written_at: now.0,
             existed_since: self.existed_since.0,
             restore: self.meta.restore.map(Restore::to_stored),
+            gaps: self.meta.gaps.to_wire(),
             peer_shard_counts: resharding::peer_shard_counts(&self.meta.topology),
             ..ShardRecord::default()
         };

@@ -6,6 +6,7 @@ use crate::{
     namespace::{Namespace, NamespaceSnapshot},
     placement::{IdSet, VersionMap},
     shard::restore::Restore,
+    stability::Gaps,
     time::Timestamp,
     version::{FailoverVersion, Topology},
 };
@@ -24,6 +25,8 @@ pub(super) struct Metadata {
     pub(super) store_incarnation: Option<StoreIncarnation>,
     /// The last restore of the store, if this release has seen one.
     pub(super) restore: Option<Restore>,
+    /// The task ids that the restores of the store have skipped.
+    pub(super) gaps: Gaps,
     /// See [`Shard::with_batching_of`](crate::shard::Shard::with_batching_of).
     pub(super) assumed_shard_count: Option<u32>,
 }
@@ -37,6 +40,7 @@ impl Metadata {
             is_record_loaded: false,
             store_incarnation: None,
             restore: None,
+            gaps: Gaps::default(),
             assumed_shard_count: None,
         }
     }

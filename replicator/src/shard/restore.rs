@@ -7,6 +7,7 @@ use proto::meridian::persistence::v1::{self as stored, ShardRecord};
 
 use crate::{
     ids::{StoreIncarnation, TaskId},
+    stability::Gaps,
     time::Timestamp,
     workflow::transaction::draft::TaskIds,
 };
@@ -56,6 +57,35 @@ impl Restore {
             backup_below_task_id: self.backup_end.0,
         }
     }
+}
+
+/// The gaps of a shard that has loaded this record, and has a range that begins at `next_task`.
+pub(super) fn gaps_of(record: &ShardRecord, next_task: TaskId) -> Gaps {
+    let mut gaps = Gaps::from_wire(&record.gaps);
+    // An earlier release has recorded where its last restore continued, but not where the backup ended.
+    if let Some(restore) = Restore::from_record(record).filter(|_| record.gaps.is_empty()) {
+        gaps.add(TaskId(1)..restore.backup_end);
+    }
+    let queued = record.backlog.iter().map(|segment| segment.last_task_id);
+    let acknowledged = record.readers.iter().map(|reader| reader.acked_task_id);
+    let last_known = TaskId(queued.chain(acknowledged).fold(record.floor, i64::max));
+    let first_unknown = last_known.next().max(gaps.end());
+    if is_across_restore(first_unknown, next_task) {
+        // The queue may have later tasks than the record knows. They narrow the gap when they are read.
+        gaps.add(first_unknown..next_task);
+    }
+    gaps
+}
+
+/// Narrows the gap in which the shard has found a task of its backup. Returns whether there was one.
+pub(super) fn narrow_gap(gaps: &mut Gaps, found: TaskId) -> bool {
+    // A gap can also span what was written between two restores.
+    gaps.start_of(found).is_some_and(|start| !is_across_restore(start, found)) && gaps.begin_after(found)
+}
+
+/// Whether two task ids of a shard are so far apart that a restore has skipped ids between them.
+fn is_across_restore(earlier: TaskId, later: TaskId) -> bool {
+    TaskIds::restore_distance() <= later.0.saturating_sub(earlier.0)
 }
 
 /// The task ids that peers have received from each incarnation of this store. The ranges that a restore skips are counted

@@ -4,9 +4,12 @@ use alloc::{collections::BTreeMap, string::ToString, vec::Vec};
 
 use proto::meridian::replication::v1::{self as wire, BarrierRequest, BarrierResponse};
 
-use super::round::{BarrierId, Participants, ShardAddress};
+use super::{
+    gaps::Gaps,
+    round::{BarrierId, Participants, ShardAddress},
+};
 use crate::{
-    ids::{ClusterId, NamespaceId, TaskId},
+    ids::{ClusterId, NamespaceId, StoreIncarnation, TaskId},
     io::TransactionId,
 };
 
@@ -51,13 +54,21 @@ impl Barriers {
         }
     }
 
-    /// Takes the responses to the barriers that have been passed.
+    /// Takes the responses to the barriers that have been passed. They name the incarnation of this store, and its gaps.
     pub fn take_responses(
         &mut self,
+        incarnation: Option<StoreIncarnation>,
+        gaps: &Gaps,
         is_passed: impl Fn(&PendingBarrier) -> bool,
     ) -> Vec<(ShardAddress, BarrierResponse)> {
         let passed = self.0.extract_if(.., |_, barrier| is_passed(barrier)).map(|(_, it)| {
-            (it.requester, BarrierResponse { id: Some(id_to_wire(it.namespace, it.id)), below_task_id: it.below.0 })
+            let response = BarrierResponse {
+                id: Some(id_to_wire(it.namespace, it.id)),
+                below_task_id: it.below.0,
+                incarnation: incarnation.map_or(0, StoreIncarnation::number),
+                gaps: gaps.to_wire(),
+            };
+            (it.requester, response)
         });
         passed.collect()
     }

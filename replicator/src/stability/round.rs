@@ -6,6 +6,7 @@
 
 use alloc::collections::{BTreeMap, BTreeSet};
 
+use super::vector::WriterPosition;
 use crate::ids::{ClusterId, ShardId, TaskId};
 
 /// A shard of this cluster or of a peer.
@@ -42,7 +43,7 @@ pub struct Round {
     barrier: BarrierId,
     phase: Phase,
     /// The shards that share workflows with this one, and this one itself, each with its response.
-    responses: BTreeMap<ShardAddress, Option<TaskId>>,
+    responses: BTreeMap<ShardAddress, Option<WriterPosition>>,
 }
 
 #[derive(Clone, Copy, Debug, Eq, Hash, PartialEq)]
@@ -56,8 +57,8 @@ enum Phase {
 pub struct Stable {
     /// What this shard stored below this task id is stable.
     pub below: TaskId,
-    /// It has had the tasks of each writer below these ids.
-    pub writers: BTreeMap<ShardAddress, TaskId>,
+    /// It has had the tasks of each writer up to these positions.
+    pub writers: BTreeMap<ShardAddress, WriterPosition>,
 }
 
 impl Round {
@@ -80,9 +81,10 @@ impl Round {
     }
 
     /// Handles a response. Returns the result if it completes the round.
-    pub fn on_response(&mut self, from: ShardAddress, barrier: BarrierId, below: TaskId) -> Option<Stable> {
-        *self.responses.get_mut(&from).filter(|_| barrier == self.barrier)? = Some(below);
-        let writers = self.responses.iter().map(|(shard, below)| Some((*shard, (*below)?))).collect::<Option<_>>()?;
+    pub fn on_response(&mut self, from: ShardAddress, barrier: BarrierId, position: WriterPosition) -> Option<Stable> {
+        *self.responses.get_mut(&from).filter(|_| barrier == self.barrier)? = Some(position);
+        let responses = self.responses.iter().map(|(shard, position)| Some((*shard, position.clone()?)));
+        let writers = responses.collect::<Option<_>>()?;
         if self.phase == Phase::Second {
             return Some(Stable { below: self.barrier.task, writers });
         }

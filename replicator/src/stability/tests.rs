@@ -5,7 +5,7 @@ use std::vec::Vec;
 
 use proto::meridian::{persistence::v1::ShardRecord, replication::v1::BarrierRequest};
 
-use super::{Barriers, ShardAddress, StabilityTracker, VersionVector};
+use super::{Backup, Barriers, Gaps, ShardAddress, StabilityTracker, VersionVector, WriterPosition};
 use crate::{
     ids::{ClusterId, NamespaceId, ShardId, StoreIncarnation, TaskId, WorkflowKey},
     io::TransactionId,
@@ -56,7 +56,12 @@ fn respond(tracker: &mut StabilityTracker, requests: &[(ShardAddress, BarrierReq
     requests.iter().any(|(to, request)| {
         let mut barriers = Barriers::default();
         barriers.on_request(A, request, TaskId(70), TransactionId(1));
-        tracker.on_response(*to, &barriers.take_responses(|_| true)[0].1, &namespaces(), &topology())
+        tracker.on_response(
+            *to,
+            &barriers.take_responses(None, &Gaps::default(), |_| true)[0].1,
+            &namespaces(),
+            &topology(),
+        )
     })
 }
 
@@ -123,10 +128,35 @@ fn a_repeated_request_keeps_its_position() {
 #[test]
 fn a_vector_covers_only_its_writer_up_to_the_version_and_the_task() {
     let mut vector = VersionVector::default();
-    vector.advance(&topology(), B, FailoverVersion(12), TaskId(70));
+    vector.advance(&topology(), B, FailoverVersion(12), WriterPosition { below: TaskId(70), ..Default::default() });
     let vector = VersionVector::from_wire(&vector.to_wire());
-    let workflow = WorkflowKey { namespace: id(), workflow: "order".into() };
-    let covers = |(version, task)| vector.covers(&topology(), &workflow, (FailoverVersion(version), TaskId(task)));
+    let covers = |event| covers(&vector, event, Backup { cluster: A.0, incarnation: None });
     assert_eq!([(2, 69), (12, 1)].map(covers), [true; 2]);
     assert_eq!([(2, 70), (22, 1), (11, 1), (2, 0)].map(covers), [false; 4]);
+}
+
+#[test]
+fn a_gap_is_covered_only_for_the_backup_of_a_store_that_has_responded() {
+    let [a, lost_b, restored_b] = [1, 2, 3].map(StoreIncarnation::of_new_store).map(Some);
+    let (mut vector, mut gaps) = (VersionVector::default(), Gaps::default());
+    gaps.add(TaskId(101)..TaskId(1_000));
+    let of_a = WriterPosition { incarnation: a, below: TaskId(5), gaps: Gaps::default() };
+    vector.advance(&topology(), A, FailoverVersion(12), of_a);
+    vector.advance(
+        &topology(),
+        B,
+        FailoverVersion(12),
+        WriterPosition { incarnation: restored_b, below: TaskId(1_050), gaps },
+    );
+    let vector = VersionVector::from_wire(&vector.to_wire());
+    let covered = |(cluster, _): ShardAddress, incarnation| {
+        [100, 101, 999, 1_000].map(|task| covers(&vector, (2, task), Backup { cluster, incarnation }))
+    };
+    assert_eq!([covered(B, lost_b), covered(A, lost_b), covered(A, None)], [[true, false, false, true]; 3]);
+    assert_eq!([covered(A, a), covered(B, restored_b)], [[true; 4]; 2]);
+}
+
+fn covers(vector: &VersionVector, (version, task): (i64, i64), backup: Backup) -> bool {
+    let workflow = WorkflowKey { namespace: id(), workflow: "order".into() };
+    vector.covers(&topology(), &workflow, (FailoverVersion(version), TaskId(task)), backup)
 }

@@ -18,7 +18,7 @@ use proto::meridian::{
 use super::{
     barriers::{id_to_wire, parse_id},
     round::{BarrierId, Participants, Round, ShardAddress},
-    vector::VersionVector,
+    vector::{VersionVector, WriterPosition},
 };
 use crate::{
     defects::{Defect, planted},
@@ -216,14 +216,15 @@ impl StabilityTracker {
     ) -> bool {
         let completed = parse_id(response.id.as_ref()).and_then(|(id, barrier)| {
             let (namespace, attempt) = (namespaces.get(&id)?, self.demands.get_mut(&id)?.attempt.as_mut()?);
-            Some((namespace, attempt.round.on_response(from, barrier, TaskId(response.below_task_id))?))
+            let position = WriterPosition::from_wire(response.incarnation, response.below_task_id, &response.gaps);
+            Some((namespace, attempt.round.on_response(from, barrier, position)?))
         });
         let Some((namespace, stable)) = completed else { return false };
         self.demands.remove(&namespace.id);
         let progress = self.namespaces.entry(namespace.id).or_default();
         progress.reached = Some(stable.below);
-        for (writer, below) in stable.writers {
-            progress.vector.advance(topology, writer, namespace.placement.highest().version, below);
+        for (writer, position) in stable.writers {
+            progress.vector.advance(topology, writer, namespace.placement.highest().version, position);
         }
         true
     }

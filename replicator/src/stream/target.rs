@@ -51,6 +51,8 @@ pub struct Target {
     pub store_incarnation: Option<StoreIncarnation>,
     /// If the peer is resending tasks from a backup: the incarnation that wrote them, and the id that they are below.
     pub backup: Option<(StoreIncarnation, TaskId)>,
+    /// The highest task of that backup that the current stream has carried.
+    last_backup_task: Option<TaskId>,
     /// Whether this stream has named those incarnations. The peer may have been restored since an earlier one did.
     pub has_named_incarnation: bool,
     /// The synchronous namespaces that have failed over since the last acknowledgement; `None` before the first.
@@ -123,6 +125,7 @@ impl Target {
             quiesced: Table::default(),
             store_incarnation: None,
             backup: None,
+            last_backup_task: None,
             has_named_incarnation: false,
             failed_over: None,
             has_shown_features: false,
@@ -152,7 +155,7 @@ impl Target {
     pub fn open(&mut self) {
         self.is_open = true;
         self.has_shown_features = false;
-        (self.has_named_incarnation, self.failed_over) = (false, None);
+        (self.has_named_incarnation, self.failed_over, self.last_backup_task) = (false, None, None);
         (self.high_watermark, self.awaited_below, self.lanes) = (TaskId(0), TaskId(0), None);
         self.acknowledged = TaskId(0);
         self.reported_quarantine = None;
@@ -172,6 +175,9 @@ impl Target {
     /// Record a received task. Returns whether to apply it; a redelivery of a task that is still pending is not
     /// applied.
     pub fn on_task(&mut self, task: TaskId, written_at: Option<Timestamp>) -> bool {
+        if self.backup.is_some_and(|(_, end)| task < end) {
+            self.last_backup_task = self.last_backup_task.max(Some(task));
+        }
         self.pending.insert(task, PendingTask { is_on_current_stream: true, written_at }).is_none()
     }
 
@@ -210,6 +216,20 @@ impl Target {
     #[must_use]
     pub fn incarnation_of(&self, task: TaskId) -> Option<StoreIncarnation> {
         self.backup.filter(|(_, end)| task < *end).map(|(incarnation, _)| incarnation).or(self.store_incarnation)
+    }
+
+    /// What an acknowledgement of everything below a watermark says of each incarnation of the peer's store.
+    ///
+    /// Of a backup's incarnation it says nothing beyond the last task that was received. The lost store has written on after the
+    /// backup, and a newer backup may bring those tasks.
+    pub fn acknowledged_by_incarnation(
+        &self,
+        below: TaskId,
+    ) -> impl Iterator<Item = (StoreIncarnation, TaskId)> + use<> {
+        let of_backup = self.backup.zip(self.last_backup_task).map(|((it, _), last)| (it, below.min(last.next())));
+        let is_past_backup = self.backup.is_none_or(|(_, end)| end <= below);
+        let of_store = self.store_incarnation.filter(|_| is_past_backup).map(|it| (it, below));
+        of_backup.into_iter().chain(of_store)
     }
 
     /// Record a resync page whose tasks are below the watermark `high_watermark`.

@@ -218,6 +218,8 @@ defects! {
     LostHandlerIsAwaited,
     /// A restored cluster keeps the open runs of its backup that have since been removed everywhere.
     BackupReopensRuns,
+    /// A version vector covers the task ids that a restore has skipped.
+    VectorCoversGaps,
     /// A run is erased when its retention expires, whether or not it is stable.
     UnstableRunIsErased,
     /// A peer applies the tasks in a restored cluster's backup again.

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use replicator::{
-    ids::{ClusterId, FailoverVersion, NamespaceId, ShardId, TaskId, WorkflowKey},
-    stability::{BarrierId, Round},
+    ids::{ClusterId, FailoverVersion, NamespaceId, ShardId, StoreIncarnation, TaskId, WorkflowKey},
+    stability::{Backup, BarrierId, Round, WriterPosition},
     version::Topology,
 };
 
@@ -23,6 +23,10 @@ pub enum Rule {
     Sweep,
     /// It does so only if that peer's vector covers their start.
     Vector,
+    /// A vector leaves out the task ids that a restore has skipped.
+    Gaps,
+    /// For a run that was started there, the peer's acknowledgement of its first task is the proof.
+    Acknowledgement,
     /// Then every peer resyncs from it.
     ResyncOfPeers,
     /// Rows that a store has lost are copied back.
@@ -36,7 +40,9 @@ pub struct Bounds {
     pub writes: u8,
     /// Forced failovers. No other cluster learns of one, except from the events that it receives.
     pub failovers: u8,
-    /// Restores of the first cluster, all from one backup.
+    /// Backups of the first cluster.
+    pub backups: u8,
+    /// Its restores, each from any of those.
     pub restores: u8,
     /// Rounds of the last cluster, which is the one that erases.
     pub rounds: u8,
@@ -63,7 +69,9 @@ pub struct State {
     /// Whether the last cluster has lost rows, and has not been compared with a peer since.
     pub(crate) is_damaged: bool,
     left: Bounds,
-    backup: Option<Store>,
+    pub(crate) backups: Vec<Store>,
+    /// The runs that a restore has brought back when no store had ever had them.
+    pub(crate) runs_from_gaps: BTreeSet<Dot>,
     /// The round in progress, with the events that were stored when it began.
     round: Option<(Round, BTreeSet<Event>)>,
     stable: BTreeSet<Event>,
@@ -77,6 +85,8 @@ pub(crate) struct Cluster {
     /// The peers from which it needs a resync.
     pub(crate) sources: BTreeSet<usize>,
     pub(crate) is_recovering: bool,
+    /// The incarnation of the backup from which it is recovering.
+    backup_incarnation: Option<u8>,
     /// A restored store skips ahead, so this does not go back.
     last_task: u8,
     /// Its last task when the pending barrier request arrived.
@@ -108,10 +118,10 @@ pub enum Action {
     LoseRows((u8, u8)),
     /// It compares itself with the first cluster.
     Verify,
-    /// The first cluster takes its backup.
+    /// The first cluster takes a backup.
     BackUp,
-    /// It loses its store.
-    Restore,
+    /// It loses its store, and is restored from one of its backups.
+    Restore(usize),
     /// It ends its recovery.
     Resume,
 }
@@ -128,12 +138,13 @@ impl Replication {
     pub(crate) fn initial(&self) -> State {
         let mut clusters = vec![Cluster::default(); self.clusters];
         clusters[0].store.version = 1;
-        let (written, stable) = Default::default();
-        State { clusters, written, is_damaged: false, left: self.bounds, backup: None, round: None, stable }
+        let (written, stable, backups, runs_from_gaps) = Default::default();
+        State { clusters, written, is_damaged: false, left: self.bounds, backups, runs_from_gaps, round: None, stable }
     }
 
     pub(crate) fn candidates(&self, state: &State, all: &mut Vec<Action>) {
-        all.extend([Action::BeginRound, Action::Verify, Action::BackUp, Action::Restore, Action::Resume]);
+        all.extend([Action::BeginRound, Action::Verify, Action::BackUp, Action::Resume]);
+        all.extend((0..state.backups.len()).map(Action::Restore));
         for (by, cluster) in state.clusters.iter().enumerate() {
             all.extend(
                 [Action::Write, Action::Close, Action::Reset, Action::FailOver, Action::Barrier].map(|it| it(by)),
@@ -156,9 +167,9 @@ impl Replication {
             Action::Write(_) | Action::Close(_) | Action::Reset(_) => left.writes = left.writes.checked_sub(1)?,
             Action::FailOver(_) => left.failovers = left.failovers.checked_sub(1)?,
             Action::BeginRound => left.rounds = left.rounds.checked_sub(1)?,
-            Action::Restore => left.restores = left.restores.checked_sub(1)?,
+            Action::Restore(_) => left.restores = left.restores.checked_sub(1)?,
             Action::LoseRows(_) => left.row_losses = left.row_losses.checked_sub(1)?,
-            Action::BackUp => require(0 < left.restores && before.backup.is_none())?,
+            Action::BackUp => left.backups = left.backups.checked_sub(1).filter(|_| 0 < left.restores)?,
             Action::Barrier(by) => require(before.round.as_ref()?.0.awaited().any(|it| it == address(by)))?,
             Action::Resume => require(before.clusters[0].is_recovering && before.clusters[0].sources.is_empty())?,
             Action::Verify => require(before.is_damaged)?,
@@ -188,16 +199,17 @@ impl Replication {
                 state.is_damaged = false;
                 state.clusters[eraser].sources.extend(self.has(Rule::AntiEntropy).then_some(0));
             }
-            Action::BackUp => state.backup = Some(state.clusters[0].store.clone()),
-            Action::Restore => state.restore()?,
+            Action::BackUp => state.backups.push(state.clusters[0].store.clone()),
+            Action::Restore(backup) => state.restore(backup, self.has(Rule::Gaps)),
             Action::Resume => self.resume(&mut state),
         }
         Some(state)
     }
 
-    /// Whether a store's vector covers an event.
-    pub(crate) fn covers(&self, store: &Store, dot: Dot) -> bool {
-        store.vector.covers(&self.topology, &self.workflow, (clock(dot).version, clock(dot).task))
+    /// Whether a store's vector covers an event in a backup of the first cluster, which was taken in this incarnation.
+    pub(crate) fn covers(&self, store: &Store, dot: Dot, backup_incarnation: Option<u8>) -> bool {
+        let backup = Backup { cluster: address(0).0, incarnation: backup_incarnation.map(incarnation) };
+        store.vector.covers(&self.topology, &self.workflow, (clock(dot).version, clock(dot).task), backup)
     }
 
     fn pass_barrier(&self, state: &mut State, by: usize) -> Option<()> {
@@ -208,23 +220,32 @@ impl Replication {
         let cluster = &state.clusters[by];
         require(!cluster.is_recovering && cluster.queue.iter().all(|(_, event)| through < event.dot.1))?;
         require(cluster.sources.is_empty() && state.clusters.iter().all(|peer| !peer.sources.contains(&by)))?;
+        let position = WriterPosition {
+            incarnation: Some(incarnation(cluster.store.incarnation)),
+            below: TaskId(through.into()).next(),
+            gaps: cluster.store.gaps.clone(),
+        };
         let (round, events) = state.round.as_mut()?;
-        let result = round.on_response(address(by), round.barrier(), TaskId(through.into()).next());
+        let result = round.on_response(address(by), round.barrier(), position);
         if result.is_some() || !self.has(Rule::SecondBarrier) && round.barrier() != FIRST_BARRIER {
             (state.stable, state.round) = (events.clone(), None);
         }
         let version = FailoverVersion(state.highest_version().into());
-        for (writer, below) in result.into_iter().flat_map(|it| it.writers) {
-            state.clusters.last_mut()?.store.vector.advance(&self.topology, writer, version, below);
+        for (writer, position) in result.into_iter().flat_map(|it| it.writers) {
+            state.clusters.last_mut()?.store.vector.advance(&self.topology, writer, version, position);
         }
         Some(())
     }
 
     fn resume(&self, state: &mut State) {
         let (restored, peers) = state.clusters.split_first_mut().expect("there are clusters");
-        let has_erased = |peer: &Store, run| {
-            last(&peer.events, run).is_none() && (self.covers(peer, run) || !self.has(Rule::Vector))
+        let backup_incarnation = restored.backup_incarnation.take();
+        let has_had = |peer: &Store, run| {
+            self.covers(peer, run, backup_incarnation)
+                || peer.acknowledged_starts.contains(&run) && self.has(Rule::Acknowledgement)
         };
+        let has_erased =
+            |peer: &Store, run| last(&peer.events, run).is_none() && (has_had(peer, run) || !self.has(Rule::Vector));
         for end in Vec::from_iter(ends(&restored.store.events).filter(|end| !end.is_close && self.has(Rule::Sweep))) {
             if peers.iter().any(|peer| has_erased(&peer.store, end.run)) {
                 restored.store.erase(end.run);
@@ -264,6 +285,7 @@ impl State {
     fn write(&mut self, by: usize, version: u8, after: Option<Event>, is_close: bool) {
         let (peers, cluster) = ((0..self.clusters.len()).filter(|peer| *peer != by), &mut self.clusters[by]);
         cluster.last_task += 1;
+        cluster.store.last_task = cluster.last_task;
         let dot = (version, cluster.last_task);
         let (run, id) = after.map_or((dot, 1), |after| (after.run, after.id + 1));
         let event = Event { dot, run, id, is_close };
@@ -293,6 +315,10 @@ impl State {
         let (_, event) = next;
         let is_before = |it: &&Event| it.run == event.run && it.dot < event.dot && it.id < event.id && !it.is_close;
         let events = Vec::from_iter(sender.store.events.iter().filter(is_before).copied().chain([event]));
+        // Only a second backup can have a run that was started in a gap.
+        if from == 0 && event.dot == event.run && 0 < self.left.backups + self.backups.len().saturating_sub(1) as u8 {
+            self.clusters[by].store.acknowledged_starts.extend((!self.backups.is_empty()).then_some(event.run));
+        }
         self.apply(by, event.run, &events);
     }
 
@@ -321,14 +347,27 @@ impl State {
         Some(())
     }
 
-    fn restore(&mut self) -> Option<()> {
-        let store = if self.left.restores == 0 { self.backup.take() } else { self.backup.clone() }?;
-        let (sources, last_task) = ((1..self.clusters.len()).collect(), self.clusters[0].last_task);
+    fn restore(&mut self, backup: usize, records_gap: bool) {
+        let (lost, mut store) = (&self.clusters[0], self.backups[backup].clone());
+        let (sources, last_task) = ((1..self.clusters.len()).collect(), lost.last_task);
+        let backup_incarnation = Some(std::mem::replace(&mut store.incarnation, lost.store.incarnation + 1));
+        let is_unknown = |run: &Dot| self.clusters.iter().all(|it| last(&it.store.twin, *run).is_none());
+        self.runs_from_gaps.extend(store.events.iter().map(|event| event.run).filter(is_unknown));
+        if records_gap {
+            store.gaps.add(TaskId(store.last_task.into()).next()..TaskId(last_task.into()).next());
+        }
+        if self.left.restores == 0 {
+            (self.backups, self.left.backups) = (Vec::new(), 0);
+        }
         // A recovering cluster sends no resync.
         self.clusters.iter_mut().for_each(|peer| peer.sources.clear());
-        self.clusters[0] = Cluster { store, sources, last_task, is_recovering: true, ..Cluster::default() };
-        Some(())
+        self.clusters[0] =
+            Cluster { store, sources, last_task, is_recovering: true, backup_incarnation, ..Cluster::default() };
     }
+}
+
+fn incarnation(restores: u8) -> StoreIncarnation {
+    StoreIncarnation::from_number(i64::from(restores) + 1)
 }
 
 fn address(cluster: usize) -> (ClusterId, ShardId) {

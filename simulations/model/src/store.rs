@@ -8,7 +8,7 @@ use replicator::{
         RunClock,
         policy::{self, CurrentRun, Placement, RunUpdate},
     },
-    stability::VersionVector,
+    stability::{Gaps, VersionVector},
 };
 
 /// The version and task id of an event.
@@ -34,6 +34,13 @@ pub(crate) struct Store {
     /// The version of its last failover to itself; zero if it has had none.
     pub(crate) version: u8,
     pub(crate) floor: u8,
+    /// The number of restores that its cluster has had.
+    pub(crate) incarnation: u8,
+    /// The last task that it has written, and the ids that its restores have skipped.
+    pub(crate) last_task: u8,
+    pub(crate) gaps: Gaps,
+    /// The runs whose first task it has acknowledged to the first cluster since that cluster's first backup.
+    pub(crate) acknowledged_starts: BTreeSet<Dot>,
 }
 
 impl Store {

@@ -6,12 +6,14 @@ use stateright::{Checker, HasDiscoveries, Model};
 
 use crate::{Bounds, Replication, Rule};
 
-const NONE: Bounds = Bounds { writes: 0, failovers: 0, restores: 0, rounds: 0, row_losses: 0 };
+const NONE: Bounds = Bounds { writes: 0, failovers: 0, backups: 0, restores: 0, rounds: 0, row_losses: 0 };
 const CONFLICTS: (usize, Bounds) = (2, Bounds { writes: 3, failovers: 2, rounds: 1, ..NONE });
 const THIRD_CLUSTER: (usize, Bounds) = (3, Bounds { writes: 3, failovers: 1, rounds: 1, ..NONE });
-const RESTORES: (usize, Bounds) = (2, Bounds { writes: 3, restores: 2, rounds: 1, ..NONE });
-const RESTORE_IN_CONFLICT: (usize, Bounds) = (2, Bounds { writes: 3, failovers: 1, restores: 1, rounds: 1, ..NONE });
-const RESTORE_OF_THREE: (usize, Bounds) = (3, Bounds { writes: 2, restores: 1, rounds: 1, ..NONE });
+const RESTORES: (usize, Bounds) = (2, Bounds { writes: 3, backups: 1, restores: 2, rounds: 1, ..NONE });
+const TWO_BACKUPS: (usize, Bounds) = (2, Bounds { writes: 3, backups: 2, restores: 2, rounds: 1, ..NONE });
+const RESTORE_IN_CONFLICT: (usize, Bounds) =
+    (2, Bounds { writes: 3, failovers: 1, backups: 1, restores: 1, rounds: 1, ..NONE });
+const RESTORE_OF_THREE: (usize, Bounds) = (3, Bounds { writes: 2, backups: 1, restores: 1, rounds: 1, ..NONE });
 const LOST_ROWS: (usize, Bounds) = (2, Bounds { writes: 4, row_losses: 2, ..NONE });
 
 /// The properties that have a counterexample.
@@ -28,7 +30,7 @@ fn violated((clusters, bounds): (usize, Bounds), omitted: Option<Rule>) -> Vec<&
 
 #[test]
 fn the_rules_have_no_counterexample() {
-    let all = [CONFLICTS, THIRD_CLUSTER, RESTORES, RESTORE_IN_CONFLICT, RESTORE_OF_THREE, LOST_ROWS];
+    let all = [CONFLICTS, THIRD_CLUSTER, RESTORES, TWO_BACKUPS, RESTORE_IN_CONFLICT, RESTORE_OF_THREE, LOST_ROWS];
     assert_eq!(all.map(|configuration| violated(configuration, None)).concat(), [""; 0]);
 }
 
@@ -40,6 +42,8 @@ fn each_rule_is_needed() {
         (Rule::SecondBarrier, CONFLICTS, "erasing changes no outcome"),
         (Rule::Sweep, RESTORES, "erasing changes no outcome"),
         (Rule::Vector, RESTORES, "erasing changes no outcome"),
+        (Rule::Gaps, TWO_BACKUPS, "a vector never overstates"),
+        (Rule::Acknowledgement, TWO_BACKUPS, "erasing changes no outcome"),
         (Rule::ResyncOfPeers, RESTORE_OF_THREE, "members converge"),
         (Rule::AntiEntropy, LOST_ROWS, "erasing changes no outcome"),
     ] {

@@ -90,14 +90,23 @@ impl Swarm {
         }
     }
 
-    /// One or two clusters are restored, each once or twice from one backup.
+    /// One or two clusters are restored, each once or twice, from one backup or from two in either order.
     fn add_restores(&mut self) {
         let first = self.cluster();
         for cluster in first..=first + usize::from(self.is_on()) {
             let (cluster, mut at) = (cluster % self.plan.clusters(), self.between(800, 4_000));
             self.add(at, StepKind::BackUp(cluster));
+            // Drawn apart from the rest of the plan, which a seed keeps.
+            let mut second = Random::of(self.plan.seed, "second backup", cluster as u64);
+            let has_second = second.chance(500_000);
+            if has_second {
+                self.add(at + 1 + second.below(590), StepKind::BackUp(cluster));
+            }
             for _ in 0..=usize::from(self.is_on()) {
                 at += self.between(600, 3_000);
+                if has_second && second.chance(750_000) {
+                    self.add(at - 1, StepKind::SwapBackups(cluster));
+                }
                 let down = self.length(10, 500);
                 self.add(at, StepKind::Restore(cluster, down));
             }

@@ -45,6 +45,7 @@ pub(super) fn plan(seed: u64) -> Plan {
     conflicts::add_pins(&mut plan, random);
     if !is_calm && !plan.old_wire.contains(&true) {
         staged::add_old_backup(&mut plan, random);
+        staged::add_newer_backup(&mut plan);
     }
     migrations::drop_refused_calls(&mut plan);
     plan.steps.sort_by_key(|step| step.at);

@@ -84,6 +84,41 @@ pub(super) fn add_old_backup(plan: &mut Plan, random: &mut Random) {
     );
 }
 
+/// A cluster is cut off, starts a run, and is restored from a backup that lacks the run. After a round of barriers, the operator
+/// finds a newer backup that has it.
+pub(super) fn add_newer_backup(plan: &mut Plan) {
+    let random = &mut Random::of(plan.seed, "newer backup", 0);
+    let is_restored = plan.steps.iter().any(|step| matches!(step.what, StepKind::Restore(..)));
+    if is_restored || !plan.may_conflict() || !random.chance(200_000) {
+        return;
+    }
+    plan.retention = Some(500);
+    let begin = 1_000 + random.below(scaled(plan, 25_000));
+    let (namespace, restored) = (random.index(plan.namespaces.len()), random.index(2));
+    let request = |workflow, call| StepKind::Client(ClientRequest { from: restored, namespace, workflow, call });
+    let start = || request(BACKED_UP, ClientCall::Start(Program(vec![Instruction::Signals(1)])));
+    let mut steps = vec![
+        (0, StepKind::FailOver { namespace, to: restored, by: restored }),
+        (500, StepKind::BackUp(restored)),
+        (700, start()),
+        (1_000, StepKind::BackUp(restored)),
+        (1_100, StepKind::SwapBackups(restored)),
+        (1_200, StepKind::Restore(restored, random.duration(Range::millis(10, 300)))),
+        (7_000, StepKind::SwapBackups(restored)),
+        (7_100, StepKind::Restore(restored, random.duration(Range::millis(10, 300)))),
+    ];
+    if random.chance(700_000) {
+        let others = (0..plan.clusters()).filter(|other| *other != restored);
+        steps.extend(others.map(|other| (600, StepKind::Cut(restored, other, Duration::from_millis(700)))));
+        // The next run of the workflow ends at once, and its retention begins a round.
+        steps.push((3_500, request(BACKED_UP, ClientCall::Start(Program(Vec::new())))));
+    } else {
+        // The peers have the run. It is erased between the restores, and must not run again.
+        steps.push((3_500, request(BACKED_UP, ClientCall::Signal)));
+    }
+    plan.steps.extend(steps.into_iter().map(|(at, what)| Step { at: Duration::from_millis(begin + at), what }));
+}
+
 /// A run closes while its cluster is cut off from just one other, and the third cluster removes it.
 pub(super) fn add_third_cluster_without_close(plan: &mut Plan, random: &mut Random) {
     if !random.chance(250_000) {

@@ -49,6 +49,7 @@ impl World {
                 }
             }
             StepKind::BackUp(cluster) => self.back_up(cluster),
+            StepKind::SwapBackups(cluster) => self.swap_backups(cluster),
             StepKind::Restore(cluster, time) => self.restore(cluster, time),
             StepKind::Pause(cluster, time) => {
                 let here = &mut self.clusters[cluster];

@@ -158,8 +158,10 @@ struct Cluster {
     full_until: Timestamp,
     matching: Matching,
     records: BTreeMap<NamespaceId, Namespace>,
-    /// The last backup.
+    /// The backup that a restore would use.
     backup: Option<restore::Backup>,
+    /// The other of the last two backups.
+    other_backup: Option<restore::Backup>,
     /// After a restore: the clusters whose namespace records it has not fetched yet.
     unfetched_peers: BTreeSet<usize>,
     /// When it starts after its last restore.
@@ -636,6 +638,7 @@ impl Cluster {
             matching: Matching::default(),
             records: BTreeMap::new(),
             backup: None,
+            other_backup: None,
             unfetched_peers: BTreeSet::new(),
             restarts_from_backup_at: BEGIN,
             closes: BTreeMap::new(),

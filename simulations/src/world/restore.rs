@@ -35,8 +35,17 @@ impl World {
     /// Copies a cluster's durable state.
     pub(super) fn back_up(&mut self, cluster: usize) {
         let here = &mut self.clusters[cluster];
-        here.backup =
-            Some(Backup { store: here.store.clone(), records: here.records.clone(), closes: here.closes.clone() });
+        let backup = Backup { store: here.store.clone(), records: here.records.clone(), closes: here.closes.clone() };
+        here.other_backup = here.backup.replace(backup);
+    }
+
+    /// Chooses the other of a cluster's last two backups, if it has two.
+    pub(super) fn swap_backups(&mut self, cluster: usize) {
+        let here = &mut self.clusters[cluster];
+        if here.other_backup.is_some() {
+            self.coverage.hit("fault: another backup chosen");
+            std::mem::swap(&mut here.backup, &mut here.other_backup);
+        }
     }
 
     /// Replaces a cluster's store with its backup.

@@ -24,6 +24,7 @@ use crate::{
     ids::{NamespaceId, TaskId},
     io::StreamKey,
     shard::work::{InboundOrigin, InboundTask},
+    stability::Backup,
     stream::{Target, resync::Resyncs},
     tables::TablePool,
     time::Timestamp,
@@ -107,6 +108,12 @@ impl Receiver {
     /// Discards the namespace's resync state. Returns whether there was any.
     pub(crate) fn reset_resync(&mut self, namespace: NamespaceId) -> bool {
         self.resyncs.forget(namespace)
+    }
+
+    /// The backup from which a peer was restored, as its last frame has named it.
+    pub(crate) fn backup_of(&self, key: StreamKey) -> Backup {
+        let named = self.target(key).and_then(|target| target.backup);
+        Backup { cluster: key.cluster, incarnation: named.map(|(incarnation, _)| incarnation) }
     }
 
     /// Whether the peer has resent a task that was already acknowledged.

@@ -242,8 +242,9 @@ impl Receiver {
                 (target.take_ack(), take_resync_requests(&mut self.resyncs, is_recovering, target.key));
             let (first_quarantined, quarantined_namespaces) =
                 (quarantine.first_task_id(target.key), quarantine.namespaces_of(target.key));
-            if let Some(below) = new_watermark.filter(|_| target.has_named_incarnation)
-                && let Some(store_incarnation) = target.incarnation_of(TaskId(below.0.saturating_sub(1)))
+            let named_watermark = new_watermark.filter(|_| target.has_named_incarnation);
+            for (store_incarnation, below) in
+                named_watermark.into_iter().flat_map(|it| target.acknowledged_by_incarnation(it))
             {
                 self.acknowledged.advance(target.key, store_incarnation, below, target.newest_task_time);
                 timers.set_for_progress(Timer::StoreAcks, now, meta);

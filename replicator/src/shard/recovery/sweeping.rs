@@ -2,7 +2,7 @@
 //!
 //! A resync cannot name such a run: it was stable, and left no tombstone. So the shard asks for each of its open runs before it
 //! resumes. That a peer lacks a run proves a removal only if the peer once had it. Its version vector shows that. Where there
-//! is none, as with an earlier release, both of these must hold:
+//! is none, as with an earlier release, or where the run was started in a gap of the vector, both of these must hold:
 //!
 //! - The peer said at the end of its resync that it has a complete copy, and that it was not restored after the backup.
 //! - The peer wrote the run's last event: any other may have closed and removed only a losing branch. If this cluster wrote
@@ -29,7 +29,7 @@ use crate::{
         timers::RETRY_DELAY,
         work::{InboundOrigin, InboundTask},
     },
-    stability::VersionVector,
+    stability::{Backup, VersionVector},
     stream::{Incoming, incoming::IncomingKind, resync::ResyncProgress},
     task::Removal,
     time::Timestamp,
@@ -181,7 +181,9 @@ impl Recoveries {
             |peer: &StreamKey| meta.topology.name_of(peer.cluster).is_some_and(|name| meta.topology.is_connected(name));
         let is_member = |peer: &StreamKey| is_connected(peer) && meta.is_member(peer.cluster, workflow.namespace);
         let vectors = self.running.get(&workflow.namespace)?.peer_vectors.iter();
-        let covering = vectors.filter(|(_, vector)| vector.covers(&meta.topology, workflow, state.start_clock()));
+        let backup =
+            Backup { cluster: meta.topology.current_id(), incarnation: Some(meta.restore?.backup_incarnation) };
+        let covering = vectors.filter(|(_, it)| it.covers(&meta.topology, workflow, state.start_clock(), backup));
         let is_owner = |peer: &StreamKey| meta.topology.is_stream_for(workflow, peer.cluster, peer.cluster, peer.shard);
         if let Some(peer) =
             covering.map(|(peer, _)| *peer).filter(is_owner).filter(is_connected).min_by_key(|peer| !is_member(peer))

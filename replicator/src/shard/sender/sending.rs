@@ -203,7 +203,9 @@ impl Sender {
         if tasks.is_empty() {
             return count > 0;
         }
-        let backup = meta.restore.filter(|restore| acked.next() < restore.backup_end);
+        // The peer needs the backup's incarnation to recognize its tasks, and to apply its version vector to a recovery's.
+        let is_from_recovery = tasks.iter().any(|task| task.meridian.as_ref().is_some_and(|it| it.is_from_recovery));
+        let backup = meta.restore.filter(|restore| acked.next() < restore.backup_end || is_from_recovery);
         let backup = backup.map(Restore::to_stored).unwrap_or_default();
         let messages = wire::WorkflowReplicationMessages {
             exclusive_high_watermark: (sent.0 + 1).min(end.0),

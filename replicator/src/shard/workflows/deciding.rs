@@ -23,7 +23,7 @@ use crate::{
         tombstones::Tombstones,
         work::{InboundOrigin, InboundTask, Work},
     },
-    stability::{Horizon, VersionVector},
+    stability::{Backup, Horizon, VersionVector},
     stream::{
         Incoming,
         incoming::IncomingKind,
@@ -152,7 +152,7 @@ impl Turn {
         let facts = AdmissionFacts {
             was_skipped: context.quarantine.was_removed(&inbound.origin),
             is_redelivered: context.receiver.is_redelivered(&inbound)
-                || is_covered(draft, &inbound.incoming, context.vector),
+                || is_covered(draft, &inbound.incoming, context.vector, context.receiver.backup_of(inbound.stream)),
             is_loaded: draft.runs.contains_key(&inbound.incoming.run.run),
             own_version: version_of_expired_runs(draft, &inbound.incoming, context.existed_since)
                 .filter(|_| !matches!(inbound.origin, InboundOrigin::Requested(_))),
@@ -681,11 +681,11 @@ fn flush_buffered_events(draft: &mut Draft<'_>, run: RunId) -> Vec<BacklogTask> 
 
 /// Whether a recovering peer sends events that this shard has had. If their run is not here, it was erased, and the peer
 /// will find that out by the same vector.
-fn is_covered(draft: &Draft<'_>, incoming: &Incoming, vector: Option<&VersionVector>) -> bool {
+fn is_covered(draft: &Draft<'_>, incoming: &Incoming, vector: Option<&VersionVector>, backup: Backup) -> bool {
     let IncomingKind::History(history) = &incoming.kind else { return false };
     let last = history.batches.last().and_then(|batch| batch.events().last()).filter(|_| incoming.is_from_recovery);
     last.zip(vector).is_some_and(|(last, it)| {
-        it.covers(draft.topology, draft.key, (FailoverVersion(last.version), TaskId(last.task_id)))
+        it.covers(draft.topology, draft.key, (FailoverVersion(last.version), TaskId(last.task_id)), backup)
     })
 }
 

@@ -66,7 +66,7 @@ mod tests {
 
         let text = written(&|out| text::summary(&tally, out).unwrap());
         assert!(text.starts_with("2 worlds in 0.0 s, 1 violated an invariant"), "{text}");
-        assert!(text.contains("required but never exercised\n  fault: clock drifts\n"), "{text}");
+        assert!(text.contains("required but never exercised\n  fault: another backup chosen\n"), "{text}");
     }
 
     #[test]
