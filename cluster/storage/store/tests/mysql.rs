@@ -128,11 +128,41 @@ async fn loading_a_dump_starts_a_new_store_incarnation_and_optimizing_does_not()
     optimize();
     assert_eq!(store_incarnation().await, Ok(original));
     // The state that older releases left.
-    server.query(&name, "DROP SEQUENCE meridian_sign; DELETE FROM counter WHERE counter = 7");
+    server.query(
+        &name,
+        "DROP SEQUENCE meridian_sign, meridian_fingerprint; DELETE FROM counter WHERE counter IN (7, 10)",
+    );
     assert_eq!(store_incarnation().await, Ok(original));
     optimize();
     assert_eq!(store_incarnation().await, Ok(original));
     server.query(&name, &server.dump(&name));
     let restored = store_incarnation().await.expect("it opens");
     assert_eq!((restored.sequence(), store_incarnation().await), (2, Ok(restored)));
+}
+
+/// Kubernetes sets the owner and the mode of a volume's files whenever a pod with `fsGroup` starts.
+#[tokio::test]
+async fn copying_the_files_back_starts_a_new_store_incarnation_and_changing_their_owner_does_not() {
+    let server = scratch_mariadb::Server::start(&[]);
+    let name = server.create();
+    let options = mysql::Options::from_url(&server.url(&name)).expect("a URL");
+    mysql::schema::setup(&options).await.expect("prepared");
+    let store_incarnation_after = async |script: &str| {
+        server.kill();
+        // File times are compared in seconds.
+        tokio::time::sleep(std::time::Duration::from_millis(1_100)).await;
+        let mut shell = std::process::Command::new("sh");
+        assert!(shell.args(["-ec", script]).current_dir(server.folder()).status().expect("runs").success());
+        server.restart();
+        let spawner: Spawner = Arc::new(|task| drop(tokio::spawn(task)));
+        let store = mysql::open(&options, &spawner).await.expect("opens");
+        let store_incarnation = store.store_incarnation().await.expect("it says");
+        store.close().await;
+        store_incarnation
+    };
+    let original = store_incarnation_after("true").await;
+    assert_eq!(store_incarnation_after("chown -R --reference=data data; chmod -R u+r data").await, original);
+    let copied =
+        store_incarnation_after("cp -r data copy; chown -R --reference=data copy; rm -r data; mv copy data").await;
+    assert_eq!(copied.sequence(), original.sequence() + 1);
 }

@@ -46,7 +46,7 @@ pub type MysqlStore = ServerStore<Pool>;
 pub fn open<'a>(options: &'a Options, spawner: &'a Spawner) -> StoreFuture<'a, Result<MysqlStore, Failed>> {
     Box::pin(async move {
         schema::check_version(options, schema::inspect(options).await?)?;
-        schema::add_fingerprint_sequence(options).await;
+        schema::add_fingerprint_sequences(options).await;
         let primary = Primary::new(options.fence.clone());
         let pool = connections(options, &primary).await?;
         let mut writer = Writer::new(options.clone(), primary.clone());

@@ -15,7 +15,8 @@ pub(crate) async fn identify(connection: &mut MySqlConnection) -> Result<ServerI
     }
     let mut fingerprints = Vec::new();
     let all = [
-        (Counter::SecondFingerprint, SEQUENCE, false),
+        (Counter::ContentFingerprint, ARIA_SEQUENCE, false),
+        (Counter::SecondFingerprint, SEQUENCE, true),
         (Counter::Fingerprint, TABLE, true),
         (Counter::ServerFingerprint, SERVER, false),
     ];
@@ -34,7 +35,13 @@ pub(crate) async fn is_standby(connection: &mut MySqlConnection) -> Result<bool,
 
 const READ_ONLY: &str = "SELECT CAST(CONCAT(@@read_only) NOT IN ('0', 'OFF') OR @@innodb_read_only AS SIGNED)";
 
-/// The creation time of the sequence. The files of a restored database are newer, however it was restored.
+/// When the Aria sequence was created, which its file records, and when that file was last written. Importing a dump changes both,
+/// and copying the files back changes the second. `chown` changes neither.
+const ARIA_SEQUENCE: &str = "SELECT CAST(CONCAT_WS('/', UNIX_TIMESTAMP(create_time), UNIX_TIMESTAMP(update_time)) AS BINARY) \
+    FROM information_schema.tables WHERE table_schema = DATABASE() AND table_name = 'meridian_fingerprint'";
+
+/// What InnoDB calls the creation time of the sequence is the `ctime` of a file. Every restore changes it, but so does `chown`.
+/// Releases before 0.5 compare this one.
 const SEQUENCE: &str = "SELECT CAST(CONCAT(create_time) AS BINARY) FROM information_schema.tables \
     WHERE table_schema = DATABASE() AND table_name = 'meridian_sign'";
 

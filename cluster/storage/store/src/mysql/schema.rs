@@ -111,9 +111,10 @@ const TASK_KINDS: &str = "DO 0";
 
 const SET_FINAL_VERSION: &str = "UPDATE meridian_schema SET version = 5";
 
-/// An empty object whose creation time is that of the database. It is recreated with all tables when a backup is
-/// restored, and is unaffected when tables are optimized. MySQL has no sequences.
-const FINGERPRINT_SEQUENCE: &str = "CREATE SEQUENCE IF NOT EXISTS meridian_sign";
+/// Objects that are never written, so their times are those of the database. They are recreated with all tables when a backup is
+/// restored, and are unaffected when tables are optimized. MySQL has no sequences.
+const FINGERPRINT_SEQUENCES: [&str; 2] =
+    ["CREATE SEQUENCE IF NOT EXISTS meridian_sign", "CREATE SEQUENCE IF NOT EXISTS meridian_fingerprint ENGINE = Aria"];
 
 const VERSION_TABLE: &str = "
 CREATE TABLE IF NOT EXISTS meridian_schema (single BOOLEAN PRIMARY KEY, version BIGINT NOT NULL) ENGINE = InnoDB;
@@ -183,14 +184,21 @@ pub fn restored(options: &Options) -> StoreFuture<'_, Result<i64, Failed>> {
     })
 }
 
-/// Create the sequence in a database that was set up without it. If that fails, another fingerprint is used.
-pub(crate) async fn add_fingerprint_sequence(options: &Options) {
+/// Create the sequences in a database that was set up without them.
+pub(crate) async fn add_fingerprint_sequences(options: &Options) {
     let Ok(mut connection) = connect(options).await else { return };
     // A privileged user could write even to a standby.
     if let Ok(false) = primary::is_standby(&mut connection).await {
-        let _ = connection.execute(FINGERPRINT_SEQUENCE).await;
+        create_fingerprint_sequences(&mut connection).await;
     }
     let _ = connection.close().await;
+}
+
+/// If the server or the user cannot create one, another fingerprint is used.
+async fn create_fingerprint_sequences(connection: &mut MySqlConnection) {
+    for statement in FINGERPRINT_SEQUENCES {
+        let _ = connection.execute(statement).await;
+    }
 }
 
 /// Check that no server is using the database.
@@ -267,7 +275,7 @@ async fn migrate(options: &Options, from: impl FnOnce(SchemaState) -> Result<i64
         let set_version = sqlx::query("UPDATE meridian_schema SET version = ?").bind(version);
         set_version.execute(&mut connection).await.map_err(failed)?;
     }
-    let _ = connection.execute(FINGERPRINT_SEQUENCE).await;
+    create_fingerprint_sequences(&mut connection).await;
     let _ = connection.close().await;
     Ok(from.max(latest()))
 }

@@ -25,6 +25,8 @@ pub(crate) enum Counter {
     ServerFingerprint = 8,
     /// The oldest schema version whose programs can work with these tables; missing: only their own version.
     OldestSchema = 9,
+    /// MariaDB's fingerprint that a change of the files' owner leaves alone. It takes precedence over the first two.
+    ContentFingerprint = 10,
 }
 
 impl Counter {
