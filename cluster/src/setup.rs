@@ -19,7 +19,7 @@ use proto::{
     },
 };
 use quorum_driver::Author;
-use replicator::{history::content::content_hash, time::proto_duration};
+use replicator::{history::content::content_hash, identity::Database, time::proto_duration};
 use serde::{Deserialize, Serialize};
 use store::Store;
 use tokio::time::{sleep, timeout};
@@ -163,7 +163,7 @@ impl Setup {
             return Err(Status::failed_precondition(format!("the cluster there is {found}")));
         }
         match clusters.describe(address, view.current().as_str()).await {
-            Ok(known) if known.cluster_id != clusters.own().cluster_id.to_string() => {
+            Ok(known) if clusters.own().compared_with(&known.cluster_id) == Database::Another => {
                 self.monitor.on_disowned(name.clone());
                 Err(Status::failed_precondition(
                     "it knows this cluster with another database; see `meridian status` there",

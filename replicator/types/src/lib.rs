@@ -25,6 +25,7 @@ pub mod nexus;
 
 pub mod schedule;
 
+pub mod identity;
 pub mod ids;
 
 pub mod routing;

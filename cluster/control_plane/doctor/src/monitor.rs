@@ -18,6 +18,7 @@ use persistence::writability::Writability;
 use proto::meridian::doctor::v1::{GetHeartbeatRequest, Heartbeat};
 use quorum_driver::Quorum;
 use replicator::{
+    identity::{Database, Evidence},
     ids::NamespaceId,
     namespace::{Namespace, NamespaceState},
     placement::{IdSet, Placement},
@@ -163,7 +164,7 @@ impl Monitor {
     /// Answers a peer. Only an empty cluster takes the caller's word that it should have another database.
     pub(super) fn heartbeat(&self, request: GetHeartbeatRequest) -> Heartbeat {
         let seen = self.observe_self();
-        if request.known_cluster_id != seen.own.cluster_id
+        if Evidence::of_cluster_ids(&request.known_cluster_id, &seen.own.cluster_id).verdict() == Database::Another
             && seen.peers.is_empty()
             && seen.all_namespaces().next().is_none()
         {

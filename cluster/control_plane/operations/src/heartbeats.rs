@@ -14,7 +14,10 @@ use proto::{
     meridian::doctor::v1::{GetHeartbeatRequest, Heartbeat, doctor_service_client::DoctorServiceClient},
     temporal::server::api::adminservice::v1::{DescribeClusterRequest, admin_service_client::AdminServiceClient},
 };
-use replicator::version::ClusterName;
+use replicator::{
+    identity::{Database, Evidence},
+    version::ClusterName,
+};
 use tokio::{
     select,
     time::{Instant, sleep, timeout},
@@ -109,18 +112,19 @@ impl Heartbeats {
     async fn ask(&self, peer: &Peer) -> Answer {
         let view = self.clusters.view();
         let known = view.records.get(&peer.name).map(|it| it.cluster_id.clone()).unwrap_or_default();
+        let is_another = |found: &str| Evidence::of_cluster_ids(&known, found).verdict() == Database::Another;
         if peer.temporal.is_none() {
             let request = GetHeartbeatRequest { cluster: view.current().to_string(), known_cluster_id: known.clone() };
             match DoctorServiceClient::new(peer.channel.clone()).get_heartbeat(request).await {
-                Ok(answer) if answer.get_ref().cluster_id == known => return Answer::Known(Some(answer.into_inner())),
-                Ok(_) => return Answer::OtherDatabase,
+                Ok(answer) if is_another(&answer.get_ref().cluster_id) => return Answer::OtherDatabase,
+                Ok(answer) => return Answer::Known(Some(answer.into_inner())),
                 Err(status) if is_unreachable(&status) => return Answer::Failed(status.message().into()),
                 // It runs an earlier release, or does not know this cluster.
                 Err(_) => {}
             }
         }
         match AdminServiceClient::new(peer.admin_channel()).describe_cluster(DescribeClusterRequest::default()).await {
-            Ok(answer) if answer.get_ref().cluster_id != known => Answer::OtherDatabase,
+            Ok(answer) if is_another(&answer.get_ref().cluster_id) => Answer::OtherDatabase,
             Err(status) if is_unreachable(&status) => Answer::Failed(status.message().into()),
             Ok(_) | Err(_) => Answer::Known(None),
         }

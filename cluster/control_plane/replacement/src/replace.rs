@@ -123,7 +123,10 @@ impl Replace {
                 "the new cluster {name} has a namespace {taken} of its own: start it on an empty database"
             )));
         }
-        let question = format!("Replace cluster {name}? What only its old database has is then lost for good.");
+        let question = format!(
+            "Replace cluster {name}? What only its old database has is then lost for good. A namespace that was once split gets \
+             one failover version again, as by `meridian placement --coalesce`."
+        );
         match self.address.operator.confirm(&question) {
             true => Ok(()),
             false => Err(Failed(format!("cluster {name} was not replaced (use --yes to skip the prompt)"))),

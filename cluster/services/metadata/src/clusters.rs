@@ -17,6 +17,7 @@ use proto::{
     },
 };
 use replicator_types::{
+    identity::{Database, Evidence},
     ids::ClusterId,
     namespace::{Federation, Namespace, archival::ArchivalSupport, federation::RetentionBounds},
     version::{ClusterName, Feature, Topology, failover::TopologyError},
@@ -92,6 +93,13 @@ impl View {
     #[must_use]
     pub fn peer(&self, id: ClusterId) -> Option<&Peer> {
         self.peers.values().find(|peer| peer.id == id)
+    }
+
+    /// What the database with this cluster ID is, compared with the one that is known under a cluster's name.
+    #[must_use]
+    pub fn database_of(&self, name: &ClusterName, cluster_id: &str) -> Database {
+        let known = self.records.get(name).map_or("", |record| &record.cluster_id);
+        Evidence::of_cluster_ids(known, cluster_id).verdict()
     }
 
     /// The connected Temporal cluster that has a namespace, if there is one.
@@ -285,6 +293,35 @@ impl Clusters {
         self.put(&view, &ClusterMetadata { history_shard_count: shards, tags, ..known.clone() }).await
     }
 
+    /// Records that a known peer has the database of this description now.
+    pub(crate) async fn replace_database(&self, found: DescribeClusterResponse) -> Result<(), Status> {
+        let _writing = self.writing.lock().await;
+        let view = self.view();
+        self.check_remote(&view, &found).map_err(invalid_config)?;
+        let known = view.records.get(&found.cluster_name.as_str().into()).ok_or_else(cluster_not_found)?;
+        let (tags, history_shard_count) = (temporal_tags::of(&found), found.history_shard_count);
+        let record = ClusterMetadata { cluster_id: found.cluster_id, history_shard_count, tags, ..known.clone() };
+        if record.initial_failover_version != found.initial_failover_version {
+            return Err(invalid_config("the new database of a peer has another initial failover version"));
+        }
+        self.remember_removal(known).await?;
+        self.put(&view, &record).await
+    }
+
+    /// Whether this cluster has had a peer with this database, and has removed it.
+    pub(crate) async fn was_removed(&self, cluster_id: &str) -> Result<bool, Status> {
+        let removed = documents::read::<RetiredClusters>(&self.ports, REMOVED).await;
+        Ok(removed.map_err(|cause| unavailable(&cause))?.0.clusters.iter().any(|it| it.cluster_id == cluster_id))
+    }
+
+    async fn remember_removal(&self, record: &ClusterMetadata) -> Result<(), Status> {
+        let add = |all: &mut RetiredClusters| {
+            add_retired(all, record);
+            Ok(())
+        };
+        documents::change(&self.ports, REMOVED, add).await.map(drop)
+    }
+
     /// Writes the record of a peer, unless it has changed since `view`.
     async fn put(&self, view: &View, record: &ClusterMetadata) -> Result<(), Status> {
         let name = ClusterName::from(record.cluster_name.as_str());
@@ -330,6 +367,7 @@ impl Clusters {
                 name.as_str()
             )));
         }
+        self.remember_removal(record).await?;
         if parting == Parting::Retired {
             let retire = |all: &mut RetiredClusters| {
                 add_retired(all, record);
@@ -491,6 +529,9 @@ fn add_retired(all: &mut RetiredClusters, record: &ClusterMetadata) {
 const RETIRED: &str = "retired clusters";
 const MAX_RETIRED: usize = 256;
 
+/// The name of a document of the same form that lists every peer that was removed, retired or not.
+const REMOVED: &str = "removed clusters";
+
 /// The minimum time between two requests for a peer's description.
 const ASK_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -508,6 +549,12 @@ pub struct Join {
 }
 
 impl LocalCluster {
+    /// What this cluster's database is, compared with the one that a peer knows under its name.
+    #[must_use]
+    pub fn compared_with(&self, known_cluster_id: &str) -> Database {
+        Evidence::of_cluster_ids(known_cluster_id, &self.cluster_id.to_string()).verdict()
+    }
+
     fn record(&self) -> ClusterMetadata {
         ClusterMetadata {
             cluster_name: self.name.to_string(),

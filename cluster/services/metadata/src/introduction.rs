@@ -8,7 +8,11 @@
 use std::sync::Arc;
 
 use proto::temporal::server::api::persistence::v1::ClusterMetadata;
-use replicator_types::{ids::ClusterId, version::ClusterName};
+use replicator_types::{
+    identity::{Database, Evidence},
+    ids::ClusterId,
+    version::ClusterName,
+};
 use tonic::{
     Request, Status,
     metadata::{Ascii, MetadataMap, MetadataValue},
@@ -102,9 +106,10 @@ impl Introduction {
         let parts = [
             ("initial failover version", known.initial_failover_version.to_string(), self.id.0.to_string()),
             ("failover version increment", known.failover_version_increment.to_string(), self.increment.to_string()),
-            ("cluster id", known.cluster_id.clone(), self.cluster_id.to_string()),
         ];
-        parts.into_iter().find(|(_, known, claimed)| known != claimed)
+        let is_same = Evidence::of_cluster_ids(&known.cluster_id, &self.cluster_id).verdict() == Database::Same;
+        let other_database = (!is_same).then(|| ("cluster id", known.cluster_id.clone(), self.cluster_id.to_string()));
+        parts.into_iter().find(|(_, known, claimed)| known != claimed).or(other_database)
     }
 }
 

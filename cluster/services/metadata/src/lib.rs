@@ -31,6 +31,7 @@ mod names;
 pub mod nexus_endpoints;
 mod pull;
 mod refresh;
+mod replaced_peers;
 mod restore;
 pub mod routings;
 

@@ -4,7 +4,7 @@
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
-use replicator_types::namespace::recovery;
+use replicator_types::{identity::Database, namespace::recovery};
 use store::{Store, Unavailable};
 use tonic::{Code, Status};
 
@@ -85,7 +85,7 @@ impl NamedPeers {
     async fn connect_one(&self, address: &str) -> Result<(), Status> {
         let own = self.clusters.own();
         let knows_us = match self.clusters.describe(address, own.name.as_str()).await {
-            Ok(known) => known.cluster_id == own.cluster_id.to_string(),
+            Ok(known) => own.compared_with(&known.cluster_id) == Database::Same,
             Err(status) if status.code() == Code::NotFound => false,
             Err(status) => return Err(status),
         };

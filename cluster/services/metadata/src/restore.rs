@@ -14,7 +14,7 @@ use std::{
 
 use futures_util::{
     StreamExt as _,
-    future::{BoxFuture, join},
+    future::{BoxFuture, join3},
     stream,
 };
 use replicator_types::{
@@ -29,6 +29,7 @@ use crate::{
     named_peers::NamedPeers,
     namespaces::{Namespaces, Ruling},
     peer::Peer,
+    replaced_peers::accept_replaced_peers,
 };
 
 /// Decides how a namespace resumes once all its peers have responded, or returns why it cannot yet.
@@ -96,7 +97,8 @@ impl RestoreRecovery {
     /// Until `stop`, resumes each namespace as soon as all its peers have responded.
     pub(crate) async fn run(self, stop: CancellationToken) {
         if self.is_restored() {
-            stop.run_until_cancelled(join(self.named.connect(), self.resume_all())).await;
+            let replaced = accept_replaced_peers(&self.clusters, &self.namespaces);
+            stop.run_until_cancelled(join3(self.named.connect(), replaced, self.resume_all())).await;
         }
     }
 

@@ -23,7 +23,10 @@ use proto::meridian::{
     quorum::v1::{TellCheckpointRequest, TellCheckpointResponse, member_service_client::MemberServiceClient},
     replication::v1::Checkpoint,
 };
-use replicator::entropy::Entropy;
+use replicator::{
+    entropy::Entropy,
+    identity::{Comparison, Database, Evidence},
+};
 use store::{Store, Unavailable};
 use tokio::{
     sync::{mpsc, oneshot},
@@ -141,10 +144,12 @@ impl RollbackDetector {
         self.remember(response.checkpoint);
         let lost = || record::first_lost(&self.shared.lock().record, &response.seen).copied();
         // Another host may have taken that checkpoint since the record was last read.
-        if lost().is_some()
-            && self.submit_within(CALL_TIMEOUT, Job::Read).await
-            && let Some(Checkpoint { number, .. }) = lost()
-        {
+        if lost().is_none() || !self.submit_within(CALL_TIMEOUT, Job::Read).await {
+            return;
+        }
+        let lost = lost();
+        let evidence = Evidence { checkpoints: Comparison::agrees_if(lost.is_none()), ..Evidence::of_own_database() };
+        if let (Database::Copy, Some(Checkpoint { number, .. })) = (evidence.verdict(), lost) {
             self.report(format!("it lacks checkpoint {number}, which {name} has seen")).await;
         }
     }

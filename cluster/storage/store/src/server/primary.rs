@@ -9,6 +9,7 @@ use std::{
     time::Duration,
 };
 
+use replicator_types::identity::{Comparison, Database, Evidence};
 use tokio::time::Instant;
 
 use crate::table::counter::Counter;
@@ -37,19 +38,21 @@ pub(crate) struct Fingerprint {
     pub(crate) counter: Counter,
     /// `None`: the server does not provide it. 0: the object that it derives from is missing.
     pub(crate) value: Option<i64>,
-    /// Used only if the preceding fingerprint cannot be compared.
+    /// Used only if no fingerprint that it stands in for can be compared: those before it, back to one that is no fallback.
     pub(crate) is_fallback: bool,
 }
 
 /// Whether `fingerprints` identify a different database than the earlier fingerprints that `before` returns.
 pub(crate) fn is_copy(fingerprints: &[Fingerprint], before: impl Fn(Counter) -> Option<i64>) -> bool {
     let mut was_compared = false;
-    fingerprints.iter().any(|fingerprint| {
+    let has_changed = fingerprints.iter().any(|fingerprint| {
         let is_needless = fingerprint.is_fallback && was_compared;
         let both = before(fingerprint.counter).filter(|before| *before != 0).zip(fingerprint.value);
-        was_compared = both.is_some();
+        was_compared = is_needless || both.is_some();
         !is_needless && both.is_some_and(|(before, now)| before != now)
-    })
+    });
+    Evidence { fingerprint: Comparison::agrees_if(!has_changed), ..Evidence::of_own_database() }.verdict()
+        == Database::Copy
 }
 
 /// The primary of an open store. Clones share it.

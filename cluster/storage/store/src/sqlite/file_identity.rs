@@ -6,6 +6,7 @@
 
 use std::{os::unix::fs::MetadataExt as _, path::Path};
 
+use replicator_types::identity::{Comparison, Database, Evidence};
 use replicator_types::ids::StoreIncarnation;
 use sqlx::SqliteConnection;
 
@@ -89,12 +90,12 @@ pub(crate) async fn store_incarnation(
     let mut store_incarnation = crate::incarnation::identified(recorded, starts(connection).await?);
     if store_incarnation != recorded || stored != (identity.fingerprint(), identity.legacy_fingerprint(identity.device))
     {
-        let is_the_same = match stored {
-            (0, 0) => true,
-            (0, before) => identity.matches_legacy_fingerprint(before),
-            (before, _) => identity.fingerprint() == before,
+        let fingerprint = match stored {
+            (0, 0) => Comparison::Unavailable,
+            (0, before) => Comparison::agrees_if(identity.matches_legacy_fingerprint(before)),
+            (before, _) => Comparison::of(&before, &identity.fingerprint()),
         };
-        if !is_the_same {
+        if (Evidence { fingerprint, ..Evidence::of_own_database() }).verdict() == Database::Copy {
             store_incarnation = crate::incarnation::after_restore(store_incarnation);
             tracing::warn!(
                 life = store_incarnation,

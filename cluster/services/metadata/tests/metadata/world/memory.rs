@@ -47,6 +47,7 @@ struct State {
     last: Option<i64>,
     acks: BTreeMap<String, i64>,
     clusters: BTreeMap<String, (i64, Bytes)>,
+    documents: BTreeMap<String, (i64, Bytes)>,
     faults: VecDeque<Fault>,
     is_unavailable: bool,
     /// How often it was restored from a backup.
@@ -232,17 +233,22 @@ impl Store for MemoryStore {
         })
     }
 
-    fn document<'a>(&'a self, _: &'a str) -> StoreFuture<'a, Result<Option<(i64, Bytes)>, Unavailable>> {
-        Box::pin(async { Ok(None) })
+    fn document<'a>(&'a self, name: &'a str) -> StoreFuture<'a, Result<Option<(i64, Bytes)>, Unavailable>> {
+        Box::pin(async move { Ok(self.state.lock().unwrap().documents.get(name).cloned()) })
     }
 
     fn put_document<'a>(
         &'a self,
-        _: &'a str,
-        _: Option<i64>,
-        _: Bytes,
+        name: &'a str,
+        expected: Option<i64>,
+        record: Bytes,
     ) -> StoreFuture<'a, Result<Option<i64>, Unavailable>> {
-        panic!("{PROCESSES}")
+        Box::pin(async move {
+            let documents = &mut self.state.lock().unwrap().documents;
+            let next = (documents.get(name).map(|it| it.0) == expected).then(|| expected.unwrap_or(0) + 1);
+            documents.extend(next.map(|version| (name.to_owned(), (version, record))));
+            Ok(next)
+        })
     }
 
     fn delete_cluster<'a>(&'a self, name: &'a str) -> StoreFuture<'a, Result<bool, Unavailable>> {
