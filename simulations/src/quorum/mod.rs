@@ -405,7 +405,7 @@ impl QuorumWorld {
         {
             let before = before.clone();
             self.check_sync_replica(&before, decisions);
-            self.check_automatic_failovers(before.index, decisions);
+            self.check_automatic_failovers(&before, decisions);
         }
         let known = self.decided.entry(decisions.index).or_insert_with(|| decisions.clone()).clone();
         if *known != **decisions {

@@ -6,11 +6,16 @@ use replicator::version::ClusterName;
 use super::{QuorumWorld, namespace};
 
 impl QuorumWorld {
-    /// Checks the failovers that the quorum has decided by itself after a log index.
-    pub(super) fn check_automatic_failovers(&mut self, after: u64, decisions: &Decisions) {
-        for entry in decisions.journal.iter().filter(|entry| after < entry.index && entry.requester == "the quorum") {
+    /// Checks the failovers that the quorum has decided by itself since `before`.
+    pub(super) fn check_automatic_failovers(&mut self, before: &Decisions, decisions: &Decisions) {
+        for entry in decisions.journal.iter().filter(|it| before.index < it.index && it.requester == "the quorum") {
             if let Kind::FailedOver { to, .. } = &entry.kind {
-                self.check_target(to);
+                // A cluster that still has a share of the namespace takes the share of a restored cluster, evacuated or not.
+                let has_share =
+                    before.namespaces.values().any(|it| it.name == entry.subject && it.shares.contains_key(to));
+                if !(has_share && entry.reason.ends_with("was restored from a backup")) {
+                    self.check_target(to);
+                }
                 if entry.reason.starts_with("its group") {
                     self.coverage.hit("path: quorum failover of a group");
                 }

@@ -299,7 +299,12 @@ impl Evaluator<'_> {
     /// Why the quorum does not move a namespace to a cluster, not even gracefully. An evacuated cluster may not know that it is.
     fn unsuitability(&self, member: Judged<'_>, cluster: &ClusterName) -> Option<String> {
         let Judged { namespace, governed, .. } = member;
-        if self.statuses(member).any(|status| status.evacuated.contains(cluster)) {
+        // The evacuation of a share waits for a restored cluster until the restored cluster's own share has left it. If that
+        // share waited for the end of the evacuation in turn, neither would ever move.
+        let ends_deadlock = self.restore_fault(member).is_some()
+            && governed.shares.contains_key(cluster)
+            && self.decisions.is_in_sync(member.share, cluster);
+        if !ends_deadlock && self.statuses(member).any(|status| status.evacuated.contains(cluster)) {
             return Some("it is evacuated".into());
         }
         if !governed.policy.order.contains(cluster) {

@@ -76,7 +76,7 @@ pub use crate::{
     in_sync::Enforced,
     journal::{JournalEntry, Kind},
     lease_state::{Denied, LeaseState},
-    member::{Confirmation, Identity, Member, outbox::Output},
+    member::{Confirmation, Identity, Member, Unlogged, outbox::Output},
     peer::{MemberId, Peer, Rules},
     policy::{Durability, Mode, Policy},
     protection::Unprotected,

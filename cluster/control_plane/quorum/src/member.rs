@@ -6,6 +6,7 @@
 
 mod accepting;
 mod delegating;
+mod evidence;
 mod failing_over;
 mod leading;
 mod leasing;
@@ -31,8 +32,8 @@ use replicator_types::{
     version::{ClusterName, FailoverVersion},
 };
 
-pub use self::delegating::Confirmation;
 use self::outbox::Outbox;
+pub use self::{delegating::Confirmation, evidence::Unlogged};
 use crate::{
     command::{Action, Command, Failover},
     decisions::Decisions,
@@ -49,7 +50,6 @@ use crate::{
     observed::Observed,
     peer::{MemberId, Peer, Rules},
     pending_failover::PendingFailover,
-    protection::Unprotected,
     reports::{ClusterFault, NamespaceStatus, Report, Reports},
     stored,
     stored::Stored,
@@ -123,6 +123,8 @@ pub struct Member {
     own_report: Report,
     /// Where each namespace is active, according to this cluster's records.
     records: BTreeMap<NamespaceId, Placement>,
+    /// The namespaces whose record has a failover that the log lacks, and since when.
+    unlogged_since: BTreeMap<NamespaceId, MonotonicTime>,
     /// Namespaces for which this cluster has stepped down, and when.
     stepped_down: BTreeMap<NamespaceId, (StepDown, MonotonicTime)>,
     /// Namespaces that an operator made active in this cluster without the quorum, with their failover versions.
@@ -208,6 +210,7 @@ impl Member {
             observed: Observed::default(),
             own_report: Report { known_rules: Rules::NEWEST, ..Report::default() },
             records: BTreeMap::new(),
+            unlogged_since: BTreeMap::new(),
             stepped_down: stepped_down.into_iter().map(|(namespace, it)| (namespace, (it, now))).collect(),
             forced,
             sync_replica_states: BTreeMap::new(),
@@ -298,12 +301,6 @@ impl Member {
         self.evaluator().findings()
     }
 
-    /// The synchronous namespaces that lack their protection, in this member's view.
-    #[must_use]
-    pub fn unprotected(&self) -> Vec<Unprotected> {
-        self.evaluator().unprotected()
-    }
-
     /// Records the newest rules that no rollback can take from this member.
     pub fn handle_finalized(&mut self, rules: Rules) {
         self.own_report.finalized_rules = rules;
@@ -370,6 +367,7 @@ impl Member {
         let log = self.node.store();
         self.observed.update(&log.decisions, |name| self.reports.is_lease_expired(name, &log.members.voters, now), now);
         self.accept();
+        self.note_unlogged_failovers();
         self.reconcile_sync_replicas();
         self.resend();
         if self.node.raft.state == StateRole::Leader {

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use frontend::Clock;
 use metadata::Metadata;
 use ports::MonotonicClock;
-use quorum::{Identity, Kind, LeaseState, Member, MonotonicTime, Output, Peer, Rules, timing::TICK};
+use quorum::{Identity, Kind, LeaseState, Member, MonotonicTime, Output, Peer, Rules, Unlogged, timing::TICK};
 use replicator::{
     ids::NamespaceId,
     placement::IdSet,
@@ -318,13 +318,19 @@ impl Driver {
         });
         let now = MonotonicTime((self.parts.monotonic)());
         let mode = |namespace| decisions.namespaces.get(namespace).map_or_else(Default::default, |one| one.policy.mode);
+        let (findings, unlogged) = (member.findings(), member.unlogged_failovers());
+        // The log's verdicts on such a namespace concern a cluster that is no longer active.
+        let findings = findings.iter().filter(|finding| unlogged.iter().all(|it| it.namespace != finding.namespace));
+        let findings = findings.map(|finding| finding.sentence(mode(&finding.namespace)));
         GroupView {
             me: member.me().clone(),
             group: member.group(),
             leader: member.leader().cloned(),
             lease: member.lease_state().lease.map(|until| until.since(now)).filter(|left| !left.is_zero()),
             members: seen.collect(),
-            findings: member.findings().iter().map(|finding| finding.sentence(mode(&finding.namespace))).collect(),
+            findings: unlogged.iter().map(Unlogged::sentence).chain(findings).collect(),
+            unlogged: unlogged.iter().map(|it| it.namespace).collect(),
+            may_be_outdated: member.may_be_outdated(),
             unprotected: member.unprotected(),
             obstacle_to_shares: member.obstacle_to_shares(),
             finalized_rules: self.finalized_rules(),

@@ -54,6 +54,9 @@ pub(crate) struct GroupView {
     pub(crate) members: Vec<(MemberId, bool, Option<Duration>, Option<String>)>,
     pub(crate) findings: Vec<String>,
     pub(crate) unprotected: Vec<Unprotected>,
+    /// The namespaces that were failed over without the quorum, until the log has that.
+    pub(crate) unlogged: Vec<NamespaceId>,
+    pub(crate) may_be_outdated: bool,
     pub(crate) obstacle_to_shares: Option<String>,
     pub(crate) finalized_rules: Rules,
     /// Members that do not respond to the leader.

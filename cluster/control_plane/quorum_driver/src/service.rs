@@ -1,6 +1,6 @@
 //! The gRPC services for other members and for operators.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use hosts::{Host, Hosts};
 use metadata::Metadata;
@@ -51,7 +51,12 @@ pub struct Service {
 /// The decisions and the members, as a member in this process sees them.
 pub(super) async fn describe(member: &LocalMember) -> Result<GetQuorumResponse, Status> {
     let group_view = member.call(Event::Inspect).await?;
-    let decisions = member.lease_state.borrow().decisions.clone();
+    let mut decisions = member.lease_state.borrow().decisions.clone();
+    // The replicas that the log names get none of the writes of a cluster that serves without the quorum.
+    for namespace in &group_view.unlogged {
+        let governed = Arc::make_mut(&mut decisions).namespaces.get_mut(namespace);
+        governed.into_iter().flat_map(|it| it.shares.values_mut()).for_each(|share| share.sync_replica = None);
+    }
     let members = group_view.members.into_iter().map(|(id, is_voter, last_contact, fault)| MemberStatus {
         name: decisions.members.get(&id).map_or_else(String::new, |peer| peer.name.to_string()),
         is_voter,
@@ -75,6 +80,7 @@ pub(super) async fn describe(member: &LocalMember) -> Result<GetQuorumResponse, 
         lease: group_view.lease.map(proto_duration),
         findings: group_view.findings,
         obstacle_to_shares: group_view.obstacle_to_shares.unwrap_or_default(),
+        may_be_outdated: group_view.may_be_outdated,
     })
 }
 

@@ -115,9 +115,12 @@ impl SetPolicy {
     ///
     /// [`Failed`].
     pub async fn run(&self, output: Output) -> Result<(), Failed> {
-        let mut known = match self.namespace.as_ref().filter(|_| self.is_change()) {
-            Some(namespace) => self.set(namespace).await?,
-            None => self.all().await?,
+        let (mut known, may_be_outdated) = match self.namespace.as_ref().filter(|_| self.is_change()) {
+            Some(namespace) => (self.set(namespace).await?, false),
+            None => {
+                let state = quorum::fetch_state(&self.address, "show policies").await?;
+                (state.decisions.unwrap_or_default().namespaces, state.may_be_outdated)
+            }
         };
         if let Some(namespace) = self.namespace.as_ref().filter(|_| self.retry_activities || self.no_retry_activities) {
             set_retries(&self.address, namespace, self.retry_activities).await?;
@@ -128,7 +131,7 @@ impl SetPolicy {
                 known.push(Governed { name: name.clone(), holder: active.clone(), ..Governed::default() });
             }
         }
-        let mut policies = Policies { policies: Vec::new() };
+        let mut policies = Policies { policies: Vec::new(), may_be_outdated };
         for governed in known {
             if self.namespace.as_ref().is_none_or(|only| *only == governed.name) {
                 let (shares, policy) = (shares_of(&governed), governed.policy.unwrap_or_default());
@@ -286,6 +289,8 @@ pub(crate) fn check_supported(sent: &Policy, set: Option<&Policy>) -> Result<(),
 #[derive(Debug, Serialize)]
 struct Policies {
     policies: Vec<PolicyRow>,
+    /// The queried cluster may have missed decisions of the quorum, so each replica is only the last that it knows of.
+    may_be_outdated: bool,
 }
 
 #[derive(Debug, Serialize)]
@@ -373,12 +378,20 @@ impl fmt::Display for Policies {
                 time::format_option(Duration::from_secs(shown.minimum_stay_seconds)),
                 if shown.returns { "yes" } else { "no" }.to_owned(),
                 match (replica, shown.durability) {
+                    (Some(by), durability) if self.may_be_outdated => {
+                        format!("{durability} (last known replica: {})", by.cell())
+                    }
                     (Some(by), durability) => format!("{durability} (replica: {})", by.cell()),
                     (None, "local") => "local".to_owned(),
+                    (None, durability) if self.may_be_outdated => format!("{durability} (replica unknown)"),
                     (None, durability) => format!("{durability} (no synchronous replica)"),
                 } + &shown.options(),
             ]);
         }
-        table.fmt(f)
+        table.fmt(f)?;
+        if self.may_be_outdated {
+            writeln!(f, "This cluster may have missed decisions of the quorum. Ask another cluster.")?;
+        }
+        Ok(())
     }
 }
