@@ -8,6 +8,7 @@ from pathlib import Path
 import harness
 
 EXAMPLES = harness.REPOSITORY / "deploy/scenarios"
+PROCEDURES = Path(__file__).with_name("procedures.yaml")
 
 
 class Case(unittest.TestCase):

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import harness
 
-from .case import EXAMPLES, Case
+from .case import EXAMPLES, PROCEDURES, Case
 
 PAYMENTS = EXAMPLES / "payments"
 
@@ -40,6 +40,11 @@ class Local(Case):
         file = self.write("clusters: [a]\nsteps: [{when: {workflowStarts: Order}, kill: a}]")
         report = self.json("test", file, "--", "sh", "-c", "sleep 1000 & echo noise; exit 3", code=1)
         self.assertEqual([it["kind"] for it in report["runs"][0]["failures"]], ["never_fired", "command"])
+        self.assert_nothing_is_left()
+
+    def test_procedures_and_lost_databases(self):
+        run = self.json("test", PROCEDURES)["runs"][0]
+        self.assertEqual((run["failures"], run["counts"]["lost"]), ([], 0))
         self.assert_nothing_is_left()
 
     def test_a_step_that_needs_the_simulator_is_refused(self):

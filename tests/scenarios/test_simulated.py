@@ -4,7 +4,7 @@ from xml.etree import ElementTree
 
 import yaml
 
-from .case import EXAMPLES, Case
+from .case import EXAMPLES, PROCEDURES, Case
 
 LOSS = """
 clusters: [a, b]
@@ -52,6 +52,15 @@ steps:
 expect: {lost: 0, doubled: 0, rpo: 0s, failovers: 4}
 """
         self.assertEqual(self.json("simulate", self.write(text))["runs"][0]["active"], {"shop": "a, b"})
+
+    def test_procedures_and_lost_databases(self):
+        run = self.json("simulate", PROCEDURES, "--seed=1", "--no-shrink")["runs"][0]
+        self.assertEqual((run["failures"], run["counts"]["lost"]), ([], 0))
+
+    def test_a_command_line_is_checked_before_anything_runs(self):
+        file = self.write(SMALL + "steps: [{meridian: failovr shop}]")
+        for command in ["simulate"], ["test"], ["scenario", "validate"]:
+            self.assertRegex(self.meridian(*command, file, code=2).stderr, r"it\.yaml:6: .*failovr")
 
     def test_a_lost_activity_result_counts_for_the_rpo(self):
         start = "  - {at: 0s, start: one, steps: [activity charge]}\nduration: 3s\nexpect"

@@ -55,7 +55,7 @@ impl Test {
     }
 
     fn load(&self) -> Result<Scenario, String> {
-        let mut scenario = Scenario::load(&self.files.file)?;
+        let mut scenario = cli::scenarios::load(&self.files.file)?;
         for step in &scenario.steps {
             testbed::check_supported(&step.action)
                 .map_err(|why| format!("{}:{}: {why}", self.files.file.display(), step.line))?;

@@ -33,7 +33,10 @@ mod world;
 
 mod quorum;
 pub mod runbook;
+mod shell;
 mod testbed;
 
 pub mod methods;
 pub mod run;
+
+pub use cli::scenarios::load as load_scenario;

@@ -3,16 +3,18 @@
 use std::{
     collections::BTreeMap,
     future::ready,
+    process::ExitCode,
     sync::{Arc, Mutex, PoisonError},
     time::Duration,
 };
 
+use cli::interpreter::Interpreter;
 use futures_util::{
     FutureExt,
-    future::{BoxFuture, select_all},
+    future::{BoxFuture, LocalBoxFuture, select_all},
 };
-use scenario::{Deployment, Faults, Scenario};
-use scenario_runner::{Endpoint, Failure, Health, Outcome, Run, Testbed};
+use scenario::{CommandLine, Deployment, Faults, Scenario};
+use scenario_runner::{Endpoint, Failure, Health, Outcome, Replacement, Run, Testbed};
 use simulations::random::{Random, Range};
 
 use crate::{
@@ -20,6 +22,7 @@ use crate::{
     host::{Background, Clock, Host},
     ledger::Ledger,
     network::{Network, Site},
+    shell::Shell,
     store::{DiskProfile, Storage, Tables},
 };
 
@@ -30,13 +33,17 @@ struct Simulated {
     network: Network,
     ledger: Ledger,
     background: Background,
-    backups: Mutex<BTreeMap<String, Tables>>,
+    shell: Shell,
+    /// By their numbers.
+    backups: Mutex<BTreeMap<usize, Tables>>,
 }
 
 struct Member {
     name: String,
     hosts: Vec<Host>,
     storage: Arc<Storage>,
+    /// Its own database, while its volume is missing.
+    set_aside: Mutex<Option<Tables>>,
 }
 
 pub(crate) async fn simulate(scenario: &Scenario, seed: u64) -> Outcome {
@@ -47,7 +54,8 @@ pub(crate) async fn simulate(scenario: &Scenario, seed: u64) -> Outcome {
         Err(reason) => Outcome::of_failure(seed, world.violation().unwrap_or_else(|| Failure::aborted(reason))),
     };
     if outcome.is_quiescent() {
-        let tables = Vec::from_iter(world.clusters().iter().map(|it| it.storage.tables()));
+        let replicas = world.clusters().iter().filter(|it| outcome.full_replicas.contains(&it.name));
+        let tables = Vec::from_iter(replicas.map(|it| it.storage.tables()));
         world.ledger.check_quiescent(&Vec::from_iter(tables.iter().map(|it| &**it)));
         outcome.failures.splice(..0, world.violation());
     }
@@ -75,12 +83,18 @@ impl Simulated {
                 deployment.configure(&mut config, index, configuration::address);
                 new(config)
             };
-            Member { name: name.into(), hosts: (0..processes).map(host).collect(), storage }
+            Member {
+                name: name.into(),
+                hosts: (0..processes).map(host).collect(),
+                storage,
+                set_aside: Mutex::default(),
+            }
         };
         let members = deployment.members().enumerate().map(member).collect();
         Self {
             deployment: deployment.clone(),
             members,
+            shell: Shell::new(&network, &ledger),
             network,
             background: Background::new(&ledger),
             ledger,
@@ -97,7 +111,7 @@ impl Simulated {
     }
 
     fn set_faults(&self, faults: &Faults) {
-        for Member { name, hosts, storage } in &self.members {
+        for Member { name, hosts, storage, .. } in &self.members {
             storage.set_profile(DiskProfile { write: WRITE_LATENCY, ..DiskProfile::IDEAL });
             storage.delay_writes(faults.write_delay(name));
             storage.fill(if faults.is_full(name) { FOREVER } else { Duration::ZERO });
@@ -163,17 +177,40 @@ impl Testbed for Simulated {
         ready(Ok(())).boxed()
     }
 
-    fn back_up<'a>(&'a self, cluster: &'a str) -> BoxFuture<'a, Result<(), String>> {
+    fn back_up<'a>(&'a self, cluster: &'a str, number: usize) -> BoxFuture<'a, Result<(), String>> {
         let tables = self.members[self.index(cluster)].storage.tables().clone();
-        self.backups.lock().unwrap_or_else(PoisonError::into_inner).insert(cluster.into(), tables);
+        self.backups.lock().unwrap_or_else(PoisonError::into_inner).insert(number, tables);
         ready(Ok(())).boxed()
     }
 
-    fn restore<'a>(&'a self, cluster: &'a str) -> BoxFuture<'a, Result<(), String>> {
-        let storage = &self.members[self.index(cluster)].storage;
-        storage.restore(&self.backups.lock().unwrap_or_else(PoisonError::into_inner)[cluster]);
-        self.ledger.restored(self.index(cluster), &storage.tables());
+    fn replace_database<'a>(&'a self, member: &'a str, by: Replacement) -> BoxFuture<'a, Result<(), String>> {
+        let index = self.index(member);
+        let Member { storage, set_aside, .. } = &self.members[index];
+        let mut set_aside = set_aside.lock().unwrap_or_else(PoisonError::into_inner);
+        match by {
+            Replacement::Backup(number) => {
+                storage.restore(&self.backups.lock().unwrap_or_else(PoisonError::into_inner)[&number]);
+            }
+            Replacement::Empty => drop(storage.replace_with_empty()),
+            Replacement::TemporaryEmpty => *set_aside = Some(storage.replace_with_empty()),
+            Replacement::SetAside => *storage.tables() = set_aside.take().expect("the volume was missing"),
+        }
+        self.ledger.restored(index, &storage.tables());
         ready(Ok(())).boxed()
+    }
+
+    fn run_command<'a>(&'a self, via: &'a str, line: &'a CommandLine) -> LocalBoxFuture<'a, Result<String, String>> {
+        let words = [
+            line.words(configuration::address),
+            vec!["--disable-config-file".into(), "--address".into(), configuration::address(via)],
+        ]
+        .concat();
+        let words = Vec::from_iter(words.iter().map(String::as_str));
+        let started = self.shell.start(&mut Interpreter::default(), self.index(via), &words, None);
+        Box::pin(async move {
+            let (code, printed) = started?.await?;
+            if code == ExitCode::SUCCESS { Ok(printed) } else { Err(printed) }
+        })
     }
 
     fn spawn(&self, task: BoxFuture<'static, ()>) {

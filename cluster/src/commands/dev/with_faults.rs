@@ -62,7 +62,7 @@ impl Dev {
         let endpoint = control::listen(self.socket(FAULT_PORT_OFFSET)?, local.clone()).await.map_err(Failed)?;
         for config in &mut plan.clusters {
             dev::set_sockets(config, local.sockets[&config.cluster.name]);
-            let [database, _] = local.files(&config.cluster.name).await.map_err(Failed)?;
+            let database = local.database(&config.cluster.name).await.map_err(Failed)?;
             config.persistence.location = Location::File(database);
         }
         Running {

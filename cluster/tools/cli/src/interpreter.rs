@@ -32,6 +32,15 @@ impl Default for Interpreter {
 }
 
 impl Interpreter {
+    /// Checks that the words are a command. The error is the first paragraph of what `meridian` would print.
+    pub(crate) fn check(&mut self, words: &[String]) -> Result<(), String> {
+        self.0.try_get_matches_from_mut(words).map(drop).map_err(|error| {
+            let text = error.to_string();
+            let problem = text.split("\n\n").next().unwrap_or_default().trim_start_matches("error: ");
+            Vec::from_iter(problem.split_whitespace()).join(" ")
+        })
+    }
+
     /// Starts a command, such as `["status", "-o", "json"]`. To drop it is to kill it.
     ///
     /// # Errors

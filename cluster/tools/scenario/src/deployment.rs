@@ -20,7 +20,7 @@ pub struct Deployment {
     pub rtt: Duration,
     /// The round-trip times of single links.
     pub links: BTreeMap<[String; 2], Duration>,
-    /// Each is replicated to all clusters.
+    /// Each is replicated to all clusters but the spare ones.
     pub namespaces: Vec<Policy>,
 }
 
@@ -33,6 +33,8 @@ pub struct Cluster {
     pub processes: usize,
     /// How many history shards it has.
     pub shards: u32,
+    /// Whether it runs alone until a step adds it to the deployment.
+    pub is_spare: bool,
 }
 
 impl Cluster {
@@ -42,7 +44,7 @@ impl Cluster {
     /// A cluster of the default size.
     #[must_use]
     pub fn new(name: &str) -> Self {
-        Self { name: name.into(), processes: 1, shards: 4 }
+        Self { name: name.into(), processes: 1, shards: 4, is_spare: false }
     }
 
     fn read(name: &str, fields: &mut Fields<'_, '_>) -> Self {
@@ -54,6 +56,7 @@ impl Cluster {
             shards: fields
                 .number("shards", 1..=config::MAX_HISTORY_SHARDS.into())
                 .map_or(default.shards, |it| it as u32),
+            is_spare: fields.flag("spare"),
             ..default
         }
     }
@@ -86,6 +89,17 @@ impl Deployment {
     /// The names of the clusters.
     pub fn cluster_names(&self) -> impl Iterator<Item = &str> {
         self.clusters.iter().map(|it| it.name.as_str())
+    }
+
+    /// The names of the clusters with which the deployment begins.
+    pub fn initial_clusters(&self) -> impl Iterator<Item = &str> {
+        self.clusters.iter().filter(|it| !it.is_spare).map(|it| it.name.as_str())
+    }
+
+    /// How many members the deployment begins with.
+    #[must_use]
+    pub fn initial_member_count(&self) -> usize {
+        self.initial_clusters().count() + self.witnesses.len()
     }
 
     /// The names of the clusters, and then those of the witnesses.
@@ -121,10 +135,14 @@ impl Deployment {
         let (own, place) = (&self.clusters[index], |name: &str| Place { name: name.into(), address: address(name) });
         config.persistence.num_history_shards = own.shards;
         (config.cluster.name, config.cluster.master) = (own.name.clone(), self.clusters[0].name.clone());
+        if own.is_spare {
+            (config.cluster.peers, config.deployment) = Default::default();
+            return;
+        }
         config.cluster.peers =
-            self.cluster_names().filter(|it| *it != own.name).map(|it| (it.into(), address(it))).collect();
+            self.initial_clusters().filter(|it| *it != own.name).map(|it| (it.into(), address(it))).collect();
         config.deployment = Some(config::Deployment {
-            clusters: self.cluster_names().map(place).collect(),
+            clusters: self.initial_clusters().map(place).collect(),
             witnesses: self.witnesses.iter().map(|name| place(name)).collect(),
             policies: self.namespaces.clone(),
             policy_file: None,
@@ -178,7 +196,10 @@ impl Deployment {
                 fields.problem(key, format!("has {name} a second time; each member needs its own name"));
             }
         }
-        if self.clusters.len() == 1 && !self.witnesses.is_empty() {
+        if self.clusters[0].is_spare {
+            fields.problem(&format!("clusters.{}.spare", self.clusters[0].name), "cannot be set for the first cluster");
+        }
+        if self.initial_clusters().count() == 1 && !self.witnesses.is_empty() {
             fields.problem("witnesses", "need at least two clusters");
         }
         let fits = |one: &Cluster| {
@@ -233,11 +254,11 @@ impl Deployment {
 
     fn check_policy(&self, policy: &Policy, path: &str, fields: &mut Fields<'_, '_>) {
         for name in &policy.order {
-            if let Err(advice) = choose(name, self.cluster_names()) {
+            if let Err(advice) = choose(name, self.initial_clusters()) {
                 fields.problem(&format!("{path}.order"), format!("has {name:?}; {advice}"));
             }
         }
-        if policy.mode != Mode::Manual && self.members().count() < 3 {
+        if policy.mode != Mode::Manual && self.initial_member_count() < 3 {
             fields.problem(&format!("{path}.mode"), "needs a quorum: three clusters, or two and `witnesses: [w]`");
         }
         if policy.mode != Mode::Automatic && policy.durability != Durability::Local {
@@ -262,8 +283,13 @@ impl fmt::Display for Deployment {
             writeln!(f, "clusters: {}", list(self.cluster_names()))?;
         } else {
             writeln!(f, "clusters:")?;
-            for Cluster { name, processes, shards } in &self.clusters {
-                writeln!(f, "  {}: {{processes: {processes}, shards: {shards}}}", text(name))?;
+            for Cluster { name, processes, shards, is_spare } in &self.clusters {
+                writeln!(
+                    f,
+                    "  {}: {{processes: {processes}, shards: {shards}{}}}",
+                    text(name),
+                    flag("spare", *is_spare)
+                )?;
             }
         }
         if !self.witnesses.is_empty() {

@@ -61,7 +61,11 @@ impl Scenario {
         for index in (0..self.deployment.namespaces.len()).filter(|_| 1 < self.deployment.namespaces.len()) {
             add(&|it| drop(it.deployment.namespaces.remove(index)));
         }
-        add(&|it| it.deployment.clusters.iter_mut().for_each(|cluster| *cluster = Cluster::new(&cluster.name)));
+        add(&|it| {
+            for cluster in &mut it.deployment.clusters {
+                *cluster = Cluster { is_spare: cluster.is_spare, ..Cluster::new(&cluster.name) };
+            }
+        });
         all
     }
 }

@@ -2,6 +2,7 @@ name: "Everything: \"all\" keys"
 clusters:
   us-east: {processes: 3, shards: 8}
   b: {processes: 1, shards: 4}
+  c: {processes: 1, shards: 4, spare: true}
 witnesses: [w]
 rtt: 0.5ms
 links:
@@ -24,8 +25,17 @@ steps:
   - {skewClock: w, by: -30s}
   - {anyFault: 2, for: 10s}
   - {repair: all}
+  - {backup: b, as: monday}
   - {backup: b}
+  - {restore: b, from: monday}
   - {restore: b}
+  - {loseDatabase: w}
+  - {missingVolume: b, for: 5s}
+  - {meridian: cluster add @c, killAfter: 500ms, via: b}
+  - {meridian: [quorum, pause, "--reason", a new rack], result: paused}
+  - {followAdvice: b}
+  - {replicateTo: [b, c], namespace: shop}
+  - {batch: terminate, matching: "WorkflowId = 'one'", namespace: shop}
   - {failover: b, namespace: shop, force: true, withoutQuorum: true}
   - {failover: b, namespace: shop, prefix: eu-, percent: 5}
   - {evacuate: us-east, to: b, mayFail: true, via: b}
@@ -37,6 +47,7 @@ steps:
   - {cancel: one, namespace: shop}
   - {terminate: one, namespace: shop}
   - {reset: one, namespace: shop}
+  - {delete: one, namespace: shop}
   - {describe: one, namespace: shop}
   - {await: one, namespace: shop}
   - {versions: one, namespace: shop, result: b@2}

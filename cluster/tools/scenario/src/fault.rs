@@ -1,6 +1,6 @@
 //! Faults, and the combined effect of those that overlap.
 
-use std::{fmt, time::Duration};
+use std::{collections::BTreeSet, fmt, time::Duration};
 
 use crate::{
     deployment::Deployment,
@@ -27,6 +27,8 @@ pub enum Fault {
     SlowDatabase(String, Duration),
     /// A cluster's database refuses writes.
     FullDatabase(String),
+    /// A member runs on an empty database, as if its volume were not mounted. The repair brings its own database back.
+    MissingVolume(String),
     /// A member's wall clock is ahead by this many nanoseconds, or behind.
     SkewClock(String, i64),
 }
@@ -46,8 +48,8 @@ pub struct Faults(pub Vec<Fault>);
 
 impl Fault {
     /// The keys that name a fault.
-    pub const KEYS: [&str; 8] =
-        ["kill", "freeze", "isolate", "cut", "slowLink", "slowDatabase", "fullDatabase", "skewClock"];
+    pub const KEYS: [&str; 9] =
+        ["kill", "freeze", "isolate", "cut", "slowLink", "slowDatabase", "fullDatabase", "missingVolume", "skewClock"];
 
     /// The members that it names.
     #[must_use]
@@ -58,6 +60,7 @@ impl Fault {
             | Self::Isolate(member)
             | Self::SlowDatabase(member, _)
             | Self::FullDatabase(member)
+            | Self::MissingVolume(member)
             | Self::SkewClock(member, _) => std::slice::from_ref(member),
             Self::Cut(ends) | Self::CutOneWay(ends) | Self::SlowLink(ends, _) => ends,
         }
@@ -81,6 +84,7 @@ impl Fault {
                 Self::SlowDatabase(deployment.cluster(fields.require("by", "200ms"), key)?, fields.parsed("by", delay)?)
             }
             "fullDatabase" => Self::FullDatabase(deployment.cluster(fields, key)?),
+            "missingVolume" => Self::MissingVolume(fields.parsed(key, member)?),
             _ => Self::SkewClock(fields.require("by", "-30s").parsed(key, member)?, fields.parsed("by", skew)?),
         })
     }
@@ -171,6 +175,13 @@ impl Faults {
         self.0.iter().any(|it| matches!(it, Fault::FullDatabase(name) if name == member))
     }
 
+    /// The members that run without their own database.
+    #[must_use]
+    pub fn without_volume(&self) -> BTreeSet<String> {
+        let member = |it: &Fault| if let Fault::MissingVolume(name) = it { Some(name.clone()) } else { None };
+        self.0.iter().filter_map(member).collect()
+    }
+
     /// How far a clock is ahead, in nanoseconds.
     #[must_use]
     pub fn skew(&self, member: &str) -> i64 {
@@ -194,6 +205,7 @@ impl fmt::Display for Fault {
             Self::SlowLink(ends, by) => write!(f, "slowLink: {}, by: {}", list(ends), time(*by)),
             Self::SlowDatabase(cluster, by) => write!(f, "slowDatabase: {}, by: {}", text(cluster), time(*by)),
             Self::FullDatabase(cluster) => write!(f, "fullDatabase: {}", text(cluster)),
+            Self::MissingVolume(member) => write!(f, "missingVolume: {}", text(member)),
             Self::SkewClock(member, by) => {
                 let sign = if *by < 0 { "-" } else { "" };
                 write!(f, "skewClock: {}, by: {sign}{}", text(member), time(Duration::from_nanos(by.unsigned_abs())))

@@ -5,8 +5,10 @@ use std::{fmt, path::Path, time::Duration};
 use config::{LoadError, Problem};
 
 use crate::{
+    command_line::CommandLine,
     deployment::Deployment,
     expectation::{Check, Expectation},
+    fault::Fault,
     fields::{Fields, choose},
     notation::{list, text, time},
     operation::{Call, Operation, Request},
@@ -75,6 +77,24 @@ impl Scenario {
         self.steps.iter().any(|step| matches!(step.action, Action::Restore(_)))
     }
 
+    /// Whether a step takes a database away, or gives its cluster up. Only an operator can then put the deployment in order.
+    #[must_use]
+    pub fn loses_database(&self) -> bool {
+        self.steps.iter().any(|step| match &step.action {
+            Action::LoseDatabase(_) | Action::Fault(Fault::MissingVolume(_), _) => true,
+            Action::Operation(Operation { request: Request::Command { line, .. }, .. }) => line.gives_up_cluster(),
+            _ => false,
+        })
+    }
+
+    /// The commands of `meridian` that it runs, each with its line in the file.
+    pub fn commands(&self) -> impl Iterator<Item = (u32, &CommandLine)> {
+        self.steps.iter().filter_map(|step| match &step.action {
+            Action::Operation(Operation { request: Request::Command { line, .. }, .. }) => Some((step.line, line)),
+            _ => None,
+        })
+    }
+
     /// The built-in workflows that it starts: the namespace and the steps of each kind.
     pub fn workflows(&self) -> impl Iterator<Item = (&str, &[Instruction])> {
         let single = self.steps.iter().filter_map(|step| match &step.action {
@@ -97,10 +117,9 @@ impl Scenario {
                 fields.problem("at", format!("is not before the end, at {}; set a longer `duration`", time(duration)));
             }
             match &step.action {
-                Action::Backup(cluster) => backed_up.push(cluster.clone()),
-                Action::Restore(cluster) if !backed_up.contains(cluster) => {
-                    fields.problem("restore", format!("needs an earlier step with `backup: {cluster}`"))
-                }
+                Action::Backup(backup) => backed_up.push(backup.clone()),
+                Action::Restore(wanted) if !backed_up.iter().any(|taken| wanted.is_met_by(taken)) => fields
+                    .problem("restore", format!("needs an earlier step with `{}`", Action::Backup(wanted.clone()))),
                 _ => {}
             }
             Some(step)

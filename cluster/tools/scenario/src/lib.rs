@@ -2,6 +2,7 @@
 //!
 //! Every part prints as the YAML from which it is read. `schema.json` describes the same format for editors.
 
+mod command_line;
 mod deployment;
 mod drawing;
 mod expectation;
@@ -16,12 +17,13 @@ mod tests;
 mod workload;
 
 pub use crate::{
+    command_line::CommandLine,
     deployment::{Cluster, Deployment, manual_policy},
     expectation::{Check, Counter, Expectation},
     fault::{Fault, Faults, Target},
     file::Scenario,
-    operation::{Call, Failover, Operation, Request, Selector},
-    step::{Action, Condition, Event, Step, parse_fault},
+    operation::{BatchAction, Call, Failover, Operation, Request, Selector},
+    step::{Action, Backup, Condition, Event, Step, parse_fault},
     workload::{Instruction, Load},
 };
 

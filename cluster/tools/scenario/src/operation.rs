@@ -1,13 +1,14 @@
 //! What operators and clients ask of the clusters, and the answers that they expect.
 
-use std::fmt;
+use std::{fmt, time::Duration};
 
 use replicator_types::placement::{BUCKETS, IdSet};
 
 use crate::{
+    command_line::CommandLine,
     deployment::Deployment,
-    fields::Fields,
-    notation::{flag, list, option, text},
+    fields::{Fields, choose},
+    notation::{flag, list, option, text, time},
     workload::Instruction,
 };
 
@@ -36,8 +37,25 @@ pub enum Request {
     Evacuate { cluster: String, to: Option<String>, is_forced: bool },
     /// `meridian failback`.
     Failback { cluster: String, is_forced: bool },
+    /// Any command of `meridian` that calls a server. With `kill_after`, its process dies if it takes longer.
+    Command { line: CommandLine, kill_after: Option<Duration> },
+    /// Runs the commands that `meridian status` advises in a cluster, until it advises none.
+    FollowAdvice { cluster: String },
+    /// Sets a namespace's list of clusters, as `temporal operator namespace update` does.
+    ReplicateTo { namespace: String, clusters: Vec<String> },
+    /// Runs a batch job on the workflows that match a visibility query.
+    Batch { namespace: String, action: BatchAction, query: String },
     /// A call about one workflow.
     Workflow { namespace: String, id: String, call: Call },
+}
+
+/// What a batch job does to each workflow.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub enum BatchAction {
+    /// Requests its cancellation.
+    Cancel,
+    /// Terminates it.
+    Terminate,
 }
 
 /// The workflow IDs that a failover moves: all, unless it is narrowed.
@@ -85,6 +103,8 @@ pub enum Call {
     Terminate,
     /// Resets it to its first workflow task.
     Reset,
+    /// Deletes it.
+    Delete,
     /// Reads its status.
     Describe,
     /// Waits until it has closed, and reads its status.
@@ -94,7 +114,7 @@ pub enum Call {
 }
 
 impl Call {
-    const ALL: [Self; 10] = [
+    const ALL: [Self; 11] = [
         Self::Start(Vec::new()),
         Self::Signal,
         Self::Update,
@@ -102,6 +122,7 @@ impl Call {
         Self::Cancel,
         Self::Terminate,
         Self::Reset,
+        Self::Delete,
         Self::Describe,
         Self::Await,
         Self::Versions,
@@ -116,6 +137,7 @@ impl Call {
             Self::Cancel => "cancel",
             Self::Terminate => "terminate",
             Self::Reset => "reset",
+            Self::Delete => "delete",
             Self::Describe => "describe",
             Self::Await => "await",
             Self::Versions => "versions",
@@ -130,7 +152,10 @@ impl Request {
         match self {
             Self::Failover { kind, .. } => *kind != Failover::Graceful,
             Self::Evacuate { is_forced, .. } | Self::Failback { is_forced, .. } => *is_forced,
-            Self::Workflow { .. } => false,
+            Self::Command { line, .. } => line.is_forced(),
+            // The runner knows which advice it has followed.
+            Self::FollowAdvice { .. } => false,
+            Self::ReplicateTo { .. } | Self::Batch { .. } | Self::Workflow { .. } => false,
         }
     }
 
@@ -162,6 +187,26 @@ impl Request {
                 cluster: deployment.cluster(fields, key)?,
             },
             "failback" => Self::Failback { is_forced: fields.flag("force"), cluster: deployment.cluster(fields, key)? },
+            "meridian" => Self::Command {
+                kill_after: fields.duration("killAfter"),
+                line: CommandLine::read(key, fields, deployment)?,
+            },
+            "followAdvice" => Self::FollowAdvice { cluster: deployment.cluster(fields, key)? },
+            "replicateTo" => {
+                let namespace = deployment.namespace(fields);
+                let clusters = fields.list(key, |name| choose(name, deployment.cluster_names()))?;
+                if clusters.is_empty() {
+                    fields.problem(key, "needs at least one cluster, such as [a]");
+                }
+                Self::ReplicateTo { namespace, clusters }
+            }
+            "batch" => {
+                let namespace = deployment.namespace(fields);
+                let query = fields.require("matching", "\"WorkflowId STARTS_WITH 'order'\"").text("matching");
+                let is_cancel = fields.parsed(key, |action| choose(action, ["cancel", "terminate"]))? == "cancel";
+                let action = if is_cancel { BatchAction::Cancel } else { BatchAction::Terminate };
+                Self::Batch { namespace, action, query: query? }
+            }
             _ => {
                 let call = match Call::ALL.into_iter().find(|call| call.key() == key)? {
                     Call::Start(_) => Call::Start(Instruction::read_all(fields)),
@@ -175,7 +220,8 @@ impl Request {
 
 impl Operation {
     pub(crate) fn keys() -> impl Iterator<Item = &'static str> {
-        ["failover", "evacuate", "failback"].into_iter().chain(Call::ALL.map(|call| call.key()))
+        let procedures = ["failover", "evacuate", "failback", "meridian", "followAdvice", "replicateTo", "batch"];
+        procedures.into_iter().chain(Call::ALL.map(|call| call.key()))
     }
 
     pub(crate) fn read(key: &'static str, fields: &mut Fields<'_, '_>, deployment: &Deployment) -> Option<Self> {
@@ -210,6 +256,17 @@ impl fmt::Display for Operation {
                 write!(f, "evacuate: {}{}{force}", text(cluster), option("to", to.as_deref().map(text)))?
             }
             Request::Failback { cluster, .. } => write!(f, "failback: {}{force}", text(cluster))?,
+            Request::Command { line, kill_after } => {
+                write!(f, "meridian: {line}{}", option("killAfter", kill_after.map(time)))?
+            }
+            Request::FollowAdvice { cluster } => write!(f, "followAdvice: {}", text(cluster))?,
+            Request::ReplicateTo { namespace, clusters } => {
+                write!(f, "replicateTo: {}, namespace: {}", list(clusters), text(namespace))?
+            }
+            Request::Batch { namespace, action, query } => {
+                let action = if *action == BatchAction::Cancel { "cancel" } else { "terminate" };
+                write!(f, "batch: {action}, matching: {}, namespace: {}", text(query), text(namespace))?
+            }
             Request::Workflow { namespace, id, call } => {
                 write!(f, "{}: {}, namespace: {}", call.key(), text(id), text(namespace))?;
                 if let Call::Start(steps) = call {
@@ -223,4 +280,4 @@ impl fmt::Display for Operation {
     }
 }
 
-const WITH_RESULT: [&str; 4] = ["query", "describe", "await", "versions"];
+const WITH_RESULT: [&str; 5] = ["query", "describe", "await", "versions", "meridian"];

@@ -37,11 +37,30 @@ pub enum Action {
     /// Repairs the faults that name a member, or all.
     Repair(Option<String>),
     /// Backs a cluster's database up.
-    Backup(String),
-    /// Kills a cluster, and starts it on its latest backup.
-    Restore(String),
+    Backup(Backup),
+    /// Kills a cluster, and starts it on a backup.
+    Restore(Backup),
+    /// Kills a member, and starts it on an empty database. Its backups stay.
+    LoseDatabase(String),
     /// Calls a cluster.
     Operation(Operation),
+}
+
+/// A backup of a cluster.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Backup {
+    /// The cluster.
+    pub cluster: String,
+    /// Tells it from the cluster's other backups. A restore without a name takes the latest.
+    pub name: Option<String>,
+}
+
+impl Backup {
+    /// Whether a restore that asks for this backup can use `taken`.
+    #[must_use]
+    pub fn is_met_by(&self, taken: &Self) -> bool {
+        self.cluster == taken.cluster && (self.name.is_none() || self.name == taken.name)
+    }
 }
 
 /// What a step can wait for.
@@ -76,7 +95,7 @@ pub enum Event {
     Handover(String),
 }
 
-/// Parses a step that injects or repairs a fault, or backs up or restores a database, and that waits for nothing.
+/// Parses a step that injects or repairs a fault, or backs up, restores or destroys a database, and that waits for nothing.
 ///
 /// # Errors
 ///
@@ -123,8 +142,9 @@ impl Action {
                 let member = fields.parsed(key, |name| choose(name, deployment.members().chain(["all"])))?;
                 Self::Repair(Some(member).filter(|it| it != "all"))
             }
-            "backup" => Self::Backup(deployment.cluster(fields, key)?),
-            "restore" => Self::Restore(deployment.cluster(fields, key)?),
+            "backup" => Self::Backup(Backup { name: fields.text("as"), cluster: deployment.cluster(fields, key)? }),
+            "restore" => Self::Restore(Backup { name: fields.text("from"), cluster: deployment.cluster(fields, key)? }),
+            "loseDatabase" => Self::LoseDatabase(fields.parsed(key, |name| choose(name, deployment.members()))?),
             "anyFault" => Self::AnyFault(fields.number(key, 1..=2).unwrap_or_default(), fields.duration("for")),
             _ if Fault::KEYS.contains(&key) => {
                 let lasts = fields.duration("for");
@@ -173,8 +193,13 @@ impl fmt::Display for Action {
             Self::Fault(fault, lasts) => write!(f, "{fault}{}", option("for", lasts.map(time))),
             Self::AnyFault(count, lasts) => write!(f, "anyFault: {count}{}", option("for", lasts.map(time))),
             Self::Repair(member) => write!(f, "repair: {}", text(member.as_deref().unwrap_or("all"))),
-            Self::Backup(cluster) => write!(f, "backup: {}", text(cluster)),
-            Self::Restore(cluster) => write!(f, "restore: {}", text(cluster)),
+            Self::Backup(Backup { cluster, name }) => {
+                write!(f, "backup: {}{}", text(cluster), option("as", name.as_deref().map(text)))
+            }
+            Self::Restore(Backup { cluster, name }) => {
+                write!(f, "restore: {}{}", text(cluster), option("from", name.as_deref().map(text)))
+            }
+            Self::LoseDatabase(member) => write!(f, "loseDatabase: {}", text(member)),
             Self::Operation(operation) => operation.fmt(f),
         }
     }
@@ -199,10 +224,10 @@ impl fmt::Display for Condition {
     }
 }
 
-const MAINTENANCE: [&str; 3] = ["repair", "backup", "restore"];
+const MAINTENANCE: [&str; 4] = ["repair", "backup", "restore", "loseDatabase"];
 
 /// The keys that some actions take besides their own.
-pub(crate) const OPTIONS: [&str; 14] = [
+pub(crate) const OPTIONS: [&str; 18] = [
     "for",
     "by",
     "oneWay",
@@ -217,4 +242,8 @@ pub(crate) const OPTIONS: [&str; 14] = [
     "result",
     "error",
     "mayFail",
+    "as",
+    "from",
+    "killAfter",
+    "matching",
 ];

@@ -51,6 +51,15 @@ fn a_mistake_is_named_with_its_line_and_a_suggestion() {
         ("steps: [{cut: [east]}]", "steps[0].cut: needs two different members"),
         ("steps: [{slowLink: [east, west]}]", "steps[0].by: is missing; for example: by: 200ms"),
         ("steps: [{restore: east}]", "steps[0].restore: needs an earlier step with `backup: east`"),
+        (
+            "steps: [{backup: east}, {restore: east, from: monday}]",
+            "steps[1].restore: needs an earlier step with `backup: east, as: monday`",
+        ),
+        ("steps: [{meridian: meridian status}]", "steps[0].meridian: needs the words after `meridian`"),
+        ("steps: [{meridian: cluster add @wets}]", "steps[0].meridian: has \"@wets\"; is west meant?"),
+        ("steps: [{meridian: status --address=x}]", "steps[0].meridian: has --address; name the cluster"),
+        ("steps: [{batch: cancel}]", "steps[0].matching: is missing"),
+        ("steps: [{replicateTo: []}]", "steps[0].replicateTo: "),
         ("steps: [{signal: x, result: 1}]", "steps[0].result: is only for: query"),
         (
             "steps: [{failover: west, percent: 0}]",
@@ -115,7 +124,9 @@ fn seeds_draw_every_kind_of_fault_and_times_within_the_range() {
         assert!(*second.after.as_ref().unwrap().end() <= Duration::from_secs(2));
         written += &drawn.to_string();
     }
-    assert!(Fault::KEYS.iter().all(|key| written.contains(key)) && !written.contains("anyFault"));
+    // A missing volume may need an operator, whom a scenario with `anyFault` does not have.
+    assert!(Fault::KEYS.iter().all(|key| written.contains(key) != (*key == "missingVolume")));
+    assert!(!written.contains("anyFault"));
 }
 
 #[test]

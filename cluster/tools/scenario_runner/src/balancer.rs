@@ -1,7 +1,7 @@
 //! The applications' load balancer. It has the rules and the timing of the HAProxy that `meridian proxy-config` sets up, and
 //! like that one it knows only what health checks say.
 
-use std::{error::Error, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, error::Error, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use http::uri::PathAndQuery;
@@ -13,13 +13,18 @@ use tokio::{
 };
 use tonic::{Request, Response, Status, TimeoutExpired, client::Grpc, transport::Channel};
 
-use crate::testbed::{Endpoint, Health, Testbed};
+use crate::{
+    shared::Shared,
+    testbed::{Endpoint, Health, Testbed},
+};
 
 /// Sends each call to the first of the healthiest endpoints. Clones share all state.
 #[derive(Clone)]
 pub struct Balancer {
     endpoints: Arc<[Endpoint]>,
     pub(crate) health: watch::Sender<Vec<Health>>,
+    /// The clusters that get only the calls which name them. An operator would not list a spare or a retired cluster.
+    pub(crate) unlisted: Shared<BTreeSet<String>>,
 }
 
 impl Balancer {
@@ -27,7 +32,8 @@ impl Balancer {
     #[must_use]
     pub fn start(testbed: &Arc<dyn Testbed>) -> Self {
         let endpoints: Arc<[Endpoint]> = testbed.endpoints().into();
-        let balancer = Self { health: watch::Sender::new(vec![Health::Down; endpoints.len()]), endpoints };
+        let health = watch::Sender::new(vec![Health::Down; endpoints.len()]);
+        let balancer = Self { health, endpoints, unlisted: Shared::default() };
         for index in 0..balancer.endpoints.len() {
             testbed.spawn(Box::pin(balancer.clone().check(testbed.clone(), index)));
         }
@@ -45,7 +51,7 @@ impl Balancer {
         path: PathAndQuery,
         request: Request<Bytes>,
     ) -> Result<Response<Bytes>, Status> {
-        let (index, health) = self.choose(|cluster| via.is_none_or(|via| via == cluster));
+        let (index, health) = self.choose(|cluster| via.map_or_else(|| self.is_listed(cluster), |via| via == cluster));
         let Endpoint { cluster, channel } = &self.endpoints[index];
         let mut grpc = Grpc::new(channel.clone()).max_decoding_message_size(usize::MAX);
         let call = async {
@@ -77,7 +83,17 @@ impl Balancer {
     /// The cluster that gets the calls, if `except` is left out.
     #[must_use]
     pub fn preferred(&self, except: Option<&str>) -> &str {
-        &self.endpoints[self.choose(|it| Some(it) != except).0].cluster
+        &self.endpoints[self.choose(|it| Some(it) != except && self.is_listed(it)).0].cluster
+    }
+
+    /// Whether the listed endpoints pass their health checks, and the others answer.
+    pub(crate) fn is_all_healthy(&self) -> bool {
+        let needed = |it: &Endpoint| if self.is_listed(&it.cluster) { Health::Routable } else { Health::Answering };
+        self.endpoints.iter().zip(self.health.borrow().iter()).all(|(endpoint, health)| *health <= needed(endpoint))
+    }
+
+    fn is_listed(&self, cluster: &str) -> bool {
+        !self.unlisted.lock().contains(cluster)
     }
 
     fn choose(&self, is_eligible: impl Fn(&str) -> bool) -> (usize, Health) {

@@ -19,6 +19,8 @@ pub(crate) struct Context {
     pub(crate) namespaces: Namespaces,
     pub(crate) timeline: Timeline,
     pub(crate) failures: Shared<Vec<Failure>>,
+    /// Whether an advised command has accepted the loss of writes.
+    pub(crate) has_accepted_loss: Shared<bool>,
     /// Cancelled when the load stops, and no further step may fire.
     pub(crate) ended: CancellationToken,
     /// Cancelled when the checks after that are done too.

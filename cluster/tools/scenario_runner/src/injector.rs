@@ -6,14 +6,14 @@ use std::{
     time::Duration,
 };
 
-use scenario::{Action, Fault, Faults, Target};
+use scenario::{Action, Backup, Fault, Faults, Target};
 use tokio::{
     sync::{Mutex, watch},
     time::sleep,
 };
 
 use crate::{
-    testbed::Testbed,
+    testbed::{Replacement, Testbed},
     timeline::{Kind, Timeline},
 };
 
@@ -31,7 +31,12 @@ pub struct Injector {
 #[derive(Default)]
 struct State {
     injected: u64,
-    backed_up: BTreeSet<String>,
+    /// Their positions are their numbers.
+    backups: Vec<Backup>,
+    /// The number of each cluster's latest backup.
+    latest_backups: BTreeMap<String, usize>,
+    /// The members whose own database is set aside.
+    without_volume: BTreeSet<String>,
     /// Why a fault could not be repaired when its time was up. The next action reports it.
     error: Option<String>,
 }
@@ -53,7 +58,7 @@ impl Injector {
         Faults(self.faults.borrow().values().map(|(fault, _)| fault.clone()).collect())
     }
 
-    /// Carries out a fault, a repair, a backup or a restore. It is in effect when this returns.
+    /// Carries out a fault, a repair, a backup, a restore or the loss of a database. It is in effect when this returns.
     ///
     /// # Errors
     ///
@@ -72,26 +77,35 @@ impl Injector {
                 if let Some(lasts) = lasts {
                     self.testbed.spawn(Box::pin(self.clone().expire(state.injected, *lasts)));
                 }
-                self.testbed.apply(&self.faults()).await
+                self.apply(&mut state).await
             }
             Action::Repair(member) => {
-                self.remove(|_, fault| member.as_ref().is_none_or(|it| fault.members().contains(it))).await
+                self.remove(&mut state, |_, fault| member.as_ref().is_none_or(|it| fault.members().contains(it))).await
             }
-            Action::Backup(cluster) => {
-                self.testbed.back_up(cluster).await?;
-                state.backed_up.insert(cluster.clone());
+            Action::Backup(backup) => {
+                // A backup replaces the one with its name, so a long session keeps only as many as it has named.
+                let number = state.backups.iter().position(|it| it == backup).unwrap_or(state.backups.len());
+                if MAX_BACKUPS <= number {
+                    return Err(format!("there are {MAX_BACKUPS} backups already"));
+                }
+                self.testbed.back_up(&backup.cluster, number).await?;
+                if number == state.backups.len() {
+                    state.backups.push(backup.clone());
+                }
+                state.latest_backups.insert(backup.cluster.clone(), number);
                 Ok(())
             }
-            Action::Restore(cluster) if !state.backed_up.contains(cluster) => {
-                Err(format!("{cluster} has no backup yet"))
+            Action::Restore(wanted @ Backup { cluster, name }) => {
+                let number = match name {
+                    Some(_) => state.backups.iter().position(|it| it == wanted),
+                    None => state.latest_backups.get(cluster).copied(),
+                };
+                let missing = || {
+                    format!("{cluster} has no backup{} yet", name.as_ref().map_or(String::new(), |it| format!(" {it}")))
+                };
+                self.replace_database(cluster, Replacement::Backup(number.ok_or_else(missing)?)).await
             }
-            Action::Restore(cluster) => {
-                let mut meanwhile = self.faults();
-                meanwhile.0.push(Fault::Kill(Target::whole(cluster)));
-                self.testbed.apply(&meanwhile).await?;
-                let restored = self.testbed.restore(cluster).await;
-                restored.and(self.testbed.apply(&self.faults()).await)
-            }
+            Action::LoseDatabase(member) => self.replace_database(member, Replacement::Empty).await,
             Action::AnyFault(..) | Action::Operation(_) => Err(format!("{{{action}}} is not a single fault")),
         }
     }
@@ -102,8 +116,7 @@ impl Injector {
     ///
     /// The testbed cannot do it.
     pub async fn repair(&self, fault: &Fault) -> Result<(), String> {
-        let _state = self.state.lock().await;
-        self.remove(|_, it| it == fault).await
+        self.remove(&mut *self.state.lock().await, |_, it| it == fault).await
     }
 
     /// Waits until only faults without a duration are left.
@@ -115,17 +128,37 @@ impl Injector {
     async fn expire(self, number: u64, after: Duration) {
         sleep(after).await;
         let mut state = self.state.lock().await;
-        if let Err(error) = self.remove(|it, _| it == number).await {
+        if let Err(error) = self.remove(&mut state, |it, _| it == number).await {
             state.error = Some(error);
         }
     }
 
-    async fn remove(&self, is_repaired: impl Fn(u64, &Fault) -> bool) -> Result<(), String> {
+    async fn remove(&self, state: &mut State, is_repaired: impl Fn(u64, &Fault) -> bool) -> Result<(), String> {
         self.faults.send_modify(|all| {
             all.extract_if(.., |number, (fault, _)| is_repaired(*number, fault))
                 .for_each(|(_, (fault, _))| self.record(Kind::Repair, &fault));
         });
+        self.apply(state).await
+    }
+
+    /// Brings the testbed in line with the list of faults.
+    async fn apply(&self, state: &mut State) -> Result<(), String> {
+        let without_volume = self.faults().without_volume();
+        let before = std::mem::replace(&mut state.without_volume, without_volume.clone());
+        for member in before.symmetric_difference(&without_volume) {
+            let by = if before.contains(member) { Replacement::SetAside } else { Replacement::TemporaryEmpty };
+            self.replace_database(member, by).await?;
+        }
         self.testbed.apply(&self.faults()).await
+    }
+
+    /// The member is down meanwhile.
+    async fn replace_database(&self, member: &str, by: Replacement) -> Result<(), String> {
+        let mut meanwhile = self.faults();
+        meanwhile.0.push(Fault::Kill(Target::whole(member)));
+        self.testbed.apply(&meanwhile).await?;
+        let replaced = self.testbed.replace_database(member, by).await;
+        replaced.and(self.testbed.apply(&self.faults()).await)
     }
 
     fn record(&self, kind: Kind, fault: &Fault) {
@@ -134,3 +167,4 @@ impl Injector {
 }
 
 const MAX_FAULTS: usize = 100;
+const MAX_BACKUPS: usize = 100;

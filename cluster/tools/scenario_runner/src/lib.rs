@@ -20,6 +20,7 @@ mod namespaces;
 mod operator;
 pub mod options;
 mod outcome;
+mod procedures;
 mod readiness;
 pub mod report;
 mod run;
@@ -38,5 +39,5 @@ pub use crate::{
     outcome::{Failure, FailureKind, Outcome},
     readiness::until_ready,
     run::Run,
-    testbed::{Endpoint, Health, Testbed},
+    testbed::{Endpoint, Health, Replacement, Testbed},
 };

@@ -7,6 +7,7 @@ use proto::{
     temporal::api::workflowservice::v1::{DescribeNamespaceResponse, ListNamespacesRequest, ListNamespacesResponse},
 };
 use replicator_types::{namespace::Namespace, placement::Placement, version::FailoverVersion};
+use scenario::Deployment;
 use tokio::sync::watch;
 use tonic::{Request, Status};
 
@@ -20,7 +21,14 @@ use crate::{
 pub(crate) struct Namespaces(watch::Sender<Views>);
 
 /// By cluster, and then by namespace.
-type Views = BTreeMap<String, BTreeMap<String, Placement>>;
+type Views = BTreeMap<String, BTreeMap<String, View>>;
+
+/// What one cluster says of a namespace.
+#[derive(Clone, PartialEq)]
+struct View {
+    placement: Placement,
+    clusters: Vec<String>,
+}
 
 impl Namespaces {
     /// Asks a cluster again.
@@ -36,11 +44,12 @@ impl Namespaces {
                 // The list shows only home.
                 let is_whole =
                     !info.data.contains_key(Namespace::SHARES_KEY) && self.placement(&info.name).as_uniform().is_some();
+                let clusters = replication.clusters.into_iter().map(|it| it.cluster_name).collect();
                 let placement = match is_whole {
                     true => Placement::whole(replication.active_cluster_name.into(), FailoverVersion(failover_version)),
                     false => read_placement(gateway, cluster, &info.name).await?,
                 };
-                view.insert(info.name, placement);
+                view.insert(info.name, View { placement, clusters });
             }
             request.next_page_token = page.next_page_token;
             if request.next_page_token.is_empty() {
@@ -53,12 +62,31 @@ impl Namespaces {
     /// For each workflow ID, the claim with the highest failover version.
     pub(crate) fn placement(&self, namespace: &str) -> Placement {
         let unknown = Placement::whole("".into(), FailoverVersion::EMPTY);
-        self.0.borrow().values().filter_map(|view| view.get(namespace)).fold(unknown, |all, it| all.merge(it))
+        self.0
+            .borrow()
+            .values()
+            .filter_map(|view| view.get(namespace))
+            .fold(unknown, |all, it| all.merge(&it.placement))
+    }
+
+    /// The clusters of a namespace. The active cluster has the first word, because one that has left may not know it.
+    pub(crate) fn clusters(&self, namespace: &str) -> Vec<String> {
+        let (active, views) = (self.placement(namespace).home().cluster.clone(), self.0.borrow());
+        let mut views = views.get(active.as_str()).into_iter().chain(views.values());
+        views.find_map(|view| view.get(namespace)).map(|it| it.clusters.clone()).unwrap_or_default()
+    }
+
+    /// The clusters of a deployment that have none of its namespaces: the spare and the retired ones.
+    pub(crate) fn outsiders(&self, deployment: &Deployment) -> BTreeSet<String> {
+        let inside = BTreeSet::from_iter(deployment.namespace_names().flat_map(|it| self.clusters(it)));
+        deployment.cluster_names().filter(|it| !inside.contains(*it)).map(String::from).collect()
     }
 
     pub(crate) fn is_unanimous(&self, namespace: &str) -> bool {
-        let placement = self.placement(namespace);
-        self.0.borrow().values().all(|view| view.get(namespace) == Some(&placement))
+        let (placement, clusters, views) = (self.placement(namespace), self.clusters(namespace), self.0.borrow());
+        clusters
+            .iter()
+            .all(|it| views.get(it).and_then(|view| view.get(namespace)).is_some_and(|it| it.placement == placement))
     }
 
     pub(crate) async fn wait_for(&self, namespace: &str, is_awaited: impl Fn(&Placement) -> bool) -> Placement {

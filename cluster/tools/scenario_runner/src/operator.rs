@@ -27,6 +27,7 @@ use crate::{
     application::calls,
     client::{Client, is_retryable},
     context::Context,
+    procedures,
     shared::{RETRY_INTERVAL, ensure, eventually},
     traffic::WorkflowKey,
 };
@@ -69,11 +70,29 @@ pub(crate) async fn perform(context: &Context, operation: &Operation, request_id
             };
             operate(context, via.unwrap_or(cluster), |channel| evacuate(channel, request)).await
         }
+        Request::Command { line, kill_after } => {
+            procedures::run_command(context, via.unwrap_or_else(|| balancer.preferred(None)), line, *kill_after).await
+        }
+        Request::FollowAdvice { cluster } => procedures::follow_advice(context, &[cluster]).await,
+        Request::ReplicateTo { namespace, clusters } => {
+            let active = context.namespaces.placement(namespace).home().cluster.to_string();
+            operate(context, via.unwrap_or(&active), |channel| procedures::replicate_to(channel, namespace, clusters))
+                .await
+        }
+        Request::Batch { namespace, action, query } => {
+            let client = Client::application(&context.gateway, via);
+            procedures::run_batch(&client, namespace, (*action, query), request_id).await
+        }
     };
     let (is_expected, got) = match outcome {
         Ok(result) => {
-            let is_expected = operation.error.is_none()
-                && operation.result.as_ref().is_none_or(|it| it.eq_ignore_ascii_case(&result));
+            let is_command = matches!(operation.request, Request::Command { .. });
+            let matches = |expected: &String| {
+                if is_command { result.contains(expected) } else { expected.eq_ignore_ascii_case(&result) }
+            };
+            let is_expected = operation.error.is_none() && operation.result.as_ref().is_none_or(matches);
+            // A timeline has one line for each entry.
+            let result = Vec::from_iter(result.split_whitespace()).join(" ");
             (is_expected, if result.is_empty() { "succeeded".into() } else { format!("returned {result}") })
         }
         Err(status) => {

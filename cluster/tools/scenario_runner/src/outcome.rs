@@ -34,6 +34,9 @@ pub struct Outcome {
     pub exemptions: BTreeMap<String, u64>,
     /// In a simulation: a hash of all bytes on the network, with their times.
     pub trace: Option<String>,
+    /// The clusters that have every namespace at the end.
+    #[serde(skip)]
+    pub full_replicas: Vec<String>,
 }
 
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]

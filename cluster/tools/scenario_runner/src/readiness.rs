@@ -17,7 +17,6 @@ use tonic::{Status, transport::Channel};
 use crate::{
     balancer::Balancer,
     shared::{ensure, eventually},
-    testbed::Health,
 };
 
 /// Waits until every cluster has every namespace, the policies are in force, and all health checks pass.
@@ -26,12 +25,13 @@ use crate::{
 ///
 /// What was still missing after two minutes.
 pub async fn until_ready(balancer: &Balancer, deployment: &Deployment) -> Result<(), String> {
+    *balancer.unlisted.lock() = deployment.clusters.iter().filter(|it| it.is_spare).map(|it| it.name.clone()).collect();
     let ready = eventually(SETUP_TIMEOUT, || async {
-        for cluster in deployment.cluster_names() {
+        for cluster in deployment.initial_clusters() {
             let checked = check(balancer.channel(cluster), deployment).await;
             checked.map_err(|status| Status::unavailable(format!("{cluster}: {}", status.message())))?;
         }
-        ensure(balancer.health.borrow().iter().all(|it| *it == Health::Routable), || "a health check fails".into())
+        ensure(balancer.is_all_healthy(), || "a health check fails".into())
     });
     ready.await.map_err(|status| format!("the deployment does not become ready: {}", status.message()))
 }
@@ -50,7 +50,7 @@ async fn check(channel: Channel, deployment: &Deployment) -> Result<(), Status> 
         .into_inner()
         .peers;
     let connected = peers.iter().filter(|it| it.connected && it.seeding_namespaces == 0).count();
-    ensure(deployment.clusters.len() <= connected + 1, || "a peer is not connected".into())?;
+    ensure(deployment.initial_clusters().count() <= connected + 1, || "a peer is not connected".into())?;
     for namespace in deployment.namespace_names() {
         let request = DescribeNamespaceRequest { namespace: namespace.into(), ..Default::default() };
         WorkflowServiceClient::new(channel.clone()).describe_namespace(request).await?;
@@ -58,7 +58,7 @@ async fn check(channel: Channel, deployment: &Deployment) -> Result<(), Status> 
     if deployment.namespaces.iter().any(|it| it.mode != Mode::Manual) {
         let quorum = QuorumServiceClient::new(channel).get_quorum(GetQuorumRequest {}).await?.into_inner();
         let voters = quorum.members.iter().filter(|it| it.is_voter).count();
-        ensure(deployment.members().count() <= voters, || format!("the quorum has {voters} voters"))?;
+        ensure(deployment.initial_member_count() <= voters, || format!("the quorum has {voters} voters"))?;
         ensure(quorum.unprotected.is_empty(), || quorum.unprotected[0].reason.clone())?;
         let governed = quorum.decisions.unwrap_or_default().namespaces;
         for policy in deployment.namespaces.iter().filter(|it| it.mode != Mode::Manual) {

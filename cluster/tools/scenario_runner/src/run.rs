@@ -28,6 +28,7 @@ use crate::{
     namespaces::active_clusters,
     operator,
     outcome::{Failure, Outcome},
+    procedures,
     readiness::until_ready,
     shared::{Shared, ensure, eventually},
     steps,
@@ -60,7 +61,7 @@ impl Run {
             until_ready(&balancer, &scenario.deployment).await?;
             let timeline = Timeline::start();
             let injector = Injector::new(testbed.clone()).with_timeline(timeline.clone());
-            let (namespaces, failures, ended, finished) = Default::default();
+            let (namespaces, failures, has_accepted_loss, ended, finished) = Default::default();
             let context = Context {
                 scenario: Arc::new(scenario.draw(seed)),
                 gateway: Gateway::new(balancer, timeline.clone()),
@@ -68,6 +69,7 @@ impl Run {
                 timeline,
                 namespaces,
                 failures,
+                has_accepted_loss,
                 ended,
                 finished,
             };
@@ -133,6 +135,9 @@ impl Run {
             context.timeline.note("measured; the remaining faults are repaired to check the invariants");
             self.injector.perform(&Action::Repair(None)).await?;
         }
+        if context.scenario.loses_database() {
+            self.find_way_back().await;
+        }
         let repaired = Instant::now();
         let (mut converged, mut snapshot) = self.recover().await;
         if !has_permanent_faults {
@@ -161,6 +166,18 @@ impl Run {
             .filter_map(|it| verdict::judge(it, outcome))
             .for_each(|failure| context.fail(failure));
         Ok(())
+    }
+
+    /// No cluster replaces a lost database by itself. If the advice does not lead back, the checks that follow fail.
+    async fn find_way_back(&self) {
+        let (context, deployment) = (&self.context, &self.context.scenario.deployment);
+        let outsiders = context.namespaces.outsiders(deployment);
+        let clusters = Vec::from_iter(deployment.cluster_names().filter(|it| !outsiders.contains(*it)));
+        if let Err(status) = procedures::follow_advice(context, &clusters).await {
+            context
+                .timeline
+                .note(format!("the advised commands have not put the deployment in order {}", status.message()));
+        }
     }
 
     /// Without faults: when the clusters have converged, and what they have once the workflows have settled.
@@ -211,9 +228,13 @@ impl Run {
     }
 
     fn check_invariants(&self, snapshot: &Snapshot, outcome: &mut Outcome) {
-        let has_restore = self.context.scenario.has_restore();
+        let (has_restore, loses_database) =
+            (self.context.scenario.has_restore(), self.context.scenario.loses_database());
         outcome.exemptions.extend(has_restore.then(|| ("restore-may-lose-writes".into(), 1)));
-        tally::violations(snapshot, has_restore).into_iter().for_each(|failure| self.context.fail(failure));
+        outcome.exemptions.extend(loses_database.then(|| ("lost-database-may-lose-writes".into(), 1)));
+        tally::violations(snapshot, has_restore || loses_database)
+            .into_iter()
+            .for_each(|failure| self.context.fail(failure));
         if !self.clients.are_done() {
             self.context.fail(Failure::invariant("calls are served when the faults end", "the load still waits"));
         }
@@ -231,6 +252,11 @@ impl Run {
         }
         (outcome.seed, outcome.timeline, outcome.failures) =
             (context.scenario.first_seed, context.timeline.entries(), context.failures.lock().clone());
+        let deployment = &context.scenario.deployment;
+        let has_all = |cluster: &&str| {
+            deployment.namespace_names().all(|it| context.namespaces.clusters(it).iter().any(|it| it == cluster))
+        };
+        outcome.full_replicas = deployment.cluster_names().filter(has_all).map(String::from).collect();
         outcome.failures.sort_by_key(|failure| failure.kind);
         for entry in outcome.timeline.iter().filter(|it| matches!(it.kind, Kind::Fault | Kind::Step)) {
             let without_amount = entry.text.split(", by: ").next().unwrap_or_default();
@@ -244,6 +270,7 @@ async fn follow_namespaces(context: Context, cluster: String) {
     loop {
         sleep(REFRESH_INTERVAL).await;
         _ = context.namespaces.refresh(&context.gateway, &cluster).await;
+        *context.gateway.balancer.unlisted.lock() = context.namespaces.outsiders(&context.scenario.deployment);
     }
 }
 

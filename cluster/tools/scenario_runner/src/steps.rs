@@ -86,8 +86,8 @@ async fn until_due(context: &Context, step: &Step, pause: &mut Option<Pause>) ->
 
 async fn check_replicated(context: &Context, workflow: &WorkflowKey) -> Result<(), Status> {
     let mut ends = Vec::new();
-    for cluster in context.scenario.deployment.cluster_names() {
-        let run = Client::observer(&context.gateway, cluster).describe(workflow).await?;
+    for cluster in context.namespaces.clusters(&workflow.namespace) {
+        let run = Client::observer(&context.gateway, &cluster).describe(workflow).await?;
         ends.push((run.execution, run.history_length));
     }
     ensure(ends.iter().all(|end| *end == ends[0]), || "the clusters' histories differ".into())

@@ -1,7 +1,7 @@
 //! What a scenario needs of the machines that it runs on.
 
-use futures_util::future::BoxFuture;
-use scenario::Faults;
+use futures_util::future::{BoxFuture, LocalBoxFuture};
+use scenario::{CommandLine, Faults};
 use tonic::transport::Channel;
 
 /// The running members of a deployment. An error is a sentence for the user.
@@ -15,14 +15,31 @@ pub trait Testbed: Send + Sync {
     /// Makes these the faults that are in effect, and repairs all others.
     fn apply<'a>(&'a self, faults: &'a Faults) -> BoxFuture<'a, Result<(), String>>;
 
-    /// Backs a cluster's database up.
-    fn back_up<'a>(&'a self, cluster: &'a str) -> BoxFuture<'a, Result<(), String>>;
+    /// Backs a cluster's database up. No two backups have the same number.
+    fn back_up<'a>(&'a self, cluster: &'a str, number: usize) -> BoxFuture<'a, Result<(), String>>;
 
-    /// Replaces the database of a killed cluster by its latest backup.
-    fn restore<'a>(&'a self, cluster: &'a str) -> BoxFuture<'a, Result<(), String>>;
+    /// Replaces the database of a killed member.
+    fn replace_database<'a>(&'a self, member: &'a str, by: Replacement) -> BoxFuture<'a, Result<(), String>>;
+
+    /// Runs a command of `meridian` against a cluster, and answers its questions with yes. Returns what it has printed, as an
+    /// error if it has failed. To drop the future is to kill the command.
+    fn run_command<'a>(&'a self, via: &'a str, line: &'a CommandLine) -> LocalBoxFuture<'a, Result<String, String>>;
 
     /// Runs a task beside the members.
     fn spawn(&self, task: BoxFuture<'static, ()>);
+}
+
+/// What takes the place of a member's database.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Replacement {
+    /// The backup with this number, marked as restored.
+    Backup(usize),
+    /// An empty database. The present one is destroyed.
+    Empty,
+    /// An empty database. The present one is set aside.
+    TemporaryEmpty,
+    /// The database that was set aside.
+    SetAside,
 }
 
 /// A process that serves the public API.

@@ -7,15 +7,17 @@ use std::{
     fs, io,
     os::unix::fs::DirBuilderExt,
     path::{Path, PathBuf},
+    process::Stdio,
     sync::Arc,
     time::Duration,
 };
 
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, LocalBoxFuture};
 use http::Method;
-use scenario::{Action, Deployment, Fault, Faults, Target};
-use scenario_runner::{Balancer, Endpoint, Health, Testbed, until_ready};
+use scenario::{Action, CommandLine, Deployment, Fault, Faults, Target};
+use scenario_runner::{Balancer, Endpoint, Health, Replacement, Testbed, until_ready};
 use tokio::{
+    io::AsyncWriteExt,
     net::TcpSocket,
     process::Command,
     select,
@@ -157,15 +159,17 @@ impl Local {
         logs
     }
 
-    /// The files of a cluster's database and of its backup.
+    /// The file of a member's database.
     ///
     /// # Errors
     ///
     /// The deployment has been stopped.
-    pub async fn files(&self, cluster: &str) -> Result<[PathBuf; 2], String> {
-        let database =
-            self.processes.lock().await.1.get(cluster).ok_or("the deployment has been stopped")?.spec.database.clone();
-        Ok([database, self.folder.0.join(format!("{cluster}.backup"))])
+    pub async fn database(&self, member: &str) -> Result<PathBuf, String> {
+        Ok(self.processes.lock().await.1.get(member).ok_or("the deployment has been stopped")?.spec.database.clone())
+    }
+
+    fn backup(&self, number: usize) -> PathBuf {
+        self.folder.0.join(format!("{number}.backup"))
     }
 }
 
@@ -203,9 +207,9 @@ impl Testbed for Local {
         })
     }
 
-    fn back_up<'a>(&'a self, cluster: &'a str) -> BoxFuture<'a, Result<(), String>> {
+    fn back_up<'a>(&'a self, cluster: &'a str, number: usize) -> BoxFuture<'a, Result<(), String>> {
         Box::pin(async move {
-            let [database, backup] = self.files(cluster).await?;
+            let (database, backup) = (self.database(cluster).await?, self.backup(number));
             let new = backup.with_extension("new");
             meridian(&[
                 "store".as_ref(),
@@ -220,12 +224,32 @@ impl Testbed for Local {
         })
     }
 
-    fn restore<'a>(&'a self, cluster: &'a str) -> BoxFuture<'a, Result<(), String>> {
+    fn replace_database<'a>(&'a self, member: &'a str, by: Replacement) -> BoxFuture<'a, Result<(), String>> {
         Box::pin(async move {
-            let [database, backup] = self.files(cluster).await?;
-            replace(&database, &backup).map_err(|error| format!("cannot replace {}: {error}", database.display()))?;
-            store::sqlite::restored(&database).await.map(drop).map_err(|failed| failed.0)
+            let database = self.database(member).await?;
+            // Beside the database, because a file that is moved to another file system would count as a restored copy.
+            let aside = database.with_extension("db-aside");
+            let replaced = match by {
+                Replacement::Backup(number) => {
+                    remove(&database).and_then(|()| fs::copy(self.backup(number), &database).map(drop))
+                }
+                Replacement::Empty => remove(&database),
+                Replacement::TemporaryEmpty => rename(&database, &aside),
+                Replacement::SetAside => remove(&database).and_then(|()| rename(&aside, &database)),
+            };
+            replaced.map_err(|error| format!("cannot replace {}: {error}", database.display()))?;
+            match by {
+                Replacement::Backup(_) => store::sqlite::restored(&database).await.map(drop).map_err(|failed| failed.0),
+                _ => Ok(()),
+            }
         })
+    }
+
+    fn run_command<'a>(&'a self, via: &'a str, line: &'a CommandLine) -> LocalBoxFuture<'a, Result<String, String>> {
+        let address = |member: &str| dialled(self.sockets[member].grpc);
+        let words =
+            [line.words(address), vec!["--disable-config-file".into(), "--address".into(), address(via)]].concat();
+        Box::pin(async move { meridian(&Vec::from_iter(words.iter().map(OsStr::new))).await })
     }
 
     fn spawn(&self, task: BoxFuture<'static, ()>) {
@@ -233,17 +257,43 @@ impl Testbed for Local {
     }
 }
 
-fn replace(database: &Path, backup: &Path) -> io::Result<()> {
-    let journals = ["db-wal", "db-shm"].map(|extension| database.with_extension(extension));
-    journals.iter().filter(|file| file.exists()).try_for_each(fs::remove_file)?;
-    fs::copy(backup, database).map(drop)
+/// The files of an SQLite database, which need not exist.
+fn files_of(database: &Path) -> [PathBuf; 3] {
+    ["", "-wal", "-shm"].map(|suffix| {
+        let mut name = database.as_os_str().to_owned();
+        name.push(suffix);
+        name.into()
+    })
 }
 
-/// Runs a command of this program.
-async fn meridian(arguments: &[&OsStr]) -> Result<(), String> {
-    let output = async { Command::new(env::current_exe()?).args(arguments).kill_on_drop(true).output().await };
+fn remove(database: &Path) -> io::Result<()> {
+    files_of(database).iter().filter(|file| file.exists()).try_for_each(fs::remove_file)
+}
+
+fn rename(from: &Path, to: &Path) -> io::Result<()> {
+    let files = files_of(from).into_iter().zip(files_of(to));
+    files.filter(|(from, _)| from.exists()).try_for_each(|(from, to)| fs::rename(from, to))
+}
+
+/// Runs a command of this program, and answers its questions with yes. Returns its standard output, or all its output as an error.
+async fn meridian(arguments: &[&OsStr]) -> Result<String, String> {
+    let output = async {
+        let mut command = Command::new(env::current_exe()?);
+        // The user's variables describe other clusters, and hold the keys to them.
+        for (name, _) in env::vars_os().filter(|(name, _)| name.as_encoded_bytes().starts_with(b"TEMPORAL_")) {
+            command.env_remove(name);
+        }
+        command.args(arguments).kill_on_drop(true);
+        let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn()?;
+        if let Some(mut input) = child.stdin.take() {
+            // A command that asks nothing may have ended already.
+            _ = input.write_all("y\n".repeat(MAX_QUESTIONS).as_bytes()).await;
+        }
+        child.wait_with_output().await
+    };
     let output = output.await.map_err(|error| format!("cannot start this program again: {error}"))?;
-    if output.status.success() { Ok(()) } else { Err(String::from_utf8_lossy(&output.stderr).trim().into()) }
+    let [printed, notes] = [output.stdout, output.stderr].map(|it| String::from_utf8_lossy(&it).into_owned());
+    if output.status.success() { Ok(printed) } else { Err((printed + &notes).trim().into()) }
 }
 
 impl TemporaryFolder {
@@ -264,3 +314,6 @@ impl Drop for TemporaryFolder {
 }
 
 const EXIT_CHECK_INTERVAL: Duration = Duration::from_millis(200);
+
+/// More than any command asks.
+const MAX_QUESTIONS: usize = 16;

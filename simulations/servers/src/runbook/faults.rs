@@ -17,6 +17,7 @@ impl World {
         let (member, time) = (roles.get(of), Duration::from(lasts));
         self.ledger.note(format!("{kind:?} of {} for {time:?}", member.name));
         self.ledger.count(counter(kind));
+        self.end_calm();
         match kind {
             FaultKind::Crash => member.crash(),
             FaultKind::Freeze => member.hosts.iter().for_each(|host| host.freeze(time)),

@@ -7,6 +7,7 @@
 mod advice;
 mod calls;
 mod faults;
+mod journal;
 mod members;
 mod operator;
 mod plan;
@@ -21,7 +22,7 @@ use std::{
     time::Duration,
 };
 
-use futures_util::future::{join, join_all, join3};
+use futures_util::future::{join, join_all, join3, join4};
 use proto::temporal::api::{
     command::v1::{Command, command::Attributes},
     enums::v1::CommandType,
@@ -36,6 +37,7 @@ use tonic::transport::Channel;
 pub use self::plan::Plan;
 use self::{
     advice::{Advisers, SURVEY_INTERVAL},
+    journal::Calm,
     members::{Member, NAMES, Standing},
     operator::Operator,
     plan::{Fault, FaultKind, Interruption, Protection, Role, Round},
@@ -65,6 +67,8 @@ pub(crate) struct World {
     writes: Writes,
     operator: Operator,
     round_began: Cell<Instant>,
+    /// From the start of a procedure that is meant to keep the protection, until the first fault.
+    calm: Cell<Calm>,
     unfinished: RefCell<Vec<Unfinished>>,
     /// Whether the operator has asked for a split of the namespace.
     may_be_split: Cell<bool>,
@@ -104,6 +108,7 @@ impl World {
             channels: members.iter().map(channel).collect(),
             operator: Operator::new(&network, &ledger),
             round_began: Cell::new(Instant::now()),
+            calm: Cell::new(Calm::Never),
             unfinished: RefCell::default(),
             may_be_split: Cell::new(false),
             may_be_manual: Cell::new(plan.policy.protection == Protection::Manual),
@@ -125,7 +130,7 @@ impl World {
             }
         });
         let claims = self.members.iter().filter(|it| !it.is_witness()).map(|it| self.check_claims_of(it));
-        let surroundings = join3(join_all(restarts), join_all(claims), self.keep_writing());
+        let surroundings = join4(join_all(restarts), join_all(claims), self.check_journal(), self.keep_writing());
         tokio::select! {
             biased;
             () = self.ledger.until_violation() => {}
@@ -159,6 +164,7 @@ impl World {
     async fn play(&self, round: &Round, state: &InOrder<'_>) {
         let roles = self.roles(state.active);
         self.round_began.set(Instant::now());
+        self.calm.set(if round.procedure.keeps_protection() { Calm::Since(Instant::now()) } else { Calm::Never });
         self.ledger.note(format!("{:?}, while {} is active", round.procedure, roles.active.name));
         let (ended, killed) = (Notify::new(), Notify::new());
         let earlier_fault = async {
@@ -172,7 +178,7 @@ impl World {
                 biased;
                 () = killed.notified() => self.ledger.count("fault: the operator's process dies"),
                 // The way back deals with what a failed procedure leaves.
-                _result = self.carry_out(round.procedure, roles) => {}
+                _result = self.carry_out(round.procedure, round.pace, roles) => {}
             }
             ended.notify_one();
         };
@@ -222,6 +228,7 @@ impl World {
         self.ledger.note(format!("the region of {} is lost for good", active.name));
         self.ledger.count("fault: the active region is lost");
         self.round_began.set(Instant::now());
+        self.end_calm();
         active.demolish();
         let (mut advisers, end) = (Advisers::default(), Instant::now() + SETTLING_TIME);
         loop {

@@ -1,57 +1,28 @@
-//! The operator's machine, on which the commands of `meridian` run.
+//! The operator, who runs commands and reads what they print.
 
-use std::{
-    cell::RefCell,
-    process::ExitCode,
-    sync::{Arc, Mutex, PoisonError},
-    time::Duration,
-};
+use std::{cell::RefCell, process::ExitCode, time::Duration};
 
-use cli::{interpreter::Interpreter, terminal::Terminal};
-use futures_util::future::BoxFuture;
-use replicator::time::Timestamp;
+use cli::interpreter::Interpreter;
 use serde::de::DeserializeOwned;
 use tokio::{sync::watch, time::timeout};
-use tonic::transport::{Channel, Endpoint, Error};
 
 use super::members::Member;
-use crate::{
-    host::{Background, Clock},
-    ledger::Ledger,
-    network::{Network, Site},
-    quorum::calls::CallResult,
-};
+use crate::{ledger::Ledger, network::Network, quorum::calls::CallResult, shell::Shell};
 
 pub(super) struct Operator {
     interpreter: RefCell<Interpreter>,
-    network: Network,
+    shell: Shell,
     ledger: Ledger,
-    clock: Arc<Clock>,
     /// How many changes the operator has begun.
     pub(super) changes: watch::Sender<usize>,
 }
-
-/// What one command sees of the world.
-struct Process {
-    site: Site,
-    network: Network,
-    connections: Background,
-    clock: Arc<Clock>,
-    output: Mutex<String>,
-    /// Where its notes go, if they are of interest.
-    log: Option<Ledger>,
-}
-
-/// Closes the connections of a command when it ends or is killed.
-struct CloseOnDrop(Background);
 
 impl Operator {
     pub(super) fn new(network: &Network, ledger: &Ledger) -> Self {
         Self {
             interpreter: RefCell::default(),
-            network: network.clone(),
+            shell: Shell::new(network, ledger),
             ledger: ledger.clone(),
-            clock: Arc::new(Clock::new(0)),
             changes: watch::Sender::new(0),
         }
     }
@@ -89,52 +60,9 @@ impl Operator {
         if !words.contains(&"--address") {
             words.extend(["--address", &address]);
         }
-        let connections = CloseOnDrop(Background::new(&self.ledger));
-        let process = Arc::new(Process {
-            site: Site::Callers(at.index),
-            network: self.network.clone(),
-            connections: connections.0.clone(),
-            clock: self.clock.clone(),
-            output: Mutex::default(),
-            log,
-        });
-        let started = self.interpreter.borrow_mut().start(&words, process.clone());
+        let started = self.shell.start(&mut self.interpreter.borrow_mut(), at.index, &words, log);
         let command = started.inspect_err(|usage| self.ledger.report_violation("a command can be parsed", usage))?;
-        let code = timeout(PATIENCE, command).await.map_err(|_| "the operator has lost patience".to_owned())??;
-        let output = std::mem::take(&mut *process.output.lock().unwrap_or_else(PoisonError::into_inner));
-        Ok((code, output))
-    }
-}
-
-impl Terminal for Process {
-    fn connect(&self, endpoint: Endpoint) -> BoxFuture<'_, Result<Channel, Error>> {
-        Box::pin(self.network.open(self.site, endpoint, self.connections.clone()))
-    }
-
-    fn connect_lazily(&self, endpoint: Endpoint) -> Channel {
-        self.network.open_lazily(self.site, endpoint, self.connections.clone())
-    }
-
-    fn now(&self) -> Timestamp {
-        self.clock.now()
-    }
-
-    fn print(&self, text: &str) {
-        self.output.lock().unwrap_or_else(PoisonError::into_inner).push_str(text);
-    }
-
-    fn note(&self, line: &str) {
-        self.log.iter().for_each(|log| log.note(format!("  {line}")));
-    }
-
-    fn confirm(&self, _: &str) -> bool {
-        true
-    }
-}
-
-impl Drop for CloseOnDrop {
-    fn drop(&mut self) {
-        self.0.kill();
+        timeout(PATIENCE, command).await.map_err(|_| "the operator has lost patience".to_owned())?
     }
 }
 

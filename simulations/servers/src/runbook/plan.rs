@@ -62,8 +62,29 @@ pub(super) struct Round {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) fault_before: Option<Fault>,
     pub(super) procedure: Procedure,
+    #[serde(default, skip_serializing_if = "Pace::is_quick")]
+    pub(super) pace: Pace,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) interruption: Option<Interruption>,
+}
+
+/// How long the operator takes between two steps of a procedure.
+#[derive(Clone, Copy, Debug, Default, Deserialize, Eq, PartialEq, Serialize)]
+pub(super) enum Pace {
+    #[default]
+    Quick,
+    /// Long enough for every timeout of the servers to pass in the state between the steps.
+    Slow,
+}
+
+impl Pace {
+    fn is_quick(&self) -> bool {
+        *self == Self::Quick
+    }
+
+    pub(super) fn pause(self) -> Duration {
+        Duration::from_secs(if self.is_quick() { 3 } else { 16 })
+    }
 }
 
 /// What happens during a procedure, or just after it.
@@ -202,7 +223,8 @@ impl Plan {
         let layout = weighted(random, &layouts);
         let processes = weighted(random, &[(7, Processes::One), (1, Processes::Two)]);
         let policy = Policy::draw(random, layout);
-        let rounds = (0..2 + random.below(2)).map(|_| Round::draw(random, layout)).collect();
+        let pace = |round| weighted(&mut Random::of(seed, "pace", round), &[(1, Pace::Quick), (1, Pace::Slow)]);
+        let rounds = (0..2 + random.below(2)).map(|round| Round::draw(random, layout, pace(round))).collect();
         Self { note: String::new(), seed, layout, processes, policy, rounds }
     }
 }
@@ -232,7 +254,7 @@ impl Policy {
 
 impl Round {
     /// At most one part of a round destroys data: no deployment survives the loss of every copy.
-    fn draw(random: &mut Random, layout: Layout) -> Self {
+    fn draw(random: &mut Random, layout: Layout, pace: Pace) -> Self {
         let procedure = Procedure::draw(random, layout);
         let mut may_destroy = !procedure.destroys_data();
         let mut fault = |random: &mut Random| {
@@ -249,7 +271,7 @@ impl Round {
             let delay = Millis(random.below(longest));
             Interruption { change, delay, fault: (!kills_operator).then(|| fault(random)) }
         });
-        Self { fault_before, procedure, interruption }
+        Self { fault_before, procedure, pace, interruption }
     }
 }
 
@@ -303,8 +325,8 @@ impl Procedure {
     /// Whether the namespace is meant to stay as well protected as it was, and free to move to any cluster.
     pub(super) fn keeps_protection(self) -> bool {
         match self {
-            Self::FailOver(_, manner) => manner != Manner::Forced,
-            Self::Canary(_) | Self::Drill(_) | Self::ScheduleDrill(..) | Self::Coalesce => true,
+            Self::FailOver(_, manner) | Self::ScheduleDrill(_, manner) => manner != Manner::Forced,
+            Self::Canary(_) | Self::Drill(_) | Self::Coalesce => true,
             Self::SetGroup | Self::DeleteGroup | Self::ChangeWorkflows | Self::ChangeSettings | Self::Maintain => true,
             _ => false,
         }

@@ -8,7 +8,7 @@ use tokio::time::sleep;
 use super::{
     NAMESPACES, OTHER_NAMESPACE, Roles, World,
     members::{MINIMUM_STAY, Member, Standing},
-    plan::{Backup, Databases, Ids, Manner, Policy, Procedure, Processes, Protection},
+    plan::{Backup, Databases, Ids, Manner, Pace, Policy, Procedure, Processes, Protection},
     way_back::Unfinished,
     writes::PREFIX,
 };
@@ -16,7 +16,7 @@ use crate::{client::NAMESPACE, quorum::calls::CallResult};
 
 impl World {
     /// Stops at the first command that fails.
-    pub(super) async fn carry_out(&self, procedure: Procedure, roles: Roles<'_>) -> CallResult {
+    pub(super) async fn carry_out(&self, procedure: Procedure, pace: Pace, roles: Roles<'_>) -> CallResult {
         let Roles { active, standby, .. } = roles;
         let (from, to, operator) = (active.name, standby.name, &self.operator);
         self.ledger.count(counter(procedure));
@@ -44,20 +44,20 @@ impl World {
             Procedure::DeleteGroup => operator.change(active, "group delete all").await,
             Procedure::Pause => {
                 operator.change(active, "quorum pause").await?;
-                sleep(PAUSE).await;
+                sleep(pace.pause()).await;
                 operator.change(active, "quorum resume").await
             }
             Procedure::RemoveVoter(role) => {
                 let voter = roles.get(role);
                 self.owe(Unfinished::AddVoter(voter.index));
                 operator.change(active, &format!("quorum remove {}", voter.name)).await?;
-                sleep(PAUSE).await;
+                sleep(pace.pause()).await;
                 self.add_voter(active, voter).await
             }
             Procedure::RemoveFromNamespace => {
                 self.owe(Unfinished::AddToNamespace);
                 self.set_clusters(active, self.clusters().filter(|it| it.index != standby.index)).await?;
-                sleep(PAUSE).await;
+                sleep(pace.pause()).await;
                 Ok(())
             }
             Procedure::AddCluster => self.add_spare_cluster(active).await,
@@ -68,7 +68,7 @@ impl World {
                 self.restore(roles.get(role), first).await?;
                 sleep(2 * PAUSE).await;
                 self.delete_workflow(active).await?;
-                sleep(PAUSE).await;
+                sleep(pace.pause()).await;
                 self.restore(roles.get(role), second).await
             }
             Procedure::LoseMajority(databases) => self.lose_majority(standby, databases).await,

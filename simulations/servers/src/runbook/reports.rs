@@ -1,5 +1,6 @@
 //! What the operator reads in the JSON output of `status`, `policy` and `failover --plan`.
 
+use scenario::CommandLine;
 use serde::Deserialize;
 
 use super::{members::Member, operator::Operator};
@@ -52,6 +53,7 @@ struct QuorumMember {
 #[derive(Deserialize)]
 struct Policies {
     policies: Vec<Policy>,
+    may_be_outdated: bool,
 }
 
 #[derive(Debug, Deserialize)]
@@ -97,7 +99,13 @@ impl Operator {
     /// `None` if the namespace has no policy.
     pub(super) async fn policy(&self, at: &Member) -> CallResult<Option<Policy>> {
         let all = self.read::<Policies>(at, &format!("policy {NAMESPACE}")).await?;
-        Ok(all.into_iter().flat_map(|it| it.policies).next())
+        let Some(Policies { policies, may_be_outdated }) = all.into_iter().next() else { return Ok(None) };
+        let mut policy = policies.into_iter().next();
+        // The cluster says that it does not know the present replicas, so it claims nothing about them.
+        for outdated in policy.iter_mut().filter(|_| may_be_outdated) {
+            outdated.shares.iter_mut().chain([&mut outdated.home]).for_each(|share| share.confirmed_by = None);
+        }
+        Ok(policy)
     }
 
     pub(super) async fn failover_plans(&self, to: &Member) -> CallResult<Vec<FailoverPlan>> {
@@ -134,9 +142,7 @@ impl Finding {
     /// The advised command without the word `meridian`, unless it only shows something.
     pub(super) fn change(&self) -> Option<&str> {
         let line = self.command.as_deref()?.strip_prefix("meridian ")?;
-        let shows = ["status", "quorum status", "replication quarantine list", "replication verify"];
-        let only_shows = line == "policy" || line.contains("--plan") || shows.iter().any(|it| line.starts_with(it));
-        (!only_shows).then_some(line)
+        (!CommandLine::split(line).only_shows()).then_some(line)
     }
 }
 

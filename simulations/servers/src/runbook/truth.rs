@@ -80,10 +80,8 @@ impl World {
         };
         let mut verdicts = Vec::from_iter(self.judge_headline(&status, &placement));
         verdicts.extend(plans.iter().flatten().filter_map(|plan| self.judge_plan(plan, cluster, &placement, asked)));
+        verdicts.extend(policy.iter().flatten().flat_map(|policy| self.judge_replicas(policy, &placement, asked)));
         if status.says_served() {
-            // A cluster that is cut off, or whose replica is silent, shows the replica that it knew last. It then does not
-            // call the namespace served.
-            verdicts.extend(policy.iter().flatten().flat_map(|policy| self.judge_replicas(policy, &placement, asked)));
             let takes_writes = self.takes_writes(cluster).await;
             let why = || format!("{:?}, but a start fails there", status.headline.unwrap_or_default());
             verdicts.push((Claim::Served, takes_writes.then_some(()).ok_or_else(why)));

@@ -122,7 +122,7 @@ impl World {
         let active = statuses[0].1.namespace().and_then(|it| self.member(&it.active));
         let active = active.ok_or_else(|| Obstacle(WAY_BACK, "the active cluster is unknown".into()))?;
         let policy = self.operator.policy(active).await.map_err(|why| Obstacle(WAY_BACK, why))?;
-        self.check_protected(policy.as_ref()).map_err(|why| Obstacle(WAY_BACK, why))?;
+        self.check_protected(policy.as_ref(), active).map_err(|why| Obstacle(WAY_BACK, why))?;
         if !self.takes_writes(active).await {
             return Err(Obstacle(WAY_BACK, format!("a start fails in {}", active.name)));
         }
@@ -165,10 +165,13 @@ impl World {
         }
     }
 
-    fn check_protected(&self, policy: Option<&Policy>) -> CallResult {
+    fn check_protected(&self, policy: Option<&Policy>, active: &Member) -> CallResult {
         let Some(policy) = policy.filter(|it| it.is_automatic()) else {
             return if self.may_be_manual.get() { Ok(()) } else { Err("the policy is gone".into()) };
         };
+        if policy.shares().iter().all(|it| it.active != active.name) {
+            return Err(format!("the quorum has not recorded that {} is active", active.name));
+        }
         match policy.shares().iter().find(|it| policy.is_synchronous() && it.confirmed_by.is_none()) {
             Some(share) => Err(format!("the share of {} has no synchronous replica", share.active)),
             None => Ok(()),

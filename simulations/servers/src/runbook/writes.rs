@@ -3,6 +3,7 @@
 use std::{
     collections::BTreeMap,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
 };
 
 use replicator::{
@@ -96,6 +97,16 @@ impl Writes {
                 && write.run.as_ref().is_some_and(|run| tables.rows.current(&run.workflow).is_none())
         };
         state.all.iter().filter(|(_, write)| is_missing(write)).map(|(id, _)| id.clone()).collect()
+    }
+
+    /// The IDs of the workflows that were acknowledged before a time, and that a cluster had not stored by then. The
+    /// time may be too early by `precision`.
+    pub(super) fn not_stored_by(&self, cluster: usize, time: Instant, precision: Duration) -> Vec<String> {
+        let is_missing = |write: &Write| {
+            write.acknowledged_at.is_some_and(|at| at < time)
+                && write.stored_at.get(&cluster).is_none_or(|at| time + precision < *at)
+        };
+        self.lock().all.iter().filter(|(_, write)| is_missing(write)).map(|(id, _)| id.clone()).collect()
     }
 
     /// Whether every database that has stored a workflow was lost or restored afterwards. No software can keep such a

@@ -2,14 +2,21 @@
 
 mod export;
 
-use std::{fmt, path::PathBuf, process::ExitCode};
+use std::{
+    fmt,
+    path::{Path, PathBuf},
+    process::ExitCode,
+};
 
 use reports::text::plural;
-use scenario::{SCHEMA, Scenario};
+use scenario::{CommandLine, SCHEMA, Scenario};
 use serde::Serialize;
 use system::Failed;
 
-use crate::output::{CommandResult, Output, write_all, write_note};
+use crate::{
+    interpreter::Interpreter,
+    output::{CommandResult, Output, write_all, write_note},
+};
 
 /// Commands for scenario files.
 #[derive(Debug, clap::Subcommand)]
@@ -41,15 +48,29 @@ impl Scenarios {
         match self {
             Self::Export(command) => command.run(output).await?,
             Self::Schema => write_all(SCHEMA)?,
-            Self::Validate { files } => {
-                match Vec::from_iter(files.iter().filter_map(|file| Scenario::load(file).err())) {
-                    problems if problems.is_empty() => Valid { valid: files.len() }.write(output)?,
-                    problems => return Ok(refuse(&problems.join("\n"))),
-                }
-            }
+            Self::Validate { files } => match Vec::from_iter(files.iter().filter_map(|file| load(file).err())) {
+                problems if problems.is_empty() => Valid { valid: files.len() }.write(output)?,
+                problems => return Ok(refuse(&problems.join("\n"))),
+            },
         }
         Ok(ExitCode::SUCCESS)
     }
+}
+
+/// Reads a scenario file, and checks the commands of `meridian` in it.
+///
+/// # Errors
+///
+/// A line for each problem, which begins with `FILE:LINE:`.
+pub fn load(file: &Path) -> Result<Scenario, String> {
+    let scenario = Scenario::load(file)?;
+    let problem = |(line, command): (u32, &CommandLine)| {
+        let words = [command.words(|member| format!("{member}:7233")), vec!["--address=via:7233".into()]].concat();
+        let why = Interpreter::default().check(&words).err()?;
+        Some(format!("{}:{line}: meridian: {why}", file.display()))
+    };
+    let problems = Vec::from_iter(scenario.commands().filter_map(problem));
+    if problems.is_empty() { Ok(scenario) } else { Err(problems.join("\n")) }
 }
 
 /// Prints the problems of a file. The exit code tells them from a scenario that has failed.

@@ -85,6 +85,7 @@ pub(crate) async fn attempt(
             };
             client.execute(&request).await?;
         }
+        Call::Delete => client.execute(&api::DeleteWorkflowExecutionRequest { namespace, workflow_execution }).await?,
         Call::Describe | Call::Await => {
             return match client.describe(key).await?.status() {
                 WorkflowExecutionStatus::Running | WorkflowExecutionStatus::ContinuedAsNew if *call == Call::Await => {

@@ -13,15 +13,17 @@ use crate::{context::Context, shared::ensure};
 /// The error names a difference.
 pub(crate) async fn check(context: &Context) -> Result<(), Status> {
     let deployment = &context.scenario.deployment;
-    for cluster in deployment.cluster_names() {
+    let outsiders = context.namespaces.outsiders(deployment);
+    for cluster in deployment.cluster_names().filter(|it| !outsiders.contains(*it)) {
         context.namespaces.refresh(&context.gateway, cluster).await?;
     }
     for namespace in deployment.namespace_names() {
         ensure(context.namespaces.is_unanimous(namespace), || {
             format!("the clusters disagree on where {namespace} is active")
         })?;
-        for other in &deployment.clusters[1..] {
-            compare(context, namespace, &deployment.clusters[0].name, &other.name).await?;
+        let clusters = context.namespaces.clusters(namespace);
+        for other in clusters.iter().skip(1) {
+            compare(context, namespace, &clusters[0], other).await?;
         }
     }
     Ok(())

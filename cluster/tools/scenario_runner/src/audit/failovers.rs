@@ -84,7 +84,7 @@ async fn measure(context: Context, namespace: String, failovers: Shared<Failover
         "{namespace} lacks {} after its failover, of {workflows}",
         plural(timings().count(), "acknowledged write")
     );
-    if promises_zero_rpo(&context.scenario, &namespace) {
+    if promises_zero_rpo(&context.scenario, &namespace) && !*context.has_accepted_loss.lock() {
         context.fail(Failure::invariant("a failover with a synchronous replica loses nothing", found));
     } else {
         context.timeline.note(found);

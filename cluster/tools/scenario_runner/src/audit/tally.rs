@@ -36,13 +36,13 @@ pub(crate) fn add(snapshot: &Snapshot, outcome: &mut Outcome) {
 }
 
 /// Checks a snapshot of clusters that have converged. A restore loses the writes that no peer has, without a report.
-pub(crate) fn violations(snapshot: &Snapshot, has_restore: bool) -> Vec<Failure> {
+pub(crate) fn violations(snapshot: &Snapshot, may_lose_writes: bool) -> Vec<Failure> {
     let mut violations =
         Vec::from_iter(snapshot.unsettled().map(|found| Failure::invariant("no workflow is stranded", found)));
     for (key, seen) in &snapshot.seen {
         let [lost, doubled, discarded, zombies] =
             [Counter::Lost, Counter::Doubled, Counter::Discarded, Counter::Zombies].map(|it| count(snapshot, key, it));
-        if discarded + zombies < lost && !has_restore {
+        if discarded + zombies < lost && !may_lose_writes {
             violations.push(Failure::invariant(
                 "an acknowledged input survives, or the conflict report has it",
                 format!("{} lacks {lost}", key.id),

@@ -6,7 +6,6 @@ mod shrinking;
 use std::io::{self, Write};
 
 use anyhow::Error;
-use scenario::Scenario;
 use scenario_runner::{
     options::Simulation,
     report::{Report, Shrunk},
@@ -21,7 +20,7 @@ use crate::{
 
 pub(crate) fn file(options: &Simulation, format: Format, out: &mut impl Write) -> anyhow::Result<Verdict> {
     let (files, jobs) = (&options.files, options.jobs.unwrap_or_else(pool::cores));
-    let scenario = match Scenario::load(&files.file) {
+    let scenario = match servers::load_scenario(&files.file) {
         Ok(scenario) => scenario,
         Err(problems) => {
             return Ok(writeln!(io::stderr(), "{}", reports::text::lines(&problems)).map(|()| Verdict::Refused)?);
