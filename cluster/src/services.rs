@@ -150,7 +150,8 @@ impl Services {
             rollbacks: base.rollbacks.clone(),
             is_internal: false,
         };
-        (ports.spawn)(Box::pin(quorum.clone().readmit_restored_members()));
+        (ports.spawn)(Box::pin(quorum.clone().admit_members()));
+        (ports.spawn)(Box::pin(engine.quorum.clone().reconcile_cluster_lists(metadata.namespaces().clone())));
 
         let monitor = start_monitor(parts, &quorum);
         let failovers = Failovers { driver, hosts: hosts.clone(), operations: Arc::new(operations.clone()), monitor };
@@ -231,6 +232,7 @@ impl Services {
             .add_service(health_service);
         let (public, internal) = recovery.add_to(public, internal, &doors);
         (ports.spawn)(recovery.scheduler.run(public.clone()));
+        (ports.spawn)(Box::pin(recovery.drills.end_abandoned(public.clone())));
         let (timeline, doctor) = (recovery.timeline, recovery.doctor);
         Self {
             public: reflection::add_to(public),
@@ -288,13 +290,14 @@ impl Recovery {
         let evacuator =
             Evacuator { document, failovers: failovers.clone(), namespaces: namespaces.clone(), log: log.clone() };
         evacuator.start();
-        let shares = Shares { failovers: failovers.clone(), canaries: documents.canaries.clone() };
+        let shares = Shares { failovers: failovers.clone(), documents: documents.clone() };
         shares.start().await;
         let anti_entropy =
             AntiEntropy { here: (*failovers.operations).clone(), results: documents.verifications.clone() };
         (ports.spawn)(anti_entropy.run());
         let scheduler = Scheduler {
             document: documents.drill_schedules.clone(),
+            moves: documents.temporary_moves.clone(),
             metadata: base.metadata.clone(),
             clock: ports.now.clone(),
         };

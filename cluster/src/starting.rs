@@ -7,11 +7,12 @@ use frontend::{Frontend, Policy, Registry};
 use futures_util::future::BoxFuture;
 use metadata::{
     Metadata,
-    service::{FailoverHandler, NamespaceCalls},
+    service::{ClustersHandler, FailoverHandler, NamespaceCalls},
 };
 use network::access_control;
 use notifications::Notifications;
 use ports::Ports;
+use proto::meridian::placement::v1::Purpose;
 use quorum_driver::{Author, FailoverKind, Quorum};
 use replicator::{entropy::Entropy, placement::IdSet, version::ClusterName};
 use store::Store;
@@ -40,6 +41,7 @@ impl Cluster {
             let namespaces = NamespaceCalls::new(base.metadata.namespaces().clone(), offer());
             let namespaces = namespaces
                 .with_failover_handler(failover_hook(engine.quorum.clone()))
+                .with_clusters_handler(clusters_hook(engine.quorum.clone()))
                 .with_confirmation(engine.confirm_settings.clone());
             let frontend = frontend(&base, &engine, &namespaces, config, &ports, &mut entropy);
             engine.dispatcher.set_frontend(frontend.clone());
@@ -156,10 +158,23 @@ fn failover_hook(quorum: Quorum) -> FailoverHandler {
                 return Ok(None);
             }
             quorum
-                .fail_over((&namespace, &IdSet::ALL), &to, Author::named(by).as_str(), FailoverKind::Forced)
+                .fail_over(
+                    (&namespace, &IdSet::ALL),
+                    &to,
+                    (Author::named(by).as_str(), Purpose::Unspecified),
+                    FailoverKind::Forced,
+                )
                 .await
                 .map(Some)
         })
+    })
+}
+
+/// Has the quorum decide a namespace's list of clusters, if it governs the namespace.
+fn clusters_hook(quorum: Quorum) -> ClustersHandler {
+    Arc::new(move |namespace, clusters, by| {
+        let quorum = quorum.clone();
+        Box::pin(async move { quorum.set_clusters(&namespace, clusters, Author::named(by).as_str()).await })
     })
 }
 

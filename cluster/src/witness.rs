@@ -119,7 +119,7 @@ pub fn start_on<'a>(
             is_internal: false,
         };
         (ports.spawn)(rollbacks.run(name.to_owned(), service.quorum.clone(), None, None));
-        (ports.spawn)(Box::pin(service.clone().readmit_restored_members()));
+        (ports.spawn)(Box::pin(service.clone().admit_members()));
         let (health, health_service) = tonic_health::server::health_reporter();
         health.set_service_status("", ServingStatus::Serving).await;
         let guard = RequireClusterToken { tokens, name: name.to_owned() };

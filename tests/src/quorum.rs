@@ -103,6 +103,12 @@ impl Quorum {
         cli::meridian(&[arguments, &["--address", self.b.address(0)]].concat())
     }
 
+    /// Kills cluster `a`, and removes its database.
+    pub fn lose_disk_of_a(&mut self) {
+        self.a.kill();
+        remove_database(&self.a.folder().join("cluster-a.db"));
+    }
+
     /// Waits until cluster `b` reports `cluster` as the namespace's active cluster.
     pub fn until_active(&self, cluster: &str) {
         let status = || self.at_b(&["status", "-o", "json"]).json();
@@ -168,10 +174,24 @@ impl Witness {
     pub fn restart(&mut self) {
         self.process = launch(&self.folder);
     }
+
+    /// Kills it, and removes its file.
+    pub fn lose_disk(&mut self) {
+        self.kill();
+        remove_database(&self.folder.join("w.db"));
+    }
 }
 
 fn launch(folder: &PathBuf) -> Process {
     let mut command = Command::new(provision::meridian());
     command.args(["witness", "--config", "witness.yaml"]).current_dir(folder);
     Process::start(command, &folder.join("log"), false)
+}
+
+fn remove_database(file: &std::path::Path) {
+    fs::remove_file(file).expect("the database exists");
+    for suffix in ["-wal", "-shm"] {
+        // They exist only after a crash.
+        let _ = fs::remove_file(format!("{}{suffix}", file.display()));
+    }
 }

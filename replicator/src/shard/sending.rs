@@ -16,7 +16,7 @@ use crate::{
         work::Work,
         workflows::Slot,
     },
-    stream::{PeerContact, Target},
+    stream::{PeerContact, Target, pacing::Pacing, source::Priorities},
     task::Quarantined,
     time::Timestamp,
 };
@@ -83,6 +83,26 @@ impl Shard {
         self.check_handovers();
     }
 
+    /// Lets the shard ask for [permits](crate::stream::pacing). The driver must then answer [`Self::poll_pacing`].
+    #[must_use]
+    pub fn with_pacing(mut self) -> Self {
+        self.is_paced = true;
+        self
+    }
+
+    /// What an outbound stream needs from the driver. Poll it after the outputs.
+    pub fn poll_pacing(&mut self) -> Option<(StreamKey, Pacing)> {
+        self.sender.poll_pacing()
+    }
+
+    /// Handles the permit that an outbound stream has requested since it was last opened.
+    pub fn handle_permit(&mut self, now: Timestamp, key: StreamKey) {
+        self.confirmations.set_time(now);
+        self.sender.on_permit(key);
+        self.send_to_peer(now, key);
+        self.check_handovers();
+    }
+
     /// Whether a handover or an output waits for a peer's acknowledgement.
     fn is_urgent(&self) -> bool {
         self.handovers.is_urgent() || self.confirmations.is_urgent()
@@ -90,7 +110,10 @@ impl Shard {
 
     fn send_to_peer(&mut self, now: Timestamp, key: StreamKey) {
         let is_recovering = |id| self.recoveries.may_lack_own_events(id);
-        let flags = FrameFlags::new(self.is_urgent(), &is_recovering);
+        let is_awaited = |id| self.confirmations.has_replicas(id) || self.handovers.concerns(id);
+        let is_paced = self.is_paced && (self.confirmations.may_be_needed() || self.handovers.is_any_running());
+        let priorities = Priorities { is_awaited: &is_awaited, is_any_awaited: self.is_urgent(), is_paced };
+        let flags = FrameFlags::new(priorities, &is_recovering);
         if self.sender.send(now, key, (&flags, &mut self.tombstones), &self.meta, &mut self.storage, &mut self.timers) {
             self.advance_resync(key);
         }

@@ -111,6 +111,8 @@ pub struct Shard {
     pub(super) existed_since: Timestamp,
     /// Whether other hosts may acquire the shard without notice.
     pub(super) is_multi_host: bool,
+    /// Whether the driver gives out permits for the outbound streams.
+    pub(super) is_paced: bool,
 }
 
 impl Shard {
@@ -147,6 +149,7 @@ impl Shard {
             used_task_ids: UsedTaskIds::default(),
             existed_since: Timestamp::MAX,
             is_multi_host: false,
+            is_paced: false,
         }
     }
 

@@ -12,6 +12,7 @@ use crate::{
     ids::{NamespaceId, TaskId, WorkflowKey},
     io::{Failure, Output},
     namespace::Namespace,
+    stream::source::Proof,
     time::Timestamp,
     version::ClusterName,
 };
@@ -124,7 +125,7 @@ impl Shard {
 }
 
 fn applied_by(sender: &Sender, meta: &Metadata) -> impl Fn(&ClusterName, NamespaceId, TaskId) -> bool {
-    |peer, namespace, watermark| sender.has_applied(peer, namespace, watermark, meta)
+    |peer, namespace, watermark| sender.has_applied_by(Proof::Position, peer, (namespace, watermark), meta)
 }
 
 const TAKEN_OVER: &str = "another cluster has taken over the namespace";

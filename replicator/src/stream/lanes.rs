@@ -111,7 +111,12 @@ impl Lanes {
 
     /// The next task to send.
     pub fn take_next(&mut self) -> Option<BacklogTask> {
-        let key = self.next_lane()?;
+        self.take_next_of(|_, _| true)
+    }
+
+    /// The same, among the lanes whose first task may be sent.
+    pub fn take_next_of(&mut self, may_send: impl Fn(LaneKey, &BacklogTask) -> bool) -> Option<BacklogTask> {
+        let key = self.next_lane(may_send)?;
         let lane = self.lanes.get_mut(&key)?;
         let row = lane.rows.pop_front()?;
         lane.bytes -= estimated_size(&row);
@@ -120,9 +125,9 @@ impl Lanes {
         Some(row)
     }
 
-    /// The row that [`Self::take_next`] returns next.
-    pub fn peek_next(&mut self) -> Option<&BacklogTask> {
-        let key = self.next_lane()?;
+    /// The row that [`Self::take_next_of`] returns next.
+    pub fn peek_next_of(&mut self, may_send: impl Fn(LaneKey, &BacklogTask) -> bool) -> Option<&BacklogTask> {
+        let key = self.next_lane(may_send)?;
         self.lanes.get(&key)?.rows.front()
     }
 
@@ -133,10 +138,10 @@ impl Lanes {
     }
 
     /// The lane to serve: the one served last while it has credit, otherwise the next non-empty lane.
-    fn next_lane(&mut self) -> Option<LaneKey> {
-        let has_rows = |(_, lane): &(&LaneKey, &Lane)| !lane.rows.is_empty();
+    fn next_lane(&mut self, may_send: impl Fn(LaneKey, &BacklogTask) -> bool) -> Option<LaneKey> {
+        let has_rows = |(key, lane): &(&LaneKey, &Lane)| lane.rows.front().is_some_and(|row| may_send(**key, row));
         if let Some(last) = self.last_served
-            && self.lanes.get(&last).is_some_and(|lane| lane.credit > 0 && !lane.rows.is_empty())
+            && self.lanes.get(&last).is_some_and(|lane| lane.credit > 0 && has_rows(&(&last, lane)))
         {
             return Some(last);
         }
@@ -151,11 +156,28 @@ impl Lanes {
     /// Every task up to and including this one was sent, or does not concern the peer.
     #[must_use]
     pub fn sent(&self) -> TaskId {
+        self.sent_of(self.lanes.values())
+    }
+
+    /// Every task of a namespace up to and including this one was sent.
+    #[must_use]
+    pub fn sent_in(&self, namespace: NamespaceId) -> TaskId {
+        self.sent_of([None, Some(namespace)].iter().filter_map(|key| self.lanes.get(key)))
+    }
+
+    /// The size of the largest first task of a lane, and that of all waiting tasks, in bytes.
+    #[must_use]
+    pub fn waiting_bytes(&self) -> (usize, usize) {
+        let firsts = self.lanes.values().filter_map(|lane| lane.rows.front()).map(estimated_size);
+        (firsts.max().unwrap_or(0), self.lanes.values().map(|lane| lane.bytes).sum())
+    }
+
+    fn sent_of<'a>(&self, lanes: impl Iterator<Item = &'a Lane>) -> TaskId {
         let first = |lane: &Lane| match lane.rows.front() {
             Some(row) => Some(TaskId(row.task.key.id.0 - 1)),
             None => lane.spilled_after,
         };
-        self.lanes.values().filter_map(first).min().map_or(self.scanned, |sent| sent.min(self.scanned))
+        lanes.filter_map(first).min().map_or(self.scanned, |sent| sent.min(self.scanned))
     }
 
     /// Whether more tasks may be scanned. The total over all lanes is limited.

@@ -9,6 +9,8 @@ pub mod import;
 pub mod incoming;
 pub mod lanes;
 pub mod outgoing;
+pub mod pacing;
+mod positions;
 pub mod queue;
 pub mod receive;
 pub mod relay;

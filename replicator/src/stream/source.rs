@@ -5,13 +5,18 @@ use alloc::{
     vec::Vec,
 };
 
+use proto::meridian::replication::v1::LanePosition;
+
 use crate::{
     defects::{Defect, planted},
     ids::{NamespaceId, TaskId},
-    io::{Limit, LoadId, StreamKey},
+    io::{BacklogTask, Limit, LoadId, StreamKey},
     placement::VersionMap,
     stream::{
         lanes::{self, Lanes},
+        pacing::{Pacer, Pacing},
+        positions::Unfinished,
+        tail::estimated_size,
         window::{self, Window},
     },
     time::Timestamp,
@@ -38,6 +43,12 @@ pub struct Source {
     unacked: BTreeMap<TaskId, usize>,
     /// Total size of `unacked`, in bytes.
     unacked_bytes: usize,
+    /// Those of them that no position of their namespace has passed either.
+    unfinished: Unfinished,
+    /// The permits for tasks that nobody waits for.
+    pacer: Pacer,
+    /// The bytes that a namespace may have in flight without a permit.
+    unpaced_bytes: usize,
     /// Number of tasks sent on the current stream.
     sent_tasks: u64,
     /// Number of tasks of the current stream that the peer has finished, if it reports that.
@@ -68,6 +79,8 @@ pub struct Source {
     pub features: Option<BTreeSet<Feature>>,
     /// Quiesced namespaces, each to be announced once every task below its task id has been sent.
     pub unannounced_quiesced: Vec<(TaskId, NamespaceId, VersionMap)>,
+    /// Those of them that were announced ahead of the watermark.
+    announced_ahead: BTreeSet<(TaskId, NamespaceId)>,
     /// Namespaces that the peer has left and rejoined, as announced to it on the current stream.
     pub announced_rejoins: BTreeSet<NamespaceId>,
 }
@@ -95,6 +108,9 @@ impl Source {
             lanes: Lanes::starting_after(acked),
             unacked: BTreeMap::new(),
             unacked_bytes: 0,
+            unfinished: Unfinished::default(),
+            pacer: Pacer::default(),
+            unpaced_bytes: 0,
             sent_tasks: 0,
             done_tasks: None,
             window: Window::default(),
@@ -109,6 +125,7 @@ impl Source {
             quarantined_namespaces: None,
             features: None,
             unannounced_quiesced: Vec::new(),
+            announced_ahead: BTreeSet::new(),
             announced_rejoins: BTreeSet::new(),
         }
     }
@@ -118,6 +135,9 @@ impl Source {
         self.window = Window::open(now, streams);
         self.is_open = true;
         (self.sent_tasks, self.done_tasks) = (0, None);
+        self.pacer = Pacer::default();
+        self.unpaced_bytes = (UNPACED_BYTES / streams.max(1) as usize).max(MIN_UNPACED_BYTES);
+        self.announced_ahead.clear();
         self.announced_rejoins.clear();
         self.rewind();
         self.last_contact = now;
@@ -131,6 +151,7 @@ impl Source {
         self.lanes = Lanes::starting_after(self.sent);
         self.unacked.clear();
         self.unacked_bytes = 0;
+        self.unfinished = Unfinished::default();
         self.pending_read = None;
     }
 
@@ -149,13 +170,58 @@ impl Source {
         self.lanes = Lanes::starting_after(last);
     }
 
-    /// Record tasks, with their sizes in bytes, that were taken from `lanes` and sent.
-    pub fn on_sent(&mut self, tasks: impl IntoIterator<Item = (TaskId, usize)>) {
-        for (task, bytes) in tasks {
-            self.unacked.insert(task, bytes);
-            self.unacked_bytes += bytes;
-            self.sent_tasks += 1;
+    /// The task that [`Self::take_next`] returns next.
+    pub fn peek_next(&mut self, priorities: &Priorities<'_>) -> Option<&BacklogTask> {
+        let gate = Gate::of(priorities, self.reached_limit(), &self.pacer, (&self.unfinished, self.unpaced_bytes));
+        self.lanes.peek_next_of(|lane, row| gate.lets_pass(lane, row))
+    }
+
+    /// The next task that may be sent.
+    pub fn take_next(&mut self, priorities: &Priorities<'_>) -> Option<BacklogTask> {
+        let gate = Gate::of(priorities, self.reached_limit(), &self.pacer, (&self.unfinished, self.unpaced_bytes));
+        let row = self.lanes.take_next_of(|lane, row| gate.lets_pass(lane, row))?;
+        if gate.needs_permit(row.task.run.workflow.namespace, &row) {
+            self.pacer.spend(estimated_size(&row));
         }
+        Some(row)
+    }
+
+    /// Records a task that was taken from `lanes` and sent, with its size in bytes.
+    pub fn on_task_sent(&mut self, namespace: NamespaceId, task: TaskId, bytes: usize) {
+        self.unacked.insert(task, bytes);
+        self.unacked_bytes += bytes;
+        self.unfinished.on_sent(namespace, task, bytes);
+        self.sent_tasks += 1;
+    }
+
+    /// Handles the permit that the stream has requested.
+    pub fn on_permit(&mut self) {
+        self.pacer.on_granted();
+    }
+
+    /// Ends a round of sending. Returns the request for the next permit, if tasks wait for one.
+    pub fn end_round(&mut self, priorities: &Priorities<'_>) -> Option<Pacing> {
+        let is_held = priorities.is_paced && self.accepts_out_of_order() && self.has_window();
+        let (largest, all) = if is_held { self.lanes.waiting_bytes() } else { (0, 0) };
+        self.pacer.end_round(self.sent_tasks, all.min(PERMIT_BYTES).max(largest))
+    }
+
+    /// Returns, one by one, the permits whose tasks have arrived.
+    pub fn take_delivered(&mut self) -> Option<Pacing> {
+        self.pacer.take_delivered(self.done_tasks?)
+    }
+
+    /// The quiesced namespaces whose tasks have all been sent, while those of others have not. Each is returned once.
+    pub fn take_quiesced_ahead(&mut self) -> Vec<(NamespaceId, VersionMap)> {
+        let waiting = &self.unannounced_quiesced;
+        self.announced_ahead.retain(|announced| waiting.iter().any(|(end, id, _)| (*end, *id) == *announced));
+        let sent = waiting.iter().filter(|(end, id, _)| *end <= self.lanes.sent_in(*id).next() && !self.needs_resync);
+        let new = sent.filter(|(end, id, _)| self.announced_ahead.insert((*end, *id)));
+        new.map(|(_, id, versions)| (*id, versions.clone())).collect()
+    }
+
+    /// Records that tasks have left `lanes`, or were skipped.
+    pub fn advance_sent(&mut self) {
         self.sent = self.sent.max(self.lanes.sent());
         self.ack_if_idle();
     }
@@ -202,12 +268,31 @@ impl Source {
 
     /// Whether the peer has all tasks of a namespace below `end`, and has quarantined none of them.
     #[must_use]
-    pub fn has_all(&self, namespace: NamespaceId, end: TaskId) -> bool {
+    pub fn has_all(&self, namespace: NamespaceId, end: TaskId, proof: Proof) -> bool {
         let is_quarantined = match &self.quarantined_namespaces {
             Some(namespaces) => namespaces.contains(&namespace),
             None => self.first_quarantined != TaskId(0),
         };
-        end <= self.acked.next() && !is_quarantined
+        // A gap has no namespace.
+        let is_lane_finished = || {
+            let is_all_sent = !self.needs_resync && end <= self.lanes.sent_in(namespace).next();
+            is_all_sent && self.unfinished.first(namespace).is_none_or(|first| end <= first)
+        };
+        (end <= self.acked.next() || proof == Proof::Position && is_lane_finished()) && !is_quarantined
+    }
+
+    /// Handles the positions of an acknowledgement, before its watermark.
+    pub fn on_positions(&mut self, positions: &[LanePosition]) {
+        for LanePosition { namespace_id, below_task_id } in positions {
+            let Ok(namespace) = namespace_id[..].try_into().map(NamespaceId::from_bytes) else { continue };
+            let finished = self.unfinished.on_position(namespace, TaskId(*below_task_id));
+            // However long another namespace holds the watermark back, `unacked` must not fill up. Its last task stays, because
+            // only the watermark acknowledges.
+            let last = self.unacked.last_key_value().map(|(task, _)| *task);
+            for task in finished.into_iter().filter(|task| Some(*task) != last) {
+                self.unacked_bytes -= self.unacked.remove(&task).unwrap_or(0);
+            }
+        }
     }
 
     /// Handle the peer's acknowledgement that everything below `low` is durable there. Returns whether that advances
@@ -229,6 +314,7 @@ impl Source {
             self.unacked_bytes -= first.remove();
         }
         self.ack_if_idle();
+        self.unfinished.on_watermark(self.acked.next());
         advanced
     }
 
@@ -259,6 +345,22 @@ impl Source {
         self.is_open && nothing_waits && self.unacked.len() <= tasks
     }
 
+    /// The same for one namespace: the others may have tasks that wait to be sent.
+    #[must_use]
+    pub fn is_lag_of_namespace_within(&self, namespace: NamespaceId, tasks: usize, floor: TaskId) -> bool {
+        let nothing_waits = self.lanes.sent_in(namespace) == self.lanes.scanned() && floor <= self.lanes.scanned();
+        self.is_open && self.accepts_out_of_order() && !self.needs_resync && nothing_waits && self.in_flight() <= tasks
+    }
+
+    /// Whether any task may be sent. A namespace for which somebody waits may exceed the window, which others may have filled.
+    #[must_use]
+    pub fn may_send(&self, priorities: &Priorities<'_>) -> bool {
+        let has_reserve = self.in_flight() < 2 * self.window.tasks() && self.unacked.len() < 2 * MAX_UNACKED_TASKS;
+        let may_exceed =
+            priorities.is_any_awaited && self.accepts_out_of_order() && self.unacked_bytes < 4 * WINDOW_BYTES;
+        self.has_window() || self.is_open && may_exceed && has_reserve
+    }
+
     /// Whether the flow control window allows sending more. The window protects a slow peer, which must buffer what is
     /// sent.
     #[must_use]
@@ -276,17 +378,79 @@ impl Source {
     /// other tasks, so if the peer reports how many it has finished, only the unfinished ones count. Their size is
     /// estimated proportionally.
     fn reached_limit(&self) -> Option<Limit> {
-        let unacked = self.unacked.len();
-        let in_flight = self.done_tasks.map_or(unacked, |done| {
-            usize::try_from(self.sent_tasks.saturating_sub(done)).unwrap_or(usize::MAX).min(unacked)
-        });
+        let (unacked, in_flight) = (self.unacked.len(), self.in_flight());
         if in_flight >= self.window.tasks() || unacked >= MAX_UNACKED_TASKS {
             return Some(Limit::Tasks);
         }
         let bytes = self.unacked_bytes.checked_div(unacked).unwrap_or(0).saturating_mul(in_flight);
         (bytes >= WINDOW_BYTES).then_some(Limit::Bytes)
     }
+
+    fn in_flight(&self) -> usize {
+        let unfinished = self.done_tasks.and_then(|done| usize::try_from(self.sent_tasks.saturating_sub(done)).ok());
+        unfinished.unwrap_or(usize::MAX).min(self.unacked.len())
+    }
 }
+
+/// What shows that a peer has the tasks of a namespace.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Proof {
+    /// The stream's watermark. The tasks below it are never sent again, which an erasure relies on.
+    Watermark,
+    /// The namespace's own position too, which no other namespace holds back.
+    Position,
+}
+
+/// Which namespaces go first.
+pub struct Priorities<'a> {
+    /// Whether a confirmation or a handover waits for the tasks of a namespace.
+    pub is_awaited: &'a dyn Fn(NamespaceId) -> bool,
+    /// Whether one does at present.
+    pub is_any_awaited: bool,
+    /// Whether the other namespaces need permits.
+    pub is_paced: bool,
+}
+
+/// Decides which lanes may send their next task.
+struct Gate<'a> {
+    priorities: &'a Priorities<'a>,
+    has_window: bool,
+    has_permit: bool,
+    unfinished: &'a Unfinished,
+    unpaced_bytes: usize,
+}
+
+impl<'a> Gate<'a> {
+    fn of(
+        priorities: &'a Priorities<'a>,
+        reached: Option<Limit>,
+        pacer: &Pacer,
+        (unfinished, unpaced_bytes): (&'a Unfinished, usize),
+    ) -> Self {
+        Self { priorities, has_window: reached.is_none(), has_permit: pacer.may_send(), unfinished, unpaced_bytes }
+    }
+
+    fn lets_pass(&self, lane: lanes::LaneKey, row: &BacklogTask) -> bool {
+        match lane {
+            Some(namespace) if (self.priorities.is_awaited)(namespace) => true,
+            Some(namespace) => self.has_window && (self.has_permit || !self.needs_permit(namespace, row)),
+            None => self.has_window,
+        }
+    }
+
+    /// A namespace that writes little needs none, so that it can catch up before it has a synchronous replica.
+    fn needs_permit(&self, namespace: NamespaceId, row: &BacklogTask) -> bool {
+        self.priorities.is_paced
+            && !(self.priorities.is_awaited)(namespace)
+            && self.unpaced_bytes < self.unfinished.bytes(namespace) + estimated_size(row)
+    }
+}
+
+/// The bytes that a permit covers, unless one task is larger.
+const PERMIT_BYTES: usize = 128 << 10;
+/// The bytes that a namespace may have in flight without a permit, on all streams to a peer together, and on one at least.
+const UNPACED_BYTES: usize = 128 << 10;
+const MIN_UNPACED_BYTES: usize = 2 << 10;
 
 /// Maximum size of the tasks in flight to one shard of a peer, in bytes.
 pub const WINDOW_BYTES: usize = 16 << 20;
@@ -301,13 +465,35 @@ mod tests {
         io::StreamRole,
     };
 
+    fn send(source: &mut Source, tasks: impl IntoIterator<Item = i64>, bytes: usize) {
+        tasks.into_iter().for_each(|task| source.on_task_sent(NamespaceId::from_bytes([1; 16]), TaskId(task), bytes));
+        source.advance_sent();
+    }
+
+    #[test]
+    fn a_position_confirms_its_namespace_while_another_holds_the_watermark_back() {
+        let key = StreamKey { cluster: ClusterId(2), shard: ShardId(1), role: StreamRole::Source };
+        let (mut source, [bulk, shop]) =
+            (Source::new(key, TaskId(0)), [1, 2].map(|it| NamespaceId::from_bytes([it; 16])));
+        source.open(Timestamp(0), 1);
+        source.lanes.skip_to(TaskId(3));
+        [(bulk, 1), (shop, 2), (shop, 3)].into_iter().for_each(|(id, task)| source.on_task_sent(id, TaskId(task), 1));
+        source.advance_sent();
+        source.on_positions(&[LanePosition { namespace_id: shop.as_bytes().to_vec().into(), below_task_id: 3 }]);
+        source.on_ack(Timestamp(1), TaskId(1), Some(1));
+        let has = |id, end, proof| source.has_all(id, TaskId(end), proof);
+        assert!(has(shop, 3, Proof::Position) && !has(shop, 3, Proof::Watermark));
+        assert!(!has(shop, 4, Proof::Position) && !has(bulk, 2, Proof::Position));
+        assert_eq!(source.acked, TaskId(0));
+    }
+
     #[test]
     fn an_ack_never_goes_back_and_never_beyond_what_was_sent() {
         let key = StreamKey { cluster: ClusterId(2), shard: ShardId(1), role: StreamRole::Source };
         let mut source = Source::new(key, TaskId(10));
         source.open(Timestamp(0), 1);
         source.lanes.skip_to(TaskId(20));
-        source.on_sent([(TaskId(15), 1), (TaskId(18), 1)]);
+        send(&mut source, [15, 18], 1);
         for (low, acked, advanced) in
             [(i64::MIN, 10, false), (11, 10, false), (16, 15, true), (12, 15, false), (99, 20, true)]
         {
@@ -326,7 +512,7 @@ mod tests {
         let mut source = Source::new(key, TaskId(0));
         source.open(Timestamp(0), 1);
         source.lanes.skip_to(TaskId(tasks));
-        source.on_sent((1..=tasks).map(|task| (TaskId(task), bytes)));
+        send(&mut source, 1..=tasks, bytes);
         source.on_ack(Timestamp(7), TaskId(1), done);
         assert_eq!(source.blocked_by(), expected.map(|limit| (limit, Timestamp(7))));
         assert_eq!(source.has_window(), expected.is_none());
@@ -348,7 +534,7 @@ mod tests {
         let mut source = Source::new(key, TaskId(10));
         source.open(Timestamp(0), 1);
         source.lanes.skip_to(TaskId(20));
-        source.on_sent([(TaskId(15), 1)]);
+        send(&mut source, [15], 1);
         source.skip_gap(TaskId(30));
         source.on_ack(Timestamp(1), TaskId(31), None);
         assert!(source.may_have_open(TaskId(14), TaskId(25)));
@@ -363,7 +549,7 @@ mod tests {
         assert!(!source.has_gap(TaskId(10)) && source.has_gap(TaskId(11)));
         source.skip_gap(TaskId(30));
         source.lanes.skip_to(TaskId(35));
-        source.on_sent([]);
+        source.advance_sent();
         assert_eq!(source.acked, TaskId(10), "the peer does not know of it yet");
         source.on_ack(Timestamp(1), TaskId(31), None);
         assert_eq!((source.acked, source.has_gap(TaskId(30))), (TaskId(35), false));
@@ -375,7 +561,7 @@ mod tests {
         let mut source = Source::new(key, TaskId(10));
         source.open(Timestamp(0), 1);
         source.lanes.skip_to(TaskId(15));
-        source.on_sent([(TaskId(15), 1)]);
+        send(&mut source, [15], 1);
         source.begin_read(LoadId(1), TaskId(30), None);
         source.close(TaskId(99));
         source.open(Timestamp(1), 1);

@@ -5,14 +5,14 @@ use alloc::{
     vec::Vec,
 };
 
-use proto::temporal::server::api::enums::v1::TaskPriority;
+use proto::{meridian::replication::v1::LanePosition, temporal::server::api::enums::v1::TaskPriority};
 
 use crate::{
     defects::{Defect, planted},
     ids::{NamespaceId, StoreIncarnation, TaskId},
     io::StreamKey,
     placement::VersionMap,
-    stream::resync::ResyncProgress,
+    stream::{positions::Received, resync::ResyncProgress},
     tables::Table,
     time::Timestamp,
 };
@@ -34,6 +34,10 @@ pub struct Target {
     high_watermark: TaskId,
     /// The watermarks of the two lanes, if Temporal sends by priority. Each lane skips the tasks of the other.
     lanes: Option<[TaskId; 2]>,
+    /// How far each namespace has got beyond the watermark.
+    received: Received,
+    /// Whether a task has been finished for which the source waits, although the watermark has not passed it.
+    has_awaited_position: bool,
     /// The source waits for the acknowledgement of the tasks below this id.
     awaited_below: TaskId,
     /// The watermark that was last acknowledged.
@@ -43,6 +47,8 @@ pub struct Target {
     /// Namespaces that the peer announced as quiesced. Each takes effect once everything below its watermark is
     /// durable.
     pending_quiesced: BTreeMap<(TaskId, NamespaceId), VersionMap>,
+    /// The same, if they were announced ahead of the watermark. Each takes effect once that namespace's tasks below this id are durable.
+    quiesced_ahead: BTreeMap<(TaskId, NamespaceId), VersionMap>,
     /// Resync pages, in order. Each takes effect once everything below its watermark is durable.
     pending_resync_pages: VecDeque<(TaskId, ResyncProgress)>,
     /// Namespaces that are quiesced at the peer, and whose tasks are all durable here.
@@ -71,6 +77,8 @@ pub struct Target {
 struct PendingTask {
     is_on_current_stream: bool,
     written_at: Option<Timestamp>,
+    /// `None` if the task cannot be read.
+    namespace: Option<NamespaceId>,
 }
 
 /// How current a shard's view of a peer is. Anything that the peer wrote later is unknown here.
@@ -105,6 +113,11 @@ impl PeerContact {
     }
 }
 
+/// A namespace's first pending task. One that cannot be read may belong to any.
+fn first_of(first: &BTreeMap<Option<NamespaceId>, TaskId>, namespace: NamespaceId) -> Option<TaskId> {
+    [None, Some(namespace)].iter().filter_map(|key| first.get(key).copied()).min()
+}
+
 impl Target {
     /// A stream on which nothing has been received.
     #[must_use]
@@ -116,11 +129,14 @@ impl Target {
             done_tasks: 0,
             reported_done_tasks: 0,
             high_watermark: TaskId(0),
+            received: Received::default(),
+            has_awaited_position: false,
             awaited_below: TaskId(0),
             lanes: None,
             acknowledged: TaskId(0),
             reported_quarantine: None,
             pending_quiesced: BTreeMap::new(),
+            quiesced_ahead: BTreeMap::new(),
             pending_resync_pages: VecDeque::new(),
             quiesced: Table::default(),
             store_incarnation: None,
@@ -159,7 +175,9 @@ impl Target {
         (self.high_watermark, self.awaited_below, self.lanes) = (TaskId(0), TaskId(0), None);
         self.acknowledged = TaskId(0);
         self.reported_quarantine = None;
+        (self.received, self.has_awaited_position) = Default::default();
         self.pending_quiesced.clear();
+        self.quiesced_ahead.clear();
         self.pending_resync_pages.clear();
         self.quiesced = Table::default();
         (self.done_tasks, self.reported_done_tasks) = (0, 0);
@@ -178,7 +196,40 @@ impl Target {
         if self.backup.is_some_and(|(_, end)| task < end) {
             self.last_backup_task = self.last_backup_task.max(Some(task));
         }
-        self.pending.insert(task, PendingTask { is_on_current_stream: true, written_at }).is_none()
+        let namespace = self.pending.get(&task).and_then(|known| known.namespace);
+        let is_new =
+            self.pending.insert(task, PendingTask { is_on_current_stream: true, written_at, namespace }).is_none();
+        namespace.into_iter().for_each(|namespace| self.received.on_task(namespace, task));
+        is_new
+    }
+
+    /// Record the namespace of a task that has just been received.
+    pub fn on_namespace(&mut self, task: TaskId, namespace: NamespaceId) {
+        self.pending.entry(task).and_modify(|pending| pending.namespace = Some(namespace));
+        self.received.on_task(namespace, task);
+    }
+
+    /// Record that the namespace is quiesced at the peer, which has sent all that it wrote for it.
+    pub fn on_quiesced_ahead(&mut self, namespace: NamespaceId, versions: VersionMap) {
+        self.quiesced_ahead.insert((self.received.below(namespace).max(self.high_watermark), namespace), versions);
+    }
+
+    /// The positions to acknowledge beside the watermark.
+    pub fn take_positions(&mut self) -> Vec<LanePosition> {
+        self.has_awaited_position = false;
+        let (watermark, first) = (self.low_watermark(), self.first_pending());
+        self.received.take_advanced(watermark, |namespace| first_of(&first, namespace))
+    }
+
+    /// The first pending task of each namespace.
+    fn first_pending(&self) -> BTreeMap<Option<NamespaceId>, TaskId> {
+        self.pending.iter().rev().map(|(id, task)| (task.namespace, *id)).fold(
+            BTreeMap::new(),
+            |mut first, (namespace, id)| {
+                first.insert(namespace, id);
+                first
+            },
+        )
     }
 
     /// Record that every task below `high_watermark` has been received.
@@ -250,8 +301,16 @@ impl Target {
 
     /// Record that a task is durable, or required no change.
     pub fn on_applied(&mut self, task: TaskId) {
-        if self.pending.remove(&task).is_some_and(|task| task.is_on_current_stream) {
+        if let Some(applied) = self.pending.remove(&task).filter(|task| task.is_on_current_stream) {
             self.done_tasks += 1;
+            // If nothing is pending below it and the watermark has passed it, the watermark is acknowledged at once anyway.
+            let is_held_back = self.high_watermark <= task
+                || self
+                    .pending
+                    .first_key_value()
+                    .is_some_and(|(id, first)| *id < task && first.namespace != applied.namespace);
+            self.has_awaited_position |=
+                is_held_back && applied.namespace.is_some_and(|it| self.received.is_awaited(it, task));
         }
     }
 
@@ -260,6 +319,7 @@ impl Target {
         let is_abandoned = self.pending.get(&task).is_some_and(|it| !it.is_on_current_stream || !self.is_open);
         if is_abandoned && self.pending.remove(&task).is_some_and(|it| it.is_on_current_stream) {
             self.high_watermark = self.high_watermark.min(task);
+            self.quiesced_ahead.clear();
         }
         is_abandoned
     }
@@ -290,12 +350,13 @@ impl Target {
     /// Records that the source waits for the acknowledgement of everything that it has sent so far.
     pub fn on_awaited(&mut self) {
         self.awaited_below = self.high_watermark;
+        self.received.on_awaited();
     }
 
     /// Whether the watermark has advanced over tasks for whose acknowledgement the source waits.
     #[must_use]
     pub fn is_ack_awaited(&self) -> bool {
-        self.acknowledged < self.awaited_below.min(self.low_watermark())
+        self.acknowledged < self.awaited_below.min(self.low_watermark()) || self.has_awaited_position
     }
 
     /// Whether there is progress to acknowledge.
@@ -328,7 +389,13 @@ impl Target {
     pub fn take_quiesced(&mut self) -> Vec<(NamespaceId, VersionMap)> {
         let low = self.low_watermark();
         let later = self.pending_quiesced.split_off(&(low.next(), NamespaceId::from_bytes([0; 16])));
-        let reached = core::mem::replace(&mut self.pending_quiesced, later);
+        let mut reached = core::mem::replace(&mut self.pending_quiesced, later);
+        if !self.quiesced_ahead.is_empty() {
+            let first = self.first_pending();
+            let is_durable =
+                |(below, id): &(TaskId, NamespaceId)| first_of(&first, *id).is_none_or(|first| *below <= first);
+            reached.extend(self.quiesced_ahead.extract_if(.., |key, _| is_durable(key)));
+        }
         let newly_quiesced = reached.into_iter().map(|((_, namespace), announced)| {
             let versions = self.quiesced.get(&namespace).unwrap_or(&announced).merge(&announced);
             self.quiesced.insert(namespace, versions.clone());

@@ -140,7 +140,12 @@ async fn start_canary(callers: &Callers, via: usize, to: usize, percent: u32) {
 
 async fn force_share(callers: &Callers, to: usize, ids: &IdSet) {
     callers.ledger.note(format!("the operator forces {ids} to {}", name(to)));
-    let request = ForceMoveRequest { namespace: NAMESPACE.into(), to_cluster: name(to).into(), ids: ids.to_wire() };
+    let request = ForceMoveRequest {
+        namespace: NAMESPACE.into(),
+        to_cluster: name(to).into(),
+        ids: ids.to_wire(),
+        ..Default::default()
+    };
     match timeout(CALL_TIMEOUT, ShareServiceClient::new(callers.channel(to, to)).force_move(request)).await {
         Ok(Ok(_)) => callers.ledger.count("operator: forced a share"),
         Ok(Err(status)) => record_refusal(callers, "ForceMove", &status),
@@ -212,6 +217,7 @@ async fn hand_over(callers: &Callers, via: usize, to: usize, ids: &IdSet) {
         catch_up: Some(proto_duration(Duration::from_secs(10))),
         without_clusters: Vec::new(),
         ids: ids.to_wire(),
+        ..Default::default()
     };
     let mut client = FailoverServiceClient::new(callers.channel(via, via));
     let mut stages = match timeout(CALL_TIMEOUT, client.hand_over(request)).await {

@@ -288,12 +288,13 @@ impl Host {
     }
 
     pub(super) fn decisions(&self) -> Option<Arc<Decisions>> {
-        self.member.as_ref().filter(|member| member.group() != 0).map(|member| member.decisions().clone())
+        self.member.as_ref().filter(|member| member.group().id != 0).map(|member| member.decisions().clone())
     }
 
     /// The names of the members that this one has lost contact with while it leads.
     pub(super) fn silent_members(&self) -> Vec<ClusterName> {
-        self.member.iter().flat_map(Member::silent).map(|peer| peer.name.clone()).collect()
+        let leader = self.member.iter().filter(|it| it.leader().is_some_and(|leader| leader.id == it.me().id));
+        leader.flat_map(Member::silent).map(|peer| peer.name.clone()).collect()
     }
 
     pub(super) fn has_leader(&self) -> bool {

@@ -660,6 +660,7 @@ impl QuorumWorld {
             is_forced_takeover: false,
             is_complete: has_stepped_down,
             is_automatic: false,
+            purpose: Default::default(),
         };
         self.note(host, "proposes", &format!("{failover:?}"));
         self.hosts[host].submit(Action::Failover(failover), has_stepped_down);

@@ -105,12 +105,20 @@ fn the_runbook_leads_through_each_disaster() {
             }
             "A restored database" => quorum.a.kill(),
             "A lost database without a backup" => {
-                quorum.a.kill();
+                quorum.lose_disk_of_a();
                 let _ = meridian_at(&at_b, "evacuate a --force --yes").ok();
-                for suffix in ["", "-wal", "-shm"] {
-                    let _ = fs::remove_file(quorum.a.folder().join(format!("cluster-a.db{suffix}")));
-                }
                 quorum.a.restart();
+            }
+            "A majority of the quorum is lost" => {
+                until_status(0);
+                let _ = meridian_at(&at_b, "evacuate a").ok();
+                quorum.lose_disk_of_a();
+                quorum.witness.lose_disk();
+                quorum.a.restart();
+                quorum.witness.restart();
+                wait::until("the lost majority", || {
+                    meridian_at(&at_b, "status").ok().contains("meridian quorum rebuild\n").then_some(()).ok_or("no")
+                });
             }
             other => panic!("no situation is set up for the section {other:?}"),
         }
@@ -124,7 +132,7 @@ fn the_runbook_leads_through_each_disaster() {
             }
         }
     }
-    assert_eq!(headings.len(), 8, "{headings:?}");
+    assert_eq!(headings.len(), 9, "{headings:?}");
     let history = cli::temporal(&at_a, &["workflow", "show", "-n", "bank", "-w", "one"]).ok();
     assert_eq!(history.matches("WorkflowExecutionSignaled").count(), 2, "{history}");
 }

@@ -51,7 +51,7 @@ async fn processes_are_upgraded_rolled_back_and_upgraded_again_under_load() {
     tokio::task::block_in_place(|| regions.hand_over("b").join().expect("it moves"));
     assert!(pause(&addresses).await.contains("cluster a of the namespace does not support pauses"));
 
-    assert_eq!(upgrade(&addresses[1], "finalize").json()["format"], 3);
+    assert_eq!(upgrade(&addresses[1], "finalize").json()["format"], 4);
     wait::until_async("the peer to learn of the feature", async || {
         Some(pause(&addresses).await).filter(|refusal| refusal.contains("support")).map_or(Ok(()), Err)
     })

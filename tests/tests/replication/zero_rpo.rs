@@ -92,6 +92,51 @@ async fn the_only_current_copy_is_waited_for_until_an_operator_accepts_the_loss(
 }
 
 #[tokio::test]
+async fn the_advice_leads_from_a_lost_majority_to_protection_that_survives_the_next_loss() {
+    let mut quorum = protected("rpo-lost-majority", "remote");
+    start(&quorum.a, "before").await;
+    quorum.lose_disk_of_a();
+    quorum.witness.lose_disk();
+    quorum.a.restart();
+    quorum.witness.restart();
+    for expected in ["meridian quorum rebuild", "meridian cluster replace a"] {
+        wait::until(expected, || {
+            let findings = quorum.at_b(&["status", "-o", "json"]).json()["findings"].clone();
+            let commands = findings.as_array().into_iter().flatten().filter_map(|it| it["command"].as_str());
+            let first_change = commands.into_iter().find(|it| !it.contains("status"));
+            (first_change == Some(expected)).then_some(()).ok_or(findings.to_string())
+        });
+        let _ = quorum.at_b(&Vec::from_iter(expected.split(' ').skip(1).chain(["--yes"]))).ok();
+    }
+    wait::until_eq(&json!(1), || quorum.at_b(&["quorum", "status", "-o", "json"]).json()["spare"].clone());
+    let policy = || quorum.at_b(&["policy", "shop", "-o", "json"]).json()["policies"][0].clone();
+    wait::until_eq(&json!("a"), || policy()["confirmed_by"].clone());
+    assert_eq!(["mode", "durability", "active"].map(|key| policy()[key].clone()), ["automatic", "remote", "b"]);
+
+    start(&quorum.b, "after").await;
+    quorum.b.kill();
+    start(&quorum.a, "finally").await;
+    for id in ["before", "after"] {
+        call(&quorum.a, "DescribeWorkflowExecution", execution(id)).await.expect("the workflow has survived");
+    }
+}
+
+#[tokio::test]
+async fn a_replica_leaves_the_log_before_it_leaves_the_namespace() {
+    let mut quorum = protected("rpo-clusters", "remote-or-wait");
+    let only_a = json!({"replicationConfig": {"clusters": [{"clusterName": "a"}]}});
+    let refusal = format!("{:?}", call(&quorum.a, "UpdateNamespace", only_a.clone()).await);
+    assert!(refusal.contains("meridian policy shop --durability remote"), "{refusal}");
+
+    let _ = quorum.at_a(&["policy", "shop", "--durability", "remote"]).ok();
+    call(&quorum.a, "UpdateNamespace", only_a).await.expect("the replica may leave");
+    assert_eq!(quorum.at_a(&["policy", "-o", "json"]).json()["policies"][0]["confirmed_by"], Value::Null);
+    start(&quorum.a, "alone").await;
+    quorum.a.kill();
+    until_printed("cannot fail over", || quorum.at_b(&["quorum", "status"]));
+}
+
+#[tokio::test]
 async fn the_old_side_of_a_handover_takes_over_with_the_first_write() {
     let quorum = protected("rpo-handover", "remote-or-wait");
     let _ = quorum.at_a(&["failover", "shop", "--to", "b"]).ok();

@@ -7,10 +7,13 @@ use std::{
     time::Duration,
 };
 
-use documents::document::Documents;
+use documents::{
+    document::Documents,
+    temporary_moves::{is_over, parts_to_return, stranded, unsettled},
+};
 use frontend::{Frontend, LeaseScope, NoLease, Outlook, Policy};
 use futures_util::future::BoxFuture;
-use health::{Contact, Observations, Route};
+use health::{Contact, Observations, OverdueMove, Route};
 use metadata::Metadata;
 use multi_host::missing_service;
 use operations::heartbeats::Heartbeats;
@@ -106,6 +109,20 @@ impl Monitor {
         seen
     }
 
+    fn overdue_moves(&self) -> Vec<OverdueMove> {
+        let (all, own, now) =
+            (self.documents.temporary_moves.get(), self.metadata.clusters().own(), (self.frontend.clock)());
+        let over = unsettled(&all, own.name.as_str()).filter(|(_, it)| is_over(it, now));
+        let parts = over.flat_map(|(owner, it)| parts_to_return(&all, it).map(move |part| (owner, part)));
+        let overdue = parts.filter_map(|(owner, part)| {
+            let namespace = self.metadata.namespaces().get(&part.namespace)?;
+            let (ids, to) =
+                stranded(part, &namespace, &self.documents.evacuations.get(), own.failover_version_increment)?;
+            Some(OverdueMove { owner: owner.clone(), namespace: part.namespace.clone(), ids, to: to.to_string() })
+        });
+        overdue.collect()
+    }
+
     /// What this process has in its memory.
     pub fn observe_self(&self) -> Observations {
         let view = self.metadata.clusters().view();
@@ -128,6 +145,7 @@ impl Monitor {
             setup_obstacle: state.setup_obstacle.clone(),
             evacuations: self.documents.evacuations.get(),
             failovers: self.documents.failovers.get(),
+            overdue_moves: self.overdue_moves(),
             verifications: self.documents.verifications.get(),
             ..Observations::default()
         };

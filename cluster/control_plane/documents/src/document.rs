@@ -21,7 +21,7 @@ use proto::{
         },
         drill::v1::DrillSchedules,
         evacuation::v1::Evacuations,
-        shares::v1::Canaries,
+        shares::v1::{Canaries, TemporaryMoves},
         timeline::v1::FailoverLog,
         verification::v1::Verifications,
     },
@@ -69,6 +69,8 @@ pub struct Documents {
     pub verifications: Document<Verifications>,
     /// The latest canary failover of each namespace.
     pub canaries: Document<Canaries>,
+    /// The moves that canaries and drills make.
+    pub temporary_moves: Document<TemporaryMoves>,
 }
 
 impl Documents {
@@ -83,7 +85,9 @@ impl Documents {
         verifications.start();
         let canaries = Document::open(parts).await?;
         canaries.start();
-        Ok(Self { evacuations, failovers, drill_schedules, verifications, canaries })
+        let temporary_moves = Document::open(parts).await?;
+        temporary_moves.start();
+        Ok(Self { evacuations, failovers, drill_schedules, verifications, canaries, temporary_moves })
     }
 }
 
@@ -97,6 +101,7 @@ impl DocumentService for Documents {
                 <DrillSchedules as Replicated>::NAME => self.drill_schedules.receive(content).await?,
                 <Verifications as Replicated>::NAME => self.verifications.receive(content).await?,
                 <Canaries as Replicated>::NAME => self.canaries.receive(content).await?,
+                <TemporaryMoves as Replicated>::NAME => self.temporary_moves.receive(content).await?,
                 _ => return Err(Status::unimplemented(format!("name: there is no document {name:?}"))),
             };
             Ok(Response::new(wire::Document { name, content }))

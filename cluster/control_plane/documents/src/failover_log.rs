@@ -41,6 +41,7 @@ pub fn merge(one: FailoverEntry, other: &FailoverEntry) -> FailoverEntry {
         is_settled: one.is_settled || other.is_settled,
         is_automatic: one.is_automatic || other.is_automatic,
         is_lossless: one.is_lossless || other.is_lossless,
+        is_temporary: one.is_temporary || other.is_temporary,
         late_tasks: one.late_tasks.max(other.late_tasks),
         first_late_write: times([one.first_late_write, other.first_late_write]).min().map(Into::into),
         last_late_write: times([one.last_late_write, other.last_late_write]).max().map(Into::into),

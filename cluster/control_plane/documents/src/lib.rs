@@ -6,4 +6,5 @@ pub mod document;
 pub mod drill_schedules;
 pub mod evacuations;
 pub mod failover_log;
+pub mod temporary_moves;
 pub mod verifications;

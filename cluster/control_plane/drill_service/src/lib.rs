@@ -1,6 +1,7 @@
 //! `meridian.drill.v1.DrillService`: stores the records of drills. The drills themselves are executed by
 //! `meridian drill run`, or on a schedule ([`schedules`]).
 
+mod ownership;
 pub mod schedules;
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
@@ -140,7 +141,8 @@ impl DrillService for Drills {
     fn tell_drill(&self, request: Request<TellDrillRequest>) -> Reply<'_, TellDrillResponse> {
         Box::pin(async move {
             let is_forwarded = request.metadata().contains_key(FORWARDED_HEADER);
-            let drill = request.into_inner().drill.ok_or_else(|| Status::invalid_argument("drill is missing"))?;
+            let TellDrillRequest { drill, parts } = request.into_inner();
+            let drill = drill.ok_or_else(|| Status::invalid_argument("drill is missing"))?;
             if drill.id.is_empty() || MAX_ID_BYTES < drill.id.len() {
                 return Err(Status::invalid_argument(format!("drill.id must have 1 to {MAX_ID_BYTES} bytes")));
             }
@@ -149,6 +151,7 @@ impl DrillService for Drills {
                     "drill.evidence is larger than {MAX_EVIDENCE_BYTES} bytes"
                 )));
             }
+            let may_go_on = is_forwarded || self.record_move(&drill, parts).await?;
             let received = drill.clone();
             let written = self.write(&drill.id, move |before| {
                 let is_to_abort = received.is_to_abort || before.is_some_and(|before| before.is_to_abort);
@@ -160,12 +163,14 @@ impl DrillService for Drills {
                     self.notifications.notify(NotificationEvent::Drill(Box::new(drill.clone())));
                 }
                 self.forward_to_peers(|mut peer| {
-                    let request = forwarded(TellDrillRequest { drill: Some(drill.clone()) });
+                    let request = forwarded(TellDrillRequest { drill: Some(drill.clone()), parts: Vec::new() });
                     async move { drop(peer.tell_drill(request).await) }
                 })
                 .await;
             }
-            Ok(Response::new(TellDrillResponse { is_to_abort: written.is_some_and(|drill| drill.is_to_abort) }))
+            Ok(Response::new(TellDrillResponse {
+                is_to_abort: !may_go_on || written.is_some_and(|drill| drill.is_to_abort),
+            }))
         })
     }
 

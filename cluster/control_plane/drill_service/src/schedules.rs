@@ -13,7 +13,10 @@ use frontend::{DRILL_HEADER, OwnCall};
 use futures_util::future::BoxFuture;
 use metadata::Metadata;
 use ports::Clock;
-use proto::meridian::drill::v1::{DrillPlan, DrillSchedule, DrillScheduleProgress, DrillSchedules};
+use proto::meridian::{
+    drill::v1::{DrillPlan, DrillSchedule, DrillScheduleProgress, DrillSchedules},
+    shares::v1::TemporaryMoves,
+};
 use replicator::{
     time::{Timestamp, duration},
     version::ClusterName,
@@ -31,6 +34,8 @@ use tracing::{info, warn};
 pub struct Scheduler {
     /// The schedules of drills.
     pub document: Document<DrillSchedules>,
+    /// What the drills have moved.
+    pub moves: Document<TemporaryMoves>,
     /// Namespaces and clusters.
     pub metadata: Metadata,
     /// The wall clock.
@@ -201,7 +206,7 @@ impl Scheduler {
         self.document.change(advance).await
     }
 
-    fn sites(&self, services: &Routes) -> Sites {
+    pub(crate) fn sites(&self, services: &Routes) -> Sites {
         let view = self.metadata.clusters().view();
         let own = InterceptedService::new(services.clone(), |mut request: Request<()>| {
             request.extensions_mut().insert(OwnCall);

@@ -27,7 +27,7 @@ pub struct Evidence {
     pub to: Text,
     /// The cluster, if the drill is an evacuation.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) evacuated: Option<Text>,
+    pub evacuated: Option<Text>,
     /// Whether its failovers were forced.
     pub forced: bool,
     /// Why the drill did not pass.

@@ -51,7 +51,7 @@ pub fn recover<'a>(sites: &'a Sites, id: &'a str) -> BoxFuture<'a, Result<String
                     let Ok(evidence) = serde_json::from_slice(&kept.evidence) else {
                         return Ok("a different release has started it".into());
                     };
-                    return Ok(finding(&clean_up(sites, evidence, "the process that ran it was lost").await));
+                    return Ok(finding(&clean_up(sites, evidence, PROCESS_LOST).await));
                 }
                 None if is_gone => return Ok("the process that was to run it was lost".into()),
                 _ => sleep(Duration::from_secs(1)).await,
@@ -258,6 +258,9 @@ pub fn new_id(began: Timestamp) -> String {
 
 /// The finding of a drill that a signal has stopped.
 pub const INTERRUPTED: &str = "it was interrupted";
+
+/// The finding of a drill whose process has died.
+pub const PROCESS_LOST: &str = "the process that ran it was lost";
 
 /// The evidence of more would exceed what a cluster stores.
 const MAX_NAMESPACES: usize = 1_000;

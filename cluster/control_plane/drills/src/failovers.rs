@@ -7,6 +7,7 @@ use proto::{
         AbortHandoverRequest, HandOverRequest, HandoverResult, failover_service_client::FailoverServiceClient,
         handover_progress::Stage,
     },
+    meridian::placement::v1::Purpose,
     meridian::shares::v1::{ForceMoveRequest, share_service_client::ShareServiceClient},
     temporal::api::{replication::v1::NamespaceReplicationConfig, workflowservice::v1::UpdateNamespaceRequest},
 };
@@ -28,7 +29,7 @@ use crate::{
 /// A message that says why the namespace is not active in the target.
 pub(crate) async fn hand_over(
     sites: &Sites,
-    Route { namespace, ids, .. }: &Route,
+    Route { namespace, ids, to: target, .. }: &Route,
     from: &str,
     to: &str,
     max_pause: Option<prost_types::Duration>,
@@ -38,6 +39,7 @@ pub(crate) async fn hand_over(
         to_cluster: to.to_owned(),
         max_pause,
         ids: ids.to_wire(),
+        purpose: if to == target { Purpose::Temporary } else { Purpose::Return }.into(),
         ..HandOverRequest::default()
     };
     // Other clusters may not know yet that the namespace is active in `from`.
@@ -98,12 +100,17 @@ async fn force_all(sites: &Sites, Route { namespace, to, .. }: &Route) -> Result
 
 async fn force_share(sites: &Sites, Route { namespace, ids, to, .. }: &Route) -> Result<(i64, i64), Status> {
     let before = sites.placement(namespace).await?;
-    let request = ForceMoveRequest { namespace: namespace.clone(), to_cluster: to.clone(), ids: ids.to_wire() };
+    let request = ForceMoveRequest {
+        namespace: namespace.clone(),
+        to_cluster: to.clone(),
+        ids: ids.to_wire(),
+        purpose: Purpose::Temporary.into(),
+    };
     let moved = ShareServiceClient::new(sites.at(to).unwrap_or_else(|| sites.first())).force_move(request).await?;
     Ok((before.version_of(ids).0, parse_placement(moved.get_ref())?.version_of(ids).0))
 }
 
-/// Ensure that a namespace is active in its original cluster, aborting any handover in progress.
+/// Ensure that the workflows of a drill are back where they belong, aborting any handover in progress.
 ///
 /// # Errors
 ///
@@ -118,9 +125,9 @@ pub(crate) async fn fail_back(sites: &Sites, route: &Route) -> Result<Option<Fai
         let aborted = FailoverServiceClient::new(sites.first()).abort_handover(request).await;
         // Only this error shows that no handover is in progress.
         let is_idle = aborted.as_ref().is_err_and(|status| status.code() == Code::FailedPrecondition);
-        match active_cluster(sites, route).await {
-            Ok(active) if active == original && is_idle => return Ok(failover),
-            Ok(active) if is_idle => match hand_over(sites, route, &active, original, None).await {
+        match whereabouts(sites, route).await {
+            Ok((active, belongs)) if active == belongs && is_idle => return Ok(failover),
+            Ok((active, belongs)) if is_idle => match hand_over(sites, route, &active, &belongs, None).await {
                 Ok(moved) => failover = Some(moved),
                 Err(why) => last = why,
             },
@@ -135,13 +142,19 @@ pub(crate) async fn fail_back(sites: &Sites, route: &Route) -> Result<Option<Fai
     Err(format!("it could not be brought back to {original}: {last}"))
 }
 
-/// The cluster in which the workflows of a drill are active. If some are not in the original cluster, it is theirs.
-async fn active_cluster(sites: &Sites, Route { namespace, ids, home, .. }: &Route) -> Result<String, Status> {
+/// The cluster in which the workflows of a drill are active, and the one to which they belong. A share belongs with the rest of its
+/// namespace, which may have failed over during the drill.
+async fn whereabouts(sites: &Sites, Route { namespace, ids, home, .. }: &Route) -> Result<(String, String), Status> {
     if ids.is_all() {
-        return sites.active(namespace).await;
+        return Ok((sites.active(namespace).await?, home.clone()));
     }
-    let clusters = sites.placement(namespace).await?.clusters_of(ids);
-    Ok(clusters.iter().map(ToString::to_string).find(|cluster| cluster != home).unwrap_or_else(|| home.clone()))
+    let placement = sites.placement(namespace).await?;
+    let belongs = match &Vec::from_iter(placement.clusters_of(&ids.complement()))[..] {
+        [only] => only.to_string(),
+        _ => home.clone(),
+    };
+    let away = placement.clusters_of(ids).iter().map(ToString::to_string).find(|cluster| *cluster != belongs);
+    Ok((away.unwrap_or_else(|| belongs.clone()), belongs))
 }
 
 /// Timeout for failing a namespace back to its original cluster.

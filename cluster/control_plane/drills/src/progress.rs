@@ -5,8 +5,11 @@ use std::{
     time::Duration,
 };
 
-use proto::meridian::drill::v1::{
-    Drill as Kept, DrillPlan, State as KeptState, TellDrillRequest, drill_service_client::DrillServiceClient,
+use proto::meridian::{
+    drill::v1::{
+        Drill as Kept, DrillPlan, State as KeptState, TellDrillRequest, drill_service_client::DrillServiceClient,
+    },
+    shares::v1::MovedPart,
 };
 use replicator_types::{
     placement::{BUCKETS, IdSet},
@@ -107,8 +110,14 @@ impl<'a> ActiveDrill<'a> {
             recovery_time: evidence.recovery_time().map(proto_duration),
             lost_signals: evidence.lost_signals(),
         });
+        // An evacuation has a record of its own.
+        let routes = self.with_evidence(|it| if it.evacuated.is_some() { 0 } else { it.namespaces.len() });
+        let parts = Vec::from_iter((0..routes).map(|index| {
+            let Route { namespace, ids, home, to } = self.route(index);
+            MovedPart { namespace, ids: ids.to_wire(), from_cluster: home, to_cluster: to, failover_version: 0 }
+        }));
         let recorded = self.sites.call_any(REPORT_TIMEOUT, |channel| {
-            let request = TellDrillRequest { drill: Some(drill.clone()) };
+            let request = TellDrillRequest { drill: Some(drill.clone()), parts: parts.clone() };
             async move { Ok(DrillServiceClient::new(channel).tell_drill(request).await?.into_inner().is_to_abort) }
         });
         recorded.await

@@ -9,6 +9,7 @@ use multi_host::{
 };
 use observability::metrics::Metrics;
 use ports::Clock;
+use proto::meridian::placement::v1::Purpose;
 use quorum_driver::{Author, FailoverKind, Quorum};
 use readiness::{Inspector, requirements::Waivers};
 use replicator::{
@@ -37,6 +38,7 @@ struct HandoverContext {
     waivers: Waivers,
     /// Who requested the handover.
     author: Author,
+    purpose: Purpose,
 }
 
 /// Drives handover state machines: feeds them events and executes their steps.
@@ -74,13 +76,13 @@ impl Driver {
         namespace: &Arc<Namespace>,
         terms: HandoverParams,
         waivers: Waivers,
-        author: Author,
+        (author, purpose): (Author, Purpose),
     ) -> Option<watch::Receiver<Stage>> {
         let events = self.running.begin(namespace.id)?;
         let handover = Handover::new((self.clock)(), terms.clone());
         let (stage, seen) = watch::channel(handover.stage());
         let (driver, context) =
-            (self.clone(), HandoverContext { namespace: namespace.clone(), terms, waivers, author });
+            (self.clone(), HandoverContext { namespace: namespace.clone(), terms, waivers, author, purpose });
         (self.spawn)(Box::pin(async move {
             let outcome = driver.drive(handover, &context, events, &stage).await;
             let (namespace, to) = (&context.namespace, &context.terms.to);
@@ -210,11 +212,18 @@ impl Driver {
         let Some(inbox) = self.running.inbox(context.namespace.id) else { return };
         let (quorum, namespaces, id) = (self.quorum.clone(), self.metadata.namespaces().clone(), context.namespace.id);
         let (author, clock, ids) = (context.author.clone(), self.clock.clone(), context.terms.ids.clone());
+        // Taking a move back undoes it.
+        let purpose = match (context.purpose, paused_until) {
+            (Purpose::Temporary, None) => Purpose::Return,
+            (Purpose::Return, None) => Purpose::Temporary,
+            (purpose, _) => purpose,
+        };
         (self.spawn)(Box::pin(async move {
+            let request = (author.as_str(), purpose);
             let Some(mut namespace) = namespaces.get_by_id(id) else { return };
             let result = match paused_until {
-                Some(until) => quorum.hand_over((&namespace, &ids), &to, author.as_str(), || clock() < until).await,
-                None => quorum.fail_over((&namespace, &ids), &to, author.as_str(), FailoverKind::TakeBack).await,
+                Some(until) => quorum.hand_over((&namespace, &ids), &to, request, || clock() < until).await,
+                None => quorum.fail_over((&namespace, &ids), &to, request, FailoverKind::TakeBack).await,
             };
             if let Ok(version) = result {
                 while namespace.placement.version_of(&ids) < version {

@@ -210,7 +210,7 @@ impl Failovers {
             catch_up: bounded("catch_up", request.catch_up.as_ref(), DEFAULT_CATCH_UP)?,
             max_pause: bounded("max_pause", request.max_pause.as_ref(), DEFAULT_MAX_PAUSE)?,
         };
-        let stages = self.driver.begin(&namespace, terms, waivers, author).ok_or_else(|| {
+        let stages = self.driver.begin(&namespace, terms, waivers, (author, request.purpose())).ok_or_else(|| {
             Status::failed_precondition(format!("namespace {} {ALREADY_HANDED_OVER}", namespace.name))
         })?;
         let (sender, messages) = mpsc::unbounded_channel();

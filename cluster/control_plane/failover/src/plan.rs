@@ -5,9 +5,10 @@ use std::collections::BTreeSet;
 
 use operations::status::count;
 use proto::meridian::failover::v1 as wire;
+use quorum::Share;
 use readiness::{requirements, requirements::Waivers};
 use replicator::{
-    ids::ShardId,
+    ids::{NamespaceId, ShardId},
     namespace::{Namespace, handover::change},
     placement::IdSet,
     shard::{PeerReplicationStatus, Unreplicated},
@@ -34,17 +35,19 @@ impl Failovers {
         for cluster in [view.current(), to].into_iter().filter(|it| namespace.is_on(it)) {
             blockers.extend(self.problem(cluster).await);
         }
+        let loss = self.loss_by_restore(namespace, ids);
+        blockers.extend(loss.clone());
         let per_shard = MAX_COUNTED_TASKS / self.driver.shards.local.shard_count() as usize;
         let lags = self.driver.shards.lags(per_shard.max(MIN_COUNTED_PER_SHARD)).await;
         let peer = view.federation.topology.id_of(to);
         let of_peer = |all: &Vec<PeerReplicationStatus>| all.iter().find(|lag| Some(lag.peer) == peer).cloned();
         let shards: Vec<_> = lags.iter().map(|(shard, all)| (*shard, of_peer(all))).collect();
-        blockers.extend(stream_blockers(&shards, to));
+        blockers.extend(stream_blockers(&shards, namespace.id, to));
         let unmet = self.driver.inspector().unmet(namespace, to, &Waivers::default()).await;
         blockers.extend(requirements::blockers(&unmet));
 
         let mut total = Unreplicated::default();
-        let mut is_complete = true;
+        let mut is_complete = loss.is_none();
         let per_shard = shards.iter().map(|(shard, lag)| {
             let unreplicated = lag.iter().find_map(|lag| lag.unreplicated.get(&namespace.id));
             let unreplicated = unreplicated.cloned().unwrap_or_default();
@@ -75,6 +78,21 @@ impl Failovers {
         }
     }
 
+    /// Why no cluster is known to have all writes of some IDs, if a restore has replaced their only current copy. The restored
+    /// cluster has sent all that it has, so its streams show no lag.
+    fn loss_by_restore(&self, namespace: &Namespace, ids: &IdSet) -> Option<String> {
+        let decisions = self.driver.quorum.decisions();
+        let governed = decisions.namespaces.get(&namespace.id)?;
+        let is_lost = |share: &&Share| {
+            let has_no_copy = decisions.has_lost_share(governed, &share.cluster) && share.sync_replica.is_none();
+            if has_no_copy { &share.ids } else { &share.lost }.overlaps(ids)
+        };
+        let cluster = &governed.shares.values().find(is_lost)?.cluster;
+        Some(format!(
+            "cluster {cluster} was restored from a backup while no other was in sync, so acknowledged writes may be lost"
+        ))
+    }
+
     /// What a peer lacks. Its acknowledgements count only while it answers, with the database that made them.
     pub(super) fn exposure(&self, to: &ClusterName, unreplicated: &Unreplicated, is_complete: bool) -> wire::Exposure {
         let contact = self.contact(to).unwrap_or_default();
@@ -100,8 +118,12 @@ impl Failovers {
     }
 }
 
-/// Blockers in the shards' streams, regardless of namespace: their backlog is sent before the rest of this namespace.
-fn stream_blockers(shards: &[(ShardId, Option<PeerReplicationStatus>)], to: &ClusterName) -> Vec<String> {
+/// Blockers in the shards' streams. A handover waits only for the backlog of its own namespace.
+fn stream_blockers(
+    shards: &[(ShardId, Option<PeerReplicationStatus>)],
+    id: NamespaceId,
+    to: &ClusterName,
+) -> Vec<String> {
     let mut blockers = Vec::new();
     let down: Vec<_> =
         shards.iter().filter(|(_, one)| !one.as_ref().is_some_and(|one| one.is_open)).map(|(id, _)| *id).collect();
@@ -113,8 +135,7 @@ fn stream_blockers(shards: &[(ShardId, Option<PeerReplicationStatus>)], to: &Clu
     if !lost.is_empty() {
         blockers.push(format!("the database has not responded to {}, so {to} may lack more", format_shards(&lost)));
     }
-    let behind =
-        |lag: &PeerReplicationStatus| lag.unreplicated.values().map(|unreplicated| unreplicated.tasks).sum::<u64>();
+    let behind = |lag: &PeerReplicationStatus| lag.unreplicated.get(&id).map_or(0, |unreplicated| unreplicated.tasks);
     let far =
         responses().filter(|(_, one)| one.has_range()).map(|(id, one)| (id, behind(one), !one.is_fully_counted()));
     for (shard, tasks, is_more) in far.filter(|(_, tasks, is_more)| *is_more || MAX_LAG_TASKS < *tasks) {
@@ -132,7 +153,7 @@ const MAX_LAG_TASKS: u64 = 1024;
 
 #[cfg(test)]
 mod tests {
-    use replicator::ids::{ClusterId, NamespaceId, TaskId};
+    use replicator::ids::{ClusterId, TaskId};
 
     use super::*;
 
@@ -160,7 +181,7 @@ mod tests {
     fn stream_blockers_are_reported() {
         let check = |shards: [Option<PeerReplicationStatus>; 2], expected: &[&str]| {
             let shards: Vec<_> = (1..).map(ShardId).zip(shards).collect();
-            assert_eq!(stream_blockers(&shards, &"b".into()), expected);
+            assert_eq!(stream_blockers(&shards, NamespaceId::from_bytes([1; 16]), &"b".into()), expected);
         };
         check([shard(true, 0, false), shard(true, 1024, false)], &[]);
         check([shard(false, 0, false), None], &["no replication stream to b from shards 1, 2"]);

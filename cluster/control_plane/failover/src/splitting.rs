@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use proto::meridian::{
     failover::v1::{AbortHandoverRequest, AbortHandoverResponse, failover_service_client::FailoverServiceClient},
-    placement::v1::IdRange,
+    placement::v1::{IdRange, Purpose},
 };
 use quorum_driver::{Author, FailoverKind};
 use replicator::{
@@ -85,18 +85,24 @@ impl Failovers {
         name: &str,
         ids: &IdSet,
         to: &str,
-        author: &Author,
+        (author, purpose): (&Author, Purpose),
     ) -> Result<Arc<Namespace>, Status> {
         self.check_split(name, ids, to).await?;
-        let (mut namespace, to, ids) = (self.resolve(name)?, ClusterName::from(to), ids.clone());
+        let (namespace, to, ids) = (self.resolve(name)?, ClusterName::from(to), ids.clone());
         let (namespaces, quorum) = (self.driver.metadata.namespaces(), &self.driver.quorum);
         self.driver.metadata.check_name(&namespace, &to).await?;
         tracing::info!(namespace = name, %ids, %to, "moving workflows by force");
         if !quorum.controls_failover(namespace.id) {
             return namespaces.change(name.into(), move |old, now, all| moves::force(old, &ids, &to, now, all)).await;
         }
-        quorum.fail_over((&namespace, &ids), &to, author.as_str(), FailoverKind::Forced).await?;
-        let decided = quorum.decisions().namespaces.get(&namespace.id).map(|it| it.placement.clone());
+        quorum.fail_over((&namespace, &ids), &to, (author.as_str(), purpose), FailoverKind::Forced).await?;
+        self.until_recorded(namespace).await
+    }
+
+    /// Waits until a namespace's record has all that the quorum has decided about its placement.
+    pub(crate) async fn until_recorded(&self, mut namespace: Arc<Namespace>) -> Result<Arc<Namespace>, Status> {
+        let (namespaces, name) = (self.driver.metadata.namespaces(), namespace.name.clone());
+        let decided = self.driver.quorum.decisions().namespaces.get(&namespace.id).map(|it| it.placement.clone());
         while decided.as_ref().is_some_and(|decided| !namespace.placement.covers(decided)) {
             let changed = namespaces.changed(&namespace).await;
             namespace = changed.ok_or_else(|| Status::not_found(format!("namespace {name} no longer exists")))?;

@@ -19,13 +19,25 @@ pub(crate) fn check(seen: &Observations) -> Vec<Finding> {
         ClusterState::Faulty => Some(faulty(seen, cluster)),
         ClusterState::OtherDatabase => Some(other_database(seen, cluster)),
     });
-    no_majority(seen).into_iter().chain(findings).collect()
+    lost_majority(seen).or_else(|| no_majority(seen)).into_iter().chain(findings).collect()
+}
+
+/// The majority cannot come back by itself, because too many voters answer with other stores.
+fn lost_majority(seen: &Observations) -> Option<Finding> {
+    let lost = Some(&seen.quorum.lost_voters).filter(|it| !it.is_empty())?;
+    let text =
+        format!("The quorum has lost its majority: the stores of {} are empty or were restored.", lost.join(", "));
+    let advice = "Start them on their own stores, if those still exist. Otherwise rebuild the quorum, and accept the loss of what \
+                  only those stores had.";
+    let finding = critical("quorum", "", seen.automatic(), text, advice);
+    Some(Finding { command: "meridian quorum rebuild".into(), ..finding })
 }
 
 fn no_majority(seen: &Observations) -> Option<Finding> {
     let here = seen.lacks_majority().then_some(&seen.here)?;
     let text = format!("Cluster {here} reaches no majority of the quorum, and may be the one that is cut off.");
-    let advice = "Ask another cluster before you act. If most members are lost for good, follow the runbook for disaster recovery.";
+    let advice =
+        "Ask another cluster before you act. If most members are lost for good, see `meridian quorum rebuild --plan`.";
     let finding = match seen.names(|it| seen.lacks_majority_for(it) && seen.obstacle(it).is_some()) {
         none if none.is_empty() => warning("quorum", here, seen.automatic(), text, advice),
         some => {
@@ -102,7 +114,12 @@ fn other_database(seen: &Observations, cluster: &str) -> Finding {
         return with_failover(seen, &active, critical("database", cluster, names(&active), text, advice));
     }
     let advice = "Start it on its own database, or on a backup. If there is none, replace it.";
-    let command = format!("meridian cluster replace {}", shell_word(cluster));
+    // All such clusters are replaced at once, when nothing is active in them. The quorum must agree, so it needs a majority.
+    let lost = Vec::from_iter(seen.peers.keys().filter(|it| seen.state(it) == ClusterState::OtherDatabase));
+    let is_decidable = !seen.lacks_majority() || seen.automatic().is_empty();
+    let can_replace = is_decidable && lost.iter().all(|it| active_in(seen, it).is_empty());
+    let names = Vec::from_iter(lost.into_iter().map(|it| shell_word(it))).join(" ");
+    let command = if can_replace { format!("meridian cluster replace {names}") } else { String::new() };
     Finding { command, ..warning("database", cluster, seen.shared_by(&[cluster]), text, advice) }
 }
 

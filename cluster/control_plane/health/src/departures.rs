@@ -25,6 +25,11 @@ pub fn departed_ids<'a>(
     let mut entries =
         Vec::from_iter(log.entries.iter().filter(|it| it.from_cluster == cluster || it.to_cluster == cluster));
     entries.sort_by_key(|it| it.failover_version);
+    let mut lent = BTreeMap::<_, IdSet>::new();
+    for it in &entries {
+        let (known, ids) = (lent.entry(&it.namespace).or_default(), IdSet::from_wire(&it.ids).unwrap_or_default());
+        *known = if it.from_cluster == cluster && it.is_temporary { known.union(&ids) } else { known.without(&ids) };
+    }
     let moves = entries.into_iter().map(|it| {
         (&it.namespace, IdSet::from_wire(&it.ids).unwrap_or_default(), it.from_cluster == cluster && is_unplanned(it))
     });
@@ -36,6 +41,10 @@ pub fn departed_ids<'a>(
         *known = if belongs_back { known.union(&ids) } else { known.without(&ids) };
     }
     departed.retain(|_, ids| !ids.is_empty());
+    // What a canary or a drill had taken away belongs wherever the rest does.
+    for (name, ids) in &mut departed {
+        *ids = lent.get(name).map_or_else(|| ids.clone(), |lent| ids.union(lent));
+    }
     departed
 }
 

@@ -21,11 +21,12 @@ use reports::{
     time::format_duration,
 };
 
-use crate::observations::{Observations, critical, warning};
+use crate::observations::{Observations, OverdueMove, critical, warning};
 
 pub(crate) fn check(seen: &Observations) -> Vec<Finding> {
     let links = seen.links().filter_map(|(from, peer)| link(seen, from, peer)).collect();
-    [links, evacuations(seen), quorum(seen), quarantine(seen), unserved(seen), groups(seen), setup(seen)].concat()
+    [links, evacuations(seen), quorum(seen), quarantine(seen), unserved(seen), groups(seen), setup(seen), moves(seen)]
+        .concat()
 }
 
 /// A finding for the namespaces that take no writes, and that no other critical finding names.
@@ -39,6 +40,18 @@ pub(crate) fn refusals(seen: &Observations, findings: &[Finding]) -> Option<Find
         others.filter_map(|it| Some((it.name.clone(), seen.obstacle(it)?))).unzip();
     let text = format!("Writes fail in {}: {}.", plural(names.len(), "namespace"), reasons.first()?);
     Some(critical("writes", "", names, text, "See `meridian status` at the active cluster, and its log."))
+}
+
+fn moves(seen: &Observations) -> Vec<Finding> {
+    let finding = |OverdueMove { owner, namespace, ids, to }: &OverdueMove| {
+        let part = if ids.is_all() { String::new() } else { format!(" ({ids})") };
+        let text = format!("The {owner} is over, but namespace {namespace}{part} has not returned to {to} yet.");
+        let advice =
+            "It returns by itself as soon as a graceful failover is possible. This plan shows what prevents one.";
+        let command = format!("meridian failover {} --to {} --plan", shell_word(namespace), shell_word(to));
+        Finding { command, ..warning("moves", "", vec![namespace.clone()], text, advice) }
+    };
+    seen.overdue_moves.iter().map(finding).collect()
 }
 
 fn setup(seen: &Observations) -> Vec<Finding> {
@@ -194,6 +207,13 @@ fn quorum(seen: &Observations) -> Vec<Finding> {
             text,
             "Check the links of the member that does not vote.",
         )));
+    }
+    if decisions.is_from_backup {
+        let text =
+            "The quorum was rebuilt from a backup. Policies and pauses that were set after that backup are lost."
+                .into();
+        let advice = "Check the policies. Setting any of them again ends this warning.";
+        findings.push(Finding { command: "meridian policy".into(), ..warning("quorum", "", Vec::new(), text, advice) });
     }
     findings.extend(unprotected(&quorum.unprotected));
     if let [first, more @ ..] = &quorum.findings[..] {

@@ -29,7 +29,7 @@ use proto::meridian::doctor::v1::{Availability, Diagnosis};
 pub use self::{
     contact::{Contact, HEARTBEAT_INTERVAL, HEARTBEAT_TIMEOUT},
     departures::{departed, departed_ids, evacuated_ids, evacuated_namespaces, is_evacuated},
-    observations::{FORWARDING_KEY, Observations, Skew},
+    observations::{FORWARDING_KEY, Observations, OverdueMove, Skew},
     verdicts::Route,
 };
 

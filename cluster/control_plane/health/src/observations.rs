@@ -18,6 +18,7 @@ use proto::meridian::{
 use replicator_types::{
     ids::NamespaceId,
     namespace::Namespace,
+    placement::IdSet,
     time::{Timestamp, duration},
 };
 
@@ -54,6 +55,8 @@ pub struct Observations {
     pub evacuations: Arc<Evacuations>,
     /// The latest failovers.
     pub failovers: Arc<FailoverLog>,
+    /// The temporary moves that should have ended, and have not.
+    pub overdue_moves: Vec<OverdueMove>,
     /// The latest background comparisons.
     pub verifications: Arc<Verifications>,
     /// The number of tasks in its own quarantine.
@@ -72,6 +75,18 @@ pub struct Observations {
     pub drilled: BTreeSet<String>,
     /// How long a passed drill counts.
     pub max_drill_age: Duration,
+}
+
+/// Workflow IDs that a canary or a drill has left in a cluster to which they do not belong.
+pub struct OverdueMove {
+    /// Who has moved them, such as "drill 20270104-101500-000".
+    pub owner: String,
+    /// The name of their namespace.
+    pub namespace: String,
+    /// The IDs.
+    pub ids: IdSet,
+    /// The cluster to which they return.
+    pub to: String,
 }
 
 /// At least how far the clock of a peer or witness is from this cluster's.
@@ -96,7 +111,7 @@ impl Observations {
 
     /// Whether the reports of a member of the quorum arrive, directly or through a third member.
     pub(crate) fn hears(&self, member: &MemberStatus) -> bool {
-        member.name == self.here || member.heard.is_some_and(|age| duration(Some(&age)) < MAX_REPORT_AGE)
+        member.heard.is_some_and(|age| duration(Some(&age)) < MAX_REPORT_AGE)
     }
 
     /// The names of the namespaces for which a condition holds.

@@ -1,5 +1,6 @@
 //! The commands in the log.
 
+use proto::meridian::placement::v1::Purpose;
 use replicator_types::{
     ids::NamespaceId,
     placement::{IdSet, Placement, VersionMap},
@@ -8,7 +9,7 @@ use replicator_types::{
 };
 
 use crate::{
-    governed::Share,
+    governed::{ClusterList, Share},
     peer::{MemberId, Peer, Rules},
     policy::Policy,
 };
@@ -52,6 +53,17 @@ pub enum Action {
     /// Sets the synchronous replica of a share: a cluster that has every acknowledged write, and receives every later
     /// write before it is acknowledged.
     SetSyncReplica(SetSyncReplica),
+    /// Sets the clusters of a namespace.
+    SetClusters(SetClusters),
+    /// Gives all workflow IDs of a namespace its highest failover version. The in-sync set stays as it is.
+    Coalesce {
+        /// The namespace.
+        namespace: NamespaceId,
+        /// The expected revision of its only share. If there is a newer one, the command has no effect.
+        revision: u64,
+    },
+    /// Ends the temporary move of a namespace, and leaves its IDs where they are.
+    Place(NamespaceId),
     /// Pauses or resumes automatic failover for one namespace or for all.
     Pause {
         /// `None` for all namespaces.
@@ -108,8 +120,30 @@ pub struct SetSyncReplica {
     pub sync_replica: Option<ClusterName>,
     /// The member of that cluster whose store has the writes. Release 0.3 names none.
     pub member: Option<MemberId>,
-    /// Whether the present replica has by now the earlier writes of the IDs that have moved into the share.
-    pub confirms_moved_ids: bool,
+    /// What becomes of the IDs that have moved into the share, if the replica stays the same.
+    pub moved_ids: MovedIds,
+}
+
+/// What a [`SetSyncReplica`] says of the IDs that have moved into a share.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum MovedIds {
+    /// Nothing.
+    Unchanged,
+    /// The replica has their earlier writes by now.
+    Confirmed,
+    /// The cluster no longer waits for that. It serves the IDs, so their old side leaves the in-sync set.
+    Released,
+}
+
+/// The change of a namespace's clusters.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct SetClusters {
+    /// The namespace.
+    pub namespace: NamespaceId,
+    /// Its clusters.
+    pub clusters: ClusterList,
+    /// Whether a record has the list already, so that refusing it would prevent nothing.
+    pub is_recorded: bool,
 }
 
 impl SetSyncReplica {
@@ -117,7 +151,7 @@ impl SetSyncReplica {
     #[must_use]
     pub fn none(namespace: NamespaceId, share: &Share) -> Self {
         let (cluster, revision) = (Some(share.cluster.clone()).filter(|_| !share.ids.is_all()), share.revision);
-        Self { namespace, cluster, revision, sync_replica: None, member: None, confirms_moved_ids: false }
+        Self { namespace, cluster, revision, sync_replica: None, member: None, moved_ids: MovedIds::Unchanged }
     }
 }
 
@@ -142,6 +176,8 @@ pub struct Failover {
     pub is_complete: bool,
     /// Whether no operator has forced it. It is then refused if it may lose writes that the policy protects.
     pub is_automatic: bool,
+    /// Why an operator moves the IDs.
+    pub purpose: Purpose,
 }
 
 impl Command {

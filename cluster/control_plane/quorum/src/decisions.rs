@@ -14,7 +14,8 @@
 //! | A move into an existing share, or of a part out of one | Unchanged |
 //!
 //! Unless it has handed them over itself, the replica of an existing share does not count for the IDs that move in, until
-//! the active cluster confirms that it has their earlier writes.
+//! the active cluster confirms that it has their earlier writes. Until then the cluster that has handed them over stays in the
+//! set for those IDs, and the active cluster does not serve them ([`Share::old_sides`]).
 //!
 //! If a cluster is restored while its share of a split namespace has no replica, it accepts the share with all IDs marked as
 //! [lost](Share::lost). It can then protect and take over other IDs, and its in-sync set covers only those.
@@ -52,13 +53,15 @@ pub struct Decisions {
     pub is_paused: bool,
     /// The latest journal entries, oldest first.
     pub journal: VecDeque<JournalEntry>,
+    /// The quorum was rebuilt from the state in a backup, and no operator has set a policy since.
+    pub is_from_backup: bool,
     /// For each member cluster, the log index of the last forced takeover from it.
     pub(crate) last_takeover: BTreeMap<ClusterName, u64>,
 }
 
 impl Decisions {
     /// The member of the cluster with this name. Among several store incarnations the earliest counts: it is removed as
-    /// soon as a later one becomes a voter, and a later one that never does may be long dead.
+    /// soon as a later one has followed the log, and a later one that never does may be long dead.
     #[must_use]
     pub fn cluster(&self, name: &ClusterName) -> Option<&Peer> {
         self.members
@@ -97,12 +100,20 @@ impl Decisions {
         Rules::SHARES <= self.rules
     }
 
+    /// Whether the rules of [`Rules::PLANNED_CHANGES`] are in force.
+    #[must_use]
+    pub fn has_planned_changes(&self) -> bool {
+        Rules::PLANNED_CHANGES <= self.rules
+    }
+
     /// Whether a cluster's store has every acknowledged write of a share.
     #[must_use]
     pub fn is_in_sync(&self, share: &Share, cluster: &ClusterName) -> bool {
-        (*cluster == share.cluster || share.unconfirmed.is_empty() || planted(Defect::MovedIdsCountAsConfirmed))
-            && share.lost.is_empty()
-            && self.cluster(cluster).is_some_and(|peer| share.in_sync.contains(&peer.id))
+        let Some(peer) = self.cluster(cluster).filter(|_| share.lost.is_empty()) else { return false };
+        let counts_for_all_ids =
+            *cluster == share.cluster || share.unconfirmed.is_empty() || planted(Defect::MovedIdsCountAsConfirmed);
+        let has_handed_all_over = share.old_sides.get(&peer.id).is_some_and(|ids| ids.includes(&share.ids));
+        share.in_sync.contains(&peer.id) && counts_for_all_ids || has_handed_all_over
     }
 
     /// Whether the quorum may promote a cluster: it has every acknowledged write, or is not required to.
@@ -139,7 +150,8 @@ impl Decisions {
     /// shares may need the cluster.
     pub(crate) fn may_accept_as_lost(&self, namespace: &Governed, share: &Share, member: MemberId) -> bool {
         let has_replaced_old_member = self.cluster(&share.cluster).is_some_and(|peer| peer.id == member);
-        namespace.placement.is_split() && has_replaced_old_member && share.sync_replica.is_none()
+        let has_other_copy = share.sync_replica.is_some() || !share.old_sides.is_empty();
+        namespace.placement.is_split() && has_replaced_old_member && !has_other_copy
     }
 
     pub(crate) fn is_of(&self, cluster: &ClusterName, member: MemberId) -> bool {

@@ -84,6 +84,7 @@ impl Log {
             is_forced_takeover: cause == Cause::Fault,
             is_complete: cause == Cause::Handover,
             is_automatic: cause != Cause::Force,
+            purpose: Default::default(),
         }))
     }
 
@@ -345,7 +346,8 @@ fn a_replica_takes_moved_ids_only_when_it_has_their_earlier_writes() {
     log.set_sync_replica(log.shop().revision, Some("b")).unwrap();
     assert_eq!(log.shop().unconfirmed, europe(), "that entry only fences");
     let (sync_replica, none) = (Some("b".into()), SetSyncReplica::none(id(), log.shop()));
-    log.append(Action::SetSyncReplica(SetSyncReplica { sync_replica, confirms_moved_ids: true, ..none })).unwrap();
+    log.append(Action::SetSyncReplica(SetSyncReplica { sync_replica, moved_ids: crate::MovedIds::Confirmed, ..none }))
+        .unwrap();
     log.move_ids(&IdSet::ALL, "b", Cause::Fault).unwrap();
     assert_eq!(log.governed().placement, Placement::whole("b".into(), FailoverVersion(12)));
 }

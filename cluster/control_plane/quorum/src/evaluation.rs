@@ -125,14 +125,16 @@ impl Evaluator<'_> {
         governed.policy.mode == Mode::Automatic && share.ownership == Ownership::Unleased && is_silent
     }
 
-    /// If a share cannot leave as a whole, its replica may still take the IDs whose writes it has.
+    /// If a share cannot leave as a whole, its replica may still take the IDs whose writes it has, and so may each old side.
     fn evaluate_share(&self, judged: Judged<'_>) -> Option<Finding> {
         let whole = self.evaluate(&[judged])?;
-        if whole.to.is_ok() || judged.share.unconfirmed.is_empty() {
+        if whole.to.is_ok() {
             return Some(whole);
         }
-        let share = &judged.share.only(&judged.share.unconfirmed.complement());
-        self.evaluate(&[Judged { share, ..judged }]).filter(|part| part.to.is_ok()).or(Some(whole))
+        let confirmed = (!judged.share.unconfirmed.is_empty()).then(|| judged.share.unconfirmed.complement());
+        let parts = confirmed.iter().chain(judged.share.old_sides.values()).map(|ids| judged.share.only(ids));
+        let mut findings = parts.filter_map(|share| self.evaluate(&[Judged { share: &share, ..judged }]));
+        findings.find(|part| part.to.is_ok()).or(Some(whole))
     }
 
     /// Evaluates the first of some shares that move together.
@@ -309,6 +311,9 @@ impl Evaluator<'_> {
         }
         if !governed.policy.order.contains(cluster) {
             return Some("it is not in the policy's order".into());
+        }
+        if !governed.lists(cluster) && !self.decisions.is_in_sync(member.share, cluster) {
+            return Some("it is not in the namespace's list of clusters".into());
         }
         if self.decisions.has_lost_share(governed, cluster) {
             return Some("it was restored from a backup, and its own share has not left it yet".into());

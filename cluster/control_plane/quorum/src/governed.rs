@@ -30,11 +30,24 @@ pub struct Governed {
     /// If an operator has split the namespace: the cluster to which each ID fails back. Automatic failovers leave this
     /// unchanged.
     pub placed: ClusterMap,
+    /// The IDs that a canary or a drill has moved. They do not fail back, because the move has an owner that returns them.
+    pub temporary: IdSet,
+    /// The namespace's clusters; `None` until an entry has named them.
+    pub clusters: Option<ClusterList>,
     /// Whether automatic failover is paused.
     pub is_paused: bool,
     /// The log index of the last change to whether the namespace needs a lease. A cluster that has not applied that
     /// entry must not become active.
     pub governed_from: u64,
+}
+
+/// The clusters of a namespace, as the log has them.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub struct ClusterList {
+    /// Their names.
+    pub names: Vec<ClusterName>,
+    /// The config version of the record from which the list was derived. A record with a higher one is newer than the list.
+    pub config_version: i64,
 }
 
 /// The workflow IDs that are active in one cluster, or some of them.
@@ -57,6 +70,9 @@ pub struct Share {
     pub in_sync: BTreeSet<MemberId>,
     /// The exception to that guarantee: IDs that have moved here, and whose earlier writes the replica may lack.
     pub unconfirmed: IdSet,
+    /// The members that have handed IDs over to this share, for which no replica counts yet. The cluster does not serve those
+    /// IDs, so each member still has all their writes, and can take them back.
+    pub old_sides: BTreeMap<MemberId, IdSet>,
     /// IDs whose only current copy a restore has replaced. No cluster is in sync for them, and none serves them until an
     /// operator accepts the loss.
     pub lost: IdSet,
@@ -82,9 +98,17 @@ impl Governed {
         let share =
             |(cluster, ids): (ClusterName, _)| (cluster.clone(), Share { ids, ..Share::new(cluster, index, at) });
         let (shares, placed) = (placement.shares_of(&IdSet::ALL).map(share).collect(), ClusterMap::default());
-        let mut governed = Self { name, policy, placement, shares, placed, is_paused: false, governed_from: index };
+        let (temporary, clusters, is_paused) = (IdSet::NONE, None, false);
+        let mut governed =
+            Self { name, policy, placement, shares, placed, temporary, clusters, is_paused, governed_from: index };
         governed.record_placement(&IdSet::ALL);
         governed
+    }
+
+    /// Whether the namespace is replicated to a cluster, as far as the log knows.
+    #[must_use]
+    pub fn lists(&self, cluster: &ClusterName) -> bool {
+        self.clusters.as_ref().is_none_or(|list| list.names.contains(cluster))
     }
 
     /// The share of whatever has no workflow ID. It is the only one of an ordinary namespace.
@@ -146,11 +170,12 @@ impl Governed {
             Some(placed.as_ref().filter(|_| !is_moved).unwrap_or(cluster).clone())
         });
         self.placed = if self.placement.is_split() { placed } else { ClusterMap::default() };
+        self.temporary = self.temporary.without(ids);
     }
 
     /// The parts of a share that fail back to other clusters, each with its target.
     pub(crate) fn failbacks(&self, share: &Share) -> Vec<(ClusterName, Share)> {
-        let preferred = self.preferred();
+        let (preferred, share) = (self.preferred(), share.only(&self.temporary.complement()));
         let targets = BTreeSet::from_iter(preferred.values().flatten().filter(|it| **it != share.cluster));
         let part = |to: &ClusterName| (to.clone(), share.only(&preferred.map(|it| it.as_ref() == Some(to))));
         targets.into_iter().map(part).filter(|(_, part)| !part.ids.is_empty()).collect()
@@ -169,6 +194,7 @@ impl Share {
             sync_replica: None,
             in_sync: BTreeSet::new(),
             unconfirmed: IdSet::NONE,
+            old_sides: BTreeMap::new(),
             lost: IdSet::NONE,
             unprotected_since: None,
         }
@@ -178,7 +204,15 @@ impl Share {
     #[must_use]
     pub fn only(&self, ids: &IdSet) -> Self {
         let (unconfirmed, lost) = (self.unconfirmed.intersection(ids), self.lost.intersection(ids));
-        Self { ids: self.ids.intersection(ids), unconfirmed, lost, ..self.clone() }
+        let old_sides = self.old_sides.iter().map(|(member, handed_over)| (*member, handed_over.intersection(ids)));
+        let old_sides = old_sides.filter(|(_, ids)| !ids.is_empty()).collect();
+        Self { ids: self.ids.intersection(ids), unconfirmed, old_sides, lost, ..self.clone() }
+    }
+
+    /// The IDs that the cluster does not serve yet, because only their [old side](Self::old_sides) protects them.
+    #[must_use]
+    pub fn arriving(&self) -> IdSet {
+        self.old_sides.values().fold(IdSet::NONE, |all, ids| all.union(ids))
     }
 
     /// The lost IDs and the others, as far as there are any. The quorum judges each part by itself.
@@ -198,6 +232,12 @@ impl Share {
 
     pub(crate) fn drop_replica(&mut self) {
         (self.sync_replica, self.unconfirmed) = (None, IdSet::NONE);
+    }
+
+    /// Records that the cluster may write without any other member, or has done so.
+    pub(crate) fn drop_protection(&mut self) {
+        self.drop_replica();
+        self.old_sides.clear();
     }
 }
 

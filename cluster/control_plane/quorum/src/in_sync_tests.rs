@@ -2,9 +2,10 @@
 //!
 //! The model assumes what leases and Raft guarantee: one cluster serves at a time, and there is one log. Everything else
 //! happens in any order: the active cluster wants any replica, its proposals commit late or never, the leader proposes any
-//! takeover, and two stores are restored.
+//! takeover, and two stores are restored. In a second search no store is restored. Instead the third cluster leaves and rejoins the
+//! namespace, in the log and in the record independently, and any cluster rebuilds the quorum.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use prost::Message as _;
 use proto::meridian::quorum::v1 as wire;
@@ -17,8 +18,8 @@ use replicator_types::{
 use stateright::{Checker as _, Model, Property};
 
 use crate::{
-    Accept, Action, Command, Decisions, Durability, Enforced, MemberId, Mode, Ownership, Peer, Policy, Rules,
-    SetSyncReplica, Share,
+    Accept, Action, ClusterList, Command, Decisions, Durability, Enforced, Founder, MemberId, Mode, Ownership, Peer,
+    Policy, Remains, Rules, SetClusters, SetSyncReplica, Share,
     command::Failover,
     in_sync::{Replicas, Step},
     peer::Versions,
@@ -28,17 +29,40 @@ const NO_LOSS: &str = "the cluster that serves has every acknowledged write";
 
 #[test]
 fn no_automatic_failover_loses_an_acknowledged_write() {
-    let checked = Protocol::AsBuilt.checker().spawn_bfs().join();
+    let checked = Search(Protocol::AsBuilt, Changes::Restores).checker().spawn_bfs().join();
     checked.assert_properties();
     assert_eq!(checked.unique_state_count(), 13_008);
+}
+
+#[test]
+fn nor_does_one_after_a_change_of_the_clusters_or_in_a_new_quorum() {
+    Search(Protocol::AsBuilt, Changes::Procedures).checker().spawn_bfs().join().assert_properties();
 }
 
 #[test]
 fn each_rule_is_needed() {
     for protocol in [Protocol::EntersLogFirst, Protocol::LeavesShardsFirst, Protocol::Unfenced, Protocol::ServesAtOnce]
     {
-        assert!(protocol.checker().spawn_bfs().join().discovery(NO_LOSS).is_some(), "{protocol:?}");
+        assert!(
+            Search(protocol, Changes::Restores).checker().spawn_bfs().join().discovery(NO_LOSS).is_some(),
+            "{protocol:?}"
+        );
     }
+    for protocol in [Protocol::IgnoresUnlistedReplica, Protocol::RebuildKeepsReplica] {
+        assert!(
+            Search(protocol, Changes::Procedures).checker().spawn_bfs().join().discovery(NO_LOSS).is_some(),
+            "{protocol:?}"
+        );
+    }
+}
+
+struct Search(Protocol, Changes);
+
+/// What befalls the deployment, besides failovers.
+#[derive(Clone, Copy, PartialEq)]
+enum Changes {
+    Restores,
+    Procedures,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -52,6 +76,10 @@ enum Protocol {
     Unfenced,
     /// After a handover, the new side serves before its shards wait for the old one.
     ServesAtOnce,
+    /// As in release 0.4: no write waits for a replica that the record does not list.
+    IgnoresUnlistedReplica,
+    /// A new quorum trusts the replica that the survivor's copy of the log names.
+    RebuildKeepsReplica,
 }
 
 /// Clusters are numbered from 0.
@@ -71,6 +99,8 @@ struct State {
     proposed: BTreeSet<Option<(usize, u64)>>,
     is_fenced: bool,
     was_taken_over: bool,
+    /// Whether the namespace's record lacks the third cluster, which then gets no writes.
+    is_third_unlisted: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -87,18 +117,35 @@ enum Event {
     Restore(usize),
     /// Another host takes over the active cluster's member.
     Restart,
+    /// The third cluster enters or leaves the list in the log.
+    SetLoggedList(bool),
+    /// The same in the record.
+    SetRecordedList(bool),
+    /// This cluster founds a new quorum. The others answer, or do not.
+    Rebuild(usize, bool),
 }
 
-impl Model for Protocol {
+impl Model for Search {
     type State = State;
     type Action = Event;
 
     fn init_states(&self) -> Vec<State> {
-        let (decisions, serving, enforced, proposed, is_fenced, was_taken_over) = Default::default();
+        let (decisions, serving, enforced, proposed, is_fenced, was_taken_over, is_third_unlisted) = Default::default();
         let (members, has_all) = ([1, 2, 3], [true, false, false]);
-        let mut state = State { decisions, members, has_all, serving, enforced, proposed, is_fenced, was_taken_over };
+        let mut state = State {
+            decisions,
+            members,
+            has_all,
+            serving,
+            enforced,
+            proposed,
+            is_fenced,
+            was_taken_over,
+            is_third_unlisted,
+        };
         (0..3).for_each(|cluster| state.join(cluster).unwrap());
-        state.apply(Action::Upgrade(Rules::IN_SYNC_SETS)).unwrap();
+        let rules = if self.1 == Changes::Restores { Rules::IN_SYNC_SETS } else { Rules::PLANNED_CHANGES };
+        state.apply(Action::Upgrade(rules)).unwrap();
         let order = (0..3).map(name).collect();
         let policy = Policy { mode: Mode::Automatic, order, durability: Durability::Remote, ..Policy::default() };
         let (placement, name) = (Placement::whole(name(0), VERSION), "shop".into());
@@ -109,7 +156,15 @@ impl Model for Protocol {
     fn actions(&self, state: &State, events: &mut Vec<Event>) {
         events.extend([Event::Write, Event::Restart, Event::Reconcile(None), Event::Accept(None)]);
         events.extend(state.proposed.iter().copied().map(Event::Commit));
-        events.extend((0..3).map(Event::Restore));
+        match self.1 {
+            Changes::Restores => events.extend((0..3).map(Event::Restore)),
+            Changes::Procedures => {
+                for is_set in [true, false] {
+                    events.extend([Event::SetLoggedList(is_set), Event::SetRecordedList(is_set)]);
+                    events.extend((0..3).map(|founder| Event::Rebuild(founder, is_set)));
+                }
+            }
+        }
         let active = number(&state.share().cluster);
         for other in (0..3).filter(|cluster| *cluster != active) {
             events.extend([Event::CatchUp, Event::HandOver, Event::TakeOver].map(|event| event(other)));
@@ -119,14 +174,19 @@ impl Model for Protocol {
 
     fn next_state(&self, before: &State, event: Event) -> Option<State> {
         let (mut state, share, namespace, revision) = (before.clone(), before.share(), id(), REVISION);
-        let active = number(&share.cluster);
+        let (active, protocol) = (number(&share.cluster), self.0);
+        let gets_writes = |cluster: usize| cluster != THIRD || !before.is_third_unlisted;
         match event {
             Event::Write => {
                 let writer = state.serving?;
-                (0..3).for_each(|it| state.has_all[it] &= it == writer || before.enforced.contains(&it));
+                let is_confirmed = before.enforced.iter().all(|it| gets_writes(*it));
+                (is_confirmed || protocol == Protocol::IgnoresUnlistedReplica).then_some(())?;
+                (0..3).for_each(|it| {
+                    state.has_all[it] &= it == writer || before.enforced.contains(&it) && gets_writes(it)
+                });
             }
-            Event::CatchUp(cluster) => state.has_all[cluster] |= state.has_all[state.serving?],
-            Event::Reconcile(desired) => match self.step(before, &share, desired)? {
+            Event::CatchUp(cluster) => state.has_all[cluster] |= gets_writes(cluster) && state.has_all[state.serving?],
+            Event::Reconcile(desired) => match protocol.step(before, &share, desired)? {
                 Step::Enforce(enforced) => state.enforced = enforced.clusters().map(number).collect(),
                 Step::Propose(replica) => {
                     state.proposed.insert(replica.as_ref().map(number).map(|it| (it, before.members[it])));
@@ -145,7 +205,7 @@ impl Model for Protocol {
             }
             Event::Accept(enforced) => {
                 let is_ready = Enforced::only(enforced.map(name).as_ref()).covers(share.sync_replica.as_ref());
-                (state.serving.is_none() && (is_ready || *self == Self::ServesAtOnce)).then_some(())?;
+                (state.serving.is_none() && (is_ready || protocol == Protocol::ServesAtOnce)).then_some(())?;
                 let (by, member) = (name(active), Some(MemberId(state.members[active])));
                 state.apply(Action::Accept(Accept {
                     namespace,
@@ -158,6 +218,7 @@ impl Model for Protocol {
                 (state.serving, state.enforced, state.is_fenced) = (Some(active), Vec::from_iter(enforced), true);
             }
             Event::HandOver(to) => {
+                gets_writes(to).then_some(())?;
                 state.has_all[to] |= state.has_all[state.serving?];
                 state.fail_over(&share, to, false)?;
             }
@@ -170,6 +231,13 @@ impl Model for Protocol {
                 state.apply(Action::Leave(MemberId(before.members[cluster])))?;
             }
             Event::Restart => state.is_fenced = false,
+            Event::SetLoggedList(has_third) => {
+                let names = (0..3).filter(|it| *it != THIRD || has_third).map(name).collect();
+                let clusters = ClusterList { names, config_version: 0 };
+                state.apply(Action::SetClusters(SetClusters { namespace, clusters, is_recorded: false }))?;
+            }
+            Event::SetRecordedList(has_third) => state.is_third_unlisted = !has_third && active != THIRD,
+            Event::Rebuild(founder, are_others_present) => state.rebuild(protocol, founder, are_others_present),
         }
         Some(state)
     }
@@ -222,6 +290,32 @@ impl State {
     fn apply(&mut self, action: Action) -> Option<()> {
         let (mut decisions, (requester, reason)) = (self.decisions(), Default::default());
         decisions.apply(REVISION + 1, &Command { at: Timestamp::ZERO, requester, reason, ticket: 1, action }).ok()?;
+        self.store(decisions);
+        Some(())
+    }
+
+    /// The operator accepts what the new quorum's active cluster lacks. The survivor's copy of the log may be old, so the other
+    /// clusters may lack anything.
+    fn rebuild(&mut self, protocol: Protocol, founder: usize, are_others_present: bool) {
+        let (decisions, before) = (self.decisions(), self.share());
+        let me = decisions.cluster(&name(founder)).unwrap().clone();
+        let records = BTreeMap::from([(id(), decisions.namespaces[&id()].placement.clone())]);
+        let present = decisions.members.keys().copied().filter(|_| are_others_present).collect();
+        let founder = Founder { me: &me, records: &records, now: Timestamp::ZERO, known_index: 0 };
+        let mut new = founder.rebuild(&Remains { decisions, present, ..Remains::default() });
+        (new.index, new.members) = (REVISION + 1, self.decisions().members);
+        let governed = new.namespaces.get_mut(&id()).unwrap();
+        governed.governed_from = REVISION + 1;
+        let share = governed.shares.values_mut().next().unwrap();
+        if protocol == Protocol::RebuildKeepsReplica && share.cluster == before.cluster {
+            (share.sync_replica, share.in_sync) = (before.sync_replica, before.in_sync);
+        }
+        self.has_all = [0, 1, 2].map(|cluster| name(cluster) == share.cluster);
+        (self.serving, self.enforced, self.proposed) = Default::default();
+        self.store(new);
+    }
+
+    fn store(&mut self, mut decisions: Decisions) {
         (decisions.journal, decisions.last_takeover) = Default::default();
         for governed in decisions.namespaces.values_mut() {
             governed.placement = Placement::whole(governed.home().cluster.clone(), VERSION);
@@ -231,7 +325,6 @@ impl State {
             }
         }
         self.decisions = wire::Decisions::from(&decisions).encode_to_vec();
-        Some(())
     }
 
     fn join(&mut self, cluster: usize) -> Option<()> {
@@ -252,11 +345,13 @@ impl State {
             is_forced_takeover: is_automatic && share.ownership != Ownership::Vacant,
             is_complete: !is_automatic,
             is_automatic,
+            purpose: Default::default(),
         }))
     }
 }
 
 const NAMES: [&str; 3] = ["a", "b", "c"];
+const THIRD: usize = 2;
 const REVISION: u64 = 1;
 const VERSION: FailoverVersion = FailoverVersion(1);
 

@@ -114,7 +114,8 @@ impl LeaseState {
             return own;
         };
         let leaving = self.stepped_down.get(&namespace).map_or(IdSet::NONE, |it| it.ids.clone());
-        let staying = own.intersection(&share.ids).without(&share.unconfirmed.union(&share.lost)).without(&leaving);
+        let unprotected = share.unconfirmed.union(&share.arriving()).union(&share.lost);
+        let staying = own.intersection(&share.ids).without(&unprotected).without(&leaving);
         if staying.is_empty() { own } else { staying }
     }
 
@@ -161,7 +162,7 @@ impl LeaseState {
         match governed.policy.durability {
             _ if share.cluster != *cluster => Err(Denied::Elsewhere(share.cluster.clone())),
             _ if *share.lost.value_at(position) => Err(Denied::Lost),
-            _ if !is_held => Err(Denied::FailingOver),
+            _ if !is_held || share.old_sides.values().any(|ids| *ids.value_at(position)) => Err(Denied::FailingOver),
             _ if self.lease.is_none_or(|until| until <= now) => Err(Denied::CutOff),
             Durability::RemoteOrWait if !is_replicated() => Err(Denied::NoSyncReplica),
             _ => Ok(()),

@@ -60,6 +60,10 @@ mod evaluation;
 mod evaluation_tests;
 mod pending_failover;
 mod protection;
+mod rebuilding;
+mod roster;
+#[cfg(test)]
+mod roster_tests;
 mod stored;
 
 pub mod lease_state;
@@ -69,17 +73,18 @@ mod delegation;
 pub mod member;
 
 pub use crate::{
-    command::{Accept, Action, Command, SetSyncReplica},
+    command::{Accept, Action, Command, MovedIds, SetClusters, SetSyncReplica},
     decisions::Decisions,
     evaluation::Finding,
-    governed::{Governed, Ownership, Share},
+    governed::{ClusterList, Governed, Ownership, Share},
     in_sync::Enforced,
     journal::{JournalEntry, Kind},
     lease_state::{Denied, LeaseState},
     member::{Confirmation, Identity, Member, Unlogged, outbox::Output},
-    peer::{MemberId, Peer, Rules},
+    peer::{Group, MemberId, Peer, Rules},
     policy::{Durability, Mode, Policy},
     protection::Unprotected,
+    rebuilding::{Founder, Remains},
     reports::{ClusterFault, NamespaceStatus, Report},
     stored::belonged_to_group,
     timing::MonotonicTime,

@@ -8,6 +8,7 @@ mod accepting;
 mod delegating;
 mod evidence;
 mod failing_over;
+mod founding;
 mod leading;
 mod leasing;
 pub(crate) mod outbox;
@@ -48,7 +49,7 @@ use crate::{
     log::Log,
     member::outbox::Output,
     observed::Observed,
-    peer::{MemberId, Peer, Rules},
+    peer::{Group, MemberId, Peer, Rules},
     pending_failover::PendingFailover,
     reports::{ClusterFault, NamespaceStatus, Report, Reports},
     stored,
@@ -91,7 +92,9 @@ pub struct Member {
     is_restored: bool,
     /// See [`Self::has_lost_entries`].
     has_lost_entries: bool,
-    group: u64,
+    group: Group,
+    /// The decisions in the backup from which the store was restored, until the member belongs to a group again.
+    backup: Option<Arc<Decisions>>,
     /// The process incarnation.
     process: u64,
     /// The incarnation under which the cluster holds its namespaces: that of the process, or in a multi-host cluster the
@@ -152,27 +155,14 @@ impl Member {
     pub fn new(identity: Identity, persisted: Option<&[u8]>, seed: u64, now: MonotonicTime) -> Result<Self, Malformed> {
         let mut entropy = Entropy::new(seed);
         let Identity { mut me, store_incarnation, is_restored, is_multi_host } = identity;
-        let persisted = persisted
-            .map(Stored::read)
-            .transpose()?
-            .filter(|persisted| persisted.store_incarnation == store_incarnation);
+        let mut persisted = persisted.map(Stored::read).transpose()?;
+        let backup = persisted.take_if(|persisted| persisted.store_incarnation != store_incarnation);
         let is_new = persisted.is_none();
         let Stored { id, group, log, stepped_down, forced, settled_index, .. } =
             persisted.unwrap_or_else(|| Stored::new(me.id, store_incarnation));
         me.id = id;
         let decisions = log.decisions.clone();
-        let config = Config {
-            id: me.id.0,
-            election_tick: ELECTION_TICKS,
-            heartbeat_tick: HEARTBEAT_TICKS,
-            applied: log.applied.0,
-            max_size_per_msg: MAX_MESSAGE_BYTES,
-            check_quorum: true,
-            pre_vote: true,
-            ..Config::default()
-        };
-        let logger = slog::Logger::root(slog::Discard, slog::o!());
-        let node = RawNode::new(&config, log, &logger).map_err(|_| Malformed("the log of the quorum"))?;
+        let node = raft_node(me.id, log)?;
         let mut outbox = Outbox::new(decisions.clone());
         let process = entropy.next_u64() | 1;
         // State from an earlier store incarnation is the evidence of data loss, so it is kept until a group readmits
@@ -190,6 +180,7 @@ impl Member {
             is_restored,
             has_lost_entries: false,
             group,
+            backup: backup.filter(|it| it.group.id != 0).map(|it| it.log.decisions),
             process,
             delegations: is_multi_host.then(|| Delegations::new(settled_index, alone_at + LEASE)),
             stored_step_downs: Default::default(),
@@ -232,9 +223,9 @@ impl Member {
         &self.me
     }
 
-    /// The group id; 0 if the member belongs to no group.
+    /// The group to which the member belongs.
     #[must_use]
-    pub fn group(&self) -> u64 {
+    pub fn group(&self) -> Group {
         self.group
     }
 
@@ -245,11 +236,10 @@ impl Member {
         self.has_lost_entries
     }
 
-    /// Members without a recent report. The driver should check who is at their addresses, which may be a member whose
+    /// Other members without a recent report. The driver should check who is at their addresses, which may be a member whose
     /// store was restored.
     pub fn silent(&self) -> impl Iterator<Item = &Peer> {
-        let leads = self.leader_since.is_some();
-        let members = self.decisions().members.values().filter(move |_| leads);
+        let members = self.decisions().members.values().filter(|peer| peer.name != self.me.name);
         members.filter(|peer| self.reports.fresh(peer.id, self.now).is_none())
     }
 
@@ -286,7 +276,7 @@ impl Member {
             // The first thing that a new member applies is a snapshot taken after it joined.
             is_awaiting_readmission: self.is_restored && self.outbox.decided.index == 0,
             incarnation: self.incarnation,
-            lease: self.lease.until(self.voters()).filter(|_| self.group != 0),
+            lease: self.lease.until(self.voters()).filter(|_| self.group.id != 0),
             copy_expires_at: None,
             stepped_down: self.step_downs().collect(),
             forced: self.forced.clone(),
@@ -306,46 +296,10 @@ impl Member {
         self.own_report.finalized_rules = rules;
     }
 
-    /// Bootstraps a new group. Returns `false`, and does nothing, if the member already belongs to one.
-    pub fn bootstrap(&mut self) -> bool {
-        if self.group != 0 {
-            return false;
-        }
-        self.group = self.entropy.next_u64() | 1;
-        let log = self.node.mut_store();
-        // Other members get these decisions from a snapshot, because no log entry produces them.
-        log.base = (1, 1);
-        log.applied = log.base;
-        log.hard.term = 1;
-        log.hard.commit = 1;
-        log.members = entry::members(&[self.me.id.0], &[]);
-        let mut decisions = Decisions { index: 1, ..Decisions::default() };
-        decisions.members.insert(self.me.id, self.me.clone());
-        log.decisions = Arc::new(decisions);
-        let persisted = self.stored();
-        let (me, store_incarnation) = (self.me.clone(), self.store_incarnation);
-        let identity =
-            Identity { me, store_incarnation, is_restored: false, is_multi_host: self.delegations.is_some() };
-        let (seed, now) = (self.entropy.next_u64(), self.now);
-        let mut founded = Self::new(identity, Some(&persisted), seed, now).expect("the state was just encoded");
-        founded.wall = self.wall;
-        founded.records = std::mem::take(&mut self.records);
-        founded.own_report = std::mem::take(&mut self.own_report);
-        if let Some(delegations) = self.delegations.take() {
-            (founded.process, founded.delegations) = (self.process, Some(delegations));
-        }
-        founded.outbox.mark_changed();
-        // This member is the only candidate.
-        _ = founded.node.campaign();
-        founded.advance();
-        *self = founded;
-        true
-    }
-
     /// Advances time. Called every [`TICK`].
     pub fn handle_time(&mut self, now: MonotonicTime, wall: Timestamp) {
         (self.now, self.wall) = (now, wall);
-        if self.group == 0 {
+        if self.group.id == 0 {
             return;
         }
         // After a long pause, a few ticks have the same effect as all of them.
@@ -368,6 +322,7 @@ impl Member {
         self.observed.update(&log.decisions, |name| self.reports.is_lease_expired(name, &log.members.voters, now), now);
         self.accept();
         self.note_unlogged_failovers();
+        self.report_failovers_to_lost_clusters();
         self.reconcile_sync_replicas();
         self.resend();
         if self.node.raft.state == StateRole::Leader {
@@ -400,7 +355,7 @@ impl Member {
 
     /// Records that the backup's group has since removed this cluster, which will therefore not be readmitted.
     pub fn handle_removal(&mut self) {
-        self.is_restored = false;
+        (self.is_restored, self.backup) = (false, None);
         for namespace in Vec::from_iter(self.records.keys().copied()) {
             self.enforce(namespace, Enforced::default());
         }
@@ -443,6 +398,12 @@ impl Member {
         };
         match (action, self.obstacle_to_shares().filter(|_| is_partial)) {
             (_, Some(obstacle)) => Err(obstacle),
+            (Action::SetClusters(_) | Action::Coalesce { .. } | Action::Place(_), None)
+                if !self.decisions().has_planned_changes() =>
+            {
+                Err("the quorum can decide that once every member runs release 0.5 and has finalized its upgrade"
+                    .into())
+            }
             (Action::SetPolicy { policy, .. }, None) if policy.needs_in_sync_sets() => policy.check(self.decisions()),
             _ => Ok(()),
         }
@@ -493,12 +454,11 @@ impl Member {
             self.relay(packet);
             return Ok(());
         }
-        if self.group == 0 && matches!(packet.body, Some(Body::Message(_))) {
-            // A member without a group joins the first group that adds it.
-            self.group = packet.group;
-            self.outbox.mark_changed();
+        let group = Group { generation: packet.generation, id: packet.group };
+        if matches!(packet.body, Some(Body::Message(_))) {
+            self.handle_invitation(group);
         }
-        if packet.group != self.group {
+        if group.id != self.group.id {
             return Ok(());
         }
         let from = MemberId(packet.from);
@@ -654,6 +614,7 @@ impl Member {
             let log = self.node.mut_store();
             if !ready.snapshot().is_empty() {
                 log.restore(ready.snapshot());
+                self.reports.set_members(&log.decisions.members, self.now);
                 self.outbox.push_after_write(Output::Decided(log.decisions.clone()));
             }
             log.append(ready.entries());
@@ -741,6 +702,21 @@ impl Member {
     }
 }
 
+fn raft_node(id: MemberId, log: Log) -> Result<RawNode<Log>, Malformed> {
+    let config = Config {
+        id: id.0,
+        election_tick: ELECTION_TICKS,
+        heartbeat_tick: HEARTBEAT_TICKS,
+        applied: log.applied.0,
+        max_size_per_msg: MAX_MESSAGE_BYTES,
+        check_quorum: true,
+        pre_vote: true,
+        ..Config::default()
+    };
+    let logger = slog::Logger::root(slog::Discard, slog::o!());
+    RawNode::new(&config, log, &logger).map_err(|_| Malformed("the log of the quorum"))
+}
+
 /// How long a proposal waits for a decision. The caller waits slightly longer.
 const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(8);
 
@@ -762,4 +738,6 @@ pub(crate) struct SyncReplicaState {
     /// An entry of this process has taken effect since it last proposed a replica. At the start, a proposal of the
     /// previous process may be in flight.
     is_fenced: bool,
+    /// Since when IDs that have moved here wait for a replica.
+    arriving_since: Option<MonotonicTime>,
 }

@@ -15,7 +15,7 @@ use replicator_types::{
 use stateright::{Checker as _, Model, Property};
 
 use crate::{
-    Accept, Action, Command, Decisions, Durability, Governed, MemberId, Mode, Ownership, Peer, Policy, Rules,
+    Accept, Action, Command, Decisions, Durability, Governed, MemberId, Mode, MovedIds, Ownership, Peer, Policy, Rules,
     SetSyncReplica, Share,
     command::Failover,
     in_sync_tests::{id, name, number},
@@ -31,7 +31,7 @@ fn no_move_of_a_share_loses_an_acknowledged_write() {
 
 #[test]
 fn each_rule_of_moves_is_needed() {
-    for moves in [Moves::ReplicaCountsAtOnce, Moves::ArrivalVoidsNoProposal] {
+    for moves in [Moves::ReplicaCountsAtOnce, Moves::ArrivalVoidsNoProposal, Moves::ServesArrivingIds] {
         assert!(moves.checker().spawn_bfs().join().discovery(NO_LOSS).is_some(), "{moves:?}");
     }
 }
@@ -43,6 +43,8 @@ enum Moves {
     ReplicaCountsAtOnce,
     /// A replica that was proposed before IDs moved in may still enter.
     ArrivalVoidsNoProposal,
+    /// A cluster serves IDs while their old side counts as in sync.
+    ServesArrivingIds,
 }
 
 /// Clusters and groups are numbered from 0.
@@ -66,6 +68,8 @@ enum Event {
     Propose(usize, usize),
     Commit(usize),
     Drop(usize),
+    /// A cluster stops waiting for a replica of the IDs that have moved in.
+    Release(usize),
     /// The store of the first cluster loses all writes, and gets a new member.
     Restore,
     /// These groups move to a cluster, gracefully or not.
@@ -81,7 +85,7 @@ impl Model for Moves {
         for cluster in 0..3 {
             self.apply(&mut state, Action::Join(peer(cluster))).unwrap();
         }
-        self.apply(&mut state, Action::Upgrade(Rules::SHARES)).unwrap();
+        self.apply(&mut state, Action::Upgrade(Rules::PLANNED_CHANGES)).unwrap();
         let order = (0..3).map(name).collect();
         let policy = Policy { mode: Mode::Automatic, order, durability: Durability::Remote, ..Policy::default() };
         let placement = Placement::whole(name(0), FailoverVersion(1));
@@ -92,7 +96,7 @@ impl Model for Moves {
     fn actions(&self, _: &State, events: &mut Vec<Event>) {
         events.extend([Event::Write(0), Event::Write(1), Event::Restore]);
         for cluster in 0..3 {
-            events.extend([Event::Accept, Event::Commit, Event::Drop].map(|event| event(cluster)));
+            events.extend([Event::Accept, Event::Commit, Event::Drop, Event::Release].map(|event| event(cluster)));
             events.extend([0, 1].map(|group| Event::CatchUp(cluster, group)));
             events.extend((0..3).filter(|it| *it != cluster).map(|replica| Event::Propose(cluster, replica)));
             for groups in [[true, false], [false, true], [true, true]] {
@@ -106,7 +110,8 @@ impl Model for Moves {
         let held = |cluster| governed.shares.get(&name(cluster)).filter(|it| is_held(it));
         match event {
             Event::Write(group) => {
-                let share = serving(&governed, group)?;
+                let share = serving(&governed, group)
+                    .filter(|it| it.old_sides.is_empty() || *self == Self::ServesArrivingIds)?;
                 let writer = number(&share.cluster);
                 let waits_for = [Some(writer), share.sync_replica.as_ref().map(number), before.proposed[writer]];
                 (0..3).for_each(|it| state.has_all[group][it] &= waits_for.contains(&Some(it)));
@@ -129,12 +134,18 @@ impl Model for Moves {
                 let (replica, none) =
                     (state.proposed[cluster].take()?, SetSyncReplica::none(namespace, held(cluster)?));
                 let (sync_replica, member) = (Some(name(replica)), Some(member(replica)));
-                let request = SetSyncReplica { sync_replica, member, confirms_moved_ids: true, ..none };
+                let request = SetSyncReplica { sync_replica, member, moved_ids: MovedIds::Confirmed, ..none };
                 self.apply(&mut state, Action::SetSyncReplica(request))?;
             }
             Event::Drop(cluster) => {
                 state.proposed[cluster] = None;
                 self.apply(&mut state, Action::SetSyncReplica(SetSyncReplica::none(namespace, held(cluster)?)))?;
+            }
+            Event::Release(cluster) => {
+                let share = held(cluster).filter(|it| !it.old_sides.is_empty())?;
+                let (sync_replica, moved_ids) = (share.sync_replica.clone(), MovedIds::Released);
+                let request = SetSyncReplica { sync_replica, moved_ids, ..SetSyncReplica::none(namespace, share) };
+                self.apply(&mut state, Action::SetSyncReplica(request))?;
             }
             Event::Restore => {
                 state.has_all.iter_mut().for_each(|stores| stores[0] = false);
@@ -161,8 +172,11 @@ impl Model for Moves {
                 let governed = state.governed();
                 serving(&governed, 0).is_some_and(|it| !governed.shares[&it.cluster].lost.is_empty())
             });
+        let has_old_side = Property::sometimes("only its old side protects a group", |_, state: &State| {
+            state.governed().shares.values().any(|share| !share.old_sides.is_empty())
+        });
         // A search ends when it has an example for each property.
-        let examples = [is_partial, serves_beside_lost].into_iter().filter(|_| *self == Self::AsBuilt);
+        let examples = [is_partial, serves_beside_lost, has_old_side].into_iter().filter(|_| *self == Self::AsBuilt);
         [no_loss].into_iter().chain(examples).collect()
     }
 }
@@ -186,6 +200,7 @@ impl Moves {
             is_forced_takeover: source.ownership == Ownership::Held(1) && !is_graceful,
             is_complete: is_graceful,
             is_automatic: true,
+            purpose: Default::default(),
         };
         self.apply(state, Action::Failover(failover))?;
         if self == Self::ArrivalVoidsNoProposal {

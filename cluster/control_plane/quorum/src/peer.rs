@@ -6,6 +6,15 @@ use replicator_types::{ids::ClusterId, version::ClusterName};
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
 pub struct MemberId(pub u64);
 
+/// Identifies a quorum. Of two that have members in common, the greater one prevails.
+#[derive(Clone, Copy, Debug, Default, Eq, Ord, PartialEq, PartialOrd)]
+pub struct Group {
+    /// 0 unless the quorum was rebuilt: the log index at which it began, which is above any of the old quorum.
+    pub generation: u64,
+    /// Random; 0 for a member that belongs to no quorum.
+    pub id: u64,
+}
+
 /// A version of the rules by which the log is applied. Every member must apply it alike, so new rules begin with an
 /// entry.
 #[derive(Clone, Copy, Debug, Default, Eq, Ord, PartialEq, PartialOrd)]
@@ -16,8 +25,10 @@ impl Rules {
     pub const IN_SYNC_SETS: Self = Self(1);
     /// Commands may concern only some workflow IDs of a namespace.
     pub const SHARES: Self = Self(2);
+    /// The log has each namespace's clusters, the old sides of moves, and which moves are temporary.
+    pub const PLANNED_CHANGES: Self = Self(3);
     /// The newest rules that this release knows.
-    pub const NEWEST: Self = Self::SHARES;
+    pub const NEWEST: Self = Self::PLANNED_CHANGES;
 }
 
 /// A member of the group.

@@ -1,5 +1,6 @@
 //! Pending failovers, until they are decided or abandoned. Only the leader drives them.
 
+use proto::meridian::placement::v1::Purpose;
 use replicator_types::{
     ids::NamespaceId,
     placement::IdSet,
@@ -31,6 +32,7 @@ pub(crate) struct PendingFailover {
     /// The revision at which the target cluster has every acknowledged write.
     pub(crate) complete: Option<u64>,
     pub(crate) cause: Cause,
+    pub(crate) purpose: Purpose,
     pub(crate) since: MonotonicTime,
     /// When the active cluster was last asked to step down, or the failover was last proposed.
     pub(crate) tried: Option<MonotonicTime>,

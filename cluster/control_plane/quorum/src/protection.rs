@@ -86,15 +86,17 @@ impl Evaluator<'_> {
     fn force_target<'a>(&self, judged: Judged<'a>) -> Option<&'a ClusterName> {
         let Judged { governed, share, .. } = judged;
         let is_lost = |replica| self.report_of(replica).is_none() || self.decisions.has_lost_share(governed, replica);
+        let old_sides = share.old_sides.keys().filter_map(|id| Some(&self.decisions.members.get(id)?.name));
         let is_waiting = self.decisions.has_in_sync_sets()
             && governed.policy.is_lossless()
             && self.active_fault(judged).is_some_and(|(_, is_down)| is_down)
-            && share.sync_replica.as_ref().is_none_or(is_lost);
+            && share.sync_replica.iter().chain(old_sides).all(is_lost);
         self.responding_standby(judged).filter(|_| is_waiting)
     }
 
     fn responding_standby<'a>(&self, judged: Judged<'a>) -> Option<&'a ClusterName> {
-        self.order(judged).into_iter().find(|name| **name != judged.share.cluster && self.report_of(name).is_some())
+        let mut standbys = self.order(judged).into_iter().filter(|name| **name != judged.share.cluster);
+        standbys.find(|name| judged.governed.lists(name) && self.report_of(name).is_some())
     }
 }
 

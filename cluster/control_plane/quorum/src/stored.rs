@@ -14,7 +14,7 @@ use crate::{
     entry::{decisions, entries_out, entry_in, members, snapshot, snapshot_in, snapshot_out},
     lease_state::StepDown,
     log::Log,
-    peer::MemberId,
+    peer::{Group, MemberId},
     wire::{Malformed, namespace_bytes, namespace_of},
 };
 
@@ -23,7 +23,7 @@ pub(crate) struct Stored {
     pub(crate) id: MemberId,
     /// The store incarnation in which the state was written.
     pub(crate) store_incarnation: u64,
-    pub(crate) group: u64,
+    pub(crate) group: Group,
     pub(crate) log: Log,
     /// Namespaces for which the cluster has stepped down.
     pub(crate) stepped_down: BTreeMap<NamespaceId, StepDown>,
@@ -39,7 +39,7 @@ impl Stored {
         Self {
             id,
             store_incarnation,
-            group: 0,
+            group: Group::default(),
             log: Log::default(),
             stepped_down: BTreeMap::new(),
             forced: BTreeMap::new(),
@@ -72,7 +72,7 @@ impl Stored {
         Ok(Self {
             id: MemberId(stored.id),
             store_incarnation: stored.life,
-            group: stored.group,
+            group: Group { generation: stored.generation, id: stored.group },
             log,
             stepped_down,
             forced,
@@ -84,14 +84,14 @@ impl Stored {
 /// Whether the member that stored this state belonged to a group.
 #[must_use]
 pub fn belonged_to_group(stored: &[u8]) -> bool {
-    Stored::read(stored).is_ok_and(|stored| stored.group != 0)
+    Stored::read(stored).is_ok_and(|stored| stored.group.id != 0)
 }
 
 /// The message form of what every member stores.
 pub(crate) fn write(
     id: MemberId,
     store_incarnation: u64,
-    group: u64,
+    group: Group,
     log: &Log,
     stepped_down: impl Iterator<Item = (NamespaceId, StepDown)>,
     forced: &BTreeMap<NamespaceId, FailoverVersion>,
@@ -106,7 +106,8 @@ pub(crate) fn write(
     wire::Stored {
         id: id.0,
         life: store_incarnation,
-        group,
+        group: group.id,
+        generation: group.generation,
         term: log.hard.term,
         vote: log.hard.vote,
         commit: log.hard.commit,

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use proto::meridian::placement::v1::Purpose;
 use replicator_types::{
     ids::NamespaceId,
     placement::{Assignment, IdSet, Placement},
@@ -12,7 +13,7 @@ use replicator_types::{
 };
 
 use crate::{
-    command::{Accept, Action, Command, Failover, QUORUM, SetSyncReplica},
+    command::{Accept, Action, Command, Failover, MovedIds, QUORUM, SetClusters, SetSyncReplica},
     decisions::Decisions,
     governed::{Governed, Ownership, Share},
     journal::{JournalEntry, Kind, MAX_JOURNAL_ENTRIES},
@@ -104,6 +105,14 @@ impl Decisions {
             Action::Accept(request) => self.accept(command, request),
             Action::Failover(request) => self.fail_over(command, request),
             Action::SetSyncReplica(request) => self.set_sync_replica(command, request),
+            Action::SetClusters(request) => self.set_clusters(request),
+            Action::Coalesce { namespace, revision } => self.coalesce(*namespace, *revision),
+            Action::Place(namespace) => {
+                let mut governed = self.governed(*namespace)?;
+                governed.record_placement(&governed.temporary.clone());
+                self.namespaces.insert(*namespace, governed);
+                Ok(())
+            }
             Action::Pause { namespace, is_paused } => self.pause(command, *namespace, *is_paused),
             Action::Join(peer) => {
                 self.members.insert(peer.id, Peer { joined: self.index, ..peer.clone() });
@@ -133,6 +142,7 @@ impl Decisions {
             self.last_takeover.remove(&gone.name);
         }
         for share in self.namespaces.values_mut().flat_map(|governed| governed.shares.values_mut()) {
+            share.old_sides.remove(&id);
             if share.in_sync.remove(&id) && share.sync_replica.as_ref() == Some(&gone.name) {
                 share.drop_replica();
                 share.revision = self.index;
@@ -170,6 +180,7 @@ impl Decisions {
         placement: &Placement,
     ) -> Result<(), Refusal> {
         policy.check(self)?;
+        self.is_from_backup = false;
         let (index, before) = (self.index, self.namespaces.get(&namespace));
         if before.map_or(policy.mode == Mode::Manual, |known| known.policy == *policy) {
             return Ok(());
@@ -195,8 +206,34 @@ impl Decisions {
             }
             share.drop_replica();
         }
+        governed.shares.values_mut().filter(|_| !policy.is_synchronous()).for_each(|share| share.old_sides.clear());
         self.namespaces.insert(namespace, governed);
         self.append_journal(command, name.to_owned(), IdSet::ALL, Kind::Policy);
+        Ok(())
+    }
+
+    /// A replica that the list lacks stays until its share has another one, or drops it. The record follows after that.
+    fn set_clusters(&mut self, SetClusters { namespace, clusters, .. }: &SetClusters) -> Result<(), Refusal> {
+        let mut governed = self.governed(*namespace)?;
+        if let Some(active) = governed.shares.keys().find(|cluster| !clusters.names.contains(cluster)) {
+            return Err(format!(
+                "the namespace is active in cluster {active}, which must stay in its list of clusters"
+            ));
+        }
+        governed.clusters = Some(clusters.clone());
+        self.namespaces.insert(*namespace, governed);
+        Ok(())
+    }
+
+    fn coalesce(&mut self, namespace: NamespaceId, revision: u64) -> Result<(), Refusal> {
+        let mut governed = self.governed(namespace)?;
+        let share = governed.part(&IdSet::ALL).filter(|it| it.revision == revision).ok_or(STALE_REVISION)?;
+        if !share.lost.is_empty() {
+            return Err("some workflow IDs wait for an operator, because their cluster was restored".into());
+        }
+        governed.placement = Placement::uniform(governed.placement.highest().clone());
+        governed.shares.insert(share.cluster.clone(), Share { revision: self.index, ..share });
+        self.namespaces.insert(namespace, governed);
         Ok(())
     }
 
@@ -223,14 +260,14 @@ impl Decisions {
         // Under a version that the log has not assigned, the cluster may have written alone.
         if let Some(member) = member.filter(|it| !raised.is_empty() || !share.in_sync.contains(it)) {
             share.in_sync = [member].into();
-            share.drop_replica();
+            share.drop_protection();
         }
         if is_restored {
             share.lost = share.ids.union(&raised);
         }
         if !sources.is_empty() {
             share.since = command.at;
-            share.drop_replica();
+            share.drop_protection();
         }
         let ownership = if self.is_leased(&governed) { Ownership::Held(*incarnation) } else { Ownership::Unleased };
         governed.shares.insert(by.clone(), Share { cluster: by.clone(), ownership, revision: self.index, ..share });
@@ -263,7 +300,11 @@ impl Decisions {
             let separator = if command.reason.is_empty() { "" } else { "; " };
             command.reason += &format!("{separator}{to} was not in sync, so acknowledged writes may be lost");
         }
-        let share = self.receiving_share(&governed, &source, (to, target), old_side);
+        let mut share = self.receiving_share(&governed, &source, (to, target), old_side);
+        if let Some(member) = old_side.filter(|it| self.has_planned_changes() && !share.in_sync.contains(it)) {
+            let handed_over = share.old_sides.entry(member).or_default();
+            *handed_over = handed_over.union(ids);
+        }
         // The target writes nothing under the version of its lost IDs.
         let above_lost =
             (!share.lost.is_empty()).then(|| FailoverVersion(governed.placement.version_of(&share.lost).0 + 1));
@@ -271,8 +312,14 @@ impl Decisions {
         let version = next_version(versions.initial, versions.increment, lowest);
         governed.shares.insert(to.clone(), Share { since: command.at, ..share });
         governed.set_placement(governed.placement.with(ids, &Assignment { version, cluster: to.clone() }), self.index);
-        if command.requester != QUORUM {
-            governed.record_placement(ids);
+        match if self.has_planned_changes() { request.purpose } else { Purpose::Unspecified } {
+            Purpose::Unspecified if command.requester != QUORUM => governed.record_placement(ids),
+            Purpose::Unspecified | Purpose::Return => governed.temporary = governed.temporary.without(ids),
+            Purpose::Temporary => governed.temporary = governed.temporary.union(ids),
+        }
+        // The failover has overtaken the removal of its target.
+        if let Some(list) = governed.clusters.as_mut().filter(|list| !list.names.contains(to)) {
+            list.names.push(to.clone());
         }
         let kind = Kind::FailedOver { from: from.clone(), to: to.clone(), version };
         self.append_journal(&command, governed.name.clone(), ids.clone(), kind);
@@ -293,7 +340,7 @@ impl Decisions {
         if let Some(mut share) = governed.shares.get(to).cloned() {
             if self.has_lost_share(governed, to) {
                 share.in_sync = [target].into();
-                share.drop_replica();
+                share.drop_protection();
             }
             if share.sync_replica.is_some() && old_side.is_none_or(|member| !share.in_sync.contains(&member)) {
                 share.unconfirmed = share.unconfirmed.union(&source.ids);
@@ -330,15 +377,18 @@ impl Decisions {
     }
 
     fn set_sync_replica(&mut self, command: &Command, request: &SetSyncReplica) -> Result<(), Refusal> {
-        let SetSyncReplica { namespace, cluster, revision, sync_replica, member, confirms_moved_ids } = request;
-        let mut governed = self.governed(*namespace)?;
+        let SetSyncReplica { namespace, cluster, revision, sync_replica, member, moved_ids } = request;
+        let (mut governed, confirms_moved_ids) = (self.governed(*namespace)?, *moved_ids == MovedIds::Confirmed);
         let share = governed.shares.get(cluster.as_ref().unwrap_or(&governed.home().cluster));
         let mut share = share.filter(|it| it.revision == *revision).ok_or(STALE_REVISION)?.clone();
         let entry = match sync_replica {
-            Some(replica) if share.sync_replica == *sync_replica && *confirms_moved_ids => {
+            Some(replica) if share.sync_replica == *sync_replica && confirms_moved_ids => {
                 Some(Kind::SyncReplicaSet(replica.clone()))
             }
             _ if share.sync_replica == *sync_replica => None,
+            Some(replica) if !governed.lists(replica) => {
+                return Err(format!("cluster {replica} is not in the namespace's list of clusters"));
+            }
             Some(replica) if self.has_in_sync_sets() => {
                 let member = member.filter(|id| self.members.contains_key(id)).ok_or("the replica is not a member")?;
                 share.in_sync.retain(|id| self.is_of(&share.cluster, *id));
@@ -349,7 +399,13 @@ impl Decisions {
             // `record_lost_replicas` follows.
             None => (!self.has_in_sync_sets()).then_some(Kind::SyncReplicaCleared),
         };
-        if share.sync_replica != *sync_replica || *confirms_moved_ids {
+        if matches!(entry, Some(Kind::SyncReplicaSet(_))) {
+            share.old_sides.clear();
+        } else if *moved_ids == MovedIds::Released && !share.old_sides.is_empty() {
+            self.append_journal(command, governed.name.clone(), share.arriving(), Kind::SyncReplicaCleared);
+            share.old_sides.clear();
+        }
+        if share.sync_replica != *sync_replica || confirms_moved_ids {
             (share.sync_replica, share.unconfirmed) = (sync_replica.clone(), IdSet::NONE);
         }
         if let Some(kind) = entry {
@@ -378,14 +434,14 @@ impl Decisions {
             governed.governed_from = self.index;
             for share in governed.shares.values_mut() {
                 (share.ownership, share.revision) = (Ownership::Unleased, self.index);
-                share.drop_replica();
+                share.drop_protection();
             }
         }
         self.append_journal(command, name, IdSet::ALL, if is_paused { Kind::Paused } else { Kind::Resumed });
         Ok(())
     }
 
-    fn append_journal(&mut self, command: &Command, subject: String, ids: IdSet, kind: Kind) {
+    pub(crate) fn append_journal(&mut self, command: &Command, subject: String, ids: IdSet, kind: Kind) {
         let Command { at, requester, reason, .. } = command.clone();
         self.journal.push_back(JournalEntry { index: self.index, at, requester, reason, subject, ids, kind });
         let surplus = self.journal.len().saturating_sub(MAX_JOURNAL_ENTRIES);

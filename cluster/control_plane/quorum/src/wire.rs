@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, fmt};
 
 use proto::meridian::{
-    placement::v1::{IdRange, VersionEntry},
+    placement::v1::{IdRange, Purpose, VersionEntry},
     quorum::v1 as wire,
 };
 use replicator_types::{
@@ -14,9 +14,9 @@ use replicator_types::{
 };
 
 use crate::{
-    command::{Accept, Action, Command, Failover, SetSyncReplica},
+    command::{Accept, Action, Command, Failover, MovedIds, SetClusters, SetSyncReplica},
     decisions::Decisions,
-    governed::{Governed, Ownership, Share},
+    governed::{ClusterList, Governed, Ownership, Share},
     journal::{JournalEntry, Kind},
     peer::{MemberId, Peer, Rules, Versions},
     policy::{Durability, Mode, Policy},
@@ -184,6 +184,11 @@ impl From<&Share> for wire::Share {
             in_sync: share.in_sync.iter().map(|id| id.0).collect(),
             unprotected_since: share.unprotected_since.map(Into::into),
             unconfirmed: marks_to_wire(&share.unconfirmed),
+            old_sides: share
+                .old_sides
+                .iter()
+                .map(|(id, ids)| wire::OldSide { member: id.0, ids: ids.to_wire() })
+                .collect(),
             lost: marks_to_wire(&share.lost),
         }
     }
@@ -197,6 +202,7 @@ fn share_of(share: &wire::Share, placement: &Placement) -> Result<Share, Malform
         Err(_) => return Err(Malformed("tenancy")),
     };
     let cluster = ClusterName::from(share.cluster.as_str());
+    let old_sides = share.old_sides.iter().map(|it| Ok((member(it.member)?, ids_of(&it.ids)?)));
     Ok(Share {
         ids: placement.share_of(&cluster),
         cluster,
@@ -206,9 +212,22 @@ fn share_of(share: &wire::Share, placement: &Placement) -> Result<Share, Malform
         sync_replica: name(&share.sync_replica),
         in_sync: share.in_sync.iter().copied().map(member).collect::<Result<_, _>>()?,
         unconfirmed: marks_of(&share.unconfirmed)?,
+        old_sides: old_sides.collect::<Result<_, _>>()?,
         lost: marks_of(&share.lost)?,
         unprotected_since: share.unprotected_since.as_ref().map(Timestamp::from),
     })
+}
+
+impl From<&ClusterList> for wire::ClusterList {
+    fn from(list: &ClusterList) -> Self {
+        Self { names: list.names.iter().map(ToString::to_string).collect(), config_version: list.config_version }
+    }
+}
+
+impl From<&wire::ClusterList> for ClusterList {
+    fn from(list: &wire::ClusterList) -> Self {
+        Self { names: names(&list.names), config_version: list.config_version }
+    }
 }
 
 impl From<&Governed> for wire::Governed {
@@ -231,7 +250,10 @@ impl From<&Governed> for wire::Governed {
             unprotected_since: home.unprotected_since,
             partner: home.sync_replica,
             unconfirmed: home.unconfirmed,
+            old_sides: home.old_sides,
             lost: home.lost,
+            clusters: governed.clusters.as_ref().map(Into::into),
+            temporary: marks_to_wire(&governed.temporary),
             version_map: governed.placement.to_wire(),
             shares: shares.map(Into::into).collect(),
             placed: governed.placed.to_wire(),
@@ -254,6 +276,7 @@ impl TryFrom<&wire::Governed> for Governed {
             in_sync: governed.in_sync.clone(),
             unprotected_since: governed.unprotected_since,
             unconfirmed: governed.unconfirmed.clone(),
+            old_sides: governed.old_sides.clone(),
             lost: governed.lost.clone(),
         }];
         let shares = if governed.shares.is_empty() { &home[..] } else { &governed.shares };
@@ -268,6 +291,8 @@ impl TryFrom<&wire::Governed> for Governed {
             placement,
             shares,
             placed: ClusterMap::from_wire(&governed.placed).ok_or(Malformed("placed"))?,
+            temporary: marks_of(&governed.temporary)?,
+            clusters: governed.clusters.as_ref().map(Into::into),
             is_paused: governed.is_paused,
             governed_from: governed.governed_from,
         })
@@ -361,6 +386,7 @@ impl From<&Decisions> for wire::Decisions {
             is_paused: decisions.is_paused,
             journal: decisions.journal.iter().map(Into::into).collect(),
             rules: decisions.rules.0,
+            is_from_backup: decisions.is_from_backup,
             deposed: decisions.last_takeover.iter().map(|(name, index)| (name.to_string(), *index)).collect(),
         }
     }
@@ -383,6 +409,7 @@ impl TryFrom<&wire::Decisions> for Decisions {
             is_paused: decisions.is_paused,
             journal: decisions.journal.iter().map(JournalEntry::try_from).collect::<Result<_, _>>()?,
             rules: rules(decisions.rules)?,
+            is_from_backup: decisions.is_from_backup,
             last_takeover: decisions.deposed.iter().map(|(name, index)| (name.as_str().into(), *index)).collect(),
         })
     }
@@ -419,6 +446,7 @@ impl From<&Command> for wire::Order {
                 is_seizure: failover.is_forced_takeover,
                 is_complete: failover.is_complete,
                 is_automatic: failover.is_automatic,
+                purpose: failover.purpose.into(),
             }),
             Action::SetSyncReplica(set) => Wire::Pair(wire::Pair {
                 member: set.member.map_or(0, |id| id.0),
@@ -426,8 +454,18 @@ impl From<&Command> for wire::Order {
                 cluster: set.cluster.as_ref().map(ToString::to_string).unwrap_or_default(),
                 revision: set.revision,
                 partner: set.sync_replica.as_ref().map(ToString::to_string).unwrap_or_default(),
-                confirms_moved_ids: set.confirms_moved_ids,
+                confirms_moved_ids: set.moved_ids == MovedIds::Confirmed,
+                releases_moved_ids: set.moved_ids == MovedIds::Released,
             }),
+            Action::SetClusters(set) => Wire::SetClusters(wire::SetClusters {
+                namespace_id: namespace_bytes(set.namespace),
+                clusters: Some((&set.clusters).into()),
+                is_recorded: set.is_recorded,
+            }),
+            Action::Coalesce { namespace, revision } => {
+                Wire::Coalesce(wire::Coalesce { namespace_id: namespace_bytes(*namespace), revision: *revision })
+            }
+            Action::Place(namespace) => Wire::Place(wire::Place { namespace_id: namespace_bytes(*namespace) }),
             Action::Pause { namespace, is_paused } => Wire::Pause(wire::Pause {
                 namespace_id: namespace.map(namespace_bytes).unwrap_or_default(),
                 is_paused: *is_paused,
@@ -477,6 +515,7 @@ impl TryFrom<&wire::Order> for Command {
                 is_forced_takeover: failover.is_seizure,
                 is_complete: failover.is_complete,
                 is_automatic: failover.is_automatic,
+                purpose: Purpose::try_from(failover.purpose).map_err(|_| Malformed("purpose"))?,
             }),
             Wire::Pair(pair) => Action::SetSyncReplica(SetSyncReplica {
                 namespace: namespace_of(&pair.namespace_id)?,
@@ -484,8 +523,21 @@ impl TryFrom<&wire::Order> for Command {
                 sync_replica: name(&pair.partner),
                 member: member(pair.member).ok(),
                 cluster: name(&pair.cluster),
-                confirms_moved_ids: pair.confirms_moved_ids,
+                moved_ids: match (pair.confirms_moved_ids, pair.releases_moved_ids) {
+                    (true, _) => MovedIds::Confirmed,
+                    (false, true) => MovedIds::Released,
+                    (false, false) => MovedIds::Unchanged,
+                },
             }),
+            Wire::SetClusters(set) => Action::SetClusters(SetClusters {
+                namespace: namespace_of(&set.namespace_id)?,
+                clusters: set.clusters.as_ref().ok_or(Malformed("clusters"))?.into(),
+                is_recorded: set.is_recorded,
+            }),
+            Wire::Coalesce(coalesce) => {
+                Action::Coalesce { namespace: namespace_of(&coalesce.namespace_id)?, revision: coalesce.revision }
+            }
+            Wire::Place(place) => Action::Place(namespace_of(&place.namespace_id)?),
             Wire::Pause(pause) => Action::Pause {
                 namespace: (!pause.namespace_id.is_empty()).then(|| namespace_of(&pause.namespace_id)).transpose()?,
                 is_paused: pause.is_paused,

@@ -13,7 +13,9 @@ use bytes::Bytes;
 use frontend::Clock;
 use metadata::Metadata;
 use ports::MonotonicClock;
-use quorum::{Identity, Kind, LeaseState, Member, MonotonicTime, Output, Peer, Rules, Unlogged, timing::TICK};
+use quorum::{
+    Decisions, Identity, Kind, LeaseState, Member, MonotonicTime, Output, Peer, Remains, Rules, Unlogged, timing::TICK,
+};
 use replicator::{
     ids::NamespaceId,
     placement::IdSet,
@@ -119,6 +121,7 @@ pub(super) async fn start(parts: Parts, claim: Option<ClaimExpiry>) -> Result<Lo
         sequence: 0,
         waiters: BTreeMap::new(),
         logged: lease_state.decisions.index,
+        lost_voters: Vec::new(),
     };
     spawn(Box::pin(driver.run(inbox)));
     Ok(handle)
@@ -143,6 +146,8 @@ struct Driver {
     waiters: BTreeMap<u64, oneshot::Sender<Result<(), String>>>,
     /// The last log index whose journal entries have been logged, by this process or an earlier one.
     logged: u64,
+    /// See [`Event::LostVoters`].
+    lost_voters: Vec<ClusterName>,
 }
 
 impl Driver {
@@ -151,7 +156,7 @@ impl Driver {
         self.process_outputs();
         loop {
             let tick = async {
-                match self.member.group() {
+                match self.member.group().id {
                     // A member without a group needs no ticks.
                     0 => std::future::pending().await,
                     _ => sleep_until(next).await,
@@ -194,7 +199,7 @@ impl Driver {
                 }
             }
             Event::Propose { requester, reason, action, has_stepped_down, reply } => {
-                if self.member.group() == 0 {
+                if self.member.group().id == 0 {
                     let _ = reply.send(Err("there is no quorum; create one with `meridian quorum add`".to_owned()));
                     return true;
                 }
@@ -205,6 +210,14 @@ impl Driver {
                 self.member.handle_time(MonotonicTime((self.parts.monotonic)()), (self.parts.clock)());
                 let _ = reply.send(self.member.bootstrap());
             }
+            Event::PlanRebuild(remains, reply) => _ = reply.send(self.rebuilt(&remains)),
+            Event::Rebuild(remains, reply) => {
+                let decisions = self.rebuilt(&remains);
+                self.member.rebuild(decisions.clone());
+                self.lost_voters.clear();
+                let _ = reply.send(decisions);
+            }
+            Event::LostVoters(names) => self.lost_voters = names,
             Event::Inspect(reply) => _ = reply.send(self.group_view()),
             Event::Record(namespace, placement) => self.member.handle_record(namespace, Some(placement)),
             Event::Force(namespace, version) => self.member.handle_force(namespace, version),
@@ -225,6 +238,12 @@ impl Driver {
             }
         }
         true
+    }
+
+    fn rebuilt(&mut self, remains: &Remains) -> Decisions {
+        // A member without a group has had no ticks.
+        self.member.handle_time(MonotonicTime((self.parts.monotonic)()), (self.parts.clock)());
+        self.member.as_founder().rebuild(remains)
     }
 
     /// Executes the member's outputs. The lease state is published first, so that the frontend knows what it may serve.
@@ -277,11 +296,13 @@ impl Driver {
         let view = self.parts.metadata.as_ref().map(|metadata| metadata.clusters().view());
         let is_withheld =
             |feature| view.as_ref().is_some_and(|it| it.federation.topology.withheld().contains(&feature));
-        match (is_withheld(Feature::InSyncSets), is_withheld(Feature::Shares)) {
-            (true, _) => Rules::default(),
-            (false, true) => Rules::IN_SYNC_SETS,
-            (false, false) => Rules::SHARES,
-        }
+        let rules = [
+            (Feature::InSyncSets, Rules::IN_SYNC_SETS),
+            (Feature::Shares, Rules::SHARES),
+            (Feature::PlannedChanges, Rules::PLANNED_CHANGES),
+        ];
+        let finalized = rules.into_iter().take_while(|(feature, _)| !is_withheld(*feature));
+        finalized.last().map_or_else(Rules::default, |(_, rules)| rules)
     }
 
     fn publish_lease_state(&mut self) {
@@ -314,7 +335,9 @@ impl Driver {
             let last_report = member.last_report(*id);
             let fault = last_report.and_then(|(report, _)| report.fault.as_ref());
             let fault = fault.filter(|it| MIN_FAULT_TIME <= it.lasted).map(|it| it.text.clone());
-            (*id, member.is_voter(*id), last_report.map(|(_, ago)| ago), fault)
+            let last_contact =
+                if *id == member.me().id { Some(Duration::ZERO) } else { last_report.map(|(_, ago)| ago) };
+            (*id, member.is_voter(*id), last_contact, fault)
         });
         let now = MonotonicTime((self.parts.monotonic)());
         let mode = |namespace| decisions.namespaces.get(namespace).map_or_else(Default::default, |one| one.policy.mode);
@@ -322,9 +345,18 @@ impl Driver {
         // The log's verdicts on such a namespace concern a cluster that is no longer active.
         let findings = findings.iter().filter(|finding| unlogged.iter().all(|it| it.namespace != finding.namespace));
         let findings = findings.map(|finding| finding.sentence(mode(&finding.namespace)));
+        let silent = Vec::from_iter(member.silent().cloned());
+        let checks_databases = |peer: &Peer| {
+            let knows_how = member.last_report(peer.id).is_some_and(|(it, _)| Rules::PLANNED_CHANGES <= it.known_rules);
+            peer.versions.is_some() && knows_how && !silent.contains(peer)
+        };
         GroupView {
             me: member.me().clone(),
             group: member.group(),
+            decisions: decisions.clone(),
+            backup: member.backup().cloned(),
+            has_checking_cluster: decisions.members.values().any(checks_databases),
+            lost_voters: if member.leader().is_some() { Vec::new() } else { self.lost_voters.clone() },
             leader: member.leader().cloned(),
             lease: member.lease_state().lease.map(|until| until.since(now)).filter(|left| !left.is_zero()),
             members: seen.collect(),
@@ -334,7 +366,7 @@ impl Driver {
             unprotected: member.unprotected(),
             obstacle_to_shares: member.obstacle_to_shares(),
             finalized_rules: self.finalized_rules(),
-            silent: member.silent().cloned().collect(),
+            silent,
         }
     }
 }

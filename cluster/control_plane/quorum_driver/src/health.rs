@@ -66,6 +66,9 @@ pub(super) fn start(member: LocalMember, parts: &Parts, shards: AllShards, evacu
             let mut statuses = statuses(&hosts, count, timeouts);
             for (id, status) in &mut statuses {
                 let Some(record) = metadata.namespaces().get_by_id(*id) else { continue };
+                if !record.is_on(&me) {
+                    status.obstacle = Some("it is not in the namespace's list of clusters".into());
+                }
                 status.evacuated = evacuated_clusters(&evacuations.get(), &record.name);
                 status.group = GroupMembership::of(&record.data);
                 let order = NamedPlacement::order_of(&record.data, &record.placement.share_of(&me));

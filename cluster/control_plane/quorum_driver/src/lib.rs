@@ -8,6 +8,7 @@
 //!
 //! In a multi-host cluster, one host at a time runs the member (`hosting`). The others call it (`host_service`).
 
+mod admission;
 mod author;
 mod driver;
 mod follower;
@@ -15,6 +16,8 @@ mod health;
 mod host_service;
 mod hosting;
 mod local_member;
+mod planned_changes;
+mod rebuild;
 mod restore;
 pub mod rollback;
 mod service;
@@ -37,6 +40,7 @@ use metadata::Namespaces;
 use ports::MonotonicClock;
 use proto::meridian::{
     internal::v1::{ProposeRequest, ReportRemovalRequest, member_host_service_client::MemberHostServiceClient},
+    placement::v1::Purpose,
     quorum::v1::{GetQuorumRequest, GetQuorumResponse, Unprotected, quorum_service_client::QuorumServiceClient},
 };
 use quorum::{
@@ -257,6 +261,11 @@ impl Quorum {
         lease_state.decisions.namespaces.get(&namespace).is_some_and(|governed| governed.policy.mode == Mode::Automatic)
     }
 
+    /// Whether this cluster serves a namespace after a failover without the quorum.
+    pub(crate) fn is_forced(&self, namespace: NamespaceId) -> bool {
+        self.lease_state.borrow().forced.contains_key(&namespace)
+    }
+
     /// Why the quorum keeps a namespace from being split, if it does.
     pub async fn obstacle_to_split(&self, namespace: NamespaceId) -> Option<String> {
         let decisions = self.decisions();
@@ -275,7 +284,7 @@ impl Quorum {
         &self,
         (namespace, ids): (&Namespace, &IdSet),
         to: &ClusterName,
-        requester: &str,
+        (requester, purpose): (&str, Purpose),
         kind: FailoverKind,
     ) -> Result<FailoverVersion, Status> {
         let (reason, has_stepped_down) = match kind {
@@ -302,6 +311,7 @@ impl Quorum {
                 is_forced_takeover: false,
                 is_complete: has_stepped_down,
                 is_automatic: kind != FailoverKind::Forced,
+                purpose,
             };
             self.propose(requester, reason, Action::Failover(failover), has_stepped_down).await?;
         }
@@ -321,7 +331,7 @@ impl Quorum {
         &self,
         (namespace, ids): (&Namespace, &IdSet),
         to: &ClusterName,
-        requester: &str,
+        request: (&str, Purpose),
         is_paused: impl Fn() -> bool,
     ) -> Result<FailoverVersion, Status> {
         let mut lease_state = self.watch();
@@ -333,7 +343,7 @@ impl Quorum {
         loop {
             attempts += 1;
             let before = position(&lease_state.borrow());
-            let result = self.fail_over((namespace, ids), to, requester, FailoverKind::Handover).await;
+            let result = self.fail_over((namespace, ids), to, request, FailoverKind::Handover).await;
             let (Err(_), Some((version, _))) = (&result, before) else { return result };
             // The refusal may reach this process before the decision that caused it.
             let changed = timeout(DECISION_DELAY, lease_state.wait_for(|state| position(state) != before)).await;
@@ -361,7 +371,7 @@ impl Quorum {
         let _ = lease_state.wait_for(is_accepted).await;
         let is_protected = |lease_state: &Arc<LeaseState>| {
             let share = lease_state.decisions.namespaces.get(&namespace).and_then(|governed| governed.part(ids));
-            share.is_none_or(|it| it.unconfirmed.is_empty())
+            share.is_none_or(|it| it.unconfirmed.is_empty() && it.old_sides.is_empty())
         };
         _ = timeout(FIRST_REPLICA_TIMEOUT, lease_state.wait_for(is_protected)).await;
     }

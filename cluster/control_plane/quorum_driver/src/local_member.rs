@@ -7,8 +7,15 @@ use std::{
 };
 
 use proto::meridian::{internal::v1::RenewLeaseResponse, quorum::v1 as wire};
-use quorum::{Action, ClusterFault, Confirmation, LeaseState, MemberId, NamespaceStatus, Peer, Rules, Unprotected};
-use replicator::{ids::NamespaceId, placement::Placement, version::FailoverVersion};
+use quorum::{
+    Action, ClusterFault, Confirmation, Decisions, Group, LeaseState, MemberId, NamespaceStatus, Peer, Remains, Rules,
+    Unprotected,
+};
+use replicator::{
+    ids::NamespaceId,
+    placement::Placement,
+    version::{ClusterName, FailoverVersion},
+};
 use tokio::sync::{mpsc, oneshot, watch};
 use tonic::Status;
 
@@ -26,6 +33,12 @@ pub(crate) enum Event {
     },
     /// Bootstrap a group. The reply says whether the member did.
     Bootstrap(oneshot::Sender<bool>),
+    /// Reply with the decisions that a new quorum would begin with.
+    PlanRebuild(Box<Remains>, oneshot::Sender<Decisions>),
+    /// Found a new quorum, and reply with its first decisions.
+    Rebuild(Box<Remains>, oneshot::Sender<Decisions>),
+    /// The voters whose stores are gone, if the others are no majority.
+    LostVoters(Vec<ClusterName>),
     /// Report the member's view of the group.
     Inspect(oneshot::Sender<GroupView>),
     /// A namespace's active cluster and failover version, according to this cluster's record.
@@ -47,7 +60,10 @@ pub(crate) enum Event {
 /// The member's view of the group.
 pub(crate) struct GroupView {
     pub(crate) me: Peer,
-    pub(crate) group: u64,
+    pub(crate) group: Group,
+    pub(crate) decisions: Arc<Decisions>,
+    /// The decisions in the backup of a restored store that no group has readmitted.
+    pub(crate) backup: Option<Arc<Decisions>>,
     pub(crate) leader: Option<Peer>,
     pub(crate) lease: Option<Duration>,
     /// For each member: its id, whether it is a voter, the time since the last contact, and the fault that it reports.
@@ -59,8 +75,12 @@ pub(crate) struct GroupView {
     pub(crate) may_be_outdated: bool,
     pub(crate) obstacle_to_shares: Option<String>,
     pub(crate) finalized_rules: Rules,
-    /// Members that do not respond to the leader.
+    /// Other members that do not report.
     pub(crate) silent: Vec<Peer>,
+    /// Whether a cluster reports that checks the databases of new members.
+    pub(crate) has_checking_cluster: bool,
+    /// See [`Event::LostVoters`].
+    pub(crate) lost_voters: Vec<ClusterName>,
 }
 
 /// A handle to a member that runs in this process.

@@ -37,7 +37,7 @@ pub(crate) fn membership(cluster: &str, view: &GroupView, lease_state: &LeaseSta
     let was_removed = decisions.index != 0 && !decisions.members.contains_key(&view.me.id);
     if lease_state.is_awaiting_readmission {
         Membership::Unknown
-    } else if view.group == 0 || was_removed {
+    } else if view.group.id == 0 || was_removed {
         Membership::Unspecified
     } else if decisions.named(&cluster.into()).is_some() {
         Membership::Member
@@ -112,7 +112,7 @@ impl Restore {
         if let Some(known) = responses().get(&peer.name) {
             return Ok(*known);
         }
-        let request = GreetRequest { cluster: self.quorum.cluster.to_string() };
+        let request = GreetRequest { cluster: self.quorum.cluster.to_string(), needs_decisions: false };
         let response = match self.transport.greet_with(peer.name.as_str(), &peer.address, request).await {
             Ok(response) => response.membership(),
             // The peer is Temporal, release 0.1, or a multi-host cluster of release 0.2.

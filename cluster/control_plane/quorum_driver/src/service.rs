@@ -8,18 +8,15 @@ use proto::{
     grpc::Reply,
     meridian::quorum::v1::{
         AddMemberRequest, AddMemberResponse, GetQuorumRequest, GetQuorumResponse, GreetRequest, GreetResponse,
-        MemberStatus, RemoveMemberRequest, RemoveMemberResponse, SetPausedRequest, SetPausedResponse, SetPolicyRequest,
-        SetPolicyResponse, TakeOverRequest, TakeOverResponse, TellCheckpointRequest, TellCheckpointResponse,
-        TellRequest, TellResponse, Unprotected, member_service_client::MemberServiceClient,
-        member_service_server::MemberService, quorum_service_client::QuorumServiceClient,
-        quorum_service_server::QuorumService,
+        MemberStatus, RebuildRequest, RebuildResponse, RemoveMemberRequest, RemoveMemberResponse, SetPausedRequest,
+        SetPausedResponse, SetPolicyRequest, SetPolicyResponse, TakeOverRequest, TakeOverResponse,
+        TellCheckpointRequest, TellCheckpointResponse, TellRequest, TellResponse, Unprotected,
+        member_service_client::MemberServiceClient, member_service_server::MemberService,
+        quorum_service_client::QuorumServiceClient, quorum_service_server::QuorumService,
     },
 };
-use quorum::{
-    Action, Peer, Policy,
-    timing::{DRIFT, LEASE, TICK},
-};
-use replicator::time::proto_duration;
+use quorum::{Action, Peer, Policy, timing::TICK};
+use replicator::{identity::Database, time::proto_duration};
 use tokio::time::{Instant, sleep, timeout};
 use tonic::{Request, Response, Status};
 
@@ -73,7 +70,8 @@ pub(super) async fn describe(member: &LocalMember) -> Result<GetQuorumResponse, 
     });
     Ok(GetQuorumResponse {
         unprotected: unprotected.collect(),
-        group: group_view.group,
+        group: group_view.group.id,
+        lost_voters: group_view.lost_voters.iter().map(ToString::to_string).collect(),
         members: members.collect(),
         decisions: Some((&*decisions).into()),
         leader: group_view.leader.map(|leader| leader.name.to_string()).unwrap_or_default(),
@@ -85,7 +83,7 @@ pub(super) async fn describe(member: &LocalMember) -> Result<GetQuorumResponse, 
 }
 
 impl Service {
-    async fn group_view(&self) -> Result<GroupView, Status> {
+    pub(crate) async fn group_view(&self) -> Result<GroupView, Status> {
         self.quorum.local_member()?.call(Event::Inspect).await
     }
 
@@ -98,7 +96,7 @@ impl Service {
     }
 
     /// Fails if a process of this cluster would acknowledge writes without a lease.
-    async fn check_releases(&self) -> Result<(), Status> {
+    pub(crate) async fn check_releases(&self) -> Result<(), Status> {
         let Some(hosts) = &self.hosts else { return Ok(()) };
         match health::outdated_host(hosts).await {
             Some(address) => Err(Status::failed_precondition(format!(
@@ -121,29 +119,10 @@ impl Service {
         )))
     }
 
-    fn metadata(&self) -> Result<&Metadata, Status> {
+    pub(crate) fn metadata(&self) -> Result<&Metadata, Status> {
         self.metadata
             .as_ref()
             .ok_or_else(|| Status::failed_precondition("this is a witness: send the request to a cluster"))
-    }
-
-    /// Probes the addresses of unresponsive members. A member whose store was restored has a new id, and is readmitted.
-    pub async fn readmit_restored_members(self) {
-        loop {
-            sleep(PROBE_INTERVAL).await;
-            let Ok(group_view) = self.group_view().await else { continue };
-            for silent in group_view.silent {
-                let Ok(greeting) = self.transport.greet(silent.name.as_str(), &silent.address).await else { continue };
-                let Some(Ok(peer)) = greeting.member.as_ref().map(Peer::try_from) else { continue };
-                if greeting.group == 0 && peer.name == silent.name && peer.id != silent.id {
-                    let why = "its store was restored from a backup";
-                    let joined = self.quorum.propose("the quorum", why, Action::Join(peer), false).await;
-                    if let Err(status) = joined {
-                        tracing::warn!(member = %silent.name, status = status.message(), "cannot readmit a member yet");
-                    }
-                }
-            }
-        }
     }
 }
 
@@ -159,10 +138,17 @@ impl MemberService for Service {
             }
             let group_view = self.group_view().await?;
             let lease_state = self.quorum.local_member()?.lease_state.borrow().clone();
-            let membership = restore::membership(&request.into_inner().cluster, &group_view, &lease_state).into();
+            let GreetRequest { cluster, needs_decisions } = request.into_inner();
+            let membership = restore::membership(&cluster, &group_view, &lease_state).into();
+            let cluster_id = self.metadata.as_ref().map(|it| it.clusters().own().cluster_id.to_string());
+            let decisions = group_view.backup.as_deref().unwrap_or(&group_view.decisions);
             Ok(Response::new(GreetResponse {
                 member: Some((&group_view.me).into()),
-                group: group_view.group,
+                group: group_view.group.id,
+                generation: group_view.group.generation,
+                cluster_id: cluster_id.unwrap_or_default(),
+                has_leader: group_view.leader.is_some(),
+                decisions: needs_decisions.then(|| decisions.into()),
                 membership,
                 finalized_rules: group_view.finalized_rules.0,
             }))
@@ -236,29 +222,45 @@ impl QuorumService for Service {
                 .as_ref()
                 .ok_or_else(|| Status::unavailable(format!("{address} did not identify itself")))?;
             let peer = Peer::try_from(peer).map_err(|malformed| Status::unavailable(malformed.to_string()))?;
+            // The address that the operator gave overrides the one that the member reports.
+            let peer = Peer { address, ..peer };
             let group_view = self.group_view().await?;
-            if greeting.group != 0 && greeting.group != group_view.group {
+            // A member of the quorum that this one has replaced joins as soon as the leader reaches it.
+            let is_listed = |view: &GroupView| view.decisions.members.contains_key(&peer.id);
+            if greeting.group != 0 && greeting.group != group_view.group.id && !is_listed(&group_view) {
                 return Err(Status::failed_precondition(format!("{} belongs to another quorum", peer.name)));
+            }
+            if peer.versions.is_some() && self.database_of(&peer, &greeting).await == Database::Another {
+                return Err(Status::failed_precondition(format!(
+                    "cluster {0} has another database than the one that is known here: start it on its own, or run \
+                     `meridian cluster replace {0}`",
+                    peer.name
+                )));
             }
             if greeting.finalized_rules < self.quorum.decisions().rules.0 {
                 let text = format!("{} cannot follow this quorum: upgrade it, and finalize the upgrade", peer.name);
                 return Err(Status::failed_precondition(text));
             }
-            if group_view.group == 0 {
+            if group_view.backup.is_some() {
+                // An empty quorum would have none of the policies.
+                self.rebuild_quorum(&author, "its cluster was restored".into()).await?;
+            } else if group_view.group.id == 0 {
                 self.quorum.local_member()?.call(Event::Bootstrap).await?;
             }
-            // The address that the operator gave overrides the one that the member reports.
-            let peer = Peer { address, ..peer };
             let encoded = (&peer).into();
             let is_voter =
                 |view: &GroupView| view.members.iter().find(|(id, ..)| *id == peer.id).map(|(_, votes, ..)| *votes);
             // An earlier attempt may have left it as a learner.
-            if is_voter(&group_view) != Some(false) {
-                self.quorum.propose(author.as_str(), "", Action::Join(peer.clone()), false).await?;
+            if is_voter(&group_view) != Some(false)
+                && let Err(status) = self.quorum.propose(author.as_str(), "", Action::Join(peer.clone()), false).await
+                // The quorum may have admitted it meanwhile.
+                && (is_listed(&group_view) || !is_listed(&self.group_view().await?))
+            {
+                return Err(status);
             }
             // The new member becomes a voter once it has caught up with the log. Until then it adds no fault tolerance.
             let until = Instant::now() + CATCH_UP_TIMEOUT;
-            while is_voter(&self.group_view().await?) != Some(true) {
+            while !has_joined(&self.group_view().await?, &peer) {
                 if until <= Instant::now() {
                     return Err(self.explain_learner(&peer).await?);
                 }
@@ -349,29 +351,43 @@ impl QuorumService for Service {
                 let text = format!("namespace {} is not in cluster {here}", namespace.name);
                 return Err(Status::failed_precondition(text));
             }
-            // The active cluster may have just been granted a lease.
-            let until = Instant::now() + LEASE + DRIFT;
-            while Instant::now() < until {
-                if self.group_view().await?.leader.is_some() {
-                    let text = format!(
-                        "the quorum has a majority, so it can fail over namespace {}: use failover --force",
-                        namespace.name
-                    );
-                    return Err(Status::failed_precondition(text));
-                }
-                sleep(TICK).await;
+            if !self.waits_out_leases().await? {
+                let text = format!(
+                    "the quorum has a majority, so it can fail over namespace {}: use failover --force",
+                    namespace.name
+                );
+                return Err(Status::failed_precondition(text));
             }
             let version = self.quorum.force(metadata.namespaces(), &namespace).await?;
             Ok(Response::new(TakeOverResponse { failover_version: version.0 }))
         })
     }
+
+    fn rebuild(&self, request: Request<RebuildRequest>) -> Reply<'_, RebuildResponse> {
+        Box::pin(async move {
+            let author = Author::of(&request);
+            if let Some(host) = self.member_host().await? {
+                let (request, mut client) =
+                    (author.attach_to(Request::new(request.into_inner())), QuorumServiceClient::new(host.channel()));
+                return response_of(&host, client.rebuild(request)).await.map(Response::new);
+            }
+            match request.into_inner() {
+                RebuildRequest { is_plan: true, .. } => self.plan_rebuild().await.map(Response::new),
+                RebuildRequest { reason, .. } => self.rebuild_quorum(&author, reason).await.map(Response::new),
+            }
+        })
+    }
+}
+
+/// Whether a new member votes, or reports and only waits for a third one: the only voter of a rebuilt quorum adds two at a time.
+fn has_joined(view: &GroupView, peer: &Peer) -> bool {
+    let voters = view.members.iter().filter(|(_, is_voter, ..)| *is_voter).count();
+    let waits_for_third = voters == 1 && 3 <= view.members.len() && !view.silent.iter().any(|it| it.id == peer.id);
+    view.members.iter().any(|(id, is_voter, ..)| *id == peer.id && (*is_voter || waits_for_third))
 }
 
 /// How long `add_member` waits for a new member to catch up with the log.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// How often unresponsive members are probed.
-const PROBE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// How long the host that runs the member may take to accept packets.
 const FORWARD_TIMEOUT: Duration = Duration::from_millis(500);

@@ -59,8 +59,11 @@ impl Settings {
         }
     }
 
-    /// `None` unless the namespace is synchronous.
+    /// `None` unless the namespace is synchronous. It is not while this cluster serves it without the quorum.
     fn state(&self, id: NamespaceId) -> Option<State> {
+        if self.quorum.is_forced(id) {
+            return None;
+        }
         let revision = self.share(self.quorum.decisions().synchronous(id)?).revision;
         let record = self.metadata.namespaces().get_by_id(id)?;
         Some(State { revision, config_version: record.config_version, digests: self.inspector().settings(&record) })
@@ -73,7 +76,10 @@ impl Settings {
         let mut confirmed = vec![clusters.view().current().clone()];
         loop {
             let (decisions, record) = (self.quorum.decisions(), self.metadata.namespaces().get_by_id(id));
-            let Some((governed, record)) = decisions.synchronous(id).zip(record) else { return };
+            let Some((governed, record)) = decisions.synchronous(id).zip(record).filter(|_| !self.quorum.is_forced(id))
+            else {
+                return;
+            };
             let share = self.share(governed);
             let replicas = share.sync_replica.iter().chain(&record.sync_replica).chain(&record.next_sync_replica);
             let Some(cluster) = replicas.chain([&share.cluster]).find(|it| !confirmed.contains(it)) else {

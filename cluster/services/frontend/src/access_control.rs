@@ -167,6 +167,7 @@ mod tests {
             "SetPolicy",
             "SetPaused",
             "TakeOver",
+            "Rebuild",
             "AbortDrill",
             "ScheduleDrill",
             "DeleteDrillSchedule",

@@ -442,6 +442,7 @@ pub(crate) static OTHERS: [Service; 22] = {
                 local("SetPolicy", Name(1), ADMIN),
                 local("SetPaused", Name(1), ADMIN),
                 local("TakeOver", Name(1), ADMIN),
+                local("Rebuild", Cluster, ADMIN),
             ],
         },
         Service {

@@ -1,7 +1,7 @@
 //! The task that owns a shard.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, VecDeque},
     pin::Pin,
     sync::{
         Arc, Mutex, PoisonError,
@@ -17,6 +17,7 @@ use replicator::{
         Reply, RequestId, StreamEvent, StreamKey, Transaction, TransactionId,
     },
     shard::Shard,
+    stream::pacing::Pacing,
     task::TaskKey,
     time::Timestamp,
     version::Topology,
@@ -35,6 +36,7 @@ use crate::{
     router::ShardRouter,
     scans::Scans,
     stream_wire::FrameSink,
+    streams::{Permit, Permits},
     watches::Watches,
 };
 
@@ -46,6 +48,8 @@ enum Completion {
     Committed(TransactionId, CommitOutcome),
     /// The store has written nothing, for this reason.
     Refused(TransactionId, String),
+    /// The link has room for the stream with this number.
+    Permitted(StreamKey, u64, Permit),
     /// The shard belongs to another host.
     NotOwner,
     /// The caller of a query has stopped waiting.
@@ -85,6 +89,10 @@ pub(crate) struct Driver {
     /// See [`crate::History::written_slots`].
     pub(crate) written: Arc<AtomicUsize>,
     streams: BTreeMap<StreamKey, (u64, FrameSink)>,
+    /// The links of the host.
+    pub(crate) links: Arc<Permits>,
+    /// The permits of each outbound stream whose tasks are in flight, oldest first.
+    permits: BTreeMap<StreamKey, VecDeque<Permit>>,
     /// The history batches of the writes in flight.
     writing: BTreeMap<TransactionId, Vec<HistoryWrite>>,
     next_request: u64,
@@ -125,6 +133,8 @@ impl Driver {
             router,
             written: Arc::default(),
             streams: BTreeMap::new(),
+            links: Arc::default(),
+            permits: BTreeMap::new(),
             writing: BTreeMap::new(),
             next_request: 0,
             is_outdated: false,
@@ -226,6 +236,11 @@ impl Driver {
     fn handle_completion(&mut self, answer: Completion) {
         let now = (self.ports.clock)();
         match answer {
+            Completion::Permitted(key, number, permit) if self.is_open(key, number) => {
+                self.permits.entry(key).or_default().push_back(permit);
+                self.shard.handle_permit(now, key);
+            }
+            Completion::Permitted(..) => {}
             Completion::Loaded(id, loaded) => self.shard.handle_loaded(now, id, loaded),
             Completion::Committed(id, outcome) => {
                 let batches = self.writing.remove(&id).unwrap_or_default();
@@ -300,6 +315,7 @@ impl Driver {
             }
             Event::StreamOpened(key, number, frames) => {
                 self.streams.insert(key, (number, frames));
+                self.permits.remove(&key);
                 self.shard.handle_stream(now, key, StreamEvent::Opened);
             }
             Event::StreamFrame(key, number, frame) if self.is_open(key, number) => {
@@ -307,6 +323,7 @@ impl Driver {
             }
             Event::StreamClosed(key, number) if self.is_open(key, number) => {
                 self.streams.remove(&key);
+                self.permits.remove(&key);
                 self.shard.handle_stream(now, key, StreamEvent::Closed);
             }
             // A newer stream has replaced this one.
@@ -420,6 +437,22 @@ impl Driver {
                         (self.ports.refresh_namespace)(namespace, name);
                     }
                 }
+            }
+        }
+        while let Some((key, pacing)) = self.shard.poll_pacing() {
+            self.pace(key, pacing);
+        }
+    }
+
+    fn pace(&mut self, key: StreamKey, pacing: Pacing) {
+        let Some(&(number, _)) = self.streams.get(&key) else { return };
+        match pacing {
+            Pacing::Request(bytes) => {
+                let permit = self.links.acquire(key.cluster, bytes);
+                self.in_flight.push(Box::pin(async move { Completion::Permitted(key, number, permit.await) }));
+            }
+            Pacing::Delivered => {
+                self.permits.get_mut(&key).and_then(VecDeque::pop_front).into_iter().for_each(Permit::delivered)
             }
         }
     }

@@ -45,6 +45,8 @@ pub(crate) struct Shards {
     scans: Arc<Scans>,
     pub(crate) admission: Admission,
     pub(crate) written: Arc<AtomicUsize>,
+    /// The links to the peers, which the shards share.
+    links: Arc<crate::streams::Permits>,
     state: RwLock<State>,
     /// Shards call each other on behalf of their workflows.
     myself: Weak<Self>,
@@ -123,6 +125,7 @@ impl Shards {
             scans,
             admission: Admission::with_limit(admission::MAX_SLOTS),
             written: Arc::default(),
+            links: Arc::default(),
             state,
             myself: myself.clone(),
         })
@@ -279,7 +282,7 @@ impl Shards {
         let start_count = state.starts.entry(id).or_default();
         let seed = self.ports.seed ^ u64::from(id.0).rotate_left(32) ^ start_count.wrapping_mul(SEED_MULTIPLIER);
         *start_count += 1;
-        let shard = Shard::new(id, topology, seed).with_backlog_limit(self.ports.backlog_limit);
+        let shard = Shard::new(id, topology, seed).with_backlog_limit(self.ports.backlog_limit).with_pacing();
         let shard = if self.ports.claim.is_some() { shard.with_multiple_hosts() } else { shard };
         let (watches, share) = (Arc::clone(&self.watches), MemoryShare::new(Arc::clone(&self.budget)));
         let router = ShardRouter { local: self.local_call(), remote: self.ports.remote_call.clone() };
@@ -293,7 +296,7 @@ impl Shards {
             Arc::clone(&self.scans),
             router,
         ));
-        driver.written = Arc::clone(&self.written);
+        (driver.written, driver.links) = (Arc::clone(&self.written), Arc::clone(&self.links));
         // The shard's task has not started, so this cannot fail.
         let _ = events.send(Event::Namespaces(state.namespaces.clone(), state.namespaces.keys().copied().collect()));
         let _ = events.send(Event::Limits(Arc::clone(&state.limits)));

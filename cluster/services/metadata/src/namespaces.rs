@@ -242,6 +242,16 @@ impl Namespaces {
         Ok(wrote.expect("a change is written"))
     }
 
+    /// Decides a change, and writes nothing.
+    ///
+    /// # Errors
+    ///
+    /// The refusal.
+    pub fn preview<T>(&self, decide: impl FnOnce(Timestamp, &Federation) -> Result<T, Refusal>) -> Result<T, Status> {
+        decide((self.shared.ports.clock)(), &self.shared.clusters.view().federation)
+            .map_err(|it| crate::status::refused(&it))
+    }
+
     /// Like [`Self::change`], but `decide` may return that nothing has to change.
     ///
     /// # Errors

@@ -17,6 +17,7 @@ pub mod policy;
 pub mod profile;
 pub mod quarantine;
 pub mod quorum;
+mod quorum_rebuild;
 pub mod replacement;
 pub mod replication;
 pub mod returned;

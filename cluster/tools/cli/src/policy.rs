@@ -115,11 +115,11 @@ impl SetPolicy {
     ///
     /// [`Failed`].
     pub async fn run(&self, output: Output) -> Result<(), Failed> {
-        let (mut known, may_be_outdated) = match self.namespace.as_ref().filter(|_| self.is_change()) {
-            Some(namespace) => (self.set(namespace).await?, false),
+        let (mut known, may_be_outdated, unprotected) = match self.namespace.as_ref().filter(|_| self.is_change()) {
+            Some(namespace) => (self.set(namespace).await?, false, Vec::new()),
             None => {
                 let state = quorum::fetch_state(&self.address, "show policies").await?;
-                (state.decisions.unwrap_or_default().namespaces, state.may_be_outdated)
+                (state.decisions.unwrap_or_default().namespaces, state.may_be_outdated, state.unprotected)
             }
         };
         if let Some(namespace) = self.namespace.as_ref().filter(|_| self.retry_activities || self.no_retry_activities) {
@@ -137,6 +137,10 @@ impl SetPolicy {
                 let (shares, policy) = (shares_of(&governed), governed.policy.unwrap_or_default());
                 policies.policies.push(PolicyRow {
                     retry_activities: retrying.contains_key(&governed.name),
+                    unprotected: unprotected
+                        .iter()
+                        .find(|it| it.namespace == governed.name)
+                        .map(|it| it.reason.as_str().into()),
                     namespace: governed.name.into(),
                     mode: name(policy.mode()),
                     active: governed.holder.into(),
@@ -305,6 +309,9 @@ struct PolicyRow {
     durability: &'static str,
     /// The synchronous replica, which has every acknowledged write.
     confirmed_by: Option<Text>,
+    /// Why zero RPO is not in force, if the policy asks for it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    unprotected: Option<Text>,
     /// Of a split namespace. `active` and `confirmed_by` then describe the share of its home.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     shares: Vec<ShareRow>,
@@ -389,6 +396,11 @@ impl fmt::Display for Policies {
             ]);
         }
         table.fmt(f)?;
+        for PolicyRow { namespace, unprotected, .. } in &self.policies {
+            unprotected
+                .iter()
+                .try_for_each(|reason| writeln!(f, "Zero RPO is not in force for {namespace}: {reason}."))?;
+        }
         if self.may_be_outdated {
             writeln!(f, "This cluster may have missed decisions of the quorum. Ask another cluster.")?;
         }

@@ -15,6 +15,7 @@ use super::{
     CommandResult, Output,
     connection::{Address, Connection},
     output::write_note,
+    quorum_rebuild::Rebuild,
 };
 
 /// Commands for managing the quorum.
@@ -26,6 +27,9 @@ pub enum QuorumCommand {
     Add(Add),
     /// Remove a member.
     Remove(Remove),
+    /// Found a new quorum in the queried cluster, after the old one has lost its majority. Policies, pauses and the journal are
+    /// kept.
+    Rebuild(Rebuild),
     /// Pause automatic failover for maintenance. While it is paused, clusters serve requests without a majority.
     Pause(Pause),
     /// Resume automatic failover.
@@ -103,6 +107,7 @@ impl QuorumCommand {
                 removed.map_err(|status| remove.address.failed("remove the member", &status))?;
                 QuorumStatus::of(fetch_state(&remove.address, "show the quorum").await?).write(output)
             }
+            Self::Rebuild(rebuild) => rebuild.run(output).await,
             Self::Pause(pause) => pause.set(true, output).await,
             Self::Resume(pause) => pause.set(false, output).await,
         }

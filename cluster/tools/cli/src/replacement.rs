@@ -56,8 +56,9 @@ impl Replacement {
                 Moved { from: from.as_str().into(), to: to.as_str().into(), failovers }.write(output)
             }
             Self::Replace(Replace { cluster, yes, patience, address }) => {
-                let (cluster, address) = (cluster.clone(), reach(address, *yes));
-                replacement::Replace { cluster, patience: *patience, address }.run().await?.write(output)
+                let (clusters, address) = (cluster.clone(), reach(address, *yes));
+                let replaced = replacement::Replace { clusters, patience: *patience, address }.run().await?;
+                replaced.iter().try_for_each(|it| it.write(output))
             }
             Self::Retire(Retire { cluster, force, yes, patience, address }) => {
                 let (cluster, address) = (cluster.clone(), reach(address, *yes));
@@ -130,8 +131,9 @@ pub struct Retire {
 /// Options for replacing a cluster.
 #[derive(Debug, clap::Args)]
 pub struct Replace {
-    /// The cluster. It must run at its old address, with its old configuration. Send the command to another one.
-    cluster: String,
+    /// The cluster. It must run at its old address, with its old configuration. Send the command to another one. Name all clusters that have lost their databases.
+    #[arg(required = true)]
+    cluster: Vec<String>,
     /// Skip the confirmation prompt.
     #[arg(long)]
     yes: bool,

@@ -113,8 +113,12 @@ impl Failovers {
         if page_request.field("how") == "forced" {
             page_request.require_confirmation("a forced failover")?;
             if !ids.is_all() {
-                let request =
-                    ForceMoveRequest { namespace: name.to_owned(), to_cluster: to.clone(), ids: ids.to_wire() };
+                let request = ForceMoveRequest {
+                    namespace: name.to_owned(),
+                    to_cluster: to.clone(),
+                    ids: ids.to_wire(),
+                    ..Default::default()
+                };
                 ShareServiceClient::new(channel).force_move(request).await?;
                 let text = format!("{} is active in {to}, forced.", subject(&ids));
                 self.record(name, FailoverProgress { id, to, is_over: true, text });

@@ -180,7 +180,8 @@ async fn fail_over(
             QuorumServiceClient::new(channel).take_over(TakeOverRequest { namespace }).await.map(drop)
         }
         Failover::Forced if !ids.is_all() => {
-            let request = ForceMoveRequest { namespace, to_cluster: to.into(), ids: ids.to_wire() };
+            let request =
+                ForceMoveRequest { namespace, to_cluster: to.into(), ids: ids.to_wire(), ..Default::default() };
             ShareServiceClient::new(channel).force_move(request).await.map(drop)
         }
         Failover::Forced => {

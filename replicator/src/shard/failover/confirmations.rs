@@ -55,6 +55,16 @@ impl Confirmations {
         self.waiting.values().any(|waiting| waiting.writes.has_writes() || !waiting.outputs.is_empty())
     }
 
+    /// Whether the outputs of a namespace wait for a replica.
+    pub(crate) fn has_replicas(&self, namespace: NamespaceId) -> bool {
+        self.sync_replicas.contains_key(&namespace)
+    }
+
+    /// Whether any namespace has a replica, or is governed by a quorum that may give it one.
+    pub(crate) fn may_be_needed(&self) -> bool {
+        !self.sync_replicas.is_empty() || !self.last_poll_watermarks.is_empty()
+    }
+
     /// Whether replies are waiting until the workflow's event buffer is known to be replicated.
     pub(crate) fn is_awaiting_flush(&self, workflow: &WorkflowKey) -> bool {
         self.awaiting_flush.contains_key(workflow)
@@ -188,6 +198,8 @@ impl Confirmations {
 pub(super) struct SyncReplicas {
     /// The replica, then the cluster that is to replace it, if any.
     pub(super) names: Vec<ClusterName>,
+    /// Whether the namespace is replicated to all of them.
+    pub(super) are_members: bool,
     /// The workflows that are active here.
     pub(super) share: IdSet,
     /// The writes that were acknowledged before the last of them was assigned: the tasks below this watermark, and the

@@ -56,9 +56,14 @@ impl Confirmations {
         self.taken_over.extend((!taken_over.is_empty()).then_some((id, taken_over)));
         let names = namespace.sync_replica.iter().chain(&namespace.next_sync_replica).filter(|_| !share.is_empty());
         let names = Vec::from_iter(names.cloned());
+        // A write has no replication task for a replica that has left the namespace, so nothing would wait for that replica. What
+        // is assumed to be unconfirmed holds every output back until it has rejoined, or is no replica any more.
+        let are_members = names.iter().all(|name| namespace.is_on(name));
         match self.sync_replicas.get(&id) {
             None if names.is_empty() => return Vec::new(),
-            Some(known) if known.names == names && !has_new_version => return Vec::new(),
+            Some(known) if known.names == names && known.are_members == are_members && !has_new_version => {
+                return Vec::new();
+            }
             _ => {}
         }
         let held = self.take(|held| held.workflow.namespace == id);
@@ -66,7 +71,7 @@ impl Confirmations {
             self.waiting.remove(&id);
             self.sync_replicas.remove(&id);
         } else {
-            self.sync_replicas.insert(id, SyncReplicas { names, share, initial_backlog: None });
+            self.sync_replicas.insert(id, SyncReplicas { names, are_members, share, initial_backlog: None });
             self.assume_unconfirmed(id, end);
         }
         held

@@ -49,6 +49,16 @@ impl Handovers {
         self.paused.values().any(|state| !state.is_drained)
     }
 
+    /// Whether a namespace is being handed over.
+    pub(crate) fn concerns(&self, namespace: NamespaceId) -> bool {
+        self.catching_up.contains_key(&namespace) || self.paused.contains_key(&namespace)
+    }
+
+    /// Whether any namespace is.
+    pub(crate) fn is_any_running(&self) -> bool {
+        !self.catching_up.is_empty() || !self.paused.is_empty()
+    }
+
     /// The earliest time at which a pause or its parked requests time out.
     pub(crate) fn next_due(&self) -> Option<Timestamp> {
         self.paused.values().map(|state| state.pause.until.min(state.request_deadline)).min()

@@ -136,6 +136,7 @@ impl Receiver {
         // This shard may lack activity attempts that were sent earlier, because it dropped or quarantined them, or did not
         // know the namespace. The states then differ, and comparing digests is meaningless.
         let namespace = incoming.run.workflow.namespace;
+        target.on_namespace(id, namespace);
         if self.resyncs.is_resyncing(namespace)
             || !meta.namespaces.contains_key(&namespace)
             || quarantine.contains_workflow(&incoming.run.workflow)
@@ -183,6 +184,14 @@ impl Receiver {
             if let Ok(namespace) = NamespaceId::parse(&quiesced.namespace_id) {
                 target.on_quiesced(
                     high,
+                    namespace,
+                    VersionMap::from_wire(quiesced.failover_version, &quiesced.version_map),
+                );
+            }
+        }
+        for quiesced in extension.settled_ahead {
+            if let Ok(namespace) = NamespaceId::parse(&quiesced.namespace_id) {
+                target.on_quiesced_ahead(
                     namespace,
                     VersionMap::from_wire(quiesced.failover_version, &quiesced.version_map),
                 );
@@ -275,6 +284,7 @@ impl Receiver {
                         features: meta.topology.announced_features(),
                         failover_versions: failover_versions.collect(),
                         incarnation_watermarks,
+                        lane_positions: target.take_positions(),
                     }),
                     ..wire::SyncReplicationState::default()
                 };

@@ -59,6 +59,8 @@ pub(crate) struct Sender {
     memberships: Memberships,
     /// How far the peers have applied this shard's writes.
     frontier: OwnFrontier,
+    /// What the streams need from the driver.
+    pacing: alloc::collections::VecDeque<(StreamKey, crate::stream::pacing::Pacing)>,
 }
 
 impl Sender {

@@ -20,7 +20,7 @@ use crate::{
         status::{PeerReplicationStatus, Unreplicated},
         storage::Storage,
     },
-    stream::Source,
+    stream::{Source, source::Proof},
     task::{ReplicationTask, TaskKind},
     time::Timestamp,
     version::{ClusterName, Topology},
@@ -125,7 +125,9 @@ impl Sender {
     ) -> bool {
         let mut streams = self.sources_to(to, meta).peekable();
         let is_nearly_caught_up = |source: &Source| {
-            self.queue.floor() <= source.acked && source.is_lag_within(NEARLY_CAUGHT_UP_TASKS, self.queue.cache_floor())
+            let (tasks, floor) = (NEARLY_CAUGHT_UP_TASKS, self.queue.cache_floor());
+            self.queue.floor() <= source.acked
+                && (source.is_lag_within(tasks, floor) || source.is_lag_of_namespace_within(id, tasks, floor))
         };
         storage.is_ready()
             && streams.peek().is_some()
@@ -151,7 +153,7 @@ impl Sender {
         meta: &Metadata,
     ) -> bool {
         let mut streams = self.sources_to(to, meta).peekable();
-        streams.peek().is_some() && streams.all(|source| source.has_all(id, watermark))
+        streams.peek().is_some() && streams.all(|source| source.has_all(id, watermark, Proof::Position))
     }
 
     /// Whether the cluster has applied everything that this shard wrote for the namespace below a watermark, including
@@ -163,10 +165,21 @@ impl Sender {
         watermark: TaskId,
         meta: &Metadata,
     ) -> bool {
+        self.has_applied_by(Proof::Watermark, to, (id, watermark), meta)
+    }
+
+    /// The same, with a choice of what shows that.
+    pub(in crate::shard) fn has_applied_by(
+        &self,
+        proof: Proof,
+        to: &ClusterName,
+        (id, watermark): (NamespaceId, TaskId),
+        meta: &Metadata,
+    ) -> bool {
         let Some(cluster) = meta.topology.id_of(to) else { return false };
         let is_caught_up = |source: &Source| {
             let is_resynced = !source.needs_resync && self.resyncs.are_completed_scans_acked(source.key, source.acked);
-            is_resynced && source.has_all(id, watermark)
+            is_resynced && source.has_all(id, watermark, proof)
         };
         let mut streams = self.sources.values().filter(|source| source.key.cluster == cluster).peekable();
         // Until a stream exists, the state of the peer shard at its other end is unknown.

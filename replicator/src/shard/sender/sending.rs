@@ -20,21 +20,20 @@ use crate::{
         timers::{RETRY_DELAY, Timer, Timers},
         tombstones::Tombstones,
     },
-    stream::{Source, lanes, outgoing, window},
+    stream::{Source, lanes, outgoing, pacing::Pacing, source::Priorities, window},
     task::{ReplicationTask, TaskKind},
     time::Timestamp,
 };
 
-/// What frames say of the shard's state.
+/// What of the shard's state decides which tasks are sent, and what frames say.
 pub(crate) struct FrameFlags<'a> {
-    is_awaited: bool,
+    priorities: Priorities<'a>,
     is_recovering: &'a dyn Fn(NamespaceId) -> bool,
 }
 
 impl<'a> FrameFlags<'a> {
-    /// `is_awaited`: a handover or a reply waits for the acknowledgement.
-    pub(crate) fn new(is_awaited: bool, is_recovering: &'a dyn Fn(NamespaceId) -> bool) -> Self {
-        Self { is_awaited, is_recovering }
+    pub(crate) fn new(priorities: Priorities<'a>, is_recovering: &'a dyn Fn(NamespaceId) -> bool) -> Self {
+        Self { priorities, is_recovering }
     }
 }
 
@@ -118,7 +117,7 @@ impl Sender {
             }
         }
         let acked = source.acked;
-        source.on_sent([]);
+        source.advance_sent();
         // The stream skipped tasks of the peer's other shards. That may allow truncation, but no acknowledgement will trigger it.
         if has_rows
             && acked < source.acked
@@ -179,12 +178,14 @@ impl Sender {
         let (mut tasks, mut bytes, mut count, mut removed) = (Vec::new(), 0, 0, None);
         while bytes < MAX_FRAME_BYTES && count < MAX_FRAME_TASKS {
             // The tombstone of a removed run is sent in place of its events.
-            removed =
-                source.lanes.peek_next().filter(|row| is_of_removed_run(row)).map(|row| row.task.run.workflow.clone());
+            removed = source
+                .peek_next(&flags.priorities)
+                .filter(|row| is_of_removed_run(row))
+                .map(|row| row.task.run.workflow.clone());
             if removed.as_ref().is_some_and(|workflow| !tombstones.has_all(workflow)) {
                 break;
             }
-            let Some(row) = source.lanes.take_next() else { break };
+            let Some(row) = source.take_next(&flags.priorities) else { break };
             bytes += row.events.iter().map(bytes::Bytes::len).sum::<usize>();
             count += 1;
             // Temporal would not fetch omitted events. The limit on a history keeps them within one message.
@@ -194,10 +195,16 @@ impl Sender {
             if let Some(extension) = task.as_mut().and_then(|task| task.meridian.as_mut()) {
                 extension.is_from_recovery = (flags.is_recovering)(row.task.run.workflow.namespace);
             }
-            tasks.extend(task);
+            if let Some(task) = task {
+                source.on_task_sent(
+                    row.task.run.workflow.namespace,
+                    row.task.key.id,
+                    prost::Message::encoded_len(&task),
+                );
+                tasks.push(task);
+            }
         }
-        let sizes = tasks.iter().map(|task| (TaskId(task.source_task_id), prost::Message::encoded_len(task)));
-        source.on_sent(sizes);
+        source.advance_sent();
         let (acked, sent) = (source.acked, source.sent);
         removed.iter().for_each(|workflow| _ = tombstones.require(workflow, storage));
         if tasks.is_empty() {
@@ -214,7 +221,7 @@ impl Sender {
                 life: bytes::Bytes::copy_from_slice(store_incarnation.as_bytes()),
                 backup_life: backup.backup_life,
                 backup_below_task_id: backup.backup_below_task_id,
-                is_awaited: flags.is_awaited,
+                is_awaited: flags.priorities.is_any_awaited,
                 ..StreamExtension::default()
             }),
             ..wire::WorkflowReplicationMessages::default()
@@ -233,12 +240,19 @@ impl Sender {
         source.unannounced_quiesced = later;
         let due: Vec<(TaskId, NamespaceId, VersionMap)> = due;
         let resync_pages = self.resyncs.take_sent_pages(key, sent);
-        if due.is_empty() && resync_pages.is_empty() {
+        let ahead =
+            source.take_quiesced_ahead().into_iter().map(|(namespace, versions)| versions.to_announcement(namespace));
+        let settled_ahead = Vec::from_iter(ahead);
+        if due.is_empty() && resync_pages.is_empty() && settled_ahead.is_empty() {
             return;
         }
         let quiesced = due.into_iter().map(|(_, namespace, versions)| versions.to_announcement(namespace));
-        let extension =
-            StreamExtension { settled: quiesced.collect(), seeded: resync_pages, ..StreamExtension::default() };
+        let extension = StreamExtension {
+            settled: quiesced.collect(),
+            settled_ahead,
+            seeded: resync_pages,
+            ..StreamExtension::default()
+        };
         let messages = wire::WorkflowReplicationMessages {
             exclusive_high_watermark: sent.0 + 1,
             meridian: Some(extension),
@@ -290,7 +304,10 @@ impl Sender {
         });
         self.learn_features_from_ack(now, key, extension.as_ref(), timers);
         let source = self.sources.get_mut(&key)?;
-        if source.on_ack(now, TaskId(state.inclusive_low_watermark), done) {
+        source.on_positions(extension.as_ref().map_or(&[], |ours| &ours.lane_positions));
+        let has_advanced = source.on_ack(now, TaskId(state.inclusive_low_watermark), done);
+        self.pacing.extend(core::iter::from_fn(|| source.take_delivered()).map(|it| (key, it)));
+        if has_advanced {
             timers.set_for_progress(Timer::StoreAcks, now, meta);
             if let Some(last_deletable) = self.truncation_point(now, meta, storage) {
                 self.queue.evict_through(last_deletable);
@@ -319,8 +336,33 @@ impl Sender {
         is_due
     }
 
-    /// Sends as many tasks as the window allows. Returns whether none is left that could be sent now.
+    /// Handles the permit that a stream has requested.
+    pub(in crate::shard) fn on_permit(&mut self, key: StreamKey) {
+        self.sources.entry(key).and_modify(Source::on_permit);
+    }
+
+    /// What a stream needs from the driver.
+    pub(in crate::shard) fn poll_pacing(&mut self) -> Option<(StreamKey, Pacing)> {
+        self.pacing.pop_front()
+    }
+
+    /// Sends as many tasks as the window and the permits allow. Returns whether the window has room for more.
     pub(in crate::shard) fn send(
+        &mut self,
+        now: Timestamp,
+        key: StreamKey,
+        (flags, tombstones): (&FrameFlags<'_>, &mut Tombstones),
+        meta: &Metadata,
+        storage: &mut Storage,
+        timers: &mut Timers,
+    ) -> bool {
+        let has_sent_all = self.send_frames(now, key, (flags, tombstones), meta, storage, timers);
+        let Some(source) = self.sources.get_mut(&key) else { return false };
+        self.pacing.extend(source.end_round(&flags.priorities).map(|it| (key, it)));
+        has_sent_all && source.has_window()
+    }
+
+    fn send_frames(
         &mut self,
         now: Timestamp,
         key: StreamKey,
@@ -340,7 +382,7 @@ impl Sender {
         loop {
             let floor = self.queue.floor();
             let Some(source) = self.sources.get_mut(&key) else { return false };
-            if !source.has_window() {
+            if !source.may_send(&flags.priorities) {
                 return false;
             }
             if source.has_gap(floor) {

@@ -45,6 +45,19 @@ fn a_reply_waits_until_the_sync_replica_has_the_write() {
     check(&mut world, one, "taken");
 }
 
+/// A write has no replication task for a cluster that is not in the namespace, so an empty queue proves nothing.
+#[test]
+fn a_reply_waits_while_the_sync_replica_is_not_in_the_namespace() {
+    let mut world = world(false);
+    world.namespace.clusters.truncate(1);
+    world.set_sync_replica(Some(B));
+    let one = signal(&mut world, "one");
+    world.exchange();
+    check(&mut world, one, "waits");
+    world.set_sync_replica(None);
+    check(&mut world, one, "taken");
+}
+
 /// A signal that is buffered behind a started workflow task is replicated at once, if its request id can deduplicate it.
 /// One without is replicated when that task ends.
 #[test]

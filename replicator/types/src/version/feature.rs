@@ -46,11 +46,13 @@ pub enum Feature {
     CausalStability = 16,
     /// Namespaces whose workflow IDs have different failover versions.
     Shares = 17,
+    /// Lists of clusters, old sides and temporary moves in the quorum's log.
+    PlannedChanges = 18,
 }
 
 impl Feature {
     /// The features that this release supports.
-    pub const ALL: [Self; 17] = [
+    pub const ALL: [Self; 18] = [
         Self::OtherWorkflows,
         Self::Updates,
         Self::ActivityControl,
@@ -68,6 +70,7 @@ impl Feature {
         Self::InSyncSets,
         Self::CausalStability,
         Self::Shares,
+        Self::PlannedChanges,
     ];
 
     /// The features of Temporal, which announces none.
@@ -115,6 +118,7 @@ impl fmt::Display for Feature {
             Self::InSyncSets => "in-sync sets",
             Self::CausalStability => "causal stability",
             Self::Shares => "split namespaces",
+            Self::PlannedChanges => "planned changes in the quorum's log",
         })
     }
 }

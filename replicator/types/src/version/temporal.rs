@@ -35,7 +35,8 @@ impl TemporalServer {
             | Feature::BufferedSignals
             | Feature::InSyncSets
             | Feature::CausalStability
-            | Feature::Shares => false,
+            | Feature::Shares
+            | Feature::PlannedChanges => false,
         }
     }
 

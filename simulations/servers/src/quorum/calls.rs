@@ -73,8 +73,12 @@ impl Calls {
     }
 
     pub(super) async fn force_ids(&self, ids: &IdSet, to: usize) -> CallResult {
-        let request =
-            ForceMoveRequest { namespace: NAMESPACE.into(), to_cluster: NAMES[to].into(), ids: ids.to_wire() };
+        let request = ForceMoveRequest {
+            namespace: NAMESPACE.into(),
+            to_cluster: NAMES[to].into(),
+            ids: ids.to_wire(),
+            ..Default::default()
+        };
         with_timeout(ShareServiceClient::new(self.0[to].clone()).force_move(request)).await.map(drop)
     }
 

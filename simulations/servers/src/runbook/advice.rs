@@ -45,7 +45,7 @@ impl Advisers {
 
 impl Advice<'_> {
     pub(super) fn may_lose_data(&self) -> bool {
-        self.line.contains("--force") || self.line.starts_with("quorum pause")
+        self.line.contains("--force") || ["quorum pause", "quorum rebuild"].iter().any(|it| self.line.starts_with(it))
     }
 
     /// Whether it forces a failover of the clients' namespace.
@@ -78,10 +78,11 @@ impl World {
             self.ledger.report_violation("advice that may lose data says so", text);
         }
         // A command that fails is advised again, or leaves an obstacle that the way back reports.
-        let _failed = match line.strip_prefix("cluster replace ").and_then(|name| self.member(name)) {
-            Some(lost) => {
-                lost.give_up_database();
-                self.replace(at, lost).await
+        let _failed = match line.strip_prefix("cluster replace ") {
+            Some(names) => {
+                let lost = Vec::from_iter(names.split(' ').filter_map(|name| self.member(name)));
+                lost.iter().for_each(|it| it.give_up_database());
+                self.replace(at, &lost).await
             }
             None => self.operator.change(at, line).await,
         };

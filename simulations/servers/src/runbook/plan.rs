@@ -166,6 +166,10 @@ pub(super) enum Procedure {
     RestoreTwice(Role, Backup, Backup),
     /// All members but the standby crash or lose their databases, and the operator fails over `--without-quorum`.
     LoseMajority(Databases),
+    /// The same, but the operator runs `quorum rebuild`. Members that have kept their databases come back as the old quorum.
+    Rebuild(Databases),
+    /// Restores every cluster from its latest backup, as after a mistake that has replicated.
+    RestoreAll,
     /// Does what `status` advises, without waiting for the faults to end.
     FollowAdvice,
     /// Deletes, resets and terminates workflows, and runs a batch job.
@@ -302,6 +306,8 @@ impl Procedure {
             (1, Self::RestoreTwice(cluster, one, other)),
             (with_quorum, Self::LoseMajority(Databases::Kept)),
             (with_quorum, Self::LoseMajority(Databases::Lost)),
+            (with_quorum, Self::Rebuild(if one == other { Databases::Lost } else { Databases::Kept })),
+            (1, Self::RestoreAll),
             (2, Self::FollowAdvice),
             (1, Self::ChangeWorkflows),
             (1, Self::ChangeSettings),
@@ -319,6 +325,8 @@ impl Procedure {
                 | Self::Restore(..)
                 | Self::RestoreTwice(..)
                 | Self::LoseMajority(_)
+                | Self::Rebuild(_)
+                | Self::RestoreAll
         )
     }
 

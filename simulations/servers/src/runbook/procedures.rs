@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use futures_util::future::join;
+use futures_util::future::{join, join_all};
 use tokio::time::sleep;
 
 use super::{
@@ -71,7 +71,24 @@ impl World {
                 sleep(pace.pause()).await;
                 self.restore(roles.get(role), second).await
             }
-            Procedure::LoseMajority(databases) => self.lose_majority(standby, databases).await,
+            Procedure::RestoreAll => {
+                join_all(self.clusters().map(|it| self.restore(it, Backup(0)))).await.into_iter().collect()
+            }
+            Procedure::LoseMajority(databases) => {
+                self.lose_majority(standby, databases).await;
+                for namespace in NAMESPACES {
+                    operator
+                        .change(standby, &format!("failover {namespace} --to {to} --force --without-quorum --yes"))
+                        .await?;
+                }
+                Ok(())
+            }
+            Procedure::Rebuild(databases) => {
+                self.lose_majority(standby, databases).await;
+                operator.change(standby, "quorum rebuild").await?;
+                sleep(pace.pause()).await;
+                Ok(())
+            }
             Procedure::FollowAdvice => self.follow_advice_during_faults().await,
             Procedure::ChangeWorkflows => self.change_workflows(active).await,
             Procedure::ChangeSettings => self.change_settings(active).await,
@@ -194,14 +211,14 @@ impl World {
         sleep(2 * PAUSE).await;
         // There may be nothing to evacuate.
         let _refused = self.operator.change(at, &format!("evacuate {name} --force --yes")).await;
-        self.replace(at, lost).await?;
+        self.replace(at, &[lost]).await?;
         self.operator.change(at, &format!("failback {name}")).await
     }
 
     /// The runbook says: if the command is interrupted, run it again.
-    pub(super) async fn replace(&self, at: &Member, lost: &Member) -> CallResult {
-        self.owe(Unfinished::Replace(lost.index));
-        let line = format!("cluster replace {} --yes", lost.name);
+    pub(super) async fn replace(&self, at: &Member, lost: &[&Member]) -> CallResult {
+        lost.iter().for_each(|it| self.owe(Unfinished::Replace(it.index)));
+        let line = format!("cluster replace {} --yes", Vec::from_iter(lost.iter().map(|it| it.name)).join(" "));
         match self.operator.change(at, &line).await {
             Err(refusal) if refusal.contains("fail it over to one cluster first") => {
                 self.unite(at).await?;
@@ -225,7 +242,7 @@ impl World {
         self.operator.change_by(&format!("{} is restored from {backup:?}", cluster.name), restore).await
     }
 
-    async fn lose_majority(&self, survivor: &Member, databases: Databases) -> CallResult {
+    async fn lose_majority(&self, survivor: &Member, databases: Databases) {
         self.ledger.note(format!("all members but {} crash; their databases: {databases:?}", survivor.name));
         for lost in self.members.iter().filter(|it| it.is_present() && it.index != survivor.index) {
             match databases {
@@ -234,11 +251,6 @@ impl World {
             }
         }
         sleep(2 * PAUSE).await;
-        for namespace in NAMESPACES {
-            let line = format!("failover {namespace} --to {} --force --without-quorum --yes", survivor.name);
-            self.operator.change(survivor, &line).await?;
-        }
-        Ok(())
     }
 
     async fn maintain(&self, at: &Member) -> CallResult {
@@ -283,6 +295,8 @@ fn counter(procedure: Procedure) -> &'static str {
         Procedure::Restore(..) => "procedure: restore",
         Procedure::RestoreTwice(..) => "procedure: restore twice",
         Procedure::LoseMajority(_) => "procedure: lose the majority",
+        Procedure::Rebuild(_) => "procedure: rebuild the quorum",
+        Procedure::RestoreAll => "procedure: restore every cluster",
         Procedure::FollowAdvice => "procedure: follow advice",
         Procedure::ChangeWorkflows => "procedure: change workflows",
         Procedure::ChangeSettings => "procedure: change settings",

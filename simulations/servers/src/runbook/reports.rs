@@ -60,6 +60,8 @@ struct Policies {
 pub(super) struct Policy {
     mode: String,
     durability: String,
+    /// Why zero RPO is not in force.
+    unprotected: Option<String>,
     /// That of the home.
     #[serde(flatten)]
     home: Share,
@@ -149,6 +151,12 @@ impl Finding {
 impl Policy {
     pub(super) fn is_automatic(&self) -> bool {
         self.mode == "automatic"
+    }
+
+    /// Whether the cluster says that it does not hear from this replica, and so cannot know what has become of its database.
+    pub(super) fn misses(&self, replica: &Member) -> bool {
+        let clause = format!("the synchronous replica {} does not respond", replica.name);
+        self.unprotected.as_ref().is_some_and(|reason| reason.ends_with(&clause))
     }
 
     pub(super) fn is_synchronous(&self) -> bool {

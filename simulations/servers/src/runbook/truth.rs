@@ -112,7 +112,7 @@ impl World {
 
     fn judge_replicas(&self, policy: &Policy, placement: &Placement, asked: Instant) -> Vec<Verdict> {
         let shares = policy.shares().iter().filter_map(|share| {
-            let replica = self.member(share.confirmed_by.as_deref()?)?;
+            let replica = self.member(share.confirmed_by.as_deref()?).filter(|replica| !policy.misses(replica))?;
             let lacking = self.check_standby(replica, self.member(&share.active)?, placement, asked);
             let claim = format!("that {} is the synchronous replica of {}", replica.name, share.active);
             Some((Claim::Replica, lacking.map_err(|why| format!("{claim}, but {why}"))))

@@ -3,6 +3,10 @@
 
 use std::time::Duration;
 
+use proto::meridian::quorum::v1::{
+    GetQuorumRequest, GreetRequest, member_service_client::MemberServiceClient,
+    quorum_service_client::QuorumServiceClient,
+};
 use tokio::time::{Instant, sleep};
 
 use super::{
@@ -12,7 +16,7 @@ use super::{
     reports::{Policy, Status},
     truth::lacks,
 };
-use crate::quorum::calls::CallResult;
+use crate::quorum::calls::{CallResult, with_timeout};
 
 /// The rest of a procedure that the operator has begun. `status` need not advise it.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -92,7 +96,8 @@ impl World {
             Unfinished::AddCluster(new) => self.add_cluster(at, &self.members[new]).await,
             Unfinished::Retire(old) => self.retire(&self.members[old]).await,
             Unfinished::Replace(lost) => {
-                self.replace(self.any_cluster_but(&self.members[lost]), &self.members[lost]).await
+                let other = self.any_cluster_but(&self.members[lost]);
+                self.replace(if at.index == lost { other } else { at }, &[&self.members[lost]]).await
             }
         }
     }
@@ -123,6 +128,7 @@ impl World {
         let active = active.ok_or_else(|| Obstacle(WAY_BACK, "the active cluster is unknown".into()))?;
         let policy = self.operator.policy(active).await.map_err(|why| Obstacle(WAY_BACK, why))?;
         self.check_protected(policy.as_ref(), active).map_err(|why| Obstacle(WAY_BACK, why))?;
+        self.check_stores_vote(active).await.map_err(|why| Obstacle(WAY_BACK, why))?;
         if !self.takes_writes(active).await {
             return Err(Obstacle(WAY_BACK, format!("a start fails in {}", active.name)));
         }
@@ -163,6 +169,25 @@ impl World {
             Some(shares) => Err(Obstacle("a canary or a drill ends", format!("the namespace stays split: {shares}"))),
             None => Ok(()),
         }
+    }
+
+    /// `status` goes by names, and takes a member that has only just lost its store for a voter.
+    async fn check_stores_vote(&self, active: &Member) -> CallResult {
+        if !self.plan.layout.has_quorum() {
+            return Ok(());
+        }
+        let quorum =
+            with_timeout(QuorumServiceClient::new(self.api(active).channel).get_quorum(GetQuorumRequest {})).await?;
+        let listed = quorum.decisions.iter().flat_map(|it| &it.members).zip(&quorum.members);
+        let voters = Vec::from_iter(listed.filter(|(_, status)| status.is_voter).map(|(member, _)| member.id));
+        for member in self.members.iter().filter(|it| it.is_present()) {
+            let greeting =
+                with_timeout(MemberServiceClient::new(self.api(member).channel).greet(GreetRequest::default())).await?;
+            if greeting.group != quorum.group || !greeting.member.is_some_and(|it| voters.contains(&it.id)) {
+                return Err(format!("the present store of {} is no voter, and no command is advised", member.name));
+            }
+        }
+        Ok(())
     }
 
     fn check_protected(&self, policy: Option<&Policy>, active: &Member) -> CallResult {

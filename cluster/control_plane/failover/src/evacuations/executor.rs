@@ -173,7 +173,10 @@ impl Evacuator {
             return self.hand_over(terms, &namespace.view_of(&ids), &ids, moved).await;
         }
         if !ids.is_all() {
-            let forced = self.failovers.force_move(&namespace.name, &ids, &planned.to_cluster, &terms.author).await?;
+            let forced = self
+                .failovers
+                .force_move(&namespace.name, &ids, &planned.to_cluster, (&terms.author, Default::default()))
+                .await?;
             return Ok(Move { new_version: forced.placement.version_of(&ids).0, ..moved });
         }
         let replication_config =
@@ -197,6 +200,7 @@ impl Evacuator {
             catch_up: terms.request.catch_up,
             without_clusters,
             ids: ids.to_wire(),
+            ..Default::default()
         };
         let mut progress = self.failovers.hand_over(terms.author.attach_to(Request::new(request))).await?.into_inner();
         let mut is_aborting = false;

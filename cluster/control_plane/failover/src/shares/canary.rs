@@ -8,22 +8,23 @@ use std::{collections::BTreeSet, time::Duration};
 use documents::canaries::next_to_expire;
 use futures_util::{StreamExt as _, future::join, stream::FuturesUnordered};
 use proto::meridian::{
-    failover::v1::{
-        HandOverRequest, HandoverResult, failover_service_server::FailoverService as _, handover_progress::Stage,
+    failover::v1::HandOverRequest,
+    placement::v1::Purpose,
+    shares::v1::{
+        Canaries, Canary, CanaryState, CanaryStep, MovedPart, StartCanaryRequest, TemporaryMove, TemporaryMoveState,
     },
-    shares::v1::{Canaries, Canary, CanaryState, CanaryStep, StartCanaryRequest},
 };
 use quorum_driver::Author;
 use replicator::{
     placement::{BUCKETS, IdSet},
-    time::{duration, proto_duration},
+    time::{Timestamp, duration, proto_duration},
     version::ClusterName,
 };
 use tokio::{
     select,
     time::{Instant, sleep},
 };
-use tonic::{Request, Status};
+use tonic::Status;
 
 use super::{
     Shares,
@@ -44,7 +45,7 @@ impl Shares {
             )));
         }
         self.failovers.check_split(name, &IdSet::select("", request.steps[0]), &request.to_cluster).await?;
-        self.canaries.synchronize().await;
+        self.documents.canaries.synchronize().await;
         let start = |all: &mut Canaries| {
             let displaced = next_to_expire(all).filter(|_| !all.by_namespace.contains_key(name));
             if let Some((other, _)) = displaced.filter(|(_, it)| is_running(it)) {
@@ -67,7 +68,7 @@ impl Shares {
             };
             Ok(last.clone())
         };
-        self.canaries.change(start).await
+        self.documents.canaries.change(start).await
     }
 
     pub(super) async fn abort(&self, name: &str) -> Result<Canary, Status> {
@@ -82,7 +83,7 @@ impl Shares {
     pub(super) async fn run_canaries(self) {
         let here = self.failovers.driver.metadata.clusters().own().name.to_string();
         let (mut changes, mut running, mut work) =
-            (self.canaries.subscribe(), BTreeSet::new(), FuturesUnordered::new());
+            (self.documents.canaries.subscribe(), BTreeSet::new(), FuturesUnordered::new());
         loop {
             let all = changes.borrow_and_update().clone();
             for (name, canary) in &all.by_namespace {
@@ -102,14 +103,67 @@ impl Shares {
 
     /// Takes a canary one step further, or waits before another attempt. Returns its namespace.
     async fn advance(&self, name: String, canary: Canary) -> String {
-        let next = if self.canaries.is_owner() { self.next_record(&canary).await } else { None };
+        let next = if self.documents.canaries.is_owner() { self.next_record_in_time(&canary).await } else { None };
         match next {
-            Some(next) if self.store(&name, next.clone()).await.is_ok() => {
+            Some(next) if self.finish_move(&next).await.is_ok() && self.store(&name, next.clone()).await.is_ok() => {
                 tracing::info!(namespace = name, state = ?next.state(), steps = next.steps.len(), reason = next.reason, "a canary has advanced");
             }
             _ => sleep(INTERVAL).await,
         }
         name
+    }
+
+    /// Like `next_record`, while the deadline of the canary's move is postponed. One that hands back lets the deadline pass, so
+    /// that a delay becomes a finding.
+    async fn next_record_in_time(&self, canary: &Canary) -> Option<Canary> {
+        if canary.state() == CanaryState::HandingBack {
+            return self.next_record(canary).await;
+        }
+        if !self.renew_move(canary).await.ok()? {
+            let is_kept =
+                self.documents.temporary_moves.get().by_owner.get(&owner(canary))?.state() == TemporaryMoveState::Kept;
+            return Some(match is_kept {
+                true => with_state(canary, CanaryState::Passed, ""),
+                false => with_state(canary, CanaryState::HandingBack, "its source was away for too long"),
+            });
+        }
+        let renewing = async {
+            loop {
+                sleep(MOVE_LEASE / 6).await;
+                // A failure is made up for by the next attempt, or ends the canary after its present step.
+                let _failed = self.renew_move(canary).await;
+            }
+        };
+        select! { biased; next = self.next_record(canary) => next, never = renewing => never }
+    }
+
+    /// Records the IDs of the present step as a temporary move. Returns whether the canary may go on.
+    async fn renew_move(&self, canary: &Canary) -> Result<bool, Status> {
+        let request = canary.request.clone().unwrap_or_default();
+        // The step to 100 % is permanent.
+        let percent = request.steps.iter().take(canary.steps.len() + 1).rfind(|percent| **percent < BUCKETS);
+        let part = MovedPart {
+            namespace: request.namespace,
+            ids: IdSet::select("", percent.copied().unwrap_or(0)).to_wire(),
+            from_cluster: canary.from_cluster.clone(),
+            to_cluster: request.to_cluster,
+            failover_version: canary.failover_version,
+        };
+        let (moved, now) =
+            (TemporaryMove { parts: vec![part], ..TemporaryMove::default() }, (self.failovers.driver.clock)());
+        self.documents.temporary_moves.renew(&owner(canary), moved, now, MOVE_LEASE).await
+    }
+
+    /// Says what becomes of the IDs of a canary that ends.
+    async fn finish_move(&self, canary: &Canary) -> Result<(), Status> {
+        let moves = &self.documents.temporary_moves;
+        match canary.state() {
+            CanaryState::Unspecified | CanaryState::HandingBack => Ok(()),
+            CanaryState::Passed => moves.finish(&owner(canary), TemporaryMoveState::Kept).await,
+            CanaryState::HandedBack | CanaryState::Superseded => {
+                moves.finish(&owner(canary), TemporaryMoveState::Returning).await
+            }
+        }
     }
 
     async fn next_record(&self, canary: &Canary) -> Option<Canary> {
@@ -148,7 +202,7 @@ impl Shares {
             (&request.namespace, [&canary.from_cluster, &request.to_cluster].map(|it| ClusterName::from(it.as_str())));
         let (mut first, mut step) = (None, CanaryStep { percent, ..CanaryStep::default() });
         let mut judged = loop {
-            self.canary(name).filter(|it| it == canary && self.canaries.is_owner())?;
+            self.canary(name).filter(|it| it == canary && self.documents.canaries.is_owner())?;
             if self.moved_ids(canary) != Some(IdSet::select("", percent)) {
                 return Some(superseded(canary));
             }
@@ -203,20 +257,18 @@ impl Shares {
             catch_up,
             without_clusters,
             ids: ids.to_wire(),
-        };
-        let request = Author::named(Some(canary.author.clone())).attach_to(Request::new(request));
-        let mut progress =
-            self.failovers.hand_over(request).await.map_err(|status| status.message().to_owned())?.into_inner();
-        while let Some(Ok(next)) = progress.next().await {
-            if let Some(Stage::Ended(ended)) = next.stage {
-                return if ended.result() == HandoverResult::Moved { Ok(()) } else { Err(ended.reason) };
+            purpose: match to == canary.from_cluster {
+                true => Purpose::Return,
+                false if ids.is_all() => Purpose::Unspecified,
+                false => Purpose::Temporary,
             }
-        }
-        Err("the outcome of the handover is unknown".into())
+            .into(),
+        };
+        self.run_handover(Author::named(Some(canary.author.clone())), request).await
     }
 
     async fn store(&self, name: &str, canary: Canary) -> Result<(), Status> {
-        self.canaries.merge(Canaries { by_namespace: [(name.into(), canary)].into() }).await
+        self.documents.canaries.merge(Canaries { by_namespace: [(name.into(), canary)].into() }).await
     }
 }
 
@@ -244,6 +296,13 @@ fn validated(request: StartCanaryRequest) -> Result<StartCanaryRequest, Status> 
     })
 }
 
+/// The name under which a canary owns its move.
+fn owner(canary: &Canary) -> String {
+    let (namespace, start) =
+        (canary.request.as_ref().map_or("", |it| &it.namespace), canary.start_time.map(Timestamp::from));
+    format!("canary of {namespace} from {}", prost_types::Timestamp::from(start.unwrap_or_default()))
+}
+
 fn is_running(canary: &Canary) -> bool {
     canary.state() <= CanaryState::HandingBack
 }
@@ -257,5 +316,7 @@ fn with_state(canary: &Canary, state: CanaryState, reason: &str) -> Canary {
 }
 
 const INTERVAL: Duration = Duration::from_millis(500);
+/// A canary goes on if its source restarts within this time.
+const MOVE_LEASE: Duration = Duration::from_secs(60);
 const DEFAULT_OBSERVE: Duration = Duration::from_secs(60);
 const DEFAULT_MIN_TASKS: u32 = 20;

@@ -4,19 +4,27 @@
 //! `canary` gets its `verdict`.
 
 mod canary;
+mod temporary;
 mod verdict;
 mod workload;
 
-use documents::document::Document;
+use documents::document::Documents;
+use futures_util::StreamExt as _;
 use proto::{
     grpc::Reply,
+    meridian::failover::v1::{
+        HandOverRequest, HandoverResult, failover_service_server::FailoverService as _, handover_progress::Stage,
+    },
     meridian::shares::v1::{
-        AbortCanaryRequest, Canaries, Canary, CoalesceRequest, ForceMoveRequest, GetPlacementRequest,
-        GetWorkloadRequest, Placement, StartCanaryRequest, Workload, share_service_server::ShareService,
+        AbortCanaryRequest, Canary, CoalesceRequest, ForceMoveRequest, GetPlacementRequest, GetWorkloadRequest,
+        Placement, StartCanaryRequest, Workload, share_service_server::ShareService,
     },
 };
 use quorum_driver::Author;
-use replicator::namespace::{Namespace, moves};
+use replicator::{
+    namespace::{Namespace, moves},
+    version::ClusterName,
+};
 use tonic::{Request, Response, Status};
 
 use crate::{Failovers, splitting::parse_ids};
@@ -26,8 +34,8 @@ use crate::{Failovers, splitting::parse_ids};
 pub struct Shares {
     /// Carries out single moves.
     pub failovers: Failovers,
-    /// The latest canary of each namespace.
-    pub canaries: Document<Canaries>,
+    /// The records of canaries, temporary moves and failovers.
+    pub documents: Documents,
 }
 
 impl Shares {
@@ -35,6 +43,7 @@ impl Shares {
     pub async fn start(&self) {
         self.start_lending().await;
         (self.failovers.driver.spawn)(Box::pin(self.clone().run_canaries()));
+        (self.failovers.driver.spawn)(Box::pin(self.clone().end_temporary_moves()));
     }
 
     /// The service for the other hosts of the cluster, which get only this one's workload.
@@ -43,8 +52,24 @@ impl Shares {
         Self { failovers: Failovers { hosts: None, ..self.failovers.clone() }, ..self.clone() }
     }
 
+    fn here(&self) -> ClusterName {
+        self.failovers.driver.metadata.clusters().own().name.clone()
+    }
+
+    /// Runs a handover to its end. Returns why the IDs have not moved.
+    async fn run_handover(&self, author: Author, request: HandOverRequest) -> Result<(), String> {
+        let progress = self.failovers.hand_over(author.attach_to(Request::new(request))).await;
+        let mut progress = progress.map_err(|status| status.message().to_owned())?.into_inner();
+        while let Some(Ok(next)) = progress.next().await {
+            if let Some(Stage::Ended(ended)) = next.stage {
+                return if ended.result() == HandoverResult::Moved { Ok(()) } else { Err(ended.reason) };
+            }
+        }
+        Err("the outcome of the handover is unknown".into())
+    }
+
     fn canary(&self, namespace: &str) -> Option<Canary> {
-        self.canaries.get().by_namespace.get(namespace).cloned()
+        self.documents.canaries.get().by_namespace.get(namespace).cloned()
     }
 
     /// Fails if this cluster's copy of the quorum's log marks some IDs as lost. A new version would resume their workflows
@@ -74,20 +99,28 @@ impl ShareService for Shares {
 
     fn force_move(&self, request: Request<ForceMoveRequest>) -> Reply<'_, Placement> {
         Box::pin(async move {
-            let (author, ForceMoveRequest { namespace, to_cluster, ids }) =
-                (Author::of(&request), request.into_inner());
-            self.failovers
-                .force_move(&namespace, &parse_ids(&ids)?, &to_cluster, &author)
-                .await
-                .map(|it| self.describe(&it))
+            let (author, purpose) = (Author::of(&request), request.get_ref().purpose());
+            let ForceMoveRequest { namespace, to_cluster, ids, .. } = request.into_inner();
+            let moved = self.failovers.force_move(&namespace, &parse_ids(&ids)?, &to_cluster, (&author, purpose)).await;
+            moved.map(|it| self.describe(&it))
         })
     }
 
     fn coalesce(&self, request: Request<CoalesceRequest>) -> Reply<'_, Placement> {
         Box::pin(async move {
-            let (namespaces, name) = (self.failovers.driver.metadata.namespaces(), request.into_inner().namespace);
+            let (namespaces, quorum) = (self.failovers.driver.metadata.namespaces(), &self.failovers.driver.quorum);
+            let (author, name) = (Author::of(&request), request.into_inner().namespace);
             self.check_none_lost(&name)?;
-            namespaces.change(name, |old, now, _| moves::coalesce(old, now)).await.map(|it| self.describe(&it))
+            let namespace = self.failovers.resolve(&name)?;
+            if !quorum.decides_changes(namespace.id) {
+                return namespaces
+                    .change(name, |old, now, _| moves::coalesce(old, now))
+                    .await
+                    .map(|it| self.describe(&it));
+            }
+            namespaces.preview(|now, _| moves::coalesce(&namespace, now))?;
+            quorum.coalesce(namespace.id, author.as_str()).await?;
+            self.failovers.until_recorded(namespace).await.map(|it| self.describe(&it))
         })
     }
 

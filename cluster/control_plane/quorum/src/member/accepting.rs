@@ -1,12 +1,14 @@
 //! Brings the log in line with this cluster's records: accepts its shares, and reports the moves that bypassed the quorum.
 
+use proto::meridian::placement::v1::Purpose;
 use replicator_types::{
     defects::{Defect, planted},
     ids::NamespaceId,
     placement::{IdSet, Placement},
+    version::ClusterName,
 };
 
-use super::{Member, Proposal};
+use super::{Member, Proposal, Unlogged};
 use crate::{
     command::{Accept, Action, Command, Failover},
     governed::{Governed, Ownership, Share},
@@ -16,7 +18,7 @@ use crate::{
 impl Member {
     /// Accepts the shares for which this cluster is active, or is active again.
     pub(super) fn accept(&mut self) {
-        if self.group == 0 || self.me.versions.is_none() {
+        if self.group.id == 0 || self.me.versions.is_none() {
             return;
         }
         let decisions = self.decisions().clone();
@@ -41,6 +43,42 @@ impl Member {
         }
     }
 
+    /// Reports the failovers without the quorum whose target cannot do that itself, because it has fallen silent.
+    pub(super) fn report_failovers_to_lost_clusters(&mut self) {
+        for Unlogged { namespace, ids, to, .. } in self.unlogged_failovers() {
+            let (governed, record) =
+                (self.decisions().namespaces[&namespace].clone(), self.records[&namespace].clone());
+            if to != self.me.name && self.leader().is_some() && self.evaluator().report_of(&to).is_none() {
+                let ids = ids.intersection(&record.share_of(&to));
+                for source in governed.shares.values().filter(|it| it.cluster != to) {
+                    self.report_failover(namespace, source.only(&ids), &to, &record);
+                }
+            }
+        }
+    }
+
+    /// Proposes a failover that an operator has made without the quorum.
+    fn report_failover(&mut self, namespace: NamespaceId, source: Share, to: &ClusterName, record: &Placement) {
+        let Share { cluster: from, ids, revision, .. } = source;
+        if ids.is_empty() || self.is_proposed(namespace, revision, &ids) {
+            return;
+        }
+        let failover = Failover {
+            namespace,
+            version: record.version_of(&ids),
+            ids,
+            revision,
+            from,
+            to: to.clone(),
+            is_forced_takeover: false,
+            // An operator ordered the failover.
+            is_complete: true,
+            is_automatic: false,
+            purpose: Purpose::Unspecified,
+        };
+        self.propose_claim(MOVED, Action::Failover(failover));
+    }
+
     fn claim(&mut self, namespace: NamespaceId, governed: &Governed, record: &Placement) {
         let (me, logged, recorded) = (self.me.name.clone(), governed.placement.versions(), record.versions());
         let own = governed.shares.get(&me);
@@ -51,25 +89,8 @@ impl Member {
         // These IDs were failed over without the quorum. A cluster that may serve them under a lease must be fenced.
         let is_leased_elsewhere = |it: &&Share| it.cluster != me && it.ownership != Ownership::Unleased;
         for source in governed.shares.values().filter(is_leased_elsewhere) {
-            let Share { cluster: from, ids: taken, revision, .. } = source.only(&ids);
-            if !taken.is_empty() && !self.is_proposed(namespace, revision, &taken) {
-                self.propose_claim(
-                    MOVED,
-                    Action::Failover(Failover {
-                        namespace,
-                        version: record.version_of(&taken),
-                        ids: taken.clone(),
-                        revision,
-                        from,
-                        to: me.clone(),
-                        is_forced_takeover: false,
-                        // An operator ordered the failover.
-                        is_complete: true,
-                        is_automatic: false,
-                    }),
-                );
-            }
-            ids = ids.without(&taken);
+            self.report_failover(namespace, source.only(&ids), &me, record);
+            ids = ids.without(&source.ids);
         }
         let raised = recorded.ahead_of(&logged).intersection(&ids);
         let Some(revision) = governed.revision_of(&me, &raised).filter(|_| !ids.is_empty()) else { return };

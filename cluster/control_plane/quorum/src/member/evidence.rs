@@ -50,7 +50,7 @@ impl Member {
         };
         let hears_majority = self.voters().len() / 2 < self.voters().iter().filter(hears).count();
         let is_store_down = self.own_report.fault.as_ref().is_some_and(|fault| fault.is_down);
-        self.group != 0 && !hears_majority
+        self.group.id != 0 && !hears_majority
             || is_store_down && reports().any(|it| self.outbox.decided.index < it.applied)
     }
 
@@ -93,7 +93,9 @@ impl Member {
         let ids = record.versions().ahead_of(&governed.placement.versions());
         let to = record.value_at(ids.first()?).cluster.clone();
         // A member that is behind takes the quorum's own decisions for an operator's.
-        let is_known = self.forced.contains_key(&namespace) || !self.may_be_outdated();
+        let mut reports = self.voters().iter().filter_map(|id| self.reports.fresh(MemberId(*id), self.now));
+        let is_behind = self.may_be_outdated() || reports.any(|it| self.decisions().index < it.applied);
+        let is_known = self.forced.contains_key(&namespace) || !is_behind;
         is_known.then(|| Unlogged { namespace, name: governed.name.clone(), ids, to })
     }
 }

@@ -1,6 +1,6 @@
 //! How the leader gets from a request for a failover to its log entry: it fences the active cluster first.
 
-use proto::meridian::quorum::v1::packet::Body;
+use proto::meridian::{placement::v1::Purpose, quorum::v1::packet::Body};
 use replicator_types::{ids::NamespaceId, version::ClusterName};
 
 use super::{Member, PROPOSAL_TIMEOUT};
@@ -32,10 +32,13 @@ impl Member {
             return Err(format!("it is already active in cluster {to}"));
         }
         // A member that lags behind the log takes an earlier decision in its record for an operator's.
-        if request.is_complete && !has_stepped_down && request.version <= governed.placement.version_of(ids) {
+        let has_happened = request.is_complete && !has_stepped_down;
+        if has_happened && request.version <= governed.placement.version_of(ids) {
             return Err("the quorum has made that decision, or a later one".into());
         }
-        if let Some(ineligibility) = evaluator.ineligibility(governed, to) {
+        // The log must have a failover that has happened even if its target is lost, or nobody could take over from there.
+        let is_target_lost = has_happened && decisions.cluster(to).is_some() && evaluator.report_of(to).is_none();
+        if let Some(ineligibility) = evaluator.ineligibility(governed, to).filter(|_| !is_target_lost) {
             return Err(format!("cluster {to}: {ineligibility}"));
         }
         // An operator may accept a loss, but not while a failover without one is possible.
@@ -66,6 +69,7 @@ impl Member {
             stepped_down: stepped_down.or(known.as_ref().and_then(|known| known.stepped_down)),
             complete: stepped_down,
             cause: Cause::of_proposal(request),
+            purpose: request.purpose,
             since: known.as_ref().map_or(self.now, |known| known.since),
             tried: known.and_then(|known| known.tried),
         });
@@ -90,6 +94,7 @@ impl Member {
             stepped_down: None,
             complete: None,
             cause: Cause::Fault,
+            purpose: Purpose::Unspecified,
             since: self.now,
             tried: None,
         });
@@ -134,8 +139,20 @@ impl Member {
     }
 
     fn propose_failover(&mut self, pending: PendingFailover, share: Share, is_forced_takeover: bool) {
-        let PendingFailover { namespace, ids, to, requester, reason, at, ticket, version, complete, cause, .. } =
-            pending;
+        let PendingFailover {
+            namespace,
+            ids,
+            to,
+            requester,
+            reason,
+            at,
+            ticket,
+            version,
+            complete,
+            cause,
+            purpose,
+            ..
+        } = pending;
         let action = Action::Failover(Failover {
             namespace,
             ids,
@@ -146,6 +163,7 @@ impl Member {
             is_forced_takeover,
             is_complete: complete == Some(share.revision),
             is_automatic: cause != Cause::Force,
+            purpose,
         });
         self.propose(&Command { at, requester, reason, ticket, action });
     }

@@ -9,15 +9,17 @@ use replicator_types::{ids::NamespaceId, version::ClusterName};
 use super::{Member, PRIME};
 use crate::{
     Kind,
-    command::{Action, Command, QUORUM},
+    command::{Action, Command, QUORUM, SetClusters},
     entry,
     evaluation::{Evaluator, Finding, Judged},
     governed::Share,
     member::outbox::Output,
     peer::{MemberId, Rules},
     pending_failover::{Cause, PendingFailover},
-    policy::Mode,
+    policy::{Durability, Mode},
     protection::Unprotected,
+    roster::{self, Presence, Seat},
+    timing::MAX_REPORT_AGE,
     wire::namespace_bytes,
 };
 
@@ -77,7 +79,28 @@ impl Member {
                 }
             }
             Action::Failover(request) => self.check_failover(request, has_stepped_down),
+            Action::SetClusters(request) if !request.is_recorded => self.check_keeps_replica(request),
             _ => Ok(()),
+        }
+    }
+
+    /// Under `remote-or-wait`, the removal of the last working standby would stop all writes. A lost one may go, so that it can be
+    /// replaced.
+    fn check_keeps_replica(&self, SetClusters { namespace, clusters, .. }: &SetClusters) -> Result<(), String> {
+        let governed = self.decisions().synchronous(*namespace);
+        let Some(governed) = governed.filter(|it| it.policy.durability == Durability::RemoteOrWait) else {
+            return Ok(());
+        };
+        let is_working = |name: &&ClusterName| governed.lists(name) && self.evaluator().report_of(name).is_some();
+        let (kept, removed): (Vec<_>, Vec<_>) =
+            governed.policy.order.iter().partition(|it| clusters.names.contains(it));
+        match removed.into_iter().find(is_working).filter(|_| kept.len() < 2) {
+            None => Ok(()),
+            Some(last) => Err(format!(
+                "namespace {0} takes no writes without a synchronous replica, and cluster {last} is the last that can be one: \
+                 run `meridian policy {0} --durability remote` first",
+                governed.name
+            )),
         }
     }
 
@@ -197,28 +220,22 @@ impl Member {
         if self.node.raft.has_pending_conf() {
             return;
         }
-        let log = self.node.store();
-        let learner = log.members.learners.iter().find(|learner| {
-            let progress = self.node.raft.prs().get(**learner);
-            let known_rules = self.last_report(MemberId(**learner)).map(|(report, _)| report.known_rules);
-            log.decisions.rules <= known_rules.unwrap_or_default()
-                && progress.is_some_and(|progress| {
-                    0 < progress.matched && log.applied.0 <= progress.matched + MAX_PROMOTION_LAG
-                })
-        });
-        let learner = learner.map(|learner| MemberId(*learner));
-        let decisions = log.decisions.clone();
-        let former = decisions.members.values().find(|old| {
-            let mut others = decisions.members.values().filter(|new| new.name == old.name && old.joined < new.joined);
-            others.any(|new| self.is_voter(new.id))
-        });
-        let (action, reason) = match (learner, former) {
-            (Some(learner), _) => (Action::Promote(learner), "it has followed the log"),
-            (None, Some(former)) => (Action::Leave(former.id), "its store was replaced"),
-            (None, None) => return,
-        };
+        let seat = |peer| Seat { peer, is_voter: self.is_voter(peer.id), presence: self.presence(peer.id) };
+        let seats = Vec::from_iter(self.decisions().members.values().map(seat));
+        let Some((action, reason)) = roster::next_change(&seats) else { return };
         let (at, requester, ticket) = (self.wall, QUORUM.to_owned(), self.entropy.next_u64() | 1);
         self.propose(&Command { at, requester, reason: reason.into(), ticket, action });
+    }
+
+    fn presence(&self, id: MemberId) -> Presence {
+        let (log, progress) = (self.node.store(), self.node.raft.prs().get(id.0));
+        let has_log = progress.is_some_and(|it| 0 < it.matched && log.applied.0 <= it.matched + MAX_PROMOTION_LAG);
+        let watched_since = self.reports.known_since(id).max(self.leader_since.unwrap_or(self.now));
+        match self.reports.fresh(id, self.now) {
+            Some(report) if has_log && log.decisions.rules <= report.known_rules => Presence::CaughtUp,
+            None if 2 * MAX_REPORT_AGE < self.now.since(watched_since) => Presence::Silent,
+            _ => Presence::Unknown,
+        }
     }
 }
 
@@ -314,6 +331,7 @@ mod tests {
             is_forced_takeover: false,
             is_complete: true,
             is_automatic: false,
+            purpose: Default::default(),
         }
     }
 

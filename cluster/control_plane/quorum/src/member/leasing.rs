@@ -200,7 +200,7 @@ mod tests {
         let body = Some(Body::Renewal(wire::Renewal { cluster: "a".into(), number: 1, applied: 5 }));
         let asked = MonotonicTime(Duration::from_secs(10));
         member
-            .handle_packet(asked, &wire::Packet { group: member.group, from: 2, to: 1, body, ..Default::default() })
+            .handle_packet(asked, &wire::Packet { group: member.group.id, from: 2, to: 1, body, ..Default::default() })
             .unwrap();
         assert!(member.grants.blocks_takeover(&"a".into(), 6, asked + (LEASE - Duration::from_millis(1))));
     }

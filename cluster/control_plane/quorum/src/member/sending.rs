@@ -4,7 +4,10 @@ use proto::meridian::quorum::{v1 as wire, v1::packet::Body};
 use replicator_types::defects::{Defect, planted};
 
 use super::Member;
-use crate::{member::outbox::Output, peer::MemberId};
+use crate::{
+    member::outbox::Output,
+    peer::{Group, MemberId},
+};
 
 impl Member {
     /// Sends a message that depends on the state, once that state is durable.
@@ -19,7 +22,7 @@ impl Member {
 
     /// Passes on a packet for another member. A packet is relayed at most once.
     pub(super) fn relay(&mut self, packet: &wire::Packet) {
-        if packet.group != self.group || packet.is_relayed || planted(Defect::PacketsAreNotRelayed) {
+        if packet.group != self.group.id || packet.is_relayed || planted(Defect::PacketsAreNotRelayed) {
             return;
         }
         if let Some(peer) = self.decisions().members.get(&MemberId(packet.to)).cloned() {
@@ -32,8 +35,8 @@ impl Member {
         let (members, inviter) = (&self.decisions().members, self.inviter.as_ref().filter(|inviter| inviter.id == to));
         let Some(peer) = members.get(&to).or(inviter) else { return Vec::new() };
         let sender = matches!(body, Body::Message(_)).then(|| (&self.me).into());
-        let (group, from) = (self.group, self.me.id.0);
-        let packet = Box::new(wire::Packet { group, from, to: to.0, sender, body: Some(body), is_relayed: false });
+        let (Group { generation, id: group }, from, body) = (self.group, self.me.id.0, Some(body));
+        let packet = Box::new(wire::Packet { group, generation, from, to: to.0, sender, body, is_relayed: false });
         let relay = self.links.relay(self.me.id, to, &self.reports, self.now).and_then(|via| members.get(&via));
         let relayed = relay.map(|via| Output::Send(via.clone(), packet.clone()));
         [Output::Send(peer.clone(), packet)].into_iter().chain(relayed).collect()

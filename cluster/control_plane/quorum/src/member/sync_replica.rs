@@ -1,6 +1,6 @@
 //! Chooses the synchronous replicas of this cluster's shares, and takes the steps of [`crate::in_sync`].
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, time::Duration};
 
 use replicator_types::{
     defects::{Defect, planted},
@@ -10,7 +10,7 @@ use replicator_types::{
 
 use super::Member;
 use crate::{
-    command::{Accept, Action, Command, SetSyncReplica},
+    command::{Accept, Action, Command, MovedIds, SetSyncReplica},
     evaluation::Judged,
     governed::{Governed, Ownership, Share},
     in_sync::{Enforced, Replicas, Step},
@@ -83,15 +83,33 @@ impl Member {
             return;
         }
         for (id, governed) in &self.decisions().clone().namespaces {
+            let has_waited_enough = self.note_arriving_ids(*id, governed);
             match (self.next_replica_step(*id, governed), governed.shares.get(&self.me.name)) {
                 (Some(Step::Enforce(enforced)), _) => self.enforce(*id, enforced),
-                (Some(Step::Propose(replica)), Some(share)) => self.propose_sync_replica(*id, share, replica, false),
+                (Some(Step::Propose(replica)), Some(share)) => {
+                    self.propose_sync_replica(*id, share, replica, MovedIds::Unchanged);
+                }
                 (Some(Step::ConfirmMovedIds), Some(share)) => {
-                    self.propose_sync_replica(*id, share, share.sync_replica.clone(), true);
+                    self.propose_sync_replica(*id, share, share.sync_replica.clone(), MovedIds::Confirmed);
+                }
+                (None, Some(share)) if has_waited_enough => {
+                    self.propose_sync_replica(*id, share, share.sync_replica.clone(), MovedIds::Released);
                 }
                 _ => {}
             }
         }
+    }
+
+    /// Returns whether IDs that have moved here have waited for a replica for as long as the policy wants them to.
+    fn note_arriving_ids(&mut self, id: NamespaceId, governed: &Governed) -> bool {
+        let own = governed.shares.get(&self.me.name).filter(|it| it.ownership == Ownership::Held(self.incarnation));
+        // A cluster that cannot write would gain nothing, and the old side could no longer take the IDs back.
+        let is_down = self.own_report.fault.as_ref().is_some_and(|fault| fault.is_down);
+        let is_waiting = own.is_some_and(|it| !it.old_sides.is_empty()) && !is_down;
+        let since = &mut self.sync_replica_states.entry(id).or_default().arriving_since;
+        *since = is_waiting.then(|| since.unwrap_or(self.now));
+        governed.policy.durability == Durability::Remote
+            && since.is_some_and(|since| ENTRY_TIME + governed.policy.replica_timeout() <= self.now.since(since))
     }
 
     fn next_replica_step(&self, id: NamespaceId, governed: &Governed) -> Option<Step> {
@@ -146,7 +164,10 @@ impl Member {
         let (evaluator, versions) = (self.evaluator(), governed.placement.versions().only(&share.ids));
         let has_earlier_writes = evaluator.status_in(id, name).is_some_and(|it| it.complete_versions.covers(&versions))
             || !self.decisions().has_in_sync_sets();
-        *name != self.me.name && has_earlier_writes && evaluator.replica_problem(id, governed, name).is_none()
+        *name != self.me.name
+            && governed.lists(name)
+            && has_earlier_writes
+            && evaluator.replica_problem(id, governed, name).is_none()
     }
 
     /// The replica that the log should name. The present one stays until a write has waited too long for it, or until it
@@ -157,7 +178,9 @@ impl Member {
         if !needs_replica || policy.durability == Durability::Remote && status.is_replica_late {
             return None;
         }
-        let is_eligible = |name: &&ClusterName| policy.order.contains(name) && !status.evacuated.contains(name);
+        let is_eligible = |name: &&ClusterName| {
+            policy.order.contains(name) && judged.governed.lists(name) && !status.evacuated.contains(name)
+        };
         if logged.filter(is_eligible).is_some() && !self.is_replica_missing(judged) {
             return logged;
         }
@@ -181,16 +204,16 @@ impl Member {
         namespace: NamespaceId,
         share: &Share,
         sync_replica: Option<ClusterName>,
-        confirms_moved_ids: bool,
+        moved_ids: MovedIds,
     ) {
         let reason = match (&share.sync_replica, &sync_replica) {
             (Some(old), None) => format!("cluster {old} no longer confirms writes"),
-            (old, new) if old == new && !confirms_moved_ids => String::new(),
+            _ if moved_ids == MovedIds::Released => "no replica has confirmed the move in time".to_owned(),
+            (old, new) if old == new && moved_ids == MovedIds::Unchanged => String::new(),
             _ => "it has everything that was acknowledged".to_owned(),
         };
         let member = sync_replica.as_ref().and_then(|name| self.decisions().cluster(name)).map(|peer| peer.id);
-        let request =
-            SetSyncReplica { sync_replica, member, confirms_moved_ids, ..SetSyncReplica::none(namespace, share) };
+        let request = SetSyncReplica { sync_replica, member, moved_ids, ..SetSyncReplica::none(namespace, share) };
         let action = Action::SetSyncReplica(request);
         if self.proposals.values().any(|proposal| proposal.command.action == action) {
             return;
@@ -200,3 +223,6 @@ impl Member {
         self.enqueue_proposal(Command { at, requester, reason, ticket, action }, false, false);
     }
 }
+
+/// A healthy replica enters the in-sync set within a few checks of the shards.
+const ENTRY_TIME: Duration = Duration::from_secs(2);

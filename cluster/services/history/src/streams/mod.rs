@@ -9,6 +9,7 @@ pub(crate) mod compression;
 mod ends;
 mod from_temporal;
 mod link;
+mod permits;
 
 mod calls;
 mod serving;
@@ -19,5 +20,6 @@ pub(crate) use self::{
     bandwidth::Bandwidth,
     calls::Calls,
     dialing::follow_clusters,
+    permits::{Permit, Permits},
     serving::{Sources, serve},
 };

@@ -9,6 +9,6 @@ mod operator;
 pub use crate::service::{
     admin::{Admin, ServerInfo},
     attributes::all_search_attributes,
-    namespaces::{ConfirmSettings, FailoverHandler, NamespaceCalls, NamespaceFeatures},
+    namespaces::{ClustersHandler, ConfirmSettings, FailoverHandler, NamespaceCalls, NamespaceFeatures},
     operator::{IsGoverned, Operator, listed_cluster},
 };

@@ -30,6 +30,7 @@ pub struct NamespaceCalls {
     namespaces: Namespaces,
     features: NamespaceFeatures,
     failover_handler: Option<FailoverHandler>,
+    clusters_handler: Option<ClustersHandler>,
     confirm: Option<ConfirmSettings>,
 }
 
@@ -43,6 +44,10 @@ pub type FailoverHandler = Arc<
         + Send
         + Sync,
 >;
+
+/// Agrees to a namespace's new list of clusters before its record changes. Also gets the name of the caller, if known.
+pub type ClustersHandler =
+    Arc<dyn Fn(Arc<Namespace>, Vec<ClusterName>, Option<String>) -> BoxFuture<Result<(), Status>> + Send + Sync>;
 
 type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
@@ -60,13 +65,19 @@ impl NamespaceCalls {
     /// A service for `namespaces` that announces `features`.
     #[must_use]
     pub fn new(namespaces: Namespaces, features: NamespaceFeatures) -> Self {
-        Self { namespaces, features, failover_handler: None, confirm: None }
+        Self { namespaces, features, failover_handler: None, clusters_handler: None, confirm: None }
     }
 
     /// Sets the handler that is tried first for a failover.
     #[must_use]
     pub fn with_failover_handler(self, failover_handler: FailoverHandler) -> Self {
         Self { failover_handler: Some(failover_handler), ..self }
+    }
+
+    /// Sets the handler that must agree to a change of a namespace's clusters.
+    #[must_use]
+    pub fn with_clusters_handler(self, clusters_handler: ClustersHandler) -> Self {
+        Self { clusters_handler: Some(clusters_handler), ..self }
     }
 
     /// Makes changes of settings wait for the synchronous replica.
@@ -182,6 +193,7 @@ impl NamespaceCalls {
         };
         self.namespaces.check_names(&name, decide).await?;
         let old = self.namespaces.get(&name).filter(|_| request.config.is_some() || request.update_info.is_some());
+        self.delegate_clusters(&request, by.clone()).await?;
         let new = match self.delegate_failover(&request, by).await? {
             Some(failed_over) => failed_over,
             None => {
@@ -210,6 +222,18 @@ impl NamespaceCalls {
             failover_version: new.home().version.0,
             is_global_namespace: new.is_global,
         })
+    }
+
+    /// Asks the quorum first, if the request is valid and changes the list of clusters.
+    async fn delegate_clusters(&self, request: &UpdateNamespaceRequest, by: Option<String>) -> Result<(), Status> {
+        let has_list = request.replication_config.as_ref().is_some_and(|config| !config.clusters.is_empty());
+        let Some(handler) = self.clusters_handler.as_ref().filter(|_| has_list) else { return Ok(()) };
+        let old = self.namespaces.resolve(&request.namespace)?;
+        let new = self.namespaces.preview(|now, federation| {
+            let change = update::update(&old, request, now, federation)?;
+            check_new_members(&old, &change.namespace).map(|()| change.namespace)
+        })?;
+        if new.clusters == old.clusters { Ok(()) } else { handler(old, new.clusters, by).await }
     }
 
     /// Delegates the request to the quorum, if it is a failover of a namespace that the quorum governs.

@@ -81,6 +81,7 @@ const THIS: Release = Release {
             features: &[Feature::InSyncSets, Feature::CausalStability, Feature::Shares],
             backfills: &[],
         },
+        Format { number: 3, features: &[Feature::PlannedChanges], backfills: &[] },
     ],
 };
 
@@ -214,7 +215,7 @@ mod tests {
         };
         assert_eq!([1, 2].map(|format| NEXT.check(&upgrade(format, None))), [Ok(()), Ok(())]);
         let refusal = |format, backfill| THIS.check(&upgrade(format, backfill)).unwrap_err().0;
-        assert!(refusal(3, None).starts_with("the upgrade to release 9.9.9 was finalized"));
+        assert!(refusal(4, None).starts_with("the upgrade to release 9.9.9 was finalized"));
         assert!(refusal(0, None).contains("cannot upgrade from format 0"));
         assert!(refusal(1, Some("unknown")).contains("let its backfills finish"));
     }

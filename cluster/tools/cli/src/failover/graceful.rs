@@ -35,6 +35,7 @@ impl Failover {
             catch_up: Some(proto_duration(self.limits.catch_up)),
             without_clusters: self.without.clone(),
             ids: self.ids.to_wire(),
+            ..Default::default()
         };
         let stream = client.hand_over(request).await.map_err(|status| {
             let failed = self.address.failed(&doing, &status);

@@ -67,8 +67,12 @@ impl Failover {
 
     /// Returns the new failover version.
     pub(super) async fn force_share(&self, channel: Connection, to: &str) -> Result<i64, Status> {
-        let request =
-            ForceMoveRequest { namespace: self.namespace.clone(), to_cluster: to.into(), ids: self.ids.to_wire() };
+        let request = ForceMoveRequest {
+            namespace: self.namespace.clone(),
+            to_cluster: to.into(),
+            ids: self.ids.to_wire(),
+            ..Default::default()
+        };
         let moved = ShareServiceClient::new(channel).force_move(request).await?;
         Ok(parse_placement(moved.get_ref())?.version_of(&self.ids).0)
     }
