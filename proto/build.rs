@@ -50,6 +50,9 @@ const TOLERANT: [(&str, &str); 3] = [
     ("temporal.server.api.replication.v1", "WorkflowReplicationMessages"),
 ];
 
+/// The messages whose bytes `src/owning.rs` decodes, because the state of a run keeps them.
+const OWNING: [(&str, &str); 2] = [("temporal.api.common.v1", "Payload"), ("temporal.api.common.v1", "Internal")];
+
 fn main() -> Result<(), Box<dyn Error>> {
     let out = PathBuf::from(env::var_os("OUT_DIR").ok_or("no OUT_DIR")?);
     let published = definitions()?;
@@ -72,9 +75,11 @@ fn main() -> Result<(), Box<dyn Error>> {
         config.boxed(format!(".temporal.server.api.replication.v1.{field}"));
     }
     config.service_generator(Box::new(services::Services)).include_file("packages.rs").compile_fds(files)?;
-    for (package, name) in TOLERANT {
-        let declaration = format!("pub struct {name} {{");
-        patch(&out, package, &declaration, &format!("#[prost(prost_path = \"crate::tolerant\")]\n{declaration}"))?;
+    for (module, messages) in [("tolerant", &TOLERANT[..]), ("owning", &OWNING)] {
+        for (package, name) in messages {
+            let declaration = format!("pub struct {name} {{");
+            patch(&out, package, &declaration, &format!("#[prost(prost_path = \"crate::{module}\")]\n{declaration}"))?;
+        }
     }
     // prost calls the functions at the path that a `oneof` names, and has no option to change that path.
     let oneof = |path| format!("oneof = \"{path}\"");

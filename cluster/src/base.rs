@@ -8,6 +8,7 @@ use documents::document::Documents;
 use failover::log::FailoverRecorder;
 use frontend::Limits;
 use hosts::{Hosts, PartitionCounts, Partitions};
+use integrity::{CheckedStore, Suspect};
 use membership::{JoinError, Membership};
 use metadata::{LocalCluster, Metadata, OpenError, service::NamespaceFeatures};
 use multi_host::joining;
@@ -51,6 +52,8 @@ pub enum StartError {
 /// What all other components depend on: the store, the cluster's hosts, and the metadata of namespaces and clusters.
 pub(crate) struct Base {
     pub(crate) store: Arc<dyn Store>,
+    /// The lowest layer of `store`.
+    pub(crate) checked: Arc<CheckedStore>,
     pub(crate) visibility: VisibilityStores,
     pub(crate) archiving: Option<Arc<Archiving>>,
     pub(crate) cluster_id: Uuid,
@@ -74,7 +77,14 @@ impl Base {
     /// Returns the callback that receives the reports of shards.
     pub(crate) fn reporter(&self, ports: &Ports) -> Arc<dyn Fn(ShardId, Report) + Send + Sync> {
         let (count, log) = (self.metrics.reporter(self.metadata.clone(), ports.now.clone()), self.failover_log.clone());
+        let checked = self.checked.clone();
         Arc::new(move |shard, report| {
+            match &report {
+                Report::Damaged { run } => checked.suspects.add(Suspect::Run(run.clone())),
+                // A shard is the only writer of its workflows, so a row may have been lost.
+                Report::ConditionFailed { workflow: Some(key) } => checked.suspects.add(Suspect::Current(key.clone())),
+                _ => {}
+            }
             log.on_report(&report);
             count(shard, report);
         })
@@ -88,6 +98,8 @@ impl Base {
     ) -> Result<Self, StartError> {
         ports.release.check_store(&*store).await?;
         let metrics = Metrics::new(&config.cluster.name);
+        let checked = Arc::new(CheckedStore::new(store));
+        let store: Arc<dyn Store> = checked.clone();
         let visibility = VisibilityStores::start(&store, config, &metrics, ports)?;
         let store = visibility.queued.clone().map_or(store, |queued| queued);
         let counts = Counts::new(&metrics);
@@ -135,6 +147,8 @@ impl Base {
         let upgrades =
             Upgrades::new(store.clone(), ports.release, membership.clone(), hosts.clone(), metadata.clone(), upgrade);
         (ports.spawn)(upgrades.clone().follow());
+        let sealing = checked.clone();
+        upgrades.on_finalized(store::release::SEALED_BATCHES, move || sealing.seal_batches(), &ports.spawn);
         let (clusters, spawn) = (metadata.clusters().clone(), ports.spawn.clone());
         let parts = documents::document::Parts { store: store.clone(), clusters, hosts: hosts.clone(), spawn };
         let documents = Documents::open(&parts).await.map_err(StartError::Unavailable)?;
@@ -143,6 +157,7 @@ impl Base {
         (ports.spawn)(heartbeats.clone().run());
         (ports.spawn)(Box::pin(probe));
         Ok(Self {
+            checked,
             heartbeats,
             writability,
             top_runs,

@@ -92,6 +92,25 @@ impl Cluster {
         if self.is_ready() { seen.check_routable(namespace) } else { Err(STOPPING.into()) }
     }
 
+    /// The estimated bytes that each use of memory holds.
+    #[must_use]
+    pub fn held_bytes(&self) -> [(&'static str, usize); 6] {
+        let shards = self.history.memory();
+        let settings = self.metadata.namespaces().list().into_iter().map(|namespace| {
+            // The shards have a copy of the record.
+            2 * namespace.text_bytes()
+                + prost::Message::encoded_len(self.frontend.namespaces.routing(namespace.id).record())
+        });
+        [
+            ("workflow_cache", shards.cached),
+            ("recent_events", shards.recent),
+            ("shard_requests", shards.waiting),
+            ("calls", self.frontend.call_bytes().held()),
+            ("worker_heartbeats", self.frontend.worker_bytes()),
+            ("namespace_settings", settings.sum()),
+        ]
+    }
+
     /// The cluster's name.
     #[must_use]
     pub fn name(&self) -> &str {
@@ -164,7 +183,13 @@ impl Cluster {
         families.numshards_gauge.set(gauge(self.history.held().len()));
         families.shards_failing.set(gauge(self.history.failing().len()));
         families.shard_panics.inc_by(self.history.panic_count().saturating_sub(families.shard_panics.get()));
-        families.memory(&self.history.memory(), self.history.admission());
+        let memory = self.history.memory();
+        let refused = memory.refused + self.frontend.call_bytes().refused();
+        families.memory(&history::Memory { refused, ..memory }, self.history.admission());
+        families.memory_limit_bytes.set(gauge(self.frontend.budgets.total));
+        for (purpose, bytes) in self.held_bytes() {
+            families.memory_held_bytes.with_label_values(&[purpose]).set(gauge(bytes));
+        }
         self.measure_replication().await;
         self.doctor.measure(&self.metrics).await;
         self.visibility.measure();

@@ -118,6 +118,7 @@ impl Plan {
                 host: None,
                 metrics: Some(at(METRICS_PORT_OFFSET)),
                 gossip_keys: None,
+                memory_limit: None,
                 dynamic: None,
                 tls: config::Tls::default(),
                 authorization: None,

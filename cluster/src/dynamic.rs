@@ -206,6 +206,8 @@ fn run_limits(dynamic: &Dynamic) -> limits::Limits {
             pending_cancels: count(Setting::PendingCancels, defaults.pending_cancels),
             blob_size: count(Setting::BlobSize, defaults.blob_size),
             memo_size: count(Setting::MemoSize, defaults.memo_size),
+            state_size: count(Setting::StateSize, defaults.state_size),
+            state_size_warning: count(Setting::StateSizeWarning, defaults.state_size_warning),
             eager_activities: configured(Setting::EagerActivities)
                 .map_or(defaults.eager_activities, |value| value != 0),
             cross_namespace_commands: configured(Setting::CrossNamespaceCommands)
@@ -227,6 +229,7 @@ fn apply_limits(history: &History, dynamic: &Dynamic) {
     history.limit_cache(bytes.map(|bytes| usize::try_from(bytes).unwrap_or(usize::MAX)));
     history.limit_tasks(dynamic.get(Setting::HistoryTasks, "").and_then(|tasks| tasks.try_into().ok()));
     history.limit_bandwidth(dynamic.get(Setting::ReplicationBandwidth, ""));
+    history.limit_scrubbing(dynamic.get(Setting::ScrubRps, "").and_then(|runs| runs.try_into().ok()));
     history.limit_scans(dynamic.get(Setting::ScanRps, "").and_then(|runs| runs.try_into().ok()));
 }
 

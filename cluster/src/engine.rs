@@ -94,9 +94,12 @@ impl Engine {
             history::Ports {
                 store: base.store.clone(),
                 lists_runs_by_shard: is_cassandra,
+                budgets: history::Budgets::of(ports.memory),
                 // Its snapshots are not of one point in time, so a checkpoint does not vouch for the last writes.
                 checkpoints: (!is_cassandra).then(|| Arc::new(base.rollbacks.clone()) as _),
                 clock: ports.now.clone(),
+                // Until it has been compared with the peers' clocks.
+                clock_limit: Arc::new(i64::MIN.into()),
                 spawn: ports.spawn.clone(),
                 seed: entropy.next_u64(),
                 sink: Arc::new(BatchJobRouter { offered, workers }),

@@ -98,6 +98,15 @@ impl Site {
     }
 
     async fn handle(&self, request: Request<Body>, has_api: bool) -> HttpResponse {
+        let (head, body) = request.into_parts();
+        let (body, _received) = match &self.api {
+            Some(api) => {
+                let (body, received) = api.nexus.frontend.count_body(body);
+                (body, Some(received))
+            }
+            None => (body, None),
+        };
+        let request = Request::from_parts(head, body);
         let (status, kind, text) = match ((self.pages)(request.uri().path()), &self.api) {
             (Some(page), _) if [Method::GET, Method::HEAD].contains(request.method()) => page.await,
             (Some(_), _) => (StatusCode::METHOD_NOT_ALLOWED, TEXT, "only GET\n".to_owned()),

@@ -65,7 +65,7 @@ use crate::{
 pub async fn run(config: Config, listeners: Listeners, overrides: &Overrides) -> Result<(), Failed> {
     let mut signals = Signals::listen();
     let member = select! {
-        member = Member::start(config, listeners, overrides, None) => member?,
+        member = Member::start(config, listeners, overrides, None, 1) => member?,
         () = signals.stop_requested() => return Ok(()),
     };
     member.span.in_scope(|| info!("started"));
@@ -117,8 +117,9 @@ async fn start_connected(
 ) -> Result<(Vec<Member>, String), Failed> {
     // An SDK's test environment uses its namespace as soon as any call succeeds.
     let (mut running, initial) = (Vec::new(), Some(contents).filter(|_| members.len() == 1));
+    let clusters = members.len();
     for (config, listeners) in members {
-        running.push(Member::start(config, listeners, overrides, initial).await?);
+        running.push(Member::start(config, listeners, overrides, initial, clusters).await?);
     }
     connect(&running).await?;
     let active = create(&Vec::from_iter(running.iter().map(|member| &*member.cluster)), contents).await?;
@@ -189,12 +190,13 @@ fn duration_setting(limits: &Limits, setting: Setting) -> Option<Duration> {
 }
 
 impl Member {
-    /// `initial`: what the cluster must have before it accepts a call.
+    /// `initial`: what the cluster must have before it accepts a call. `clusters`: how many share the memory of this process.
     async fn start(
         config: Config,
         listeners: Listeners,
         overrides: &Overrides,
         initial: Option<&Contents>,
+        clusters: usize,
     ) -> Result<Self, Failed> {
         let span = info_span!("cluster", cluster = config.cluster.name);
         let address = config.cluster.rpc_address.clone();
@@ -203,6 +205,7 @@ impl Member {
         let mut ports = Ports::real(span.clone());
         (ports.limits, ports.run_limits) = (dynamic.limits(), dynamic.run_limits());
         ports.allowed = dynamic.allowed();
+        ports.memory = config.memory_limit.unwrap_or(ports.memory / clusters);
         let (settings, certificates) = (dynamic.clone(), security.clone());
         ports.settings = Arc::new(move || settings.portable_settings());
         ports.certificates = Arc::new(move || certificates.expiries());

@@ -18,9 +18,15 @@ use multi_host::{
 use network::{draining::Draining, reflection, security::PeerCredentials};
 use nexus_calls::NexusService;
 use notifications::Notifications;
-use operations::{Operations, anti_entropy::AntiEntropy, status::Lags};
+use operations::{
+    Operations,
+    anti_entropy::AntiEntropy,
+    scrubbing::{Scrubbing, scrub},
+    status::Lags,
+};
 use ports::Ports;
 use proto::{
+    grpc::MAX_MESSAGE_BYTES,
     meridian::{
         divergence::v1::divergence_service_server::DivergenceServiceServer,
         doctor::v1::doctor_service_server::DoctorServiceServer,
@@ -51,7 +57,7 @@ use proto::{
         server::api::adminservice::v1::admin_service_server::AdminServiceServer,
     },
 };
-use quorum_driver::MemberHost;
+use quorum_driver::{MemberHost, recognition::KnownMembers};
 use tokio_util::sync::CancellationToken;
 use tonic::{
     codec::CompressionEncoding::Gzip,
@@ -113,6 +119,12 @@ impl Services {
             metadata: metadata.clone(),
             membership: base.membership.clone(),
             store: base.store.clone(),
+            scrubbing: Scrubbing {
+                store: base.checked.clone(),
+                has_visibility: persistence::is_listed_in_main_store(&config.persistence),
+                results: base.documents.scrubs.clone(),
+                needs_comparison: Arc::default(),
+            },
             lags: lags.clone(),
             now: ports.now.clone(),
             spawn: ports.spawn.clone(),
@@ -198,7 +210,7 @@ impl Services {
             }),
         );
         let operator = operator.accept_compressed(Gzip).send_compressed(Gzip);
-        let doors = AuthLayer::new(frontend.clone());
+        let doors = AuthLayer::new(frontend.clone()).with_members(known_members(&quorum, config));
         let check = PeerCredentials {
             check: metadata::Guard::new(metadata.clusters().clone()),
             clusters: frontend.cluster_tokens().clone(),
@@ -255,6 +267,7 @@ fn start_monitor(parts: &Parts<'_>, quorum: &quorum_driver::Service) -> Monitor 
         frontend: frontend.clone(),
         quorum: quorum.quorum.clone(),
         heartbeats: base.heartbeats.clone(),
+        clock_doubt: Default::default(),
         writability: base.writability.clone(),
         documents: base.documents.clone(),
         forwarding: config.redirection.as_str(),
@@ -295,6 +308,8 @@ impl Recovery {
         let anti_entropy =
             AntiEntropy { here: (*failovers.operations).clone(), results: documents.verifications.clone() };
         (ports.spawn)(anti_entropy.run());
+        (ports.spawn)(scrub((*failovers.operations).clone()));
+        (ports.spawn)(failovers.monitor.clock_doubt.clone().follow((*failovers.operations).clone()));
         let scheduler = Scheduler {
             document: documents.drill_schedules.clone(),
             moves: documents.temporary_moves.clone(),
@@ -342,6 +357,16 @@ impl Recovery {
             .add_service(TimelineServiceServer::new(self.timeline.of_this_host()));
         (public, internal)
     }
+}
+
+/// Recognises the other members of the quorum by their certificates.
+fn known_members(quorum: &quorum_driver::Service, config: &Config) -> frontend::IsMember {
+    let declared = config.deployment.iter().flat_map(|it| &it.witnesses).map(|witness| witness.name.clone());
+    let members = KnownMembers::start(quorum.clone(), declared.collect());
+    Arc::new(move |certificate| {
+        let names = tls::Names::new(certificate.iter().cloned());
+        !certificate.is_empty() && members.includes(&|member| names.matches_cluster(member))
+    })
 }
 
 /// An imported history is one message.
@@ -394,6 +419,3 @@ const SERVER_VERSION: &str = "1.32.0";
 
 /// Temporal's limit on messages between peers.
 const MAX_FRAME_BYTES: usize = 128 << 20;
-
-/// The limit on messages from other hosts: hundreds of tasks, or a query with its history.
-const MAX_MESSAGE_BYTES: usize = 64 << 20;

@@ -123,6 +123,7 @@ pub(crate) fn frontend(
             Redirection::AllApis => Policy::AllApis,
         },
         limits: ports.limits.clone(),
+        budgets: history::Budgets::of(ports.memory),
         allowed_destinations: ports.allowed.clone(),
         meter: Arc::new(base.metrics.clone()),
         origins: access_control::origins(metadata.clusters().clone()),

@@ -13,7 +13,7 @@ use proto::meridian::{
     doctor::v1::doctor_service_server::DoctorServiceServer, quorum::v1::member_service_server::MemberServiceServer,
 };
 use quorum::{MemberId, Peer};
-use quorum_driver::{Parts, Service, Transport, rollback::RollbackDetector};
+use quorum_driver::{Parts, Service, Transport, recognition::WitnessCallers, rollback::RollbackDetector};
 use replicator::entropy::Entropy;
 use store::{Store, Unavailable, sqlite};
 use system::{Failed, Signals};
@@ -51,7 +51,8 @@ pub async fn run(witness: Witness, listener: TcpListener, overrides: &Overrides)
         secrets::load_and_watch(&witness.cluster_tokens, &ports).map_err(|problem| Failed(problem.to_string()))?;
     let store = sqlite::open(&sqlite::Location::File(witness.file.clone()), &ports.spawn).await;
     let store = store.map_err(|failed| Failed(failed.to_string()))?;
-    let routes = start_on(Arc::new(store), &witness.name, &witness.rpc_address, tokens, &ports);
+    let routes =
+        start_on(Arc::new(store), &witness.name, &witness.rpc_address, tokens, witness.members.clone(), &ports);
     let routes = routes.instrument(span.clone()).await;
     let routes = routes.map_err(|cause| Failed(format!("cannot start witness {}: {cause}", witness.name)))?;
     let (closing, metrics) = (CancellationToken::new(), Metrics::new(&witness.name));
@@ -78,7 +79,8 @@ pub async fn run(witness: Witness, listener: TcpListener, overrides: &Overrides)
     Ok(())
 }
 
-/// Starts a witness without its socket, so that a simulator can run it. Returns its services.
+/// Starts a witness without its socket, so that a simulator can run it. Returns its services. `members`: the names of
+/// the callers that it admits besides those in its log.
 ///
 /// # Errors
 ///
@@ -88,6 +90,7 @@ pub fn start_on<'a>(
     name: &'a str,
     address: &'a str,
     tokens: ClusterTokens,
+    members: Vec<String>,
     ports: &'a Ports,
 ) -> BoxFuture<'a, Result<Routes, Unavailable>> {
     Box::pin(async move {
@@ -100,7 +103,7 @@ pub fn start_on<'a>(
             RollbackDetector::start(store.clone(), store_id, [], transport.clone(), ports, entropy.next_u64()).await?;
         let parts = Parts {
             rollbacks: rollbacks.clone(),
-            store,
+            store: store.clone(),
             me: Peer { id, name: name.into(), address: address.to_owned(), versions: None, joined: 0 },
             clock: ports.now.clone(),
             monotonic: ports.monotonic.clone(),
@@ -122,28 +125,42 @@ pub fn start_on<'a>(
         (ports.spawn)(Box::pin(service.clone().admit_members()));
         let (health, health_service) = tonic_health::server::health_reporter();
         health.set_service_status("", ServingStatus::Serving).await;
-        let guard = RequireClusterToken { tokens, name: name.to_owned() };
-        let members = InterceptedService::new(MemberServiceServer::new(service), guard.clone());
+        let callers = WitnessCallers::load(name, members, service.quorum.clone(), store, ports.spawn.clone()).await?;
+        let guard = RequireMember { tokens, callers: Arc::new(callers), name: name.to_owned() };
+        let members = MemberServiceServer::new(service).max_decoding_message_size(proto::grpc::MAX_MESSAGE_BYTES);
+        let members = InterceptedService::new(members, guard.clone());
         let doctor = InterceptedService::new(DoctorServiceServer::new(WitnessFacts(ports.clone())), guard);
         Ok(Routes::new(members).add_service(doctor).add_service(health_service))
     })
 }
 
-/// Rejects callers that do not present a cluster's secret, if any secrets are configured.
+/// Admits the other members of the quorum, by a shared secret or by the name in their certificate.
 #[derive(Clone)]
-struct RequireClusterToken {
+struct RequireMember {
     tokens: ClusterTokens,
+    callers: Arc<WitnessCallers>,
     /// The witness's name. A rejection includes it, because the caller selects its secret by that name.
     name: String,
 }
 
-impl Interceptor for RequireClusterToken {
+impl Interceptor for RequireMember {
     fn call(&mut self, request: Request<()>) -> Result<Request<()>, Status> {
         let presented = request.metadata().get(ClusterTokens::HEADER).and_then(|presented| presented.to_str().ok());
-        if self.tokens.is_empty() || presented.is_some_and(|presented| self.tokens.caller(presented).is_some()) {
+        let names = request.extensions().get::<tls::Caller>().and_then(|caller| caller.names.as_ref());
+        if presented.is_some_and(|presented| self.tokens.caller(presented).is_some())
+            || names.is_some_and(|names| self.callers.is_member(&|member| names.matches_cluster(member)))
+            || self.tokens.is_empty() && self.callers.admits_others(names.is_some())
+        {
             return Ok(request);
         }
-        let text = format!("the caller did not present a secret that it shares with witness {}", self.name);
+        let text = match self.tokens.is_empty() {
+            true => format!(
+                "the caller's certificate ({}) names no member of the quorum, and nobody in witness.members of witness {}",
+                names.map_or_else(|| "none".to_owned(), tls::Names::list),
+                self.name
+            ),
+            false => format!("the caller did not present a secret that it shares with witness {}", self.name),
+        };
         let mut refusal = Status::permission_denied(text);
         refusal.metadata_mut().insert_bin(Transport::WITNESS_NAME, MetadataValue::from_bytes(self.name.as_bytes()));
         Err(refusal)

@@ -32,13 +32,14 @@ fn collect<'a>(scope: &str, messages: &'a [DescriptorProto], into: &mut Messages
     }
 }
 
-/// `None` for a field that neither is a list nor can contain one.
+/// `None` for a single number, or a single field of bytes.
 fn field(field: &FieldDescriptorProto, messages: &[&str]) -> Option<String> {
     let is_repeated = field.label() == Label::Repeated;
     let content = match field.r#type() {
         Type::Message => format!("Message({})", messages.binary_search(&&field.type_name()[1..]).ok()?),
+        Type::String => "Text".into(),
         _ if !is_repeated => return None,
-        Type::String | Type::Bytes => "Text".into(),
+        Type::Bytes => "Bytes".into(),
         Type::Fixed32 | Type::Sfixed32 | Type::Float => "Fixed(4)".into(),
         Type::Fixed64 | Type::Sfixed64 | Type::Double => "Fixed(8)".into(),
         _ => "Varint".into(),

@@ -15,6 +15,7 @@ mod event_attributes;
 #[cfg(feature = "grpc")]
 pub mod grpc;
 pub mod limits;
+mod owning;
 mod tolerant;
 
 pub use self::{packages::*, tolerant::causes::MAX_FAILURE_CHAIN};

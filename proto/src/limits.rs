@@ -10,20 +10,46 @@ use prost::{
     encoding::{DecodeContext, WireType, decode_key, decode_varint, skip_field},
 };
 
-/// How many entries a message may have.
+/// How many entries a message may have, and how long its strings may be.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Limits {
     /// In one list or map.
     pub per_field: usize,
     /// In all its lists and maps together.
     pub total: usize,
+    /// The bytes of one string.
+    pub text: usize,
 }
 
 impl Limits {
     /// For a request of the public API. A workflow task that schedules 2,000 activities has about 15,000 in all.
-    pub const PUBLIC: Self = Self { per_field: 20_000, total: 100_000 };
+    pub const PUBLIC: Self = Self { per_field: 20_000, total: 100_000, text: usize::MAX };
     /// For any other message. It may wrap a public request, or a history of the 51,200 events that Temporal allows.
-    pub const INTERNAL: Self = Self { per_field: 65_536, total: 500_000 };
+    pub const INTERNAL: Self = Self { per_field: 65_536, total: 500_000, text: usize::MAX };
+    /// For an operator's command. Its names and reasons end up in the quorum's log, and in documents that every cluster stores.
+    pub const COMMAND: Self = Self { text: 4_096, ..Self::INTERNAL };
+
+    /// The limits for a request.
+    #[must_use]
+    pub fn of_request<M: Name>() -> Self {
+        const WITH_COMMANDS: [&str; 7] = [
+            "meridian.drill.v1",
+            "meridian.evacuation.v1",
+            "meridian.failover.v1",
+            "meridian.lifecycle.v1",
+            "meridian.membership.v1",
+            "meridian.quorum.v1",
+            "meridian.shares.v1",
+        ];
+        // What a peer tells may have been accepted by an earlier release.
+        if WITH_COMMANDS.contains(&M::PACKAGE) && !M::NAME.starts_with("Tell") {
+            Self::COMMAND
+        } else if M::PACKAGE.starts_with("temporal.api.") {
+            Self::PUBLIC
+        } else {
+            Self::INTERNAL
+        }
+    }
 
     /// Checks an encoded message.
     ///
@@ -32,7 +58,11 @@ impl Limits {
     /// The first limit that it exceeds.
     pub fn check<M: Name>(self, encoded: &[u8]) -> Result<(), Violation> {
         // An entry takes at least a byte.
-        if encoded.len() <= self.per_field { Ok(()) } else { self.count(&M::full_name(), encoded).map(drop) }
+        if encoded.len() <= self.per_field.min(self.text) {
+            Ok(())
+        } else {
+            self.count(&M::full_name(), encoded).map(drop)
+        }
     }
 
     /// The number of entries in an encoded message of the named type.
@@ -52,6 +82,9 @@ impl Limits {
             let (number, content) = next_field(&mut walk.rest).ok_or(Violation::Malformed(walk.shape.name))?;
             let Some(index) = walk.shape.fields.iter().position(|field| field.number == number) else { continue };
             let field = &walk.shape.fields[index];
+            if matches!(field.content, Content::Text) && content.is_some_and(|text| self.text < text.len()) {
+                return Err(Violation::Text { message: walk.shape.name, field: field.name, limit: self.text });
+            }
             if field.is_repeated {
                 let entries = content.map_or(1, |bytes| field.content.entries_in(bytes));
                 walk.counts.resize(walk.shape.fields.len(), 0);
@@ -91,6 +124,15 @@ pub enum Violation {
         /// How many entries it may have.
         limit: usize,
     },
+    /// [`Limits::text`].
+    Text {
+        /// The full name of the message that has the field.
+        message: &'static str,
+        /// The name of the string.
+        field: &'static str,
+        /// How many bytes it may have.
+        limit: usize,
+    },
     /// [`Limits::total`].
     Total(usize),
     /// [`MAX_DEPTH`].
@@ -105,6 +147,7 @@ impl fmt::Display for Violation {
             Self::Field { message, field, limit } => {
                 write!(f, "{message}.{field} exceeds the limit of {limit} entries")
             }
+            Self::Text { message, field, limit } => write!(f, "{message}.{field} exceeds the limit of {limit} bytes"),
             Self::Total(limit) => write!(f, "the lists and maps together exceed the limit of {limit} entries"),
             Self::Depth => write!(f, "the nesting exceeds the limit of {MAX_DEPTH} levels"),
             Self::Malformed(message) => write!(f, "{message} is not well-formed"),
@@ -158,7 +201,7 @@ fn find(name: &str) -> Option<&'static Shape> {
     SHAPES.binary_search_by_key(&name, |shape| shape.name).ok().map(|index| &SHAPES[index])
 }
 
-/// The fields of a message that are lists, maps or messages.
+/// The fields of a message that are lists, maps, messages or strings.
 struct Shape {
     name: &'static str,
     fields: &'static [Field],
@@ -176,6 +219,7 @@ enum Content {
     /// With its index in [`SHAPES`].
     Message(usize),
     Text,
+    Bytes,
     Varint,
     /// A number of this many bytes.
     Fixed(usize),
@@ -185,7 +229,7 @@ impl Content {
     /// Numbers may be packed.
     fn entries_in(self, bytes: &[u8]) -> usize {
         match self {
-            Self::Message(_) | Self::Text => 1,
+            Self::Message(_) | Self::Text | Self::Bytes => 1,
             Self::Varint => bytes.iter().filter(|byte| **byte < 0x80).count(),
             Self::Fixed(size) => bytes.len() / size,
         }

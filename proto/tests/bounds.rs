@@ -37,7 +37,9 @@ fn entries_count_in_each_list_and_in_all_also_within_an_any() {
     let payload = Payload { external_payloads: vec![Default::default(); 3], ..Payload::default() };
     let payloads = Payloads { payloads: vec![payload; 2] };
     let message = Envelope { body: prost_types::Any::from_msg(&payloads).ok(), ..Envelope::default() }.encode_to_vec();
-    let check = |per_field, total| Limits { per_field, total }.check::<Envelope>(&message).map_err(|it| it.to_string());
+    let check = |per_field, total| {
+        Limits { per_field, total, ..Limits::PUBLIC }.check::<Envelope>(&message).map_err(|it| it.to_string())
+    };
     assert_eq!(check(3, 8), Ok(()));
     assert_eq!(
         check(2, 8).unwrap_err(),

@@ -18,7 +18,7 @@ extern crate std;
 
 pub use replicator_types::{
     activity, batch, defects, divergence, entropy, history, identity, ids, io, namespace, nexus, placement, routing,
-    schedule, search, task, time, version,
+    schedule, seal, search, task, time, version,
 };
 
 pub mod tables;

@@ -169,6 +169,14 @@ exemptions! {
     CloseAfterEndOfWrites = "close-after-end-of-writes",
         KnownLimit(RepeatedWork),
         "A shard that has reported the end of its writes may still terminate a run of its own that has lost.";
+    FlushAfterLostTask = "flush-after-lost-task",
+        Inherent("only the scrubber finds a lost row that nothing refers to"),
+        "A shard that has reported the end of its writes may still flush the buffered events of a run whose timer was lost. The \
+         inputs among them are reapplied.";
+    ConflictOfDamagedRun = "conflict-of-damaged-run",
+        Inherent("the buffered events of a damaged run cannot be read"),
+        "A failover may go on without the buffered events of a run that the old active cluster has reported as damaged. They are \
+         flushed after the repair, and the inputs among them are reapplied.";
     WorkerServesBothSides = "worker-serves-both-sides",
         KnownLimit(WorkerOnBothSides),
         "A worker's cache may differ from the history if it includes a task that the worker got from the old active \

@@ -21,6 +21,7 @@ pub mod event_queue;
 pub mod exemption;
 pub mod trace;
 
+pub mod damage;
 pub mod matching;
 pub mod network;
 pub mod store;

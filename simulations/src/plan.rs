@@ -276,6 +276,8 @@ pub enum StepKind {
     Stall(usize, #[serde(with = "written::time")] Duration),
     /// A store rejects all writes.
     Full(usize, #[serde(with = "written::time")] Duration),
+    /// A row of one of a cluster's runs is damaged.
+    Damage(usize, crate::damage::Damage),
 }
 
 /// The workflow IDs with a prefix, in a range of hash buckets.
@@ -444,6 +446,7 @@ impl StepKind {
             Self::DeclareDead(_) => "fault: host declared dead",
             Self::Stall(..) => "fault: store stalls",
             Self::Full(..) => "fault: store full",
+            Self::Damage(..) => "fault: damage",
             // Counted when the fault takes effect.
             Self::CutAtSwitch { .. } | Self::Restore(..) => return None,
             Self::Register(_)
@@ -521,6 +524,7 @@ impl fmt::Display for StepKind {
             Self::LoseMatchingTasks(cluster) => write!(f, "matching of {} loses its tasks", name(*cluster)),
             Self::DeclareDead(cluster) => write!(f, "the host of {} was declared dead", name(*cluster)),
             Self::Stall(cluster, time) => write!(f, "the store of {} stalls for {time:?}", name(*cluster)),
+            Self::Damage(cluster, damage) => write!(f, "a run of {} is damaged: {damage:?}", name(*cluster)),
             Self::Full(cluster, time) => write!(f, "the store of {} is full for {time:?}", name(*cluster)),
         }
     }

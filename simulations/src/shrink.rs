@@ -226,6 +226,7 @@ pub fn drop_cluster(plan: &mut Plan, gone: usize) {
             | StepKind::Stall(cluster, _)
             | StepKind::LoseMatchingTasks(cluster)
             | StepKind::DeclareDead(cluster)
+            | StepKind::Damage(cluster, _)
             | StepKind::Full(cluster, _) => renumbered(cluster),
             StepKind::Cut(from, to, _)
             | StepKind::Congest(from, to, _)
@@ -290,6 +291,7 @@ fn fault_duration(what: &mut StepKind) -> Option<&mut Duration> {
         | StepKind::Stall(_, time)
         | StepKind::Full(_, time) => Some(time),
         StepKind::Register(_)
+        | StepKind::Damage(..)
         | StepKind::Client(_)
         | StepKind::FailOver { .. }
         | StepKind::HandOver { .. }

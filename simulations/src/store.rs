@@ -15,7 +15,10 @@ use replicator::{
     workflow::MutableState,
 };
 
-use crate::program;
+use crate::{
+    damage::{DamagedRows, is_repair},
+    program,
+};
 
 /// A cluster's durable state.
 #[derive(Clone, Debug, Default)]
@@ -28,6 +31,10 @@ pub struct Store {
     /// The batches of each branch, keyed by their first event and the transaction that wrote them.
     branches: BTreeMap<BranchId, BTreeMap<(EventId, TaskId), Node>>,
     tasks: BTreeMap<(ShardId, Category, TaskKey), HistoryTask>,
+    /// What [`Self::read`] shows in the place of some rows. The other methods show what was written, for the checkers.
+    pub damage: DamagedRows,
+    /// What a rollback of a run goes back to, if the store [keeps](Self::keep_earlier_rows) that.
+    earlier: Option<BTreeMap<RunKey, StoredRun>>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -114,7 +121,7 @@ impl Store {
             self.current.get(&write.workflow).copied() == write.expected
                 && write.next.is_none_or(|run| remains(&target(run)))
         });
-        let record = |run: &RunKey| self.runs.get(run).map(|row| row.record);
+        let record = |run: &RunKey| self.runs.get(run).map(|row| self.damage.record_version(run).unwrap_or(row.record));
         if pointer_holds && transaction.runs.iter().all(|write| record(&write.run) == write.expected) {
             CommitOutcome::Committed
         } else {
@@ -123,7 +130,17 @@ impl Store {
     }
 
     fn apply(&mut self, transaction: &Transaction) {
+        // A repair builds on the rows that it was shown.
+        let repaired =
+            transaction.runs.iter().filter(|_| is_repair(transaction)).filter_map(|write| self.run(&write.run));
+        Vec::from_iter(repaired.map(|stored| self.damage.show(stored)))
+            .into_iter()
+            .for_each(|it| self.replace_rows(it));
+        self.damage.on_write(transaction);
         for write in &transaction.runs {
+            let is_open = |stored: &StoredRun| MutableState::decode(stored.clone()).is_ok_and(|state| state.is_open());
+            let open = self.earlier.as_ref().and_then(|_| self.run(&write.run)).filter(is_open);
+            self.earlier.iter_mut().for_each(|earlier| earlier.extend(open.clone().map(|it| (write.run.clone(), it))));
             let before = self.runs.remove(&write.run);
             match &write.change {
                 RunChange::Put { record, state, upserts, deletes } => {
@@ -147,8 +164,8 @@ impl Store {
             };
         }
         for HistoryWrite { branch, node, next, transaction, previous, events, .. } in &transaction.history {
-            let decoded = program::events(events).into();
-            let batch = Node { next: *next, previous: *previous, decoded, events: events.clone() };
+            let events = replicator::seal::strip(events);
+            let batch = Node { next: *next, previous: *previous, decoded: program::events(&events).into(), events };
             self.branches.entry(*branch).or_default().insert((*node, *transaction), batch);
         }
         for task in &transaction.tasks {
@@ -206,7 +223,7 @@ impl Store {
             Load::Current(workflow) => {
                 let run = |run| RunKey { workflow: workflow.clone(), run };
                 match self.current.get(workflow) {
-                    Some(current) => Loaded::Current(self.run(&run(*current))),
+                    Some(current) => Loaded::Current(self.run(&run(*current)).map(|it| self.damage.show(it))),
                     None => {
                         let mut following = self.runs.range(run(RunId::from_bytes([0; 16]))..);
                         let is_known = following.next().is_some_and(|(first, _)| first.workflow == *workflow);
@@ -214,9 +231,10 @@ impl Store {
                     }
                 }
             }
-            Load::Run(run) => Loaded::Run(self.run(run)),
+            Load::Run(run) => Loaded::Run(self.run(run).map(|it| self.damage.show(it))),
             Load::Tasks { category, after, limit } => {
-                Loaded::Tasks(self.tasks_after(shard, *category, *after).take(*limit).cloned().collect())
+                let tasks = self.tasks_after(shard, *category, *after).filter(|task| !self.damage.has_lost(task));
+                Loaded::Tasks(tasks.take(*limit).cloned().collect())
             }
             Load::Backlog { after, limit } => {
                 let after = TaskKey { id: *after, ..first_key() };
@@ -227,6 +245,9 @@ impl Store {
                 let place = |run: &RunKey| (run.workflow.workflow.clone(), run.run);
                 let runs = self.runs.keys().filter(|run| run.workflow.namespace == *namespace);
                 Loaded::Runs(runs.filter(|run| Some(place(run)) > *after).take(*limit).cloned().collect())
+            }
+            Load::Branch { branch, first, end, .. } if self.damage.spoils(branch, *first, *end) => {
+                Loaded::Failed("a batch does not match its checksum".into())
             }
             Load::Branch { branch, first, end, .. } => {
                 let mut nodes = self.nodes(branch, *first, *end);
@@ -257,7 +278,7 @@ impl Store {
             events = of(&event_range.batch);
             new_run_events = event_range.new_run.as_ref().and_then(|(_, batch)| of(batch).into_iter().next());
         }
-        BacklogTask { task: task.clone(), events, new_run_events }
+        BacklogTask { task: task.clone(), events, new_run_events, is_damaged: false }
     }
 
     /// A run as it is stored.
@@ -266,6 +287,30 @@ impl Store {
         let Row { record, state, items } = self.runs.get(key)?;
         let items = items.iter().map(|(key, item)| (key.clone(), item.clone())).collect();
         Some(StoredRun { run: key.clone(), record: *record, state: state.clone(), items })
+    }
+
+    /// Whether a reader would find a run damaged.
+    #[must_use]
+    pub fn is_damaged(&self, run: &RunKey) -> bool {
+        self.run(run)
+            .and_then(|stored| MutableState::decode(stored).ok())
+            .is_some_and(|state| self.damage.affects(&state))
+    }
+
+    /// Replaces a run's record and items, past every condition.
+    pub fn replace_rows(&mut self, StoredRun { run, record, state, items }: StoredRun) {
+        self.runs.insert(run, Row { record, state, items: items.into_iter().collect() });
+    }
+
+    /// Keeps, from now on, the rows that each run had before the last write that found it open.
+    pub fn keep_earlier_rows(&mut self) {
+        self.earlier = Some(BTreeMap::new());
+    }
+
+    /// Those rows of a run.
+    #[must_use]
+    pub fn earlier(&self, run: &RunKey) -> Option<StoredRun> {
+        self.earlier.as_ref()?.get(run).cloned()
     }
 
     /// Every task that is stored, with its shard.

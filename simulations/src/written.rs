@@ -101,6 +101,7 @@ pub(crate) fn references(what: &StepKind) -> (Vec<usize>, Option<usize>) {
         | StepKind::Stall(cluster, _)
         | StepKind::LoseMatchingTasks(cluster)
         | StepKind::DeclareDead(cluster)
+        | StepKind::Damage(cluster, _)
         | StepKind::Full(cluster, _) => (vec![*cluster], None),
         StepKind::Cut(from, to, _)
         | StepKind::Congest(from, to, _)

@@ -9,8 +9,9 @@ from datetime import timedelta
 
 from temporalio.api.workflowservice.v1 import PollWorkflowTaskQueueRequest
 
-from harness import TESTS, free_ports, postgres
+from harness import TESTS, expect, free_ports, postgres
 
+from . import rights
 from .deployment import Deployment, require
 
 
@@ -38,9 +39,43 @@ class Setup(Deployment):
         await self.eventually(
             "the proxy", lambda: self.output("temporal workflow start --type T --task-queue q -w one")
         )
+        self.assertIn("requires the role", (await self.command("meridian policy")).stderr)
+        await asyncio.to_thread(self.check_rights_of_application, operator.parent)
+
+        self.variables["TEMPORAL_CONFIG_FILE"] = str(operator / "temporal.toml")
+        await self.until_healthy()
         self.assertRegex(await self.output("meridian policy"), r"shop +automatic .* remote \(replica: b\)")
         self.assertIn("Nobody polls task queue q.", await self.output("meridian workflow pending -w one"))
         self.assertRegex(await self.output("meridian workflow top"), r"The database has \d+ .iB")
+
+    def check_rights_of_application(self, deployment):
+        methods = rights.methods(deployment / "application", self.ports["a"][0])
+        self.assertGreater(len(methods), 150)
+        own, other, witness = (
+            rights.answered(deployment / "application", self.ports[place][0], methods, namespace)
+            for place, namespace in [("a", "shop"), ("a", "bank"), ("w", "shop")]
+        )
+        self.assertEqual(witness, rights.HEALTH)
+        self.assertEqual(other, rights.PUBLIC)
+        self.assertEqual({it for it in own - rights.PUBLIC if not it.startswith("temporal.api.")}, set())
+        names = {it.partition("/")[2] for it in own}
+        self.assertLessEqual({"StartWorkflowExecution", "PollWorkflowTaskQueue", "ListWorkflowExecutions"}, names)
+        self.assertEqual(names & rights.OF_ADMINISTRATORS, set())
+
+    async def test_a_denial_between_members_is_reported_as_a_denial(self):
+        await self.deploy("--authorization")
+        self.kill("w")
+        places = f"--region {self.place('a')} --region {self.place('b')} --witness x=127.0.0.1:1"
+        await self.output(f"meridian init other {places} --ca-cert ca/ca.crt --ca-key ca/ca.key")
+        own, other = (f"server: {{certFile: {at}tls.crt, keyFile: {at}tls.key}}" for at in ("", "../other/x/"))
+        (file := self.folder / "w/witness.yaml").write_text(file.read_text().replace(own, other))
+        self.start("w")
+
+        async def is_reported():
+            status = await self.output("meridian status", "a")
+            expect("witness w runs, but calls are denied" in status and "has denied the calls of w" in status, status)
+
+        await self.eventually("the denial", is_reported)
 
     async def test_nothing_is_overwritten_and_keys_are_private(self):
         (self.folder / "w").mkdir()

@@ -13,6 +13,7 @@ from .steps import ROOT, Finished, Outcome, Step, TestSet, Word, by_exit_code
 SEEDS = 2_000
 SPLIT_SEEDS = 500
 QUORUM_SPLIT_SEEDS = 200
+DAMAGED_SEEDS = 500
 OPEN_FAILURES = Path("simulations/open-failures")
 # An open failure counts as skipped, and the default set skips nothing.
 OPEN_FAILURES_SET = TestSet.INTEGRATION
@@ -30,6 +31,7 @@ def fixed() -> Iterator[Step]:
     yield worlds("split worlds", "--no-conversations", "--from=7500000000000001", f"--seeds={SPLIT_SEEDS}")
     options = ["--no-conversations", "--from=8500000000000001", f"--seeds={QUORUM_SPLIT_SEEDS}"]
     yield worlds("split worlds with a quorum", *options)
+    yield worlds("damaged worlds", "--no-conversations", "--from=6000000000000001", f"--seeds={DAMAGED_SEEDS}")
     if plans := sorted(file.stem for file in (ROOT / OPEN_FAILURES).glob("*.json")):
         step = worlds("open failures", f"--corpus={OPEN_FAILURES}", "--seeds=0", "--keep-going", "--format=json")
         yield replace(step, read=partial(read_open_failures, plans), test_set=OPEN_FAILURES_SET)

@@ -14,6 +14,7 @@ pub mod test;
 pub mod validate_config;
 pub mod witness;
 
+mod store_check;
 mod store_url;
 mod variables;
 

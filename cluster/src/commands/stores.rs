@@ -1,4 +1,4 @@
-//! `meridian store`: copies a cluster's database to another one, and backs it up.
+//! `meridian store`: copies a cluster's database to another one, backs it up, and checks it.
 
 use std::{
     fmt, fs, io,
@@ -17,7 +17,10 @@ use store::{Failed, cassandra, copy::CopyableStore, mysql, postgres, sqlite};
 use tokio::time::Instant;
 use tracing::Span;
 
-use super::store_url::{StoreTarget, StoreUrl};
+use super::{
+    store_check,
+    store_url::{StoreTarget, StoreUrl},
+};
 
 /// Commands that operate on a whole database.
 #[derive(Debug, clap::Subcommand)]
@@ -32,7 +35,19 @@ pub enum Stores {
         shards: Option<u32>,
     },
     /// Write a point-in-time snapshot of a database to a new SQLite file. Servers may keep running.
+    ///
+    /// The snapshot is then checked. If it has damaged runs, the file is kept, and the command exits with 1.
     Backup(SourceAndTarget),
+    /// Compare every run of a backup, or of a stopped cluster's database, with its checksums. Exits with 1 if any is damaged.
+    Check(Checkable),
+}
+
+/// The database to check.
+#[derive(Debug, clap::Args)]
+pub struct Checkable {
+    /// The path of a backup or SQLite file, or a URL as for `meridian schema`.
+    #[arg(env = "MERIDIAN_STORE", hide_env_values = true, value_name = "STORE")]
+    store: StoreUrl,
 }
 
 /// Source and target databases.
@@ -65,23 +80,47 @@ impl Stores {
     ///
     /// [`system::Failed`]. The source is unchanged.
     pub async fn run(&self, output: Output) -> Result<(), system::Failed> {
-        self.copied().await.map_err(|failed| system::Failed(failed.0))?.write(output)
+        let failed = |failed: Failed| system::Failed(failed.0);
+        match self {
+            Self::Copy { ends, .. } => self.copied(ends).await.map_err(failed)?.write(output),
+            Self::Backup(ends) => {
+                self.copied(ends).await.map_err(failed)?.write(output)?;
+                let verdict = check(&ends.to).await.and_then(|checked| checked.verdict());
+                verdict.map_err(|why| system::Failed(format!("the backup is written, but {why}")))
+            }
+            Self::Check(Checkable { store }) => {
+                let checked = check(store).await.map_err(failed)?;
+                checked.write(output)?;
+                checked.verdict().map_err(|_| system::Failed("the database is damaged".into()))
+            }
+        }
     }
 
-    async fn copied(&self) -> Result<Copied, Failed> {
-        let (Self::Copy { ends, .. } | Self::Backup(ends)) = self;
+    async fn copied(&self, ends: &SourceAndTarget) -> Result<Copied, Failed> {
         let (from, to) = (ends.from.read()?, ends.to.read()?);
         if matches!(&from, StoreTarget::File(path) if !path.exists()) {
             return Err(Failed("--from is neither a URL nor a file".into()));
         }
         let runs = match (self, &to) {
             (Self::Copy { shards, .. }, _) => Some(copy(open(&from).await?, &to, *shards).await?),
-            (Self::Backup(_), StoreTarget::File(file)) => back_up(&from, file).await.map(|()| None)?,
-            (Self::Backup(_), _) => return Err(Failed("--to is a URL, but a backup is written to a file".into())),
+            (_, StoreTarget::File(file)) => back_up(&from, file).await.map(|()| None)?,
+            _ => return Err(Failed("--to is a URL, but a backup is written to a file".into())),
         };
         let shards = if let Self::Copy { shards, .. } = self { *shards } else { None };
         Ok(Copied { from: from.to_string().into(), to: to.to_string().into(), runs, shards })
     }
+}
+
+async fn check(store: &StoreUrl) -> Result<store_check::Checked, Failed> {
+    let StoreTarget::File(path) = store.read()? else { return store_check::check(open(&store.read()?).await?).await };
+    if !path.exists() {
+        return Err(Failed(format!("{} is neither a URL nor a file", path.display())));
+    }
+    // Opening a file upgrades its schema and records where it lies. A backup must stay as it is, so a snapshot is checked.
+    let folder = tempfile::tempdir().map_err(|error| Failed(format!("cannot create a temporary folder: {error}")))?;
+    let snapshot = folder.path().join("snapshot");
+    sqlite::back_up(&path, &snapshot).await?;
+    store_check::check(open(&StoreTarget::File(snapshot)).await?).await
 }
 
 /// Open a store that no server is using.

@@ -33,7 +33,7 @@ use tokio::{
     task::AbortHandle,
     time::{sleep, timeout},
 };
-use tokio_stream::wrappers::TcpListenerStream;
+use tonic::transport::server::TcpIncoming;
 use tonic::{
     Code, Request, Status,
     metadata::MetadataValue,
@@ -49,11 +49,14 @@ pub struct World {
     hosts: AtomicU64,
     /// The number of task queue partitions, if configured.
     pub partitions: Option<u32>,
+    /// The memory that each host may use.
+    memory: usize,
 }
 
 /// One host.
 pub struct Host {
-    pub cluster: Cluster,
+    /// Boxed, because the futures of a test with many hosts would overflow its stack.
+    pub cluster: Box<Cluster>,
     /// The address on which it serves clients.
     pub address: String,
     tasks: Background,
@@ -69,7 +72,9 @@ impl Background {
     }
 
     fn serve(&self, listener: TcpListener, routes: Routes) {
-        let server = Server::builder().add_routes(routes).serve_with_incoming(TcpListenerStream::new(listener));
+        let server = Server::builder()
+            .add_routes(routes)
+            .serve_with_incoming(TcpIncoming::from(listener).with_nodelay(Some(true)));
         self.spawn(async move { drop(server.await) });
     }
 }
@@ -92,7 +97,18 @@ impl World {
         let _ = tracing_subscriber::fmt().with_env_filter(filter).with_test_writer().try_init();
         let spawner: store::Spawner = Arc::new(|task| drop(tokio::spawn(task)));
         let store = sqlite::open(location, &spawner).await;
-        Self { store: Arc::new(store.expect("the store opens")), number, hosts: AtomicU64::new(1), partitions: None }
+        Self {
+            store: Arc::new(store.expect("the store opens")),
+            number,
+            hosts: AtomicU64::new(1),
+            partitions: None,
+            memory: 1 << 30,
+        }
+    }
+
+    /// Sets the memory that each host may use.
+    pub fn with_memory(self, memory: usize) -> Self {
+        Self { memory, ..self }
     }
 
     /// Wraps the cluster's store.
@@ -100,16 +116,23 @@ impl World {
         Self { store: front(self.store), ..self }
     }
 
-    /// Start the whole cluster as one process.
+    /// Start the whole cluster as one process, with the optional APIs.
     pub async fn start_alone(&self) -> Host {
         let (public, tasks) = (listen().await, Background::default());
         let (address, spawned) = (address(&public), tasks.clone());
         let spawn = Arc::new(move |task| spawned.spawn(task));
-        let ports = Ports { seed: 1, spawn, ..Ports::real(tracing::Span::none()) };
+        let optional =
+            [Setting::WorkflowRules, Setting::BuildIdRules, Setting::BuildIdSets, Setting::CancelPollsOnShutdown];
+        // The scrubber is as slow as can be, so that it hardly changes the counts of a test.
+        let limits = Arc::new(move |setting, _: &str| {
+            (optional.contains(&setting) || setting == Setting::ScrubRps).then_some(1)
+        });
+        let seed = self.hosts.fetch_add(1, Ordering::Relaxed) + 100 * self.number as u64;
+        let ports = Ports { seed, spawn, limits, memory: self.memory, ..Ports::real(tracing::Span::none()) };
         let cluster =
             Cluster::start_on(self.store.clone(), &config(&address, self.number), ports).await.expect("it starts");
         tasks.serve(public, cluster.routes());
-        Host { cluster, address, tasks }
+        Host { cluster: Box::new(cluster), address, tasks }
     }
 
     /// Start a host that runs these services.
@@ -147,7 +170,7 @@ impl World {
         let cluster = Cluster::start_on(self.store.clone(), &config, ports).await.expect("it starts");
         tasks.serve(public, cluster.routes());
         tasks.serve(inside, cluster.internal_routes());
-        Host { cluster, address, tasks }
+        Host { cluster: Box::new(cluster), address, tasks }
     }
 }
 

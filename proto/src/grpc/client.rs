@@ -66,7 +66,7 @@ macro_rules! client {
 
         impl<T> $client<T> {
             pub fn new(transport: T) -> Self {
-                Self(tonic::client::Grpc::new(transport))
+                Self(tonic::client::Grpc::new(transport).max_decoding_message_size(crate::grpc::MAX_MESSAGE_BYTES))
             }
 
             pub fn with_interceptor<F: tonic::service::Interceptor>(

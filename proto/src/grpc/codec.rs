@@ -90,8 +90,7 @@ impl<Response, Request: Name + Default> Decoder for StreamCodec<Response, Reques
 }
 
 pub(super) fn decode_request<T: Name + Default>(bytes: Bytes) -> Result<T, Status> {
-    let limits = if T::PACKAGE.starts_with("temporal.api.") { Limits::PUBLIC } else { Limits::INTERNAL };
-    match limits.check::<T>(&bytes) {
+    match Limits::of_request::<T>().check::<T>(&bytes) {
         Ok(()) => decode(bytes),
         Err(violation) => Err(Status::invalid_argument(violation.to_string())),
     }

@@ -19,3 +19,6 @@ pub use self::{
 
 /// The future that the handler of a method returns: `Box::pin(async move { ... })`.
 pub type Reply<'a, T> = Pin<Box<dyn Future<Output = Result<tonic::Response<T>, tonic::Status>> + Send + 'a>>;
+
+/// The limit on a message between Meridian's programs, unless a client or a service sets another.
+pub const MAX_MESSAGE_BYTES: usize = 64 << 20;

@@ -236,6 +236,11 @@ impl Queues {
         self.timers.pop_due(now, self.bounds, runnable)
     }
 
+    /// Sets the time after which [`Self::pop_due`] defers retention timers that cannot run.
+    pub fn set_clock_limit(&mut self, limit: Timestamp) {
+        self.timers.clock_limit = limit;
+    }
+
     /// Handles that more of a namespace's workflows can run.
     pub fn unblock_timers(&mut self, namespace: NamespaceId) {
         self.timers.unblock(namespace);

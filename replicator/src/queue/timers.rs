@@ -72,6 +72,8 @@ pub(super) struct TimerQueue {
     scanned: TaskKey,
     /// No workflow task that an earlier owner of the shard started times out later.
     scan_end: TaskKey,
+    /// A later time may be wrong, so no retention timer is popped then.
+    pub(super) clock_limit: Timestamp,
     pub(super) lost: LostTasks,
     reader: Reader<Option<TimerGroup>>,
 }
@@ -108,6 +110,7 @@ impl Default for TimerQueue {
             started: BTreeMap::new(),
             scanned: TaskKey::MIN,
             scan_end: TaskKey::MAX,
+            clock_limit: Timestamp::MAX,
             lost: LostTasks::default(),
             reader: Reader::default(),
         }
@@ -176,7 +179,8 @@ impl TimerQueue {
             // A group's timers fire in order.
             let is_behind = |groups: &BTreeMap<_, Deferred>| groups.get(&group).is_some_and(|it| it.after < key);
             let can_run = || runnable(group).contains(&task.run.workflow.workflow);
-            let can_wait = group.class != TimerClass::Archival && self.fired.len() < limits.tasks;
+            let is_held = group.class == TimerClass::Retention && self.clock_limit < now;
+            let can_wait = group.class != TimerClass::Archival && !is_held && self.fired.len() < limits.tasks;
             if !is_stored || !is_behind(&self.deferred) && (can_wait && !is_behind(&self.blocked) || can_run()) {
                 self.fired.insert(key, (task.clone(), is_stored));
                 return Some(task);

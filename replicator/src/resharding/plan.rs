@@ -14,6 +14,7 @@ use super::{
     follow_topology, peer_shard_counts, record,
     streams::{Parent, Slice, gcd},
 };
+use crate::workflow::state::checked::ItemChecksums;
 use crate::{
     ids::{ClusterId, RangeId, ShardId, WorkflowKey, shard_of},
     io::StoredRun,
@@ -167,17 +168,18 @@ impl Resharding {
     /// # Errors
     ///
     /// [`MalformedRun`].
-    pub fn run(&self, mut stored: StoredRun) -> Result<StoredRun, MalformedRun> {
+    pub fn run(&self, stored: StoredRun) -> Result<StoredRun, MalformedRun> {
         let offset = self.parent_of(&stored.run.workflow).task_offset();
         if offset == 0 {
             return Ok(stored);
         }
-        let mut state = MutableState::decode(stored.clone())?;
+        let mut state = MutableState::read(stored.clone())?;
         state.shift_task_ids(offset);
-        stored.state = state.encode_record();
         let mut items = BTreeMap::from_iter(stored.items);
         items.extend(state.take_changed_items().0);
-        Ok(StoredRun { items: Vec::from_iter(items), ..stored })
+        let items = Vec::from_iter(items);
+        state.local.digest = state.digest();
+        Ok(StoredRun { state: state.sealed_record(&ItemChecksums::of(&items)), items, ..stored })
     }
 
     fn parent_of(&self, workflow: &WorkflowKey) -> &Placed {

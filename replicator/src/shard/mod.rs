@@ -45,6 +45,7 @@ mod pausing;
 mod promoting;
 mod quarantining;
 mod receiving;
+mod repairing;
 mod sending;
 #[expect(clippy::module_inception, reason = "the type that the module is named after")]
 mod shard;

@@ -109,6 +109,8 @@ pub struct Shard {
     pub(super) used_task_ids: UsedTaskIds,
     /// The store has existed at least since this time. Older events may be those of a cluster that was rebuilt.
     pub(super) existed_since: Timestamp,
+    /// The latest time that is known to be plausible.
+    pub(super) clock_limit: Timestamp,
     /// Whether other hosts may acquire the shard without notice.
     pub(super) is_multi_host: bool,
     /// Whether the driver gives out permits for the outbound streams.
@@ -148,6 +150,7 @@ impl Shard {
             timers: Timers::default(),
             used_task_ids: UsedTaskIds::default(),
             existed_since: Timestamp::MAX,
+            clock_limit: Timestamp::MAX,
             is_multi_host: false,
             is_paced: false,
         }
@@ -243,7 +246,14 @@ impl Shard {
             workflows: self.workflows.len(),
             bytes: self.workflows.estimated_size(),
             evicted: self.workflows.evicted(),
+            replication_bytes: self.sender.memory_used(),
         }
+    }
+
+    /// Whether a workflow has work that is not decided yet, or a write in flight.
+    #[must_use]
+    pub fn is_busy_with(&self, workflow: &WorkflowKey) -> bool {
+        0 < self.workflows.parked_count(workflow) || self.workflows.write_in_flight(workflow).is_some()
     }
 
     /// Dispatches all tasks that wait for workers again, because matching has lost some of them.

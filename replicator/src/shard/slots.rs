@@ -5,12 +5,12 @@ use super::{
     storage::ReadPurpose,
     timers::{REAPPLY_RETRY_DELAY, Timer},
     work::{FetchPeers, Work},
-    workflows::{BRANCH_UNREADABLE, ReadOutcome, Slot},
+    workflows::{BRANCH_UNREADABLE, RUN_DAMAGED, ReadOutcome, Slot},
 };
 use crate::{
     defects::{Defect, planted},
     ids::{NamespaceId, RunId, WorkflowKey},
-    io::{Failure, Load, LoadId, Loaded},
+    io::{Failure, Load, LoadId, Loaded, Report},
     placement::IdSet,
     time::Timestamp,
 };
@@ -90,9 +90,9 @@ impl Shard {
                 work.into_iter().for_each(|work| self.fail_work(now, key, work, BRANCH_UNREADABLE, &problem));
                 self.advance(now, key);
             }
-            ReadOutcome::Corrupt(work, problem) => {
-                let reason = "what is stored of its workflow cannot be read";
-                work.into_iter().for_each(|work| self.fail_work(now, key, work, reason, &problem));
+            ReadOutcome::Corrupt(work, run, problem) => {
+                self.storage.report(Report::Damaged { run });
+                work.into_iter().for_each(|work| self.fail_work(now, key, work, RUN_DAMAGED, &problem));
                 self.on_slot_unreadable(now, key, &problem);
             }
             ReadOutcome::Failed(problem) => self.on_slot_unreadable(now, key, &problem),

@@ -28,6 +28,8 @@ pub struct CacheStats {
     pub bytes: usize,
     /// The total number of evictions.
     pub evicted: u64,
+    /// The estimated size of the replication tasks that are kept in memory, in bytes.
+    pub replication_bytes: usize,
 }
 
 /// The status of a shard's replication to one peer.

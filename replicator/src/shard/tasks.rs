@@ -23,9 +23,11 @@ impl Shard {
     /// Routes due timers to their workflows, as many as the pace allows. Timers of a namespace that is active elsewhere
     /// wait until it is active here.
     pub(super) fn fire_timers(&mut self, now: Timestamp) {
-        let limit = self.queues.limits().window;
+        let (limit, is_clock_doubted) = (self.queues.limits().window, self.clock_limit < now);
+        self.queues.set_clock_limit(self.clock_limit);
         while self.is_ready() && self.has_capacity() {
             let runnable = |group: TimerGroup| match group.class {
+                TimerClass::Retention if is_clock_doubted => IdSet::NONE,
                 TimerClass::Archival => IdSet::uniform(self.archiving.due_in(group.namespace) < limit),
                 _ => runnable(group, &self.meta, &self.gates, &self.handovers),
             };
@@ -36,6 +38,17 @@ impl Shard {
                 self.execute_task(now, task);
             }
         }
+    }
+
+    /// Sets the latest time that is known to be plausible. At a later one, no run is hidden or erased, because the clock may have
+    /// jumped. Nothing else waits: a timeout that fires early loses no data.
+    pub fn trust_clock_until(&mut self, limit: Timestamp) {
+        self.clock_limit = limit;
+    }
+
+    /// Handles that the clock is trusted again: reads the retention timers that have waited.
+    pub fn handle_clock_trusted(&mut self, now: Timestamp) {
+        self.advance_queues(now);
     }
 
     /// Reprocesses every pending task of these namespaces. Tasks for workers are offered to matching, and timers fire
@@ -132,6 +145,7 @@ impl Shard {
         let limit = self.queues.limits().window;
         while self.is_ready() && self.timers.get(Timer::QueueRead).is_none() {
             let can_resume = |group: TimerGroup| match group.class {
+                TimerClass::Retention if self.clock_limit < now => false,
                 TimerClass::Archival => self.archiving.due_in(group.namespace) <= limit / 2,
                 _ => !runnable(group, &self.meta, &self.gates, &self.handovers).is_empty(),
             };

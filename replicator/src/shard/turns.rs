@@ -227,7 +227,7 @@ impl Shard {
 
     /// Builds the transaction of a closed draft, with the outputs to emit once it is durable. Returns `None` if there
     /// is nothing to write.
-    fn build_transaction(
+    pub(super) fn build_transaction(
         &mut self,
         now: Timestamp,
         key: &WorkflowKey,

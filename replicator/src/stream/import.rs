@@ -280,24 +280,12 @@ fn adapt(event: &mut HistoryEvent, namespace: &Namespace, find: &dyn Fn(&str) ->
     for (name, payload) in search_attributes(event).into_iter().flat_map(|all| &mut all.indexed_fields) {
         names.find(name).into_iter().for_each(|kind| value::set_type(payload, kind));
     }
-    let (name, id) = match &mut event.attributes {
-        Some(Attributes::WorkflowExecutionStartedEventAttributes(it)) if it.parent_workflow_execution.is_some() => {
-            it.parent_initiated_event_version = 0;
-            (&mut it.parent_workflow_namespace, &mut it.parent_workflow_namespace_id)
-        }
-        Some(Attributes::WorkflowTaskFailedEventAttributes(it)) => return it.fork_event_version = 0,
-        Some(Attributes::StartChildWorkflowExecutionInitiatedEventAttributes(it)) => {
-            (&mut it.namespace, &mut it.namespace_id)
-        }
-        Some(Attributes::ChildWorkflowExecutionStartedEventAttributes(it)) => (&mut it.namespace, &mut it.namespace_id),
-        Some(Attributes::SignalExternalWorkflowExecutionInitiatedEventAttributes(it)) => {
-            (&mut it.namespace, &mut it.namespace_id)
-        }
-        Some(Attributes::RequestCancelExternalWorkflowExecutionInitiatedEventAttributes(it)) => {
-            (&mut it.namespace, &mut it.namespace_id)
-        }
-        _ => return,
-    };
+    match &mut event.attributes {
+        Some(Attributes::WorkflowExecutionStartedEventAttributes(it)) => it.parent_initiated_event_version = 0,
+        Some(Attributes::WorkflowTaskFailedEventAttributes(it)) => it.fork_event_version = 0,
+        _ => {}
+    }
+    let Some((name, id)) = target_namespace(event) else { return };
     // A namespace that is imported keeps its id, and so do the others that are yet to come.
     if !namespace.is_importing() {
         let found = find(name).filter(|_| *name != namespace.name);
@@ -305,6 +293,26 @@ fn adapt(event: &mut HistoryEvent, namespace: &Namespace, find: &dyn Fn(&str) ->
             name.clone_from(&namespace.name);
         }
         *id = found.unwrap_or(namespace.id).to_string();
+    }
+}
+
+/// The name and the id of the namespace that a run acts on because of an event: that of a parent, a child, or the target of a request.
+pub fn target_namespace(event: &mut HistoryEvent) -> Option<(&mut String, &mut String)> {
+    match event.attributes.as_mut()? {
+        Attributes::WorkflowExecutionStartedEventAttributes(it) if it.parent_workflow_execution.is_some() => {
+            Some((&mut it.parent_workflow_namespace, &mut it.parent_workflow_namespace_id))
+        }
+        Attributes::StartChildWorkflowExecutionInitiatedEventAttributes(it) => {
+            Some((&mut it.namespace, &mut it.namespace_id))
+        }
+        Attributes::ChildWorkflowExecutionStartedEventAttributes(it) => Some((&mut it.namespace, &mut it.namespace_id)),
+        Attributes::SignalExternalWorkflowExecutionInitiatedEventAttributes(it) => {
+            Some((&mut it.namespace, &mut it.namespace_id))
+        }
+        Attributes::RequestCancelExternalWorkflowExecutionInitiatedEventAttributes(it) => {
+            Some((&mut it.namespace, &mut it.namespace_id))
+        }
+        _ => None,
     }
 }
 

@@ -239,7 +239,7 @@ mod tests {
         };
         let key = TaskKey { fire_time: Timestamp::ZERO, id: TaskId(id) };
         let task = HistoryTask { key, run, version: FailoverVersion(1), kind: TaskKind::Replication(kind) };
-        BacklogTask { task, events: [Bytes::from(std::vec![0; bytes])].into(), new_run_events: None }
+        BacklogTask { task, events: [Bytes::from(std::vec![0; bytes])].into(), new_run_events: None, is_damaged: false }
     }
 
     fn name(row: &BacklogTask) -> String {

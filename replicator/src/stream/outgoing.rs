@@ -32,6 +32,8 @@ use crate::{
 #[must_use]
 pub fn to_wire(row: &BacklogTask, removal: Option<&Removal>, max_inline: usize) -> Option<wire::ReplicationTask> {
     match &row.task.kind {
+        // The peer asks for the events until a repair has restored them. A peer that takes no omitted events finds the gap later.
+        _ if row.is_damaged => encode(&row.task, row, max_inline).filter(|_| max_inline < usize::MAX),
         TaskKind::Replication(ReplicationTask::History(_))
             if row.events.is_empty() && planted(Defect::GoneIsPassedOver) =>
         {
@@ -74,7 +76,12 @@ fn new_run_task(row: &BacklogTask, history_task: &HistoryReplicationTask) -> Opt
     };
     let kind = TaskKind::Replication(ReplicationTask::History(Box::new(history_task)));
     let run = RunKey { run, ..row.task.run.clone() };
-    Some(BacklogTask { task: HistoryTask { key: row.task.key, run, version, kind }, events, new_run_events: None })
+    Some(BacklogTask {
+        task: HistoryTask { key: row.task.key, run, version, kind },
+        events,
+        new_run_events: None,
+        is_damaged: false,
+    })
 }
 
 fn encode(task: &HistoryTask, row: &BacklogTask, max_inline: usize) -> Option<wire::ReplicationTask> {
@@ -144,19 +151,19 @@ fn history_attributes(
         }
     });
     let bytes: usize = row.events.iter().map(bytes::Bytes::len).sum();
-    let is_large = bytes > max_inline;
-    if is_large {
+    let is_omitted = bytes > max_inline || row.is_damaged;
+    if is_omitted {
         extension.omitted = Some(Omitted {
             first_event_id: batch.first.0,
             next_event_id: batch.next.0,
             bytes: i64::try_from(bytes).unwrap_or(i64::MAX),
         });
     }
-    let included = row.events.iter().filter(|_| !is_large);
+    let included = row.events.iter().filter(|_| !is_omitted);
     let mut events: Vec<DataBlob> = included.cloned().map(blob).collect();
     // A single batch goes into the field that every version of Temporal reads.
     let (one, many) = match events.len() {
-        0 if !is_large => return None,
+        0 if !is_omitted => return None,
         0 => (None, Vec::new()),
         1 => (events.pop(), Vec::new()),
         _ => (None, events),

@@ -43,6 +43,12 @@ impl ReplicationQueue {
         self.tail.set_limit(bytes);
     }
 
+    /// The estimated memory used by the cached tasks, in bytes.
+    #[must_use]
+    pub fn cached_bytes(&self) -> usize {
+        self.tail.bytes()
+    }
+
     /// Load from the shard's record whatever is not known yet.
     pub fn restore(&mut self, record: &ShardRecord) {
         self.floor = self.floor.max(TaskId(record.floor));

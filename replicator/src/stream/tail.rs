@@ -30,6 +30,12 @@ impl Tail {
         Self { floor, limit: self.limit, ..Self::default() }
     }
 
+    /// The estimated size of the cache, in bytes.
+    #[must_use]
+    pub fn bytes(&self) -> usize {
+        self.size
+    }
+
     /// Set the size limit in bytes. The cache never exceeds [`MAX_BYTES`].
     pub fn set_limit(&mut self, bytes: usize) {
         self.limit = Some(bytes);
@@ -111,7 +117,7 @@ pub fn with_events(task: HistoryTask, written: &[crate::io::HistoryWrite]) -> Ba
             new_run_events = batch(new.branch.id, new.first, new.next).next();
         }
     }
-    BacklogTask { task, events, new_run_events }
+    BacklogTask { task, events, new_run_events, is_damaged: false }
 }
 
 /// A row's estimated size in memory, which also approximates its size in the store.

@@ -131,7 +131,7 @@ pub(super) fn assign_ids(state: &MutableState, tasks: Vec<UnnumberedTask>, ids: 
     let tasks = tasks.into_iter().map(|(task, events)| {
         let task_key = TaskKey { fire_time: Timestamp::ZERO, id: ids.next() };
         let task = HistoryTask { key: task_key, run: run.clone(), version, kind: TaskKind::Replication(task) };
-        BacklogTask { task, events, new_run_events: None }
+        BacklogTask { task, events, new_run_events: None, is_damaged: false }
     });
     tasks.collect()
 }

@@ -19,6 +19,7 @@ mod api_values;
 mod command;
 pub mod failure;
 pub(crate) mod identity;
+pub mod repair;
 pub mod request;
 pub mod retry;
 

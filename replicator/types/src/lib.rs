@@ -33,6 +33,7 @@ pub mod routing;
 pub mod entropy;
 
 pub mod history;
+pub mod seal;
 
 pub mod version;
 

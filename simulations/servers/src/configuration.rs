@@ -43,6 +43,7 @@ fn single_process(name: &str, number: usize, shards: u32, grpc: SocketAddr) -> C
         host: None,
         metrics: None,
         gossip_keys: None,
+        memory_limit: None,
         dynamic: None,
         tls: config::Tls::default(),
         authorization: None,

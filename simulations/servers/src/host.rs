@@ -375,7 +375,7 @@ impl Host {
                 let disk = Arc::new(Disk::open(storage.clone()).observed(check_format(release, &name, &ledger)));
                 if is_witness {
                     if let Ok(routes) =
-                        witness::start_on(disk, &cluster.name, &address, Default::default(), &ports).await
+                        witness::start_on(disk, &cluster.name, &address, Default::default(), Vec::new(), &ports).await
                     {
                         break [Some((address, routes)), None, None];
                     }
@@ -436,6 +436,7 @@ fn ports(network: &Network, site: Site, clock: &Arc<Clock>, background: &Backgro
         settings: Arc::new(Default::default),
         certificates: Arc::new(Default::default),
         host: "simulated".to_owned(),
+        memory: 1 << 30,
         access_control: Default::default(),
         api_keys: Default::default(),
         gossip: None,

@@ -18,6 +18,7 @@ mod wire;
 
 mod callbacks;
 mod configuration;
+mod damage;
 mod datagrams;
 mod host;
 

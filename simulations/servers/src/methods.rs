@@ -43,7 +43,8 @@ fn mutating() -> Vec<String> {
     paths
 }
 
-const READING_VERBS: [&str; 9] = ["Describe", "Diagnose", "Get", "List", "LookUp", "Plan", "Sum", "Verify", "Watch"];
+const READING_VERBS: [&str; 11] =
+    ["Check", "Describe", "Diagnose", "Get", "List", "LookUp", "Plan", "Read", "Sum", "Verify", "Watch"];
 
 const OF_OPERATORS: [&str; 6] = [
     "RegisterNamespace",
@@ -62,6 +63,7 @@ const EXCEPTIONS: &[(&str, &str)] = &[
     ("ShardService/RetryKept", NO_DAMAGE),
     ("ShardService/SkipKept", NO_DAMAGE),
     ("VerificationService/CopyBranch", NO_DAMAGE),
+    ("VerificationService/RepairRun", "the worlds with damaged rows call it, and those have no runbook"),
     (
         "MemberHostService/ReportRemoval",
         "it follows the restore of a cluster of several processes that is no voter any more",
@@ -74,7 +76,7 @@ const EXCEPTIONS: &[(&str, &str)] = &[
     ("RoutingService/TellRoutings", "it replicates worker deployments, which these worlds' workers do not have"),
 ];
 
-const NO_DAMAGE: &str = "it repairs damaged data, and no world of whole servers damages any";
+const NO_DAMAGE: &str = "it makes up for a lost task, and the worlds with damaged rows get theirs back without it";
 const OF_APPLICATIONS: &str = "it carries an application's call between servers, and changes no deployment";
 
 #[cfg(test)]

@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use simulations::{
+    damage::Damage,
     program::{Instruction, Program},
     random::{Random, Range},
-    swarm::SPLITS,
+    swarm::{DAMAGE, SPLITS, SWARM},
 };
 
 use crate::store::DiskProfile;
@@ -39,6 +40,8 @@ pub struct Plan {
     pub failovers: Vec<Failover>,
     /// The faults, and when each begins.
     pub faults: Vec<(Duration, Fault)>,
+    /// Damage to rows: when, in which cluster, and which.
+    pub damage: Vec<(Duration, usize, Damage)>,
     /// Upgrades and changes of the shard count, one after the other, each at its time or later.
     pub maintenance: Vec<(Duration, Maintenance)>,
     /// Whether the standby is retired at the end, and how.
@@ -175,6 +178,7 @@ impl Plan {
             clients: clients(&mut random, duration),
             failovers: failovers(&mut random, duration),
             faults: faults(&mut random, duration, hosts),
+            damage: Vec::new(),
             maintenance: maintenance(&mut random, duration),
             retirement: random
                 .chance(250_000)
@@ -183,6 +187,19 @@ impl Plan {
         };
         if SPLITS <= seed {
             plan.split(&mut random);
+        }
+        if (DAMAGE..SWARM).contains(&seed) && !seed.is_multiple_of(2) {
+            let count = 1 + random.below(8);
+            let draw = |_| {
+                (
+                    random.duration(Range(Duration::from_secs(2), duration)),
+                    random.index(CLUSTERS),
+                    *random.pick(&Damage::ALL),
+                )
+            };
+            plan.damage = (0..count).map(draw).collect();
+            // A copy to another number of shards refuses a run that it cannot read.
+            plan.maintenance.retain(|(_, change)| !matches!(change, Maintenance::Reshard { .. }));
         }
         plan
     }

@@ -199,6 +199,17 @@ impl Testbed for Simulated {
         ready(Ok(())).boxed()
     }
 
+    fn damage<'a>(&'a self, wanted: &'a scenario::Damage, backup: Option<usize>) -> BoxFuture<'a, Result<(), String>> {
+        let (index, backups) =
+            (self.index(&wanted.cluster), self.backups.lock().unwrap_or_else(PoisonError::into_inner));
+        let mut tables = self.members[index].storage.tables();
+        let damaged = crate::damage::inflict_wanted(&mut tables, wanted, backup.map(|number| &backups[&number]));
+        if wanted.how == scenario::Harm::RollBack {
+            self.ledger.restored(index, &tables);
+        }
+        ready(damaged).boxed()
+    }
+
     fn run_command<'a>(&'a self, via: &'a str, line: &'a CommandLine) -> LocalBoxFuture<'a, Result<String, String>> {
         let words = [
             line.words(configuration::address),

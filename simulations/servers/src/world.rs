@@ -14,9 +14,11 @@ use replicator::ids::NamespaceId;
 use simulations::random::Random;
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
+use simulations::damage::Damage;
+
 use crate::{
     callers::Callers,
-    client, configuration,
+    client, configuration, damage,
     host::{Background, Clock, Host},
     ledger::Ledger,
     machines::Machines,
@@ -90,6 +92,9 @@ impl World {
             self.heal();
         });
 
+        if !self.plan.damage.is_empty() {
+            damage::until_repaired(&self.callers, &self.disks).await;
+        }
         let healed = Instant::now();
         for (number, client) in clients.into_iter().enumerate() {
             if timeout_at(healed + QUIESCENCE_TIMEOUT, client).await.is_err() {
@@ -114,11 +119,22 @@ impl World {
             sleep(POLL_INTERVAL).await;
         }
         self.ledger.note("the world is quiescent".into());
+        self.roll_back_and_check().await;
         self.check_stores();
         quiescence::check_results(&self.callers, &self.plan).await;
         if let Some(retirement) = self.plan.retirement {
             operator.retire_standby(retirement, namespace, &self.plan).await;
         }
+    }
+
+    /// A run that was rolled back cannot be told from an intact one when it is loaded, so that waits until nothing writes any more.
+    async fn roll_back_and_check(&self) {
+        let mut random = Random::of(self.plan.seed, "rollbacks", 0);
+        for (_, cluster, kind) in self.plan.damage.iter().filter(|(.., kind)| *kind == Damage::RollBack) {
+            damage::inflict(&self.disks, *cluster, *kind, &mut random, &self.ledger);
+        }
+        damage::until_repaired(&self.callers, &self.disks).await;
+        damage::check_findings(&self.disks, &self.ledger);
     }
 
     /// Starts the workers.
@@ -165,6 +181,18 @@ impl World {
             self.background.spawn(async move {
                 sleep_until(begin + failover.at).await;
                 operator::fail_over(callers, failover).await;
+            });
+        }
+        for (number, (at, cluster, kind)) in (0..).zip(self.plan.damage.iter().copied()) {
+            if kind == Damage::RollBack {
+                self.disks[cluster].tables().rows.keep_earlier_rows();
+                continue;
+            }
+            let (disks, ledger, mut random) =
+                (self.disks.clone(), self.ledger.clone(), Random::of(self.plan.seed, "damage", number));
+            self.background.spawn(async move {
+                sleep_until(begin + at).await;
+                damage::inflict(&disks, cluster, kind, &mut random, &ledger);
             });
         }
         let end = begin + self.plan.duration;

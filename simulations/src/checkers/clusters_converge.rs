@@ -28,6 +28,8 @@ pub(super) struct ClustersConverge {
     /// The cluster that stands for Temporal.
     temporal: Option<usize>,
     erased_by_temporal: BTreeSet<RunKey>,
+    /// The workflows of which a cluster has found a damaged run.
+    damaged: std::collections::BTreeSet<(usize, replicator::ids::WorkflowKey)>,
 }
 
 impl ClustersConverge {
@@ -70,6 +72,17 @@ impl Checker for ClustersConverge {
                 if reason == PEER_LACKS_EVENTS && self.erased_by_temporal.contains(run) =>
             {
                 exemptions.hit(Exemption::ErasedByTemporal);
+                Ok(())
+            }
+            // The world checks that the run is damaged, and waits for its repair and for an empty quarantine.
+            Report::Damaged { run } => {
+                self.damaged.insert((*cluster, run.workflow.clone()));
+                Ok(())
+            }
+            Report::Quarantined { run: Some(run), reason, .. }
+                if reason.starts_with("what is stored") && self.damaged.contains(&(*cluster, run.workflow.clone())) =>
+            {
+                exemptions.hit(Exemption::TemporaryQuarantine);
                 Ok(())
             }
             Report::Quarantined { run, reason, from, .. } if !is_transient(reason) => {

@@ -3,7 +3,10 @@
 
 use std::collections::BTreeSet;
 
-use replicator::{ids::NamespaceId, io::Report};
+use replicator::{
+    ids::{NamespaceId, RunKey},
+    io::Report,
+};
 
 use super::{Checker, Finding, Observation};
 use crate::{
@@ -16,11 +19,13 @@ pub(super) struct NoConflictWhenConnected {
     is_forced: bool,
     /// The namespaces in which conflicts have become possible although no failover is forced.
     interrupted: BTreeSet<NamespaceId>,
+    /// The runs that a cluster has reported as damaged.
+    damaged: BTreeSet<RunKey>,
 }
 
 impl NoConflictWhenConnected {
     pub(super) fn new(plan: &Plan) -> Self {
-        Self { is_forced: plan.may_conflict(), interrupted: BTreeSet::new() }
+        Self { is_forced: plan.may_conflict(), interrupted: BTreeSet::new(), damaged: BTreeSet::new() }
     }
 }
 
@@ -35,10 +40,15 @@ impl Checker for NoConflictWhenConnected {
                 self.interrupted.insert(*namespace);
                 Ok(())
             }
+            Observation::Reported { report: Report::Damaged { run }, .. } => {
+                self.damaged.insert(run.clone());
+                Ok(())
+            }
             Observation::Reported { report: Report::Conflict { run, won, lost }, .. } => {
                 let exemption = first_applicable([
                     (self.is_forced, Exemption::ConflictAfterForcedFailover),
                     (self.interrupted.contains(&run.workflow.namespace), Exemption::ConflictAfterInterruptedFailover),
+                    (self.damaged.contains(run), Exemption::ConflictOfDamagedRun),
                 ]);
                 exemptions.hit(exemption.ok_or_else(|| Finding::of(run, format!("{lost} lost to {won}")))?);
                 Ok(())

@@ -96,7 +96,9 @@ impl RunLog {
 
     pub(super) fn observe(&mut self, seen: &Observation<'_>) {
         match *seen {
-            Observation::ConflictsPossible { .. } => self.may_conflict = true,
+            // A failover goes on without the buffered events of a damaged run.
+            Observation::ConflictsPossible { .. }
+            | Observation::Reported { report: replicator::io::Report::Damaged { .. }, .. } => self.may_conflict = true,
             Observation::NamespaceRemoved { namespace } => drop(self.removed_namespaces.insert(namespace)),
             Observation::Deleting { workflow } => drop(self.deleted.insert(workflow.clone())),
             Observation::Removing { cluster, state, store } => {

@@ -2,6 +2,7 @@
 //! latency, disk speed, the workload, and the kinds and frequency of faults.
 
 mod conflicts;
+mod damage;
 mod dense;
 mod faults;
 mod large;
@@ -19,6 +20,9 @@ use crate::{
     plan::{FailoverKind, Plan},
     random::Random,
 };
+
+/// The odd seeds from here up to [`SWARM`] generate worlds with damaged rows.
+pub const DAMAGE: u64 = 6_000_000_000_000_000;
 
 /// The seeds from here up to [`QUORUMS`] generate swarm worlds.
 pub const SWARM: u64 = 7_000_000_000_000_000;
@@ -41,6 +45,7 @@ pub fn plan(seed: u64) -> Plan {
     match seed.checked_sub(LARGE) {
         Some(seed) => large::plan(seed),
         None if (SPLITS..QUORUMS).contains(&seed) => splits::plan(seed),
+        None if (DAMAGE..SWARM).contains(&seed) => damage::plan(seed),
         None if (SWARM..QUORUMS).contains(&seed) => dense::plan(seed),
         None if Random::of(seed, "size", 0).chance(5_000) => large::plan(seed),
         None => small::plan(seed),
@@ -50,7 +55,7 @@ pub fn plan(seed: u64) -> Plan {
 /// The seed of the quorum that runs in addition to a seed's world, if there is one.
 #[must_use]
 pub fn quorum(seed: u64) -> Option<u64> {
-    let has_quorum = QUORUMS <= seed || seed < SWARM && Random::of(seed, "size", 1).chance(100_000);
+    let has_quorum = QUORUMS <= seed || seed < DAMAGE && Random::of(seed, "size", 1).chance(100_000);
     has_quorum.then(|| seed.checked_sub(LARGE).unwrap_or(seed))
 }
 

@@ -79,6 +79,7 @@ impl World {
                 here.stalled_until = here.stalled_until.max(now + time);
                 here.last_stall_ends = here.stalled_until;
             }
+            StepKind::Damage(cluster, damage) => self.damage(cluster, damage),
             StepKind::Full(cluster, time) => {
                 let here = &mut self.clusters[cluster];
                 here.full_until = here.full_until.max(now + time);

@@ -10,6 +10,7 @@ mod batches;
 pub mod caches;
 mod calls;
 mod clients;
+mod damage;
 mod edits;
 mod exchanges;
 mod faults;
@@ -125,6 +126,8 @@ pub struct World {
     /// When each run was last seen paused.
     seen_paused: BTreeMap<RunId, Timestamp>,
     starving: starvation::Starving,
+    /// The clusters in which a run is rolled back once the world is quiescent.
+    rollbacks: Vec<usize>,
     next_id: u64,
     events_at_this_instant: u64,
     trace: Trace,
@@ -340,6 +343,8 @@ enum Event {
     Copy,
     /// An operator imports the runs of the first cluster.
     Import,
+    /// A cluster's scrubber comes to a damaged run.
+    Scrub(usize, replicator::ids::WorkflowKey),
     /// Faults end.
     Heal,
     /// Checks promptness and the status that shards report. Changes nothing.
@@ -358,7 +363,12 @@ impl World {
         let (has_shard_moves, is_faultless) = (plan.has_shard_moves(), plan.is_faultless());
         let checkers = Checkers::new(&plan);
         let steps = std::mem::take(&mut plan.steps);
-        let clusters: Vec<Cluster> = (0..plan.clusters()).map(|number| Cluster::new(&plan, number)).collect();
+        let mut clusters: Vec<Cluster> = (0..plan.clusters()).map(|number| Cluster::new(&plan, number)).collect();
+        for step in &steps {
+            if let StepKind::Damage(cluster, crate::damage::Damage::RollBack) = step.what {
+                clusters[cluster].store.keep_earlier_rows();
+            }
+        }
         let tracked = |(number, active): (usize, &usize)| TrackedNamespace {
             id: NamespaceId::from_bytes([u8::try_from(number + 1).expect("few namespaces"); 16]),
             active: *active,
@@ -401,6 +411,7 @@ impl World {
             busy_until: BTreeMap::new(),
             seen_paused: BTreeMap::new(),
             starving: BTreeMap::new(),
+            rollbacks: Vec::new(),
             next_id: 0,
             events_at_this_instant: 0,
             trace: Trace::new(BEGIN, keeps_lines),
@@ -503,6 +514,7 @@ impl World {
             Event::Wake(cluster) => self.wake(cluster),
             Event::Copy => self.copy_from_temporal(),
             Event::Import => self.import(),
+            Event::Scrub(cluster, workflow) => self.scrub(cluster, workflow),
             Event::Heal => self.heal(),
             Event::Inspect => self.inspect(),
             Event::CheckQuiescence => self.check_quiescence(),
@@ -534,6 +546,7 @@ impl World {
             | Event::NamespacesFetched(cluster, ..)
             | Event::AcceptLoss(cluster, _)
             | Event::EndPause(cluster, _)
+            | Event::Scrub(cluster, _)
             | Event::ReinstateFailover(cluster, ..)
             | Event::Refresh(cluster, ..) => Some(*cluster),
             Event::Dial(line) => Some(line.target),

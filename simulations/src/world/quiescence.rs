@@ -90,6 +90,10 @@ impl World {
     /// Checks whether the world is quiescent, or should be by now.
     pub(super) fn check_quiescence(&mut self) {
         let Some(reason) = self.pending_work() else {
+            if let Some(cluster) = self.rollbacks.pop() {
+                self.damage(cluster, crate::damage::Damage::RollBack);
+                return self.after(CHECK_INTERVAL, Event::CheckQuiescence);
+            }
             self.is_quiescent = true;
             self.note(Place::World, "quiesces", None, format_args!("everything"));
             self.count_final_exemptions();
@@ -167,6 +171,9 @@ impl World {
             }
             if let Some(state) = here.states.values().find(|state| !state.is_visible()) {
                 return Some(format!("{} is hidden in {}, and not erased", state.run.workflow.workflow, name(cluster)));
+            }
+            if let Some(state) = here.states.values().find(|state| here.store.damage.affects(state)) {
+                return Some(format!("{} is damaged in {}", state.run.workflow.workflow, name(cluster)));
             }
             if !here.writing.is_empty() {
                 return Some(format!("{} has writes in flight", name(cluster)));

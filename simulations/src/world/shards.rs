@@ -320,6 +320,9 @@ impl World {
         if let Report::OwnershipLost { .. } = report {
             self.check_status_after_ownership_loss(id);
         }
+        if let Report::Damaged { run } = report {
+            self.check_damage_report(cluster, run);
+        }
         self.check_report(report);
         self.observe(&Observation::Reported { cluster, report });
     }

@@ -96,6 +96,8 @@ impl World {
         let (now, local, id) = (self.now, self.local_time(cluster), transaction.id.0);
         self.trace.note(now, place, "durable", subject.as_ref(), format_args!("{id} {outcome:?}"));
         match outcome {
+            // A repair's condition is what the scrubber has read, and the shard may have written since.
+            CommitOutcome::ConditionFailed if crate::damage::is_repair(transaction) => {}
             CommitOutcome::ConditionFailed => {
                 let text = format!("a write condition of shard {} of {} failed", transaction.shard.0, name(cluster));
                 self.report_violation("the owner of a shard knows its stored state", Finding::global(text));
@@ -118,7 +120,7 @@ impl World {
                 *here.created.entry(write.run.workflow.clone()).or_default() += 1;
             }
             let stored = here.store.run(&write.run).expect("it was just written");
-            let state = MutableState::decode(stored).expect("the shard wrote a decodable state");
+            let state = MutableState::read(stored).expect("the shard wrote a state that matches its checksums");
             let summary = RunSummary::of(&state);
             let written = transaction.history.iter().map(|batch| here.store.written(batch));
             paths::count_timeouts(&mut self.coverage, transaction, written, &state);

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use proto::temporal::api::enums::v1::WorkflowTaskFailedCause;
 use replicator::{
     history::{HistoryBatch, event::Attributes},
     ids::NamespaceId,
@@ -16,7 +17,7 @@ use replicator::{
 };
 
 use super::{World, shards::NodeId};
-use crate::{checkers::Finding, exemption::Exemption};
+use crate::{checkers::Finding, damage::Damage, exemption::Exemption};
 
 /// The writes that a shard has guaranteed not to make.
 #[derive(Clone)]
@@ -82,6 +83,9 @@ impl World {
         });
         let (closes, others): (Vec<_>, Vec<_>) = banned.partition(ends_a_run);
         self.coverage.exemptions.hit_if(!closes.is_empty(), Exemption::CloseAfterEndOfWrites);
+        let has_lost_task = self.clusters[node.cluster].store.damage.ever.get(&run.run) == Some(&Damage::DropTask);
+        let (flushes, others): (Vec<_>, Vec<_>) = others.into_iter().partition(|it| has_lost_task && is_flush(it));
+        self.coverage.exemptions.hit_if(!flushes.is_empty(), Exemption::FlushAfterLostTask);
         if let Some(version) = others.first().map(HistoryBatch::version) {
             let writer = format!("shard {} of {}", node.shard.0, crate::trace::name(node.cluster));
             let finding = Finding::of(&run.run, format!("{writer} writes under {version}"));
@@ -91,6 +95,14 @@ impl World {
             );
         }
     }
+}
+
+/// Whether the events end a workflow task because of a failover.
+fn is_flush(batch: &HistoryBatch) -> bool {
+    batch.events().iter().any(|event| {
+        matches!(&event.attributes, Some(Attributes::WorkflowTaskFailedEventAttributes(failed))
+            if failed.cause() == WorkflowTaskFailedCause::FailoverCloseCommand)
+    })
 }
 
 /// Whether the events terminate a run that has lost. Its buffered inputs are written with its close.

@@ -3,6 +3,7 @@
 mod authorization;
 mod crash;
 mod hosts;
+mod isolation;
 mod permissions;
 mod postgres;
 mod stores;

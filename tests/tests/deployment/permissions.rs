@@ -56,7 +56,9 @@ fn needed(service: &str, method: &str) -> (Scope, Role) {
         ("meridian.shares.v1.ShareService", "GetPlacement" | "GetWorkload") => (Namespace, Read),
         ("meridian.shares.v1.ShareService", _) => (Namespace, Admin),
         ("meridian.failover.v1.FailoverService", "PlanFailover" | "GetReadiness") => (Namespace, Read),
-        ("meridian.failover.v1.FailoverService", _) | (_, "CopyBranch") => (Namespace, Admin),
+        ("meridian.failover.v1.FailoverService", _) | (_, "CopyBranch" | "RepairRun" | "ReadRun" | "ReadEvents") => {
+            (Namespace, Admin)
+        }
         ("meridian.divergence.v1.DivergenceService" | "meridian.verification.v1.VerificationService", _) => {
             (Namespace, Read)
         }

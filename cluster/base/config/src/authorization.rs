@@ -21,6 +21,10 @@ pub struct Authorization {
     pub issuer: String,
     /// The permissions of callers, keyed by a name in their certificate.
     pub certificates: BTreeMap<String, Vec<String>>,
+    /// The claim of a token that lists its groups.
+    pub groups_claim: String,
+    /// The permissions of the members of each group.
+    pub groups: BTreeMap<String, Vec<String>>,
     /// An operator's external service that decides instead of the roles.
     pub external_authorizer: Option<ExternalAuthorizer>,
 }
@@ -63,7 +67,9 @@ impl Authorization {
             }
         }
         let certificates = section.section("certificatePermissions", report);
-        let certificates = certificates.and_then(|section| read_certificates(section, report));
+        let certificates = certificates.and_then(|section| read_permissions(section, report));
+        let groups_claim = section.text("groupsClaimName", report);
+        let groups = section.section("groupPermissions", report).and_then(|section| read_permissions(section, report));
         let authorizer = authorizer?;
         let external_authorizer = match authorizer {
             AuthorizerKind::ExternalAuthorizer => {
@@ -85,6 +91,8 @@ impl Authorization {
                     "audience",
                     "issuer",
                     "certificatePermissions",
+                    "groupsClaimName",
+                    "groupPermissions",
                 ];
                 for key in keys {
                     section.inert(key, AUTHORIZATION_DISABLED, report);
@@ -117,6 +125,8 @@ impl Authorization {
             audience: audience?,
             issuer: issuer?,
             certificates,
+            groups_claim: or(groups_claim?, "groups"),
+            groups: groups?,
             external_authorizer: external_authorizer?,
         }))
     }
@@ -130,8 +140,8 @@ enum AuthorizerKind {
     ExternalAuthorizer,
 }
 
-/// Reads the permissions of each certificate name.
-fn read_certificates(mut section: Section<'_>, report: &mut Report) -> Option<BTreeMap<String, Vec<String>>> {
+/// Reads the permissions of each name: that of a certificate, or of a group.
+fn read_permissions(mut section: Section<'_>, report: &mut Report) -> Option<BTreeMap<String, Vec<String>>> {
     let (names, mut all) = (section.names().collect::<Vec<_>>(), Some(BTreeMap::new()));
     for name in names {
         let permissions = section.texts(name, report);
@@ -197,6 +207,8 @@ mod tests {
             permissions_pattern: String::new(),
             audience: "meridian".into(),
             certificates: BTreeMap::new(),
+            groups_claim: "groups".into(),
+            groups: Default::default(),
             external_authorizer: None,
         };
         assert_eq!(read("global.authorization", text, Authorization::read), (Some(Some(expected)), vec![]));

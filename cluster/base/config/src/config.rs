@@ -43,6 +43,8 @@ pub struct Config {
     pub metrics: Option<SocketAddr>,
     /// The file with the gossip keys, one per line. The first is used, and all are accepted.
     pub gossip_keys: Option<PathBuf>,
+    /// The bytes of memory that the process may use; `None`: the limit of its cgroup, or else the machine's memory.
+    pub memory_limit: Option<usize>,
     /// How connections are encrypted, if they are.
     pub tls: Tls,
     /// Authorization settings; `None` allows every call.
@@ -107,7 +109,17 @@ impl Config {
         root.finish(report);
         let (
             (frontend, ports),
-            Global { metrics, membership, tls, authorization, audit, cluster_tokens, temporal_api_keys, notifications },
+            Global {
+                metrics,
+                membership,
+                tls,
+                authorization,
+                audit,
+                cluster_tokens,
+                temporal_api_keys,
+                notifications,
+                memory_limit,
+            },
         ) = (listening?, global?);
         let gossip_keys = membership.gossip_keys.clone();
         let host = match services.zip(ports) {
@@ -139,6 +151,7 @@ impl Config {
             host,
             metrics,
             gossip_keys,
+            memory_limit,
             tls,
             authorization,
             audit,

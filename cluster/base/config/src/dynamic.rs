@@ -72,6 +72,10 @@ pub enum Setting {
     BlobSize,
     /// Payload bytes of one call beyond which a warning is logged.
     BlobWarning,
+    /// Bytes of payloads in a run's state beyond which more are refused.
+    StateSize,
+    /// Bytes of payloads in a run's state beyond which a warning is logged.
+    StateSizeWarning,
     /// Memo bytes beyond which the memo is refused.
     MemoSize,
     /// Memo bytes beyond which a warning is logged.
@@ -82,6 +86,8 @@ pub enum Setting {
     HistoryTasks,
     /// Runs per second that a host scans for resyncs and verifications.
     ScanRps,
+    /// Runs per second that the scrubber reads.
+    ScrubRps,
     /// Bytes per second that the replication streams of a host send to each peer.
     ReplicationBandwidth,
     /// Bytes of history beyond which a run is terminated.
@@ -173,7 +179,7 @@ impl Setting {
             }
             Self::NamespaceRps | Self::VisibilityRps | Self::NamespaceCount => true,
             Self::Forwarding | Self::LongPollTimeout => true,
-            Self::ConnectionAge | Self::DrainTime | Self::HistoryTasks | Self::ScanRps => false,
+            Self::ConnectionAge | Self::DrainTime | Self::HistoryTasks | Self::ScanRps | Self::ScrubRps => false,
             Self::ReplicationBandwidth | Self::MinGlobalRetention | Self::MinLocalRetention => false,
             Self::GlobalNamespaceRps => true,
             Self::GlobalRps | Self::HistoryRps | Self::HistoryQps | Self::FrontendQps | Self::MatchingQps => false,
@@ -182,6 +188,7 @@ impl Setting {
             Self::DrainageGrace | Self::CancelPollsOnShutdown | Self::EagerActivities | Self::WorkflowRules => true,
             Self::BuildIdRules | Self::BuildIdSets | Self::ReachabilityGrace => true,
             Self::BlobSize | Self::BlobWarning | Self::MemoSize | Self::MemoWarning => true,
+            Self::StateSize | Self::StateSizeWarning => true,
             Self::HistorySize | Self::HistorySizeWarning | Self::HistorySizeSuggestion => true,
             Self::HistoryCount | Self::HistoryCountWarning | Self::HistoryCountSuggestion => true,
             Self::PendingActivities | Self::PendingChildren | Self::PendingSignals | Self::PendingCancels => true,
@@ -192,7 +199,7 @@ impl Setting {
         match self {
             Self::HistoryCacheBytes => 0..=1 << 40,
             Self::ReplicationBandwidth => 100_000..=1 << 40,
-            Self::HistoryTasks | Self::ScanRps => 1..=1_000_000_000,
+            Self::HistoryTasks | Self::ScanRps | Self::ScrubRps => 1..=1_000_000_000,
             Self::PendingActivities | Self::PendingChildren | Self::PendingSignals | Self::PendingCancels => {
                 0..=1_000_000_000
             }
@@ -437,7 +444,7 @@ fn read_constraints(
 }
 
 /// The keys of the settings. They are case-insensitive.
-const SETTINGS: [(&str, Setting); 52] = [
+const SETTINGS: [(&str, Setting); 55] = [
     ("frontend.rps", Setting::Rps),
     ("frontend.namespaceRPS", Setting::NamespaceRps),
     ("frontend.namespaceRPS.visibility", Setting::VisibilityRps),
@@ -447,9 +454,12 @@ const SETTINGS: [(&str, Setting); 52] = [
     ("limit.blobSize.warn", Setting::BlobWarning),
     ("limit.memoSize.error", Setting::MemoSize),
     ("limit.memoSize.warn", Setting::MemoWarning),
+    ("limit.mutableStateSize.error", Setting::StateSize),
+    ("limit.mutableStateSize.warn", Setting::StateSizeWarning),
     ("history.hostLevelCacheMaxSizeBytes", Setting::HistoryCacheBytes),
     ("history.hostLevelTaskWindowSize", Setting::HistoryTasks),
     ("history.scanRunsPerSecond", Setting::ScanRps),
+    ("history.scrubRunsPerSecond", Setting::ScrubRps),
     ("history.replicationBytesPerSecond", Setting::ReplicationBandwidth),
     ("limit.historySize.error", Setting::HistorySize),
     ("limit.historySize.warn", Setting::HistorySizeWarning),

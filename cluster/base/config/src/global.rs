@@ -24,6 +24,8 @@ pub(crate) struct Global {
     pub(crate) temporal_api_keys: BTreeMap<String, PathBuf>,
     /// The targets that are notified of failovers.
     pub(crate) notifications: Vec<NotificationTarget>,
+    /// The bytes of memory that the process may use, if they are configured.
+    pub(crate) memory_limit: Option<usize>,
 }
 
 impl Global {
@@ -40,6 +42,10 @@ impl Global {
         let membership = membership.and_then(|section| Membership::read(section, services, report));
         let pprof = global.section("pprof", report).map(|section| read_pprof(section, report));
         let metrics = global.section("metrics", report).and_then(|section| read_metrics(section, report));
+        let memory_limit = match global.is_set(MEMORY_LIMIT) {
+            true => global.integer(MEMORY_LIMIT, 256 << 20..=1 << 44, report).map(|bytes| usize::try_from(bytes).ok()),
+            false => Some(None),
+        };
         global.finish(report);
         pprof?;
         Some(Self {
@@ -51,9 +57,12 @@ impl Global {
             cluster_tokens: tokens?,
             temporal_api_keys: api_keys?,
             notifications: notifications?,
+            memory_limit: memory_limit?,
         })
     }
 }
+
+const MEMORY_LIMIT: &str = "memoryLimitBytes";
 
 fn read_api_keys(section: Section<'_>, report: &mut Report) -> Option<BTreeMap<String, PathBuf>> {
     if let Some(invalid) = section.names().find(|name| !address::can_be_dialled(name)) {
@@ -192,6 +201,7 @@ mod tests {
             cluster_tokens: BTreeMap::new(),
             temporal_api_keys: BTreeMap::new(),
             notifications: Vec::new(),
+            memory_limit: None,
         }
     }
 

@@ -49,7 +49,8 @@ impl NotificationTarget {
                 Some(Self::Url { url, secret: Some(secret).filter(|secret| !secret.is_empty()).map(PathBuf::from) })
             }
             (false, true) => {
-                report.problem(whole, format!("is {url:?}; a URL that begins with http:// or https:// is required"));
+                // The URL of a webhook often is its secret.
+                report.problem(whole, "is not a URL that begins with http:// or https://");
                 None
             }
         }
@@ -80,8 +81,7 @@ mod tests {
         let either = "! global.notifications[0].url: is required, or command; not both";
         check("notifications: [{}]", either);
         check("notifications: [{url: 'http://a', command: [b]}]", either);
-        let wrong =
-            "! global.notifications[0].url: is \"a.example\"; a URL that begins with http:// or https:// is required";
+        let wrong = "! global.notifications[0].url: is not a URL that begins with http:// or https://";
         check("notifications: [{url: a.example}]", wrong);
         let secret = "! global.notifications[0].secretFile: is only for a url; a command needs no signature";
         check("notifications: [{command: [b], secretFile: c}]", secret);

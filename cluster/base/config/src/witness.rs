@@ -31,6 +31,8 @@ pub struct Witness {
     pub tls: Tls,
     /// Files with the secrets shared with clusters, by cluster name.
     pub cluster_tokens: BTreeMap<String, PathBuf>,
+    /// The names of the other members. If there are any, a caller needs a secret, or a certificate with a member's name.
+    pub members: Vec<String>,
 }
 
 /// Parses the text of a witness's configuration file.
@@ -64,16 +66,24 @@ impl Witness {
             let (ip, port) = (read_ip(&mut section, report), section.required_port("grpcPort", report));
             let address = section.required_text("rpcAddress", "the address as clusters reach it", report);
             let file = section.required_text("file", "the path of the state file", report);
+            let members = section.texts("members", report);
+            let members = members.map(|members| Vec::from_iter(members.into_iter().map(|(_, name)| name)));
+            let lacks_authorities =
+                |it: &Global| it.tls.frontend.as_ref().is_none_or(|server| server.client_authorities.is_empty());
+            if members.as_ref().is_some_and(|it| !it.is_empty()) && global.as_ref().is_some_and(lacks_authorities) {
+                report.problem(section.path("members"), "needs global.tls.frontend.server.clientCaFiles");
+            }
             if let Some(wrong) = address.as_ref().filter(|address| !address::can_be_dialled(address)) {
                 report.problem(section.path("rpcAddress"), format!("is {wrong:?}; host:port is required"));
                 return None;
             }
             section.finish(report);
-            Some((name?, SocketAddr::new(ip?, port?), address?, PathBuf::from(file?)))
+            Some((name?, SocketAddr::new(ip?, port?), address?, PathBuf::from(file?), members?))
         });
         root.finish(report);
-        let (log, Global { tls, cluster_tokens, .. }, (name, grpc, rpc_address, file)) = (log?, global?, witness?);
-        Some(Self { log, name, grpc, rpc_address, file, tls, cluster_tokens })
+        let (log, Global { tls, cluster_tokens, .. }, (name, grpc, rpc_address, file, members)) =
+            (log?, global?, witness?);
+        Some(Self { log, name, grpc, rpc_address, file, tls, cluster_tokens, members })
     }
 }
 
@@ -103,6 +113,10 @@ mod tests {
              ! witness.file: is missing; the path of the state file is required",
         );
         check(&MINIMAL.replace("'w:7300'", "w"), "! witness.rpcAddress: is \"w\"; host:port is required");
+        check(
+            &MINIMAL.replace("file:", "members: [a, b], file:"),
+            "! witness.members: needs global.tls.frontend.server.clientCaFiles",
+        );
         check(&format!("{MINIMAL}persistence: {{}}"), "~ persistence: is not a known key and is ignored");
     }
 }

@@ -92,11 +92,11 @@ fn options() -> Options {
             max_events: 4 * MAX_NODES,
             max_aliases: MAX_ALIASES,
             max_anchors: MAX_ALIASES,
-            max_recorded_anchor_events: MAX_NODES,
+            max_recorded_anchor_events: MAX_ALIASED_NODES,
             max_merge_keys: MAX_ALIASES,
         },
         alias_limits: serde_saphyr::alias_limits! {
-            max_total_replayed_events: MAX_NODES,
+            max_total_replayed_events: MAX_ALIASED_NODES,
         },
         // Pass duplicates through, so that `check_keys` can report each by its path.
         duplicate_keys: DuplicateKeyPolicy::PassThrough,
@@ -221,8 +221,11 @@ impl<'de> Visitor<'de> for NodeVisitor {
 /// Temporal's deepest keys are about eight sections down. Reading uses the stack for each level.
 const MAX_DEPTH: usize = 32;
 
+/// Enough for the policies of 5,000 namespaces, which is what an evacuation can move.
+const MAX_NODES: usize = 150_000;
+
 /// A complete configuration has a few hundred values, aliases expanded.
-const MAX_NODES: usize = 10_000;
+const MAX_ALIASED_NODES: usize = 10_000;
 
 /// More than anyone writes by hand, and few enough that expanding them cannot blow up a file.
 const MAX_ALIASES: usize = 100;
@@ -280,7 +283,7 @@ mod tests {
     fn budgets_hold() {
         check_fails(&"[".repeat(1_000), "");
         check_fails(&(0..1_000).map(|depth| format!("{}a:\n", " ".repeat(depth))).collect::<String>(), "");
-        check_fails(&"- 1\n".repeat(20_000), BUDGET_EXCEEDED);
+        check_fails(&"- 1\n".repeat(200_000), BUDGET_EXCEEDED);
         let mut bomb = "a0: &a0 [x, x, x, x, x, x, x, x, x]\n".to_owned();
         for level in 1..9 {
             let items = vec![format!("*a{}", level - 1); 9].join(", ");

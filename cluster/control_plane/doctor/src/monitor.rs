@@ -42,6 +42,8 @@ pub struct Monitor {
     pub quorum: Quorum,
     /// Which peers respond.
     pub heartbeats: Heartbeats,
+    /// Why this process distrusts its clock, if it does.
+    pub clock_doubt: operations::clock_trust::ClockDoubt,
     /// Whether the store takes writes.
     pub writability: Writability,
     /// The replicated records.
@@ -139,6 +141,8 @@ impl Monitor {
                 refusals: BTreeMap::new(),
                 answering: peers.iter().filter(|(_, it)| it.is_answering()).map(|(name, _)| name.clone()).collect(),
                 forwarding: self.forwarding.into(),
+                time: Some((self.frontend.clock)().into()),
+                clock_doubt: self.clock_doubt.get().unwrap_or_default(),
             },
             peers,
             disowned_by: state.disowned.clone().filter(|(_, at)| at.elapsed() < DISOWNED_TIME).map(|(by, _)| by),
@@ -146,6 +150,7 @@ impl Monitor {
             evacuations: self.documents.evacuations.get(),
             failovers: self.documents.failovers.get(),
             overdue_moves: self.overdue_moves(),
+            scrubs: self.documents.scrubs.get(),
             verifications: self.documents.verifications.get(),
             ..Observations::default()
         };

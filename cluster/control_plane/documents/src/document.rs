@@ -23,7 +23,7 @@ use proto::{
         evacuation::v1::Evacuations,
         shares::v1::{Canaries, TemporaryMoves},
         timeline::v1::FailoverLog,
-        verification::v1::Verifications,
+        verification::v1::{Scrubs, Verifications},
     },
 };
 use store::{Store, Unavailable};
@@ -67,6 +67,8 @@ pub struct Documents {
     pub drill_schedules: Document<DrillSchedules>,
     /// The results of anti-entropy.
     pub verifications: Document<Verifications>,
+    /// What the scrubbers have found.
+    pub scrubs: Document<Scrubs>,
     /// The latest canary failover of each namespace.
     pub canaries: Document<Canaries>,
     /// The moves that canaries and drills make.
@@ -87,7 +89,9 @@ impl Documents {
         canaries.start();
         let temporary_moves = Document::open(parts).await?;
         temporary_moves.start();
-        Ok(Self { evacuations, failovers, drill_schedules, verifications, canaries, temporary_moves })
+        let scrubs = Document::open(parts).await?;
+        scrubs.start();
+        Ok(Self { evacuations, failovers, drill_schedules, verifications, scrubs, canaries, temporary_moves })
     }
 }
 
@@ -100,6 +104,7 @@ impl DocumentService for Documents {
                 <FailoverLog as Replicated>::NAME => self.failovers.receive(content).await?,
                 <DrillSchedules as Replicated>::NAME => self.drill_schedules.receive(content).await?,
                 <Verifications as Replicated>::NAME => self.verifications.receive(content).await?,
+                <Scrubs as Replicated>::NAME => self.scrubs.receive(content).await?,
                 <Canaries as Replicated>::NAME => self.canaries.receive(content).await?,
                 <TemporaryMoves as Replicated>::NAME => self.temporary_moves.receive(content).await?,
                 _ => return Err(Status::unimplemented(format!("name: there is no document {name:?}"))),

@@ -46,6 +46,7 @@ pub fn merge(one: FailoverEntry, other: &FailoverEntry) -> FailoverEntry {
         first_late_write: times([one.first_late_write, other.first_late_write]).min().map(Into::into),
         last_late_write: times([one.last_late_write, other.last_late_write]).max().map(Into::into),
         from_cluster: one.from_cluster.clone().max(other.from_cluster.clone()),
+        from_database: one.from_database.clone().max(other.from_database.clone()),
         ..one
     }
 }

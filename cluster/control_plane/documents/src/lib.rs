@@ -6,5 +6,6 @@ pub mod document;
 pub mod drill_schedules;
 pub mod evacuations;
 pub mod failover_log;
+pub mod scrubs;
 pub mod temporary_moves;
 pub mod verifications;

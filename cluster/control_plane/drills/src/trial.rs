@@ -313,6 +313,7 @@ impl ActiveDrill<'_> {
         let to_message = |status: tonic::Status| format!("the clusters cannot be compared: {}", status.message());
         let here = self.sites.at(original).ok_or_else(|| format!("{original} is not reached from here"))?;
         let request = VerifyNamespaceRequest {
+            deep: false,
             namespace: namespace.to_owned(),
             cluster_name: to.clone(),
             patience: Some(proto_duration(WAIT_TIMEOUT)),

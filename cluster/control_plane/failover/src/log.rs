@@ -182,8 +182,13 @@ impl FailoverRecorder {
             time: Some((self.clock)().into()),
             from_cluster: from.to_string(),
             to_cluster: to.to_string(),
+            from_database: self.database_of(from).unwrap_or_default(),
             ..FailoverEntry::default()
         }
+    }
+
+    fn database_of(&self, cluster: &ClusterName) -> Option<String> {
+        self.metadata.clusters().view().records.get(cluster).map(|record| record.cluster_id.clone())
     }
 
     /// Stores the new entries and counts, and notes which sources have sent everything.
@@ -206,7 +211,10 @@ impl FailoverRecorder {
         }
         let (mut late, awaited) = (Vec::new(), self.lock().unsettled.clone());
         for (id, entry) in awaited {
-            let is_settled = contact(&entry).is_some_and(|it| it.is_open) && {
+            let is_source_gone = self
+                .database_of(&entry.from_cluster.as_str().into())
+                .is_none_or(|database| !entry.from_database.is_empty() && database != entry.from_database);
+            let is_settled = !is_source_gone && contact(&entry).is_some_and(|it| it.is_open) && {
                 let lacking = lags.shards.lacking(id.0).await;
                 lacking.unresponsive.is_empty()
                     && !lacking.missing_writes_from.contains(&entry.from_cluster.as_str().into())
@@ -221,14 +229,7 @@ impl FailoverRecorder {
                 late_tasks,
                 ..counted.clone()
             }));
-            if is_settled
-                || !self
-                    .metadata
-                    .clusters()
-                    .view()
-                    .records
-                    .contains_key(&ClusterName::from(entry.from_cluster.as_str()))
-            {
+            if is_settled || is_source_gone {
                 state.unsettled.remove(&id);
             }
         }

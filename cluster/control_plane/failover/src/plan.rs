@@ -37,6 +37,7 @@ impl Failovers {
         }
         let loss = self.loss_by_restore(namespace, ids);
         blockers.extend(loss.clone());
+        blockers.extend(self.damage_in(to, namespace, ids));
         let per_shard = MAX_COUNTED_TASKS / self.driver.shards.local.shard_count() as usize;
         let lags = self.driver.shards.lags(per_shard.max(MIN_COUNTED_PER_SHARD)).await;
         let peer = view.federation.topology.id_of(to);
@@ -76,6 +77,18 @@ impl Failovers {
             missing: requirements::to_wire(unmet, to),
             outage: None,
         }
+    }
+
+    /// The runs among these IDs that a cluster has found damaged, and could not repair.
+    fn damage_in(&self, cluster: &ClusterName, namespace: &Namespace, ids: &IdSet) -> Option<String> {
+        let found = self.operations.scrubbing.results.get();
+        let mut damaged = found.damage.iter().filter(|it| {
+            (it.cluster.as_str(), &it.namespace) == (cluster.as_str(), &namespace.name)
+                && !it.obstacle.is_empty()
+                && ids.contains(&it.workflow_id.as_str().into())
+        });
+        let (first, runs) = (damaged.next()?, reports::text::plural(1 + damaged.count(), "damaged run"));
+        Some(format!("cluster {cluster} has {runs}, such as one of workflow {:?}: {}", first.workflow_id, first.fault))
     }
 
     /// Why no cluster is known to have all writes of some IDs, if a restore has replaced their only current copy. The restored

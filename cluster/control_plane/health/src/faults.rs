@@ -158,6 +158,11 @@ fn quorum(seen: &Observations) -> Vec<Finding> {
     let is_heard = |member: &&MemberStatus| seen.hears(member);
     let voters = Vec::from_iter(quorum.members.iter().filter(|it| it.is_voter));
     let (heard, silent): (Vec<&MemberStatus>, Vec<_>) = voters.iter().copied().partition(is_heard);
+    for member in quorum.members.iter().filter(|it| !it.denial.is_empty()) {
+        let text = format!("In the quorum, {}.", member.denial);
+        let advice = "Give each member a certificate with its own name, or a shared secret.";
+        findings.push(status(warning("quorum", "", automatic.clone(), text, advice)));
+    }
     if quorum.leader.is_empty() {
         findings.push(status(warning(
             "quorum",

@@ -52,7 +52,8 @@ fn clusters(seen: &Observations) -> Vec<String> {
         ClusterState::Unspecified => Some(format!("{name} does not respond")),
     });
     let witnesses = seen.quorum.members.iter().filter(|it| seen.is_witness(&it.name) && !seen.hears(it));
-    clusters.chain(witnesses.map(|it| format!("witness {} is down", it.name))).collect()
+    let state = |is_denied| if is_denied { "runs, but calls are denied" } else { "is down" };
+    clusters.chain(witnesses.map(|it| format!("witness {} {}", it.name, state(!it.denial.is_empty())))).collect()
 }
 
 /// The failovers that an outage has caused, while it lasts and a little longer.

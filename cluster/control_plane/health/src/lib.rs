@@ -16,6 +16,7 @@ mod clusters;
 
 mod faults;
 
+mod damage;
 mod preparedness;
 mod verifications;
 
@@ -36,7 +37,8 @@ pub use self::{
 /// What is wrong now. If the peers were asked for their facts, also what would spoil a failover.
 #[must_use]
 pub fn diagnose(seen: &Observations) -> Diagnosis {
-    let mut findings = [clusters::check(seen), faults::check(seen), verifications::check(seen)].concat();
+    let mut findings =
+        [clusters::check(seen), faults::check(seen), damage::check(seen), verifications::check(seen)].concat();
     findings.extend(faults::refusals(seen, &findings));
     if seen.has_asked_peers {
         findings.extend(preparedness::check(seen));

@@ -13,7 +13,7 @@ use proto::meridian::{
     quorum::v1::{GetQuorumResponse, Member, MemberStatus, Mode},
     status::v1::PeerStatus,
     timeline::v1::FailoverLog,
-    verification::v1::Verifications,
+    verification::v1::{Scrubs, Verifications},
 };
 use replicator_types::{
     ids::NamespaceId,
@@ -59,6 +59,8 @@ pub struct Observations {
     pub overdue_moves: Vec<OverdueMove>,
     /// The latest background comparisons.
     pub verifications: Arc<Verifications>,
+    /// What the scrubbers have found.
+    pub scrubs: Arc<Scrubs>,
     /// The number of tasks in its own quarantine.
     pub quarantined: BTreeMap<NamespaceId, usize>,
     /// Of itself, and of the peers that were asked and have responded.

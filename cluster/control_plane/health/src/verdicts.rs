@@ -101,6 +101,7 @@ impl Observations {
                 .clone()
                 .any(|it| it.home().cluster.as_str() != name && it.is_on(&name.into()) && left.contains(&it.name));
         let report = contact.map_or(Some(&self.own), |it| it.heartbeat.as_ref());
+        let scrubbed_at = self.scrubs.passes.iter().find(|it| it.cluster == name).and_then(|it| it.end_time);
         ClusterHealth {
             name: name.into(),
             state: self.state(name).into(),
@@ -110,6 +111,7 @@ impl Observations {
             can_evacuate: can_act
                 && !self.is_link_cut(name)
                 && movable.any(|it| it.home().cluster.as_str() == name && self.healthy_standbys(it).next().is_some()),
+            since_scrub: scrubbed_at.map(|time| proto_duration(self.now.since(time.into()))),
             can_fail_back: can_act && is_awaited && self.state(name) == ClusterState::Up,
         }
     }

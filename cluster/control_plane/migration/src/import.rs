@@ -75,6 +75,8 @@ pub struct Loaded {
     is_open: bool,
     /// The fields of the file that this release of the API does not have.
     omitted_fields: Vec<Text>,
+    confined_namespaces: Vec<Text>,
+    dropped_callbacks: i64,
 }
 
 impl Import {
@@ -129,6 +131,8 @@ impl Import {
             events: stored.new_events,
             is_open: stored.is_open,
             omitted_fields: stored.omitted_fields.into_iter().map(Into::into).collect(),
+            confined_namespaces: stored.confined_namespaces.into_iter().map(Into::into).collect(),
+            dropped_callbacks: stored.dropped_callbacks,
         })
     }
 
@@ -297,13 +301,20 @@ impl fmt::Display for Imported {
 
 impl fmt::Display for Loaded {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { workflow_id, run_id, events, is_open, omitted_fields } = self;
+        let Self { workflow_id, run_id, events, is_open, omitted_fields, confined_namespaces, dropped_callbacks } =
+            self;
         if !omitted_fields.is_empty() {
             writeln!(
                 f,
                 "Left out, because this release of the API lacks them: {}.",
                 Vec::from_iter(omitted_fields.iter().map(Text::to_string)).join(", ")
             )?;
+        }
+        for namespace in confined_namespaces {
+            writeln!(f, "The history names namespace {namespace}. The run acts on its own namespace instead.")?;
+        }
+        if 0 < *dropped_callbacks {
+            writeln!(f, "Callbacks that would complete Nexus operations were left out: {dropped_callbacks}.")?;
         }
         let state = if *is_open { "It is open, and goes on here" } else { "It is closed" };
         write!(f, "Imported workflow {workflow_id}, run {run_id}, with {events} events. {state}.")

@@ -3,7 +3,7 @@
 //! One host does that, for one namespace at a time and at the pace of a resync. A cluster repairs only itself. If its peer
 //! lacks something, the peer sees that in the replicated results, and compares in turn.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{collections::BTreeMap, sync::atomic::Ordering::Relaxed, time::Duration};
 
 use documents::{
     document::Document,
@@ -16,8 +16,8 @@ use proto::meridian::{
         status_service_server::StatusService,
     },
     verification::v1::{
-        CopyBranchRequest, ListRunDigestsRequest, Repair, RunDigest, RunName, Verification, Verifications,
-        VerifyNamespaceRequest, verification_service_client::VerificationServiceClient,
+        CopyBranchRequest, Damage, Kind, ListRunDigestsRequest, Remedy, Repair, RepairRunRequest, RunDigest, RunName,
+        Verification, Verifications, VerifyNamespaceRequest, verification_service_client::VerificationServiceClient,
         verification_service_server::VerificationService, verify_namespace_response::Found,
     },
 };
@@ -26,7 +26,7 @@ use tokio::time::{Instant, sleep};
 use tonic::{Request, Response, Status};
 use tracing::{info, warn};
 
-use crate::{Operations, comparison::compare, digests, repair};
+use crate::{Operations, comparison::compare, digests, repair, scrubbing};
 
 /// The background task.
 pub struct AntiEntropy {
@@ -60,6 +60,9 @@ impl AntiEntropy {
                 (self.here.metadata.clusters().own().name.clone(), BTreeMap::<Pair, Attempt>::new());
             loop {
                 sleep(CHECK_INTERVAL).await;
+                if self.here.scrubbing.needs_comparison.swap(false, Relaxed) {
+                    attempts.clear();
+                }
                 let (results, mut unstored, before) = (self.results.get(), Vec::new(), std::mem::take(&mut attempts));
                 let known = BTreeMap::from_iter(
                     results.entries.iter().map(|it| (pair(&it.namespace, &it.cluster, &it.peer), it)),
@@ -154,7 +157,8 @@ impl AntiEntropy {
                 // Replication checks a run that keeps changing.
                 Some(Found::Difference(it)) if !it.moving => {
                     let run = RunName { workflow_id: it.workflow_id, run_id: it.run_id };
-                    match if it.cause.is_empty() {
+                    let is_damaged = it.aspects.iter().any(|aspect| aspect.kind() == Kind::Damage);
+                    match if it.cause.is_empty() || is_damaged {
                         self.repair(namespace, peer, &run).await?
                     } else {
                         Outcome::Different
@@ -189,6 +193,11 @@ impl AntiEntropy {
             return Ok(Outcome::Equal);
         }
         let Some(theirs) = theirs else { return Ok(Outcome::Different) };
+        let request =
+            RepairRunRequest { namespace: namespace.name.clone(), run: Some(run.clone()), compare: true, remedy: 0 };
+        if let Some(outcome) = self.repair_damage(peer, &request, ours.as_ref(), &theirs).await {
+            return Ok(outcome);
+        }
         let mut branches = Vec::from_iter((0..).zip(&theirs.branches));
         branches.sort_by_key(|(index, _)| *index != theirs.current_branch);
         for (_, branch) in branches {
@@ -204,7 +213,46 @@ impl AntiEntropy {
         }
         let [copied, _] = self.digests(namespace, peer, run).await?;
         let is_unchanged = copied.map(|it| it.branches) == ours.map(|it| it.branches);
-        Ok(if is_unchanged { Outcome::Different } else { Outcome::Repaired })
+        if is_unchanged {
+            return Ok(Outcome::Different);
+        }
+        // A run that was rolled back names tasks that no longer exist. If this fails, the next pass finds them.
+        _ = scrubbing::repair_run(&self.here, request).await;
+        Ok(Outcome::Repaired)
+    }
+
+    /// Lets the scrubber decide about a run that differs. `None`: it is not damaged, and the peer's branches may be copied.
+    async fn repair_damage(
+        &self,
+        peer: &ClusterName,
+        request: &RepairRunRequest,
+        ours: Option<&RunDigest>,
+        theirs: &RunDigest,
+    ) -> Option<Outcome> {
+        let channel = self.here.metadata.clusters().view().peers.get(peer)?.channel.clone();
+        let repair_there =
+            || async { VerificationServiceClient::new(channel.clone()).repair_run(request.clone()).await };
+        if !theirs.damage.is_empty() {
+            let is_repaired = repair_there().await.is_ok_and(|it| it.get_ref().damage.iter().all(is_repaired));
+            return Some(if is_repaired { Outcome::Equal } else { Outcome::Different });
+        }
+        let Ok(mut response) = scrubbing::repair_run(&self.here, request.clone()).await else {
+            return Some(Outcome::Different);
+        };
+        // The run is open there, and this cluster has had it. A peer that executes the run and finds it whole shows that rows were
+        // lost here. Any other peer has been rolled back, and now reports that.
+        if response.is_over && ours.is_none() && repair_there().await.is_ok_and(|it| it.get_ref().damage.is_none()) {
+            let accept = RepairRunRequest { remedy: Remedy::Accept.into(), ..request.clone() };
+            response = scrubbing::repair_run(&self.here, accept).await.unwrap_or(response);
+        }
+        match (response.damage, ours) {
+            _ if response.is_over => Some(Outcome::Different),
+            (Some(damage), None) if is_repaired(&damage) => Some(Outcome::Repaired),
+            // The scrubber has a finding of its own.
+            (Some(damage), Some(_)) => Some(if is_repaired(&damage) { Outcome::Equal } else { Outcome::Different }),
+            // Replication can place a run that has a rival here, and can fetch from a peer of an earlier release.
+            _ => None,
+        }
     }
 
     /// A run's digest here and at the peer.
@@ -233,6 +281,10 @@ impl AntiEntropy {
             }
         }
     }
+}
+
+fn is_repaired(damage: &Damage) -> bool {
+    damage.obstacle.is_empty()
 }
 
 /// `different`: the number of runs that differ by the latest result, which may be the peer's.

@@ -4,6 +4,10 @@ use proto::meridian::verification::v1::{Aspect, Kind, RunDigest};
 
 /// All differences between the two; empty when they are equal. This does not find the first event that differs.
 pub(super) fn compare(here: Option<&RunDigest>, there: Option<&RunDigest>) -> Vec<Aspect> {
+    let [ours, theirs] = [here, there].map(|side| side.map(|run| run.damage.clone()).unwrap_or_default());
+    if !ours.is_empty() || !theirs.is_empty() {
+        return vec![aspect(Kind::Damage, ours, theirs)];
+    }
     let (Some(here), Some(there)) = (here, there) else {
         let describe = |side: Option<&RunDigest>| side.map(status).unwrap_or_default();
         // Each cluster erases a hidden run in its own time.

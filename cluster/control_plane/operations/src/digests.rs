@@ -17,7 +17,7 @@ use replicator::{
     ids::{EventId, NamespaceId, RunId, RunKey, ShardId, WorkflowId, WorkflowKey, shard_of},
     io::{Call, Load, Loaded, Request as ShardRequest, Response as ShardResponse, RunView},
     version::VersionHistories,
-    workflow::comparison::summary::Summary,
+    workflow::{comparison::summary::Summary, state::checked::Outline},
 };
 use store::ScannedRun;
 use tonic::Status;
@@ -39,7 +39,7 @@ pub(super) async fn sum(
         for run in &page {
             let shard = &mut shards[shard_of(namespace, &run.workflow, count).0 as usize - 1];
             shard.runs += 1;
-            shard.digest = shard.digest.wrapping_add(run_digest(run)?.1);
+            shard.digest = shard.digest.wrapping_add(run_digest(namespace, run).1);
         }
         summed += page.len();
         match page.last().filter(|_| page.len() == SCAN_PAGE_SIZE) {
@@ -79,7 +79,7 @@ pub(super) async fn list(
     loop {
         let page = scan(operations, namespace, after, through.as_ref(), size).await?;
         for run in page.iter().filter(|run| is_requested(run)) {
-            runs.push(run_digest(run)?.0);
+            runs.push(run_digest(namespace, run).0);
         }
         let Some(last) = page.last().filter(|_| page.len() == size) else {
             return Ok(ListRunDigestsResponse { runs, ..Default::default() });
@@ -158,7 +158,7 @@ async fn digest_by_name(
     let is_current = current.is_some_and(|current| current.run.run == run);
     let scanned =
         ScannedRun { workflow: workflow.workflow, run, record: stored.record, state: stored.state, is_current };
-    Ok(Some(run_digest(&scanned)?.0))
+    Ok(Some(run_digest(namespace, &scanned).0))
 }
 
 fn found(loaded: Loaded) -> Result<Option<replicator::io::StoredRun>, Status> {
@@ -187,24 +187,34 @@ async fn scan(
 }
 
 /// The digest of a run, and a hash of the parts of it that must be equal across clusters.
-pub(super) fn run_digest(run: &ScannedRun) -> Result<(RunDigest, u64), Status> {
-    let summary = Summary::from_record(run.state.clone());
-    let summary = summary.map_err(|why| Status::data_loss(format!("run {} of {}: {why}", run.run, run.workflow)))?;
-    let mut digest = RunDigest {
+pub(super) fn run_digest(namespace: NamespaceId, run: &ScannedRun) -> (RunDigest, u64) {
+    let key = RunKey { workflow: WorkflowKey { namespace, workflow: run.workflow.clone() }, run: run.run };
+    let named = RunDigest {
         workflow_id: run.workflow.as_str().to_owned(),
         run_id: run.run.as_bytes().to_vec().into(),
+        ..RunDigest::default()
+    };
+    let summary = match Outline::read(&key, run.state.clone()).and_then(|_| Summary::from_record(run.state.clone())) {
+        Ok(summary) => summary,
+        // One damaged record is one difference. The other runs are still compared.
+        Err(why) => {
+            let damage = integrity::Fault::State(why.0).to_string();
+            return (RunDigest { damage, record_version: run.record.0, ..named }, content_hash(&run.state));
+        }
+    };
+    let mut digest = RunDigest {
         state: summary.state_digest,
         phase: summary.phase,
         status: summary.status,
         is_current: run.is_current,
         current_branch: i32::try_from(summary.current).unwrap_or(-1),
         branches: summary.branches.into_iter().map(|(versions, content)| BranchDigest { versions, content }).collect(),
-        ..RunDigest::default()
+        ..named
     };
     let number = content_hash(&digest.encode_to_vec());
     digest.record_version = run.record.0;
     (digest.is_hidden, digest.close_time) = (summary.is_hidden, summary.close_time.map(Into::into));
-    Ok((digest, number))
+    (digest, number)
 }
 
 pub(super) fn run_name(run: &RunDigest) -> RunName {

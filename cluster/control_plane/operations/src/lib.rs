@@ -1,7 +1,8 @@
 //! Operator services outside the public API: peers' heartbeats and lag, quarantined tasks, events that two clusters wrote
-//! concurrently, and the comparison of two clusters.
+//! concurrently, the comparison of two clusters, and the scrubber.
 
 pub mod anti_entropy;
+pub mod clock_trust;
 mod comparison;
 mod digests;
 mod divergence;
@@ -11,6 +12,7 @@ pub mod migration;
 mod quarantine;
 mod repair;
 mod routing;
+pub mod scrubbing;
 pub mod status;
 mod verification;
 
@@ -22,8 +24,9 @@ use membership::Membership;
 use metadata::Metadata;
 use multi_host::AllShards;
 use ports::{Clock, Spawner};
+use proto::meridian::verification::v1::RunName;
 use replicator::{
-    ids::{ClusterId, NamespaceId, RunId},
+    ids::{ClusterId, NamespaceId, RunId, RunKey, WorkflowKey},
     io::Failure,
     namespace::Namespace,
 };
@@ -47,6 +50,8 @@ pub struct Operations {
     pub membership: Membership,
     /// The cluster's main store.
     pub store: Arc<dyn Store>,
+    /// Finds and repairs damage in that store.
+    pub scrubbing: scrubbing::Scrubbing,
     /// The replication lag of each peer.
     pub lags: Lags,
     /// The wall clock.
@@ -64,6 +69,15 @@ impl Operations {
         let namespaces = self.metadata.namespaces();
         let by_id = || NamespaceId::parse(named).ok().and_then(|id| namespaces.get_by_id(id));
         namespaces.get(named).or_else(by_id).ok_or_else(|| metadata::status::namespace_not_found(named))
+    }
+
+    /// The run that a request names, with its namespace.
+    fn run_key(&self, namespace: &str, run: Option<&RunName>) -> Result<(Arc<Namespace>, RunKey), Status> {
+        let (namespace, name) =
+            (self.namespace(namespace)?, run.ok_or_else(|| Status::invalid_argument("run is missing"))?);
+        let run = run_id(&name.run_id)?.ok_or_else(|| Status::invalid_argument("run_id is missing"))?;
+        let workflow = WorkflowKey { namespace: namespace.id, workflow: name.workflow_id.as_str().into() };
+        Ok((namespace, RunKey { workflow, run }))
     }
 
     /// The name of a namespace, or its id if the name is not known.

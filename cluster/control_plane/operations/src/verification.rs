@@ -14,7 +14,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use futures_util::stream;
+use futures_util::{Stream, TryStreamExt as _, stream};
 use metadata::PeerChannel;
 use proto::{
     grpc::Reply,
@@ -23,11 +23,12 @@ use proto::{
         quarantine::v1::{ListQuarantinedRequest, quarantine_service_client::QuarantineServiceClient},
         status::v1::{GetReplicationStatusRequest, status_service_client::StatusServiceClient},
         verification::v1::{
-            CopyBranchRequest, CopyBranchResponse, Difference, Kind, ListBatchDigestsRequest, ListBatchDigestsResponse,
-            ListRunDigestsRequest, ListRunDigestsResponse, Progress, RunDigest, RunName, ShardDigest,
-            SumRunDigestsRequest, SumRunDigestsResponse, Summary, VerifyNamespaceRequest, VerifyNamespaceResponse,
-            verification_service_client::VerificationServiceClient, verification_service_server::VerificationService,
-            verify_namespace_response::Found,
+            Aspect, CheckRunsRequest, CheckRunsResponse, CopyBranchRequest, CopyBranchResponse, Difference, Kind,
+            ListBatchDigestsRequest, ListBatchDigestsResponse, ListRunDigestsRequest, ListRunDigestsResponse, Progress,
+            ReadEventsRequest, ReadEventsResponse, ReadRunRequest, ReadRunResponse, RepairRunRequest,
+            RepairRunResponse, RunDigest, RunName, ShardDigest, SumRunDigestsRequest, SumRunDigestsResponse, Summary,
+            VerifyNamespaceRequest, VerifyNamespaceResponse, verification_service_client::VerificationServiceClient,
+            verification_service_server::VerificationService, verify_namespace_response::Found,
         },
     },
 };
@@ -40,7 +41,7 @@ use replicator::{
 use tokio::sync::mpsc;
 use tonic::{Request, Response, Status, codegen::BoxStream};
 
-use crate::{Operations, comparison::compare, digests, digests::run_name, migration::verifying, repair};
+use crate::{Operations, comparison::compare, digests, digests::run_name, migration::verifying, repair, scrubbing};
 
 impl VerificationService for Operations {
     fn verify_namespace(
@@ -73,6 +74,32 @@ impl VerificationService for Operations {
         Box::pin(async move { repair::copy_branch(self, request.into_inner()).await.map(Response::new) })
     }
 
+    fn check_runs(&self, request: Request<CheckRunsRequest>) -> Reply<'_, BoxStream<CheckRunsResponse>> {
+        Box::pin(async move {
+            let (responses, stream) = mpsc::channel(BUFFERED);
+            (self.spawn)(Box::pin(scrubbing::check_runs(
+                self.clone(),
+                self.namespace(&request.get_ref().namespace)?,
+                responses,
+            )));
+            let stream =
+                stream::unfold(stream, |mut stream| async { stream.recv().await.map(|found| (found, stream)) });
+            Ok(Response::new(Box::pin(stream) as BoxStream<_>))
+        })
+    }
+
+    fn repair_run(&self, request: Request<RepairRunRequest>) -> Reply<'_, RepairRunResponse> {
+        Box::pin(async move { scrubbing::repair_run(self, request.into_inner()).await.map(Response::new) })
+    }
+
+    fn read_run(&self, request: Request<ReadRunRequest>) -> Reply<'_, ReadRunResponse> {
+        Box::pin(async move { scrubbing::read_run(self, request.into_inner()).await.map(Response::new) })
+    }
+
+    fn read_events(&self, request: Request<ReadEventsRequest>) -> Reply<'_, ReadEventsResponse> {
+        Box::pin(async move { scrubbing::read_events(self, request.into_inner()).await.map(Response::new) })
+    }
+
     fn list_run_digests(&self, request: Request<ListRunDigestsRequest>) -> Reply<'_, ListRunDigestsResponse> {
         Box::pin(async move { digests::list(self, request.into_inner()).await.map(Response::new) })
     }
@@ -96,6 +123,8 @@ struct Comparison {
     names: [String; 2],
     shards: u32,
     time_limit: Duration,
+    /// Whether both clusters first check what they have stored.
+    is_deep: bool,
 }
 
 /// The runs that differed at the last check, by workflow and run id, with the record version on each side.
@@ -136,6 +165,7 @@ impl Comparison {
             names: [name, view.current().as_str().to_owned()],
             shards: here.history.shard_count().min(peer.shard_count).max(1),
             time_limit,
+            is_deep: request.deep,
             here: here.clone(),
         })
     }
@@ -154,6 +184,9 @@ impl Comparison {
         let (earlier, mut after) = (duration(summary.took.as_ref()), resume.position);
         let mut different_shards = BTreeSet::from_iter(resume.different_shard_ids);
         summary.shards = i32::try_from(self.shards).unwrap_or(i32::MAX);
+        if self.is_deep && !summary.deep {
+            self.check_stored(&mut summary, &found).await?;
+        }
         loop {
             let (here, there, through) = self.sums(&after).await?;
             let runs = |shards: &[ShardDigest]| shards.iter().map(|shard| shard.runs).fold(0, i64::saturating_add);
@@ -182,6 +215,21 @@ impl Comparison {
         summary.missing = self.missing().await?;
         summary.took = Some(proto_duration(earlier.saturating_add((self.here.now)().since(started))));
         let _gone = found.send(Ok(VerifyNamespaceResponse { found: Some(Found::Summary(summary)) })).await;
+        Ok(())
+    }
+
+    /// Has both clusters check all that they have stored, and reports each damaged run as a difference.
+    async fn check_stored(&mut self, summary: &mut Summary, found: &Findings) -> Result<(), Status> {
+        let request = CheckRunsRequest { namespace: self.namespace.clone() };
+        let ours = self.here.check_runs(Request::new(request.clone())).await?.into_inner();
+        let theirs = self.there.clone().check_runs(request).await.map_err(|status| self.peer_error(&status))?;
+        let theirs = theirs.into_inner().map_err(|status| self.peer_error(&status));
+        let aspect = |here, there| Aspect { kind: Kind::Damage.into(), here, there, first_event_id: 0 };
+        let (ours, theirs) = tokio::join!(
+            report_damage(ours, |fault| aspect(fault, String::new()), found),
+            report_damage(theirs, |fault| aspect(String::new(), fault), found)
+        );
+        (summary.deep, summary.different) = (true, summary.different.saturating_add(ours?).saturating_add(theirs?));
         Ok(())
     }
 
@@ -358,7 +406,8 @@ impl Comparison {
     async fn report(&mut self, found: &Findings, (name, here, there): Pair, moving: bool) -> Result<(), Status> {
         let mut aspects = compare(here.as_ref(), there.as_ref());
         for aspect in aspects.iter_mut().filter(|aspect| aspect.kind() == Kind::Events) {
-            aspect.first_event_id = self.first_difference(&name, &aspect.here).await?;
+            // Events that cannot be read must not end the comparison of the other runs.
+            aspect.first_event_id = self.first_difference(&name, &aspect.here).await.unwrap_or(0);
         }
         let cause = self.cause(&name).await?;
         let difference = Difference { workflow_id: name.workflow_id, run_id: name.run_id, aspects, moving, cause };
@@ -426,6 +475,24 @@ impl Operations {
             .next()
             .map(|task| task.cause))
     }
+}
+
+/// Passes on what one cluster's check finds, and returns the number of damaged runs.
+async fn report_damage(
+    check: impl Stream<Item = Result<CheckRunsResponse, Status>>,
+    aspect: impl Fn(String) -> Aspect,
+    found: &Findings,
+) -> Result<i64, Status> {
+    let (mut check, mut count) = (std::pin::pin!(check), 0);
+    while let Some(response) = check.try_next().await?.filter(|_| !found.is_closed()) {
+        for damage in response.damaged {
+            let (workflow_id, run_id, aspects) = (damage.workflow_id, damage.run_id, vec![aspect(damage.fault)]);
+            let difference = Difference { workflow_id, run_id, aspects, ..Difference::default() };
+            let _gone = found.send(Ok(VerifyNamespaceResponse { found: Some(Found::Difference(difference)) })).await;
+            count += 1;
+        }
+    }
+    Ok(count)
 }
 
 fn first_quarantined(namespace: &str, workflow: &str, run: &str) -> ListQuarantinedRequest {

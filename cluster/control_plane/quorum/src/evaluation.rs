@@ -306,7 +306,7 @@ impl Evaluator<'_> {
         let ends_deadlock = self.restore_fault(member).is_some()
             && governed.shares.contains_key(cluster)
             && self.decisions.is_in_sync(member.share, cluster);
-        if !ends_deadlock && self.statuses(member).any(|status| status.evacuated.contains(cluster)) {
+        if !ends_deadlock && self.is_evacuated(member, cluster) {
             return Some("it is evacuated".into());
         }
         if !governed.policy.order.contains(cluster) {
@@ -319,6 +319,14 @@ impl Evaluator<'_> {
             return Some("it was restored from a backup, and its own share has not left it yet".into());
         }
         self.replica_problem(namespace, governed, cluster)
+    }
+
+    /// The latest evacuation or failback counts. The last report of an active cluster that is lost may be from before a failback.
+    fn is_evacuated(&self, member: Judged<'_>, cluster: &ClusterName) -> bool {
+        let latest = self.statuses(member).filter_map(|status| status.evacuation_numbers.get(cluster)).max();
+        let is_outdated =
+            |status: &NamespaceStatus| status.evacuation_numbers.get(cluster).is_some_and(|it| Some(it) < latest);
+        self.statuses(member).any(|status| status.evacuated.contains(cluster) && !is_outdated(status))
     }
 
     /// What prevents a cluster from being a reliable replica.

@@ -76,6 +76,16 @@ fn grouped(number: u8, obstacle: bool) -> NamespaceStatus {
 }
 
 #[test]
+fn a_failback_outdates_the_last_report_of_a_lost_cluster() {
+    let failed_back_but_in_b = |cluster, _| NamespaceStatus {
+        evacuated: Vec::from_iter((cluster == 'b').then(|| "a".into())),
+        evacuation_numbers: [("a".into(), if cluster == 'b' { 1 } else { 2 })].into(),
+        ..Default::default()
+    };
+    assert_eq!(findings("b", "b", failed_back_but_in_b), ["n0 by force to a"]);
+}
+
+#[test]
 fn an_evacuated_cluster_gets_nothing_even_if_it_does_not_know() {
     let plain = |_, _| NamespaceStatus::default();
     let known_in_b = |cluster, _| NamespaceStatus {

@@ -87,14 +87,20 @@ impl Storage for Log {
         &self,
         low: u64,
         high: u64,
-        _max_size: impl Into<Option<u64>>,
+        max_size: impl Into<Option<u64>>,
         _context: GetEntriesContext,
     ) -> Result<Vec<Entry>> {
         if low <= self.base.0 {
             return Err(Error::Store(StorageError::Compacted));
         }
         let at = |index: u64| usize::try_from(index - self.base.0 - 1).expect("the offset of an in-memory entry fits");
-        Ok(self.entries[at(low)..at(high)].to_vec())
+        // The first entry is sent whatever its size.
+        let (wanted, mut room) = (&self.entries[at(low)..at(high)], max_size.into().unwrap_or(u64::MAX));
+        let fitting = wanted.iter().take_while(|entry| {
+            room = room.saturating_sub(entry.data.len() as u64);
+            0 < room
+        });
+        Ok(wanted[..fitting.count().max(1).min(wanted.len())].to_vec())
     }
 
     fn term(&self, index: u64) -> Result<u64> {

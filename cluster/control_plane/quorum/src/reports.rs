@@ -59,6 +59,8 @@ pub struct NamespaceStatus {
     pub obstacle: Option<String>,
     /// The clusters that the namespace is kept from, because an operator has evacuated them.
     pub evacuated: Vec<ClusterName>,
+    /// For each cluster, the number of the latest evacuation or failback that the reporting cluster knows.
+    pub evacuation_numbers: BTreeMap<ClusterName, i64>,
     /// The group that the namespace moves with.
     pub group: Option<GroupMembership>,
     /// If the cluster has a share: the clusters that the share's named placement prefers.
@@ -87,6 +89,7 @@ impl From<&Report> for wire::Report {
             namespace_id: namespace_bytes(*id),
             obstacle: status.obstacle.clone().unwrap_or_default(),
             evacuated: status.evacuated.iter().map(ToString::to_string).collect(),
+            evacuation_numbers: status.evacuation_numbers.iter().map(|(name, it)| (name.to_string(), *it)).collect(),
             group: status.group.as_ref().map(|it| it.group.clone()).unwrap_or_default(),
             position: status.group.as_ref().map_or(0, |it| it.position),
             order: status.order.iter().map(ToString::to_string).collect(),
@@ -123,6 +126,9 @@ impl TryFrom<&wire::Report> for Report {
                 NamespaceStatus {
                     obstacle: given(&status.obstacle),
                     evacuated: names(&status.evacuated),
+                    evacuation_numbers: BTreeMap::from_iter(
+                        status.evacuation_numbers.iter().map(|(name, it)| (name.as_str().into(), *it)),
+                    ),
                     group: given(&status.group).map(|group| GroupMembership { group, position: status.position }),
                     order: names(&status.order),
                     active_versions: VersionMap::from_wire(status.active_version, &status.active_version_map),

@@ -51,6 +51,10 @@ impl Service {
                 Some((known, self.greet_at(&known.name, &known.address, GreetRequest::default()).await?))
             });
             let answers = Vec::from_iter(join_all(probes).await.into_iter().flatten());
+            let denied = answers.iter().filter_map(|(known, greeting)| {
+                Some((known.name.to_string(), greeting.response.denied_by.get(view.me.name.as_str())?.clone()))
+            });
+            self.transport.set_denied_here(denied.collect());
             let lost = lost_voters(&view, &answers);
             if let Some(member) = self.quorum.local_member().ok().filter(|_| lost != view.lost_voters) {
                 member.send(Event::LostVoters(lost));

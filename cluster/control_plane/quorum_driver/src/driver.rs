@@ -366,6 +366,7 @@ impl Driver {
             unprotected: member.unprotected(),
             obstacle_to_shares: member.obstacle_to_shares(),
             finalized_rules: self.finalized_rules(),
+            denials: self.parts.transport.denials(member.me().name.as_str()),
             silent,
         }
     }

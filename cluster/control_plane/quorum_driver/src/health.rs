@@ -69,7 +69,10 @@ pub(super) fn start(member: LocalMember, parts: &Parts, shards: AllShards, evacu
                 if !record.is_on(&me) {
                     status.obstacle = Some("it is not in the namespace's list of clusters".into());
                 }
-                status.evacuated = evacuated_clusters(&evacuations.get(), &record.name);
+                let known = evacuations.get();
+                status.evacuated = evacuated_clusters(&known, &record.name);
+                status.evacuation_numbers =
+                    known.by_cluster.iter().map(|(name, it)| (name.as_str().into(), it.number)).collect();
                 status.group = GroupMembership::of(&record.data);
                 let order = NamedPlacement::order_of(&record.data, &record.placement.share_of(&me));
                 status.order = order.into_iter().map(Into::into).collect();

@@ -18,6 +18,7 @@ mod hosting;
 mod local_member;
 mod planned_changes;
 mod rebuild;
+pub mod recognition;
 mod restore;
 pub mod rollback;
 mod service;

@@ -79,6 +79,8 @@ pub(crate) struct GroupView {
     pub(crate) silent: Vec<Peer>,
     /// Whether a cluster reports that checks the databases of new members.
     pub(crate) has_checking_cluster: bool,
+    /// By the name of a member: that it denies this member's calls, or the reverse, as a clause.
+    pub(crate) denials: BTreeMap<String, String>,
     /// See [`Event::LostVoters`].
     pub(crate) lost_voters: Vec<ClusterName>,
 }

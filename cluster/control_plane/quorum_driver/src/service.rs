@@ -54,11 +54,16 @@ pub(super) async fn describe(member: &LocalMember) -> Result<GetQuorumResponse, 
         let governed = Arc::make_mut(&mut decisions).namespaces.get_mut(namespace);
         governed.into_iter().flat_map(|it| it.shares.values_mut()).for_each(|share| share.sync_replica = None);
     }
-    let members = group_view.members.into_iter().map(|(id, is_voter, last_contact, fault)| MemberStatus {
-        name: decisions.members.get(&id).map_or_else(String::new, |peer| peer.name.to_string()),
-        is_voter,
-        heard: last_contact.map(proto_duration),
-        trouble: fault.unwrap_or_default(),
+    let members = group_view.members.into_iter().map(|(id, is_voter, last_contact, fault)| {
+        let name = decisions.members.get(&id).map_or_else(String::new, |peer| peer.name.to_string());
+        let denial = group_view.denials.get(&name).cloned().unwrap_or_default();
+        MemberStatus {
+            name,
+            is_voter,
+            heard: last_contact.map(proto_duration),
+            trouble: fault.unwrap_or_default(),
+            denial,
+        }
     });
     let unprotected = group_view.unprotected.into_iter().map(|it| Unprotected {
         namespace: it.name,
@@ -148,6 +153,7 @@ impl MemberService for Service {
                 generation: group_view.group.generation,
                 cluster_id: cluster_id.unwrap_or_default(),
                 has_leader: group_view.leader.is_some(),
+                denied_by: self.transport.denied_by(),
                 decisions: needs_decisions.then(|| decisions.into()),
                 membership,
                 finalized_rules: group_view.finalized_rules.0,

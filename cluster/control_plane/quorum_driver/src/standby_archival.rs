@@ -36,7 +36,7 @@ pub async fn confirm(
         return Ok(());
     }
     let state = match store.load(shard, Load::Run(run.clone())).await {
-        Loaded::Run(Some(stored)) => MutableState::decode(stored).map_err(|error| Unavailable(error.to_string()))?,
+        Loaded::Run(Some(stored)) => MutableState::read(stored).map_err(|error| Unavailable(error.to_string()))?,
         Loaded::Failed(cause) => return Err(Unavailable(cause)),
         _ => return Ok(()),
     };

@@ -18,8 +18,8 @@ use tokio::{
     sync::{Semaphore, mpsc},
     time::timeout,
 };
-use tonic::Status;
-use tracing::debug;
+use tonic::{Code, Status};
+use tracing::{debug, warn};
 
 /// The connections to the other members. Clones share them.
 #[derive(Clone)]
@@ -35,6 +35,10 @@ pub struct Transport {
     lanes: Arc<Mutex<BTreeMap<MemberId, Lane>>>,
     /// By the member's name.
     connections: Arc<Mutex<BTreeMap<String, Arc<Connection>>>>,
+    /// The members that have denied this member's last call, with their reasons.
+    denied_by: Arc<Mutex<BTreeMap<String, String>>>,
+    /// The silent members that have said that this member denies their calls, with the reasons that they were given.
+    denied_here: Arc<Mutex<BTreeMap<String, String>>>,
 }
 
 struct Connection {
@@ -51,7 +55,39 @@ impl Transport {
 
     /// A transport that has no connection yet.
     pub fn new(connect: Connector, sign: Sign, spawn: Spawner) -> Self {
-        Self { clusters: None, connect, sign, spawn, lanes: Arc::default(), connections: Arc::default() }
+        let (lanes, connections, denied_by, denied_here) = Default::default();
+        Self { clusters: None, connect, sign, spawn, lanes, connections, denied_by, denied_here }
+    }
+
+    /// The members that deny this member's calls, with their reasons.
+    pub(crate) fn denied_by(&self) -> BTreeMap<String, String> {
+        lock(&self.denied_by).clone()
+    }
+
+    /// Replaces the members whose calls this member denies.
+    pub(crate) fn set_denied_here(&self, members: BTreeMap<String, String>) {
+        *lock(&self.denied_here) = members;
+    }
+
+    /// A clause about each member with which calls are denied, in either direction. `me`: this member's name.
+    pub(crate) fn denials(&self, me: &str) -> BTreeMap<String, String> {
+        let clause = |by: &str, of: &str, reason: &str| format!("{by} has denied the calls of {of}: {reason}");
+        let here = lock(&self.denied_here).clone().into_iter().map(|(name, why)| (clause(me, &name, &why), name));
+        let there = self.denied_by().into_iter().map(|(name, why)| (clause(&name, me, &why), name));
+        here.chain(there).map(|(clause, name)| (name, clause)).collect()
+    }
+
+    /// A denial looks like an outage to the quorum, but an operator has to mend it differently.
+    fn note_outcome(&self, member: &str, failure: Option<&Status>) {
+        let mut denied_by = lock(&self.denied_by);
+        let Some(denial) = failure.filter(|it| it.code() == Code::PermissionDenied && !member.is_empty()) else {
+            denied_by.remove(member);
+            return;
+        };
+        let reason = String::from_iter(denial.message().trim_end_matches('.').chars().take(MAX_REASON_CHARS));
+        if denied_by.insert(member.to_owned(), reason).is_none() {
+            warn!(member, reason = denial.message(), "a member of the quorum has denied this member's calls");
+        }
     }
 
     /// The same connections, for a cluster that has read its metadata.
@@ -98,8 +134,10 @@ impl Transport {
         let connection = self.connection(name, address);
         let Ok(response) = timeout(time_limit, call(connection.channel.clone())).await else {
             lock(&self.connections).retain(|_, known| !Arc::ptr_eq(known, &connection));
+            lock(&self.denied_by).remove(name);
             return Err(Status::deadline_exceeded("no response"));
         };
+        self.note_outcome(name, response.as_ref().err());
         response.map(tonic::Response::into_inner)
     }
 
@@ -176,5 +214,6 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 const MAX_QUEUED_PACKETS: usize = 1024;
 /// The maximum number of in-flight calls to one member.
 const MAX_IN_FLIGHT: usize = 16;
+const MAX_REASON_CHARS: usize = 300;
 /// How long a member may take to respond.
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);

@@ -50,6 +50,7 @@ impl Add {
         if new.name == here.name {
             return Err(Failed(format!("{} is the queried cluster {}, or has its name", self.new, here.name)));
         }
+        here.require_known_database().await?;
         for namespace in here.namespaces.iter().filter(|it| it.is_on(&here.name) && !it.is_on(&new.name)) {
             if here.has_several_versions(namespace).await? {
                 return Err(Failed(format!(
@@ -93,6 +94,9 @@ pub(crate) async fn connect(here: &Survey, new: &Survey) -> Result<(), Failed> {
     for (name, address) in here.clusters.iter().filter(|(name, _)| **name != new.name) {
         others.push((here.of(name).await?, address));
     }
+    if let Some((Survey { name, .. }, _)) = others.iter().find(|(other, _)| here.knows_old(other)) {
+        return Err(Failed(format!("cluster {name} has another database: start it on its own, or replace it, first")));
+    }
     for (other, address) in &others {
         for (from, to, address) in [(new, other, *address), (other, new, &new.address.address)] {
             let request = AddOrUpdateRemoteClusterRequest {
@@ -123,7 +127,8 @@ pub(crate) async fn what_is_missing(
         PlanFailoverRequest { namespace: name.clone(), to_cluster: new.into(), ..PlanFailoverRequest::default() };
     let plan = FailoverServiceClient::new(here.channel.clone()).plan_failover(request).await;
     let plan = plan.map_err(|status| here.address.failed(&format!("check namespace {name}"), &status))?.into_inner();
-    if plan.blockers.is_empty() {
+    // A policy may have returned the namespace to the new cluster meanwhile.
+    if plan.blockers.is_empty() || plan.from_cluster == new {
         return Ok(None);
     }
     // Every cluster sends its copy, and one may finish long before another.

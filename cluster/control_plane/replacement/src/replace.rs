@@ -44,7 +44,7 @@ impl Replace {
         for name in &self.clusters {
             new.push(self.find(&others, name).await?);
         }
-        let (lost, begun): (Vec<_>, Vec<_>) = new.iter().partition(|new| others.iter().any(|it| knows_old(it, new)));
+        let (lost, begun): (Vec<_>, Vec<_>) = new.iter().partition(|new| others.iter().any(|it| it.knows_old(new)));
         if lost.is_empty() && !begun.iter().any(|new| owned(&others).any(|(_, it)| mark(it, &new.name).is_some())) {
             return Err(Failed(format!(
                 "cluster {} has the database that its peers know, so there is nothing to replace",
@@ -57,9 +57,13 @@ impl Replace {
         for new in lost {
             self.remove_old(&self.others(&self.clusters).await?, new).await?;
         }
+        // The quorum may need several of them for its majority, so none is waited for until all have joined.
+        for new in &new {
+            self.add_new(new).await?;
+        }
         let mut replaced = Vec::new();
         for new in &new {
-            replaced.push(self.add_new(new).await?);
+            replaced.push(self.wait_for(new).await?);
         }
         Ok(replaced)
     }
@@ -92,7 +96,7 @@ impl Replace {
 
     /// A new cluster would fill another empty one, which its peers still refuse.
     fn check_others(&self, others: &[Survey]) -> Result<(), Failed> {
-        let Some(Survey { name, .. }) = others.iter().find(|other| knows_old(&others[0], other)) else { return Ok(()) };
+        let Some(Survey { name, .. }) = others.iter().find(|other| others[0].knows_old(other)) else { return Ok(()) };
         let names = Vec::from_iter(self.clusters.iter().chain([name]).map(|it| shell_word(it))).join(" ");
         Err(Failed(format!(
             "cluster {name} has another database too: start it on its own, or run `meridian cluster replace {names}`"
@@ -118,7 +122,7 @@ impl Replace {
             let rest = namespace.clusters.iter().filter(|it| *it != name).cloned().collect();
             active.set_clusters_with(namespace, rest, mark).await?;
         }
-        for other in others.iter().filter(|it| knows_old(it, new)) {
+        for other in others.iter().filter(|it| it.knows_old(new)) {
             self.address.wait_for(self.patience, async || other.still_shared_with(name).await).await?;
             let request = RemoveRemoteClusterRequest { cluster_name: name.clone() };
             let removed = OperatorServiceClient::new(other.channel.clone()).remove_remote_cluster(request).await;
@@ -129,7 +133,7 @@ impl Replace {
         Ok(())
     }
 
-    async fn add_new(&self, new: &Survey) -> Result<Replaced, Failed> {
+    async fn add_new(&self, new: &Survey) -> Result<(), Failed> {
         let name = &new.name;
         let others = self.others(std::slice::from_ref(name)).await?;
         connect(&others[0], new).await?;
@@ -142,6 +146,14 @@ impl Replace {
             }
             active.set_clusters(namespace, namespace.clusters.iter().chain([name]).cloned().collect()).await?;
         }
+        Ok(())
+    }
+
+    /// Waits until a new cluster has its place in the quorum, and a complete copy of its namespaces.
+    async fn wait_for(&self, new: &Survey) -> Result<Replaced, Failed> {
+        let name = &new.name;
+        let others = self.others(std::slice::from_ref(name)).await?;
+        let marked = Vec::from_iter(owned(&others).filter(|(_, it)| mark(it, name).is_some()));
         if others[0].is_in_quorum(name) {
             let is_outside = async || {
                 Ok((!Survey::take(&new.address).await?.is_in_quorum(name))
@@ -166,7 +178,9 @@ fn check(others: &[Survey], new: &Survey) -> Result<(), Failed> {
     let shared = BTreeMap::from_iter(
         others.iter().flat_map(|it| &it.namespaces).filter(|it| it.is_on(name)).map(|it| (&it.name, it)),
     );
-    shared.values().try_for_each(|namespace| namespace.require_unsplit(name))?;
+    // The lost cluster will never send its last writes, so a graceful failover must not wait for them.
+    let without = |Failed(refusal)| Failed(format!("{refusal}, with --without {}", shell_word(name)));
+    shared.values().try_for_each(|namespace| namespace.require_unsplit(name)).map_err(without)?;
     if let Some(active) = shared.values().find(|it| it.active == *name) {
         let command = format!("meridian evacuate {} --force", shell_word(name));
         return Err(Failed(format!("namespace {} is active in {name}: run `{command}` first", active.name)));
@@ -178,11 +192,6 @@ fn check(others: &[Survey], new: &Survey) -> Result<(), Failed> {
         ))),
         None => Ok(()),
     }
-}
-
-/// Whether a cluster knows another one with a database that it no longer has.
-fn knows_old(other: &Survey, new: &Survey) -> bool {
-    other.ids.get(&new.name).is_some_and(|known| Some(known) != new.ids.get(&new.name))
 }
 
 /// A cluster's address, if the namespace waits for it.

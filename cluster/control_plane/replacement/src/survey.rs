@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use channel::Transport;
+use proto::meridian::doctor::v1::{ClusterState, DiagnoseRequest, doctor_service_client::DoctorServiceClient};
 use proto::{
     meridian::{
         quorum::v1::{
@@ -75,6 +76,24 @@ impl GlobalNamespace {
 }
 
 impl Survey {
+    /// Whether this cluster knows another one with a database that the other no longer has.
+    pub(crate) fn knows_old(&self, other: &Self) -> bool {
+        self.ids.get(&other.name).is_some_and(|known| Some(known) != other.ids.get(&other.name))
+    }
+
+    /// Fails if the cluster has lost its database. It then knows no peer and no namespace, and would pass for a whole deployment.
+    pub(crate) async fn require_known_database(&self) -> Result<(), Failed> {
+        let diagnosis = DoctorServiceClient::new(self.channel.clone())
+            .diagnose(DiagnoseRequest { is_brief: true, max_drill_age: None })
+            .await;
+        let clusters = diagnosis.map(|it| it.into_inner().clusters).unwrap_or_default();
+        if clusters.iter().any(|it| it.name == self.name && it.state() == ClusterState::OtherDatabase) {
+            let name = &self.name;
+            return Err(Failed(format!("cluster {name} has another database than the one that its peers know")));
+        }
+        Ok(())
+    }
+
     pub(crate) async fn take(address: &Address) -> Result<Self, Failed> {
         let channel = address.connect().await?;
         let failed = |status| address.failed("list the clusters and namespaces", &status);

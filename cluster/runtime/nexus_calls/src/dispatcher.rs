@@ -13,6 +13,7 @@ use nexus::{breaker::Breakers, callback_token::TokenForm, calling, failures::han
 use observability::metrics::Metrics;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use ports::{Clock, Ports, web};
+use prost::Message;
 use proto::{
     meridian::nexus::v1::{Completion, dispatch_response::Answer},
     temporal::api::{
@@ -53,6 +54,11 @@ impl history::OutboundSender for NexusDispatcher {
         Box::pin(async move {
             let (Some(service), Some(from)) = (self.service.get(), self.metadata.namespaces().get_by_id(from)) else {
                 return Delivery::Blocked("the server is starting".into(), Duration::from_secs(1));
+            };
+            let account = (from.id, history::CallKind::Waiting);
+            let Ok(_held) = service.frontend.call_bytes().reserve(account, bytes_in_flight(&request)) else {
+                let reason = "The namespace's requests have used up their share of the memory for calls.";
+                return Delivery::Blocked(reason.into(), Duration::from_secs(1));
             };
             let attempt = Attempt { dispatcher: &self, service, from: &from, allowed: (self.allowed)() };
             let (method, delivery) = match &*request {
@@ -222,6 +228,17 @@ impl Attempt<'_> {
         breakers().record(now(), to, is_down);
         delivery
     }
+}
+
+/// The memory that a request takes until it is answered. It is converted, and then encoded.
+fn bytes_in_flight(request: &Outbound) -> usize {
+    const COPIES: usize = 2;
+    COPIES
+        * match request {
+            Outbound::Start { operation, .. } => operation.encoded_len(),
+            Outbound::Cancel { token, .. } => token.len(),
+            Outbound::Callback { to, completion } => to.encoded_len() + completion.encoded_len(),
+        }
 }
 
 /// How long one attempt may take.

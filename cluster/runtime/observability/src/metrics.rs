@@ -103,6 +103,10 @@ pub struct Families {
     pub cache_evictions: IntGaugeVec,
     /// Bytes of the requests that are waiting for a shard's reply.
     pub history_requests_waiting_bytes: IntGauge,
+    /// The memory that the budgets are derived from.
+    pub memory_limit_bytes: IntGauge,
+    /// The estimated bytes of each use of memory.
+    pub memory_held_bytes: IntGaugeVec,
     /// Requests that were rejected because the host was overloaded.
     pub history_requests_refused: IntGauge,
     /// The slots that admission control allows.
@@ -275,6 +279,8 @@ impl Metrics {
                 Report::FormerMemberSilent { namespace: id, cluster } => {
                     warn!(%shard, namespace = namespace(id), cluster = name(cluster), "recovering without a former member: runs that only it knows as closed may run again");
                 }
+                // The scrubber logs what it finds, once.
+                Report::Damaged { .. } => {}
                 Report::UnreadableRun { run, to, reason } => {
                     error!(%shard, run = path(&run), cluster = name(to), reason, "cannot read a run; the peer's resync omits it");
                 }
@@ -290,6 +296,9 @@ impl Metrics {
                 Report::HistoryLimitWarning { run, measure, now } => {
                     let namespace = namespace(run.workflow.namespace);
                     warn!(%shard, namespace, run = path(&run), measure = unit(measure), now, "the history of a run is large");
+                }
+                Report::StateLimitWarning { run, bytes } => {
+                    warn!(%shard, namespace = namespace(run.workflow.namespace), run = path(&run), bytes, "the state of a run is large");
                 }
                 Report::HistoryLimitExceeded { run, measure, now } => {
                     let namespace = namespace(run.workflow.namespace);
@@ -549,6 +558,8 @@ impl Families {
                 "history_requests_waiting_bytes",
                 "Bytes of requests waiting for a shard's reply",
             ),
+            memory_limit_bytes: unlabelled_gauge(registry, "memory_limit_bytes", "Memory that the process may use"),
+            memory_held_bytes: gauge(registry, "memory_held_bytes", "Estimated bytes of each use of memory", &["use"]),
             history_requests_refused: unlabelled_gauge(
                 registry,
                 "history_requests_refused",

@@ -52,6 +52,7 @@ pub fn copy_store<'a>(
     })
 }
 
+/// The rows are copied with their checksums, so damage is neither hidden nor made worse, and does not stop the copy.
 fn decode_run(stored: StoredRun) -> Result<RunOutline, Failed> {
     let state = MutableState::decode(stored).map_err(|malformed| Failed(malformed.to_string()))?;
     let visibility = state.local.hidden.is_none().then(|| state.visibility());

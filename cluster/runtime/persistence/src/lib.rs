@@ -90,6 +90,13 @@ pub fn visibility_name(persistence: &Persistence) -> String {
     })
 }
 
+/// Whether the main store is given visibility records, which it is unless all visibility stores are separate.
+#[must_use]
+pub fn is_listed_in_main_store(persistence: &Persistence) -> bool {
+    let stores = &persistence.visibility_stores;
+    stores.is_empty() || stores.iter().any(|it| matches!(it.location, VisibilityLocation::Store))
+}
+
 /// Creates the tables in an empty SQL database.
 pub(crate) async fn create_schema(location: &Location) -> Result<(), Failed> {
     match location {

@@ -6,6 +6,7 @@
 
 #![allow(clippy::disallowed_methods, reason = "this module wraps the real environment")]
 
+mod memory;
 pub mod process;
 pub mod web;
 
@@ -74,6 +75,8 @@ pub struct Ports {
     pub certificates: Arc<dyn Fn() -> BTreeMap<String, Timestamp> + Send + Sync>,
     /// The host name that operators know this machine by.
     pub host: String,
+    /// The bytes of memory that the cluster's budgets are derived from.
+    pub memory: usize,
     /// Access control for the public port.
     pub access_control: AccessControl,
     /// The current API keys for Temporal clusters.
@@ -105,6 +108,7 @@ impl Ports {
             settings: Arc::new(BTreeMap::new),
             certificates: Arc::new(BTreeMap::new),
             host: host(),
+            memory: memory::available(&|path| std::fs::read_to_string(path).ok()),
             access_control: AccessControl::default(),
             api_keys: ApiKeys::default(),
             gossip: None,

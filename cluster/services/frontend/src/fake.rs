@@ -399,6 +399,7 @@ impl World {
             limits,
             meter: Arc::new(NoopMeter),
             lease,
+            budgets: history::Budgets::default(),
             allowed_destinations: Arc::new(Arc::default),
             origins: Arc::new(|extensions| extensions.get::<Origin>().cloned().unwrap_or_default()),
             clock,
@@ -497,6 +498,8 @@ pub(crate) fn guarded() -> Frontend {
         certificates: [("ops.example", "temporal-system:admin"), ("orders.example", "orders:write")]
             .map(|(name, permission)| (name.to_owned(), vec![permission.to_owned()]))
             .into(),
+        groups_claim: "groups".into(),
+        groups: Default::default(),
         external_authorizer: None,
     };
     let guard = authorization::Guard::new(&config).expect("a valid configuration");

@@ -37,7 +37,6 @@ use crate::{
     rates::{Limits, RateLimiter},
     redirection_policy::Policy,
     refused_workers::RefusedWorkers,
-    request_bytes::RequestBytes,
     shards::Shards,
     shares::ShareWorkers,
     visibility_reader::VisibilityReader,
@@ -126,6 +125,8 @@ pub struct Parts {
     pub policy: Policy,
     /// Rate limits.
     pub limits: Limits,
+    /// How much memory the frontend may use.
+    pub budgets: history::Budgets,
     /// The allowed callback destinations.
     pub allowed_destinations: AllowedDestinations,
     /// Counts calls.
@@ -150,7 +151,7 @@ pub struct Frontend {
     pub(crate) rates: RateLimiter,
     /// Lists and counts reach no shard, so they have a queue of their own.
     pub(crate) lists: history::Admission,
-    pub(crate) request_bytes: RequestBytes,
+    pub(crate) call_bytes: history::ByteBudget,
     pub(crate) refused_workers: RefusedWorkers,
     pub(crate) polled_queues: PolledQueues,
     pub(crate) workers: Arc<Workers>,
@@ -170,7 +171,7 @@ impl Frontend {
     pub fn new(parts: Parts) -> Self {
         let stopping = Arc::new(watch::Sender::new(false));
         let long_polls = LongPolls::new(parts.limits.clone());
-        let incarnation = (parts.uuids)();
+        let (incarnation, budgets) = ((parts.uuids)(), parts.budgets);
         Self {
             parts: Arc::new(parts),
             outlooks: Outlooks::default(),
@@ -178,10 +179,10 @@ impl Frontend {
             long_polls,
             rates: RateLimiter::default(),
             lists: history::Admission::with_limit(MAX_CONCURRENT_LISTS),
-            request_bytes: RequestBytes::default(),
+            call_bytes: history::ByteBudget::new("requests and responses", budgets.calls),
             refused_workers: RefusedWorkers::default(),
             polled_queues: PolledQueues::default(),
-            workers: Arc::default(),
+            workers: Arc::new(Workers::new(budgets.workers)),
             incarnation,
             polls: Arc::default(),
             stopping,
@@ -193,6 +194,18 @@ impl Frontend {
     #[must_use]
     pub fn with_access_control(self, access_control: AccessControl) -> Self {
         Self { access_control, ..self }
+    }
+
+    /// The bytes of the calls that are being received, served or answered.
+    #[must_use]
+    pub fn call_bytes(&self) -> &history::ByteBudget {
+        &self.call_bytes
+    }
+
+    /// The estimated bytes of the workers' heartbeats.
+    #[must_use]
+    pub fn worker_bytes(&self) -> usize {
+        self.workers.bytes()
     }
 
     /// The task queues that workers have lately polled at this process, apart from polls that other clusters forwarded.

@@ -48,8 +48,8 @@ pub mod metrics;
 mod polled_queues;
 mod rates;
 mod refused_workers;
-mod request_bytes;
 
+mod call_bytes;
 mod lease;
 
 mod handlers;
@@ -77,11 +77,11 @@ pub use crate::{
     access_control::{AccessControl, Audit, AuditEntry, Authorizer, Origin, OriginResolver, OwnCall},
     errors::Error,
     frontend::{AllowedDestinations, Clock, ClusterInfo, Frontend, Lease, LeaseScope, NoLease, Parts, Peers, Uuids},
-    middleware::{AuthLayer, AuthMiddleware},
+    middleware::{AuthLayer, AuthMiddleware, IsMember},
     namespaces::{Namespaces, Registry},
     nexus::NexusCaller,
     outlook::{Outlook, Outlooks},
-    permission::Subject,
+    permission::{Rights, Subject},
     rates::Limits,
     redirection_policy::Policy,
     routing::POLL_DRAIN_TIMEOUT,

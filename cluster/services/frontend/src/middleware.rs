@@ -4,6 +4,7 @@
 use std::{
     convert::Infallible,
     io::Read as _,
+    sync::Arc,
     task::{Context, Poll},
 };
 
@@ -15,9 +16,9 @@ use tonic::{Status, body::Body, codegen::Service, metadata::MetadataMap, server:
 
 use crate::{
     claim::{Claim, undecodable},
-    errors::unimplemented,
+    errors::{Error, unimplemented},
     frontend::Frontend,
-    permission::AuthRequest,
+    permission::{AuthRequest, Rights},
     rpc::{Rpc, Scope},
     rpcs,
     service::{MAX_REQUEST, ResponseFuture, drain, method, refuse},
@@ -27,13 +28,23 @@ use crate::{
 #[derive(Clone)]
 pub struct AuthLayer {
     frontend: Frontend,
+    is_member: IsMember,
 }
+
+/// Whether a certificate with these names belongs to a member of the quorum.
+pub type IsMember = Arc<dyn Fn(&[String]) -> bool + Send + Sync>;
 
 impl AuthLayer {
     /// A layer that authorizes callers through this frontend.
     #[must_use]
     pub fn new(frontend: Frontend) -> Self {
-        Self { frontend }
+        Self { frontend, is_member: Arc::new(|_| false) }
+    }
+
+    /// Admits the members of the quorum to the methods that are for them, and to no others.
+    #[must_use]
+    pub fn with_members(self, is_member: IsMember) -> Self {
+        Self { is_member, ..self }
     }
 
     /// Wraps a service in the middleware.
@@ -81,18 +92,20 @@ where
         let Some(rpc) = rpcs::service(S::NAME).and_then(|service| service.find(name)) else {
             return refuse(unimplemented(name), request);
         };
-        let Some(AuthLayer { frontend }) = &self.layer else {
+        let Some(layer) = &self.layer else {
             return match rpc.is_shard_scoped() {
                 true => Box::pin(self.service.call(request)),
                 false => refuse(unimplemented(name), request),
             };
         };
-        if !frontend.is_guarded(rpc) {
+        // Replication and the quorum must go on, however full the budget is.
+        if rpc.is_for_peers && !layer.frontend.access_control.is_enabled() {
             return Box::pin(self.service.call(request));
         }
-        let (frontend, mut service) = (frontend.clone(), self.service.clone());
+        let (layer, mut service) = (layer.clone(), self.service.clone());
         Box::pin(async move {
-            match admit(&frontend, rpc, request).await {
+            let mut received = None;
+            match admit(&layer, rpc, request, &mut received).await {
                 Ok(request) => service.call(request).await,
                 Err(status) => Ok(status.into_http()),
             }
@@ -100,18 +113,40 @@ where
     }
 }
 
-/// Admits or rejects a call.
-async fn admit(frontend: &Frontend, rpc: &'static Rpc, mut request: Request<Body>) -> Result<Request<Body>, Status> {
+/// Admits or rejects a call. Unless the caller is a peer or a member of the quorum, `received` gets the bytes of its body.
+async fn admit(
+    AuthLayer { frontend, is_member }: &AuthLayer,
+    rpc: &'static Rpc,
+    mut request: Request<Body>,
+    received: &mut Option<Arc<history::Reservation>>,
+) -> Result<Request<Body>, Status> {
     let headers = MetadataMap::from_headers(request.headers().clone());
     let origin = frontend.origin(request.extensions(), &headers, false);
     if rpc.is_for_peers && origin.is_peer {
         return Ok(request);
     }
-    if rpc.is_for_witnesses && frontend.has_shared_secret(&headers) {
+    if rpc.is_for_witnesses && (frontend.has_shared_secret(&headers) || is_member(&origin.certificate)) {
         return Ok(request);
     }
     if rpc.is_for_peers && frontend.check_peer_secret(&headers) == Some(false) {
         return Err(Status::permission_denied(WRONG_SECRET));
+    }
+    // A stream has no end, and is authorized before it is read.
+    if !(rpc.is_for_peers && rpc.scope == Scope::Cluster) {
+        request = request.map(|body| {
+            let (body, reservation) = frontend.count_body(body);
+            *received = Some(reservation);
+            body
+        });
+    }
+    // Roles would not keep an application from `DescribeCluster`, or from the methods by which clusters forward Nexus requests.
+    let is_between_clusters = rpc.role.is_none() || rpcs::handler_of(rpc).is_some();
+    if is_between_clusters && !origin.is_peer && frontend.is_only_application(&headers, &origin) {
+        drain(request).await;
+        return Err(Error::Denied(format!("{} is not for the role application", rpc.name)).into());
+    }
+    if rpc.role.is_none() || !frontend.access_control.is_enabled() {
+        return Ok(request);
     }
     if let Some(subject) = frontend.subject(&headers, &origin) {
         request.extensions_mut().insert(subject);
@@ -124,13 +159,14 @@ async fn admit(frontend: &Frontend, rpc: &'static Rpc, mut request: Request<Body
         }
         return Ok(request);
     }
-    let (head, body) = request.into_parts();
-    let whole = Limited::new(body, MAX_REQUEST).collect().await;
+    let (mut head, body) = request.into_parts();
+    let whole = Limited::new(body, if rpc.name == "ImportRun" { MAX_IMPORT } else { MAX_REQUEST }).collect().await;
     let whole = whole.map_err(|error| Status::resource_exhausted(format!("cannot read the request: {error}")))?;
     let whole = whole.to_bytes();
     let message = message(whole.clone())?;
     let claim = Claim::read(rpc, &message)?;
     frontend.authorize(&to_authorize(&message), Some(&claim.namespace)).await?;
+    head.extensions.insert(Rights { frontend: frontend.clone(), headers, origin });
     Ok(Request::from_parts(head, Body::new(Full::new(whole))))
 }
 
@@ -159,6 +195,9 @@ fn message(mut frame: Bytes) -> Result<Bytes, Status> {
 /// The error message for a cluster that presents an invalid secret.
 const WRONG_SECRET: &str = "the caller presented a secret that this cluster does not share with a connected cluster of that name; compare \
      the files of global.clusterTokens";
+
+/// An imported history is one message.
+const MAX_IMPORT: usize = 128 << 20;
 
 /// Size of the frame header: the compression flag and the message length.
 const FRAME_HEADER_LEN: usize = 5;

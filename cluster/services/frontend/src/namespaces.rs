@@ -38,6 +38,11 @@ pub trait Namespaces: Send + Sync + 'static {
         Box::pin(async { Ok(()) })
     }
 
+    /// The names of the namespaces in a group.
+    fn members_of_group(&self, _group: &str) -> Vec<String> {
+        Vec::new()
+    }
+
     /// `RegisterNamespace`.
     fn register(&self, request: api::RegisterNamespaceRequest) -> NamespaceFuture<'_, api::RegisterNamespaceResponse>;
 
@@ -85,6 +90,13 @@ impl Registry {
 impl Namespaces for Registry {
     fn by_name(&self, name: &str) -> Option<Arc<Namespace>> {
         self.namespaces.get(name)
+    }
+
+    fn members_of_group(&self, group: &str) -> Vec<String> {
+        let is_member = |it: &Arc<Namespace>| {
+            !it.is_removed() && replicator::namespace::GroupMembership::of(&it.data).is_some_and(|it| it.group == group)
+        };
+        self.namespaces.list().into_iter().filter(is_member).map(|it| it.name.clone()).collect()
     }
 
     fn by_id(&self, id: NamespaceId) -> Option<Arc<Namespace>> {

@@ -111,6 +111,8 @@ impl Frontend {
                 || Status::unavailable(format!("cluster {} has no namespace {namespace}", self.cluster_info.cluster));
             let namespace = self.namespaces.by_name(namespace).ok_or_else(unknown)?;
             check_namespace_id(&caller, &namespace)?;
+            // The Nexus service holds the request, encoded and decoded, and so does the handler.
+            let _held = self.hold_request(&caller, Some(&namespace), 4 * caller.request.len())?;
             timeout(time_limit, Box::pin(self.route_to_cluster(&caller, &namespace)))
                 .await
                 .unwrap_or(Err(Error::DeadlineExceeded))?

@@ -26,6 +26,32 @@ use crate::{
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Subject(pub String);
 
+/// Asks what else the caller of a request may do. A request that names a namespace carries it as an extension once it has passed a
+/// [`crate::AuthMiddleware`], unless authorization is off or the caller is a peer.
+#[derive(Clone)]
+pub struct Rights {
+    pub(crate) frontend: Frontend,
+    pub(crate) headers: MetadataMap,
+    pub(crate) origin: Origin,
+}
+
+impl Rights {
+    /// Whether the caller may start workflows in a namespace; `None`: in every namespace.
+    ///
+    /// # Errors
+    ///
+    /// If the external authorizer is unavailable.
+    pub async fn may_write(&self, namespace: Option<&str>) -> Result<bool, tonic::Status> {
+        let rpc = WORKFLOW.find("StartWorkflowExecution").expect("the method is implemented");
+        let call = AuthRequest { rpc, headers: &self.headers, origin: &self.origin, request: &Bytes::new() };
+        match self.frontend.decide(&call, Role::WRITER, namespace).await.1 {
+            Ok(()) => Ok(true),
+            Err(Error::Denied(_)) => Ok(false),
+            Err(other) => Err(other.into()),
+        }
+    }
+}
+
 /// The parts of a call that authorization needs.
 pub(crate) struct AuthRequest<'a> {
     pub(crate) rpc: &'static Rpc,
@@ -71,6 +97,14 @@ impl Frontend {
         Some(Subject(principal.ok()?.subject().to_owned()))
     }
 
+    /// Whether the caller has authenticated itself, and is nothing but an application.
+    pub(crate) fn is_only_application(&self, headers: &MetadataMap, origin: &Origin) -> bool {
+        let header = headers.get(HEADER).and_then(|value| value.to_str().ok());
+        let principal =
+            self.access_control.guard.as_ref().map(|it| it.caller(header, &origin.certificate, self.now().seconds()));
+        principal.is_some_and(|principal| principal.is_ok_and(|it| it.is_only_application()))
+    }
+
     /// Authorizes a call and records it in the audit log.
     pub(crate) async fn authorize(&self, call: &AuthRequest<'_>, namespace: Option<&str>) -> Result<(), Error> {
         let Some(role) = call.rpc.role.filter(|_| self.access_control.is_enabled()) else { return Ok(()) };
@@ -108,7 +142,9 @@ impl Frontend {
             }
             Err(refusal) => return (Known::default(), Err(Error::Denied(refusal.to_string()))),
         };
-        let allowed_by_roles = principal.may(role, namespace);
+        // The table is searched only for a caller whose other roles do not suffice.
+        let allowed_by_roles =
+            principal.may(role, namespace) || principal.may_call(rpcs::api_of(call.rpc), role, namespace);
         let outcome = match &self.access_control.authorizer {
             None if allowed_by_roles => Ok(()),
             None => {
@@ -125,6 +161,7 @@ impl Frontend {
                     namespace: namespace.map(str::to_owned),
                     role: role.to_string(),
                     allowed_by_roles,
+                    claims: principal.token_claims(),
                 };
                 match authorizer.decide(request).await {
                     Ok(Decision::Allowed) => Ok(()),
@@ -144,11 +181,6 @@ impl Frontend {
             && call.headers.contains_key(DRILL_HEADER)
             && namespace.and_then(|name| self.namespaces.by_name(name)).is_some_and(|it| it.is_replicated())
             && scheduled_drills::is_step(call.rpc, call.request)
-    }
-
-    /// Whether calls of this method have to be authorized or audited.
-    pub(crate) fn is_guarded(&self, rpc: &Rpc) -> bool {
-        self.access_control.is_enabled() && rpc.role.is_some()
     }
 }
 

@@ -25,6 +25,7 @@ use tokio::{
 use tonic::{Code, Status};
 
 use crate::{
+    call_bytes,
     caller::{Caller, FORWARDED_VERSION},
     claim::{Claim, undecodable},
     errors::{Error, active_cluster},
@@ -42,13 +43,14 @@ use crate::{
 impl Frontend {
     /// Serves or rejects a call.
     pub(crate) async fn serve(&self, caller: &Caller) -> Result<Bytes, Status> {
-        let namespace = self.admit(caller).await;
-        let known = namespace.as_ref().ok().and_then(Option::as_ref);
+        let admitted = self.admit(caller).await;
+        let known = admitted.as_ref().ok().and_then(|(namespace, _)| namespace.as_ref());
         let metrics =
             CallMetrics::begin(self, Service::Frontend, caller.rpc, known.map_or(UNKNOWN, |namespace| &namespace.name));
         caller.record_in_span(known.map(Arc::as_ref));
         let response = async {
-            let namespace = namespace?;
+            let (namespace, bytes) = admitted?;
+            let _held = self.hold_request(caller, namespace.as_deref(), bytes)?;
             self.authorize_commands(caller, namespace.as_deref()).await?;
             let frontends = || self.hosts.as_ref().map_or(1, |hosts| hosts.others(config::Service::Frontend).len() + 1);
             self.rates.take(
@@ -73,10 +75,15 @@ impl Frontend {
         outcome
     }
 
+    /// Checks a call's limits and permissions. Returns its namespace, and the memory that it takes once it is decoded.
+    async fn admit(&self, caller: &Caller) -> Result<(Option<Arc<Namespace>>, usize), Error> {
+        let bytes = call_bytes::decoded_size(caller)?;
+        Ok((self.authorized_namespace(caller).await?, bytes))
+    }
+
     /// Authorizes a call and resolves its namespace. Returns `None` for a cluster-wide call, and for one whose handler
     /// looks up the namespace itself.
-    async fn admit(&self, caller: &Caller) -> Result<Option<Arc<Namespace>>, Error> {
-        check_limits(caller)?;
+    async fn authorized_namespace(&self, caller: &Caller) -> Result<Option<Arc<Namespace>>, Error> {
         let claim = Claim::read(caller.rpc, &caller.request)?;
         if MAX_NAME < claim.namespace.len() {
             return Err(Error::invalid("Namespace length exceeds limit."));
@@ -363,14 +370,15 @@ impl Frontend {
 
     /// Serves or rejects a call that another host of the cluster has checked and forwarded.
     pub(crate) async fn serve_internal(&self, caller: &Caller) -> Result<Bytes, Status> {
-        let namespace = match self.admit(caller).await {
+        let admitted = match self.admit(caller).await {
             // The other host knows the namespace, so this one will know it shortly.
             Err(Error::NamespaceNotFound(_)) => Err(Error::Refused(Failure::ShardMoved)),
             admitted => admitted,
         };
-        caller.record_in_span(namespace.as_ref().ok().and_then(Option::as_ref).map(Arc::as_ref));
+        caller.record_in_span(admitted.as_ref().ok().and_then(|(namespace, _)| namespace.as_deref()));
         let response = async {
-            let namespace = namespace?;
+            let (namespace, bytes) = admitted?;
+            let _held = self.hold_request(caller, namespace.as_deref(), bytes)?;
             let response = self.run_handler(caller, namespace.as_ref());
             // The other host has not checked the lease if it has learned of a failover before this one.
             let is_active = |namespace: &&Arc<Namespace>| self.is_active_for(caller, namespace);
@@ -404,16 +412,6 @@ impl Frontend {
 fn outcome_unknown() -> Error {
     let text = "the namespace failed over to another cluster during the call; the outcome is unknown";
     Failure::Unavailable(text.into()).into()
-}
-
-/// Rejects a request that would take too much memory, before anything decodes it.
-fn check_limits(caller: &Caller) -> Result<(), Error> {
-    let limits = proto::limits::Limits::PUBLIC;
-    if caller.request.len() <= limits.per_field {
-        return Ok(());
-    }
-    let name = format!("temporal.api.workflowservice.v1.{}Request", caller.rpc.name);
-    limits.count(&name, &caller.request).map(drop).map_err(|violation| Error::invalid(violation.to_string()))
 }
 
 /// The rate limit class of a call.

@@ -4,7 +4,7 @@
 //! To implement a method, add a row. A method without a row returns `UNIMPLEMENTED` with its name, which clients
 //! understand.
 
-use authorization::Role;
+use authorization::{Api, Role};
 
 use crate::{
     errors::Error,
@@ -162,7 +162,7 @@ pub(crate) static WORKFLOW: Service = Service {
             local("GetSystemInfo", Cluster, ANYBODY).by(on_cluster!(system::get_system_info)),
             local("GetClusterInfo", Cluster, READ).by(on_cluster!(system::get_cluster_info)),
             local("GetSearchAttributes", Cluster, READ).by(on_cluster!(system::get_search_attributes)),
-            local("RegisterNamespace", Name(1), ADMIN).by(on_cluster!(namespace::register)),
+            local("RegisterNamespace", Name(1), ADMIN).by(on_cluster!(namespace::register, caller)),
             local("DescribeNamespace", Name(1), READ).by(on_cluster!(namespace::describe)),
             local("ListNamespaces", Cluster, READ).by(on_cluster!(namespace::list)),
             local("UpdateNamespace", Name(1), ADMIN).by(on_cluster!(namespace::update, caller)),
@@ -414,6 +414,11 @@ pub(crate) static OTHERS: [Service; 22] = {
                 local("SumRunDigests", Name(1), READ).and_peers(),
                 local("ListBatchDigests", Name(1), READ).and_peers(),
                 local("CopyBranch", Name(1), ADMIN),
+                local("CheckRuns", Name(1), READ).and_peers(),
+                local("RepairRun", Name(1), ADMIN).and_peers(),
+                // These show hidden runs too.
+                local("ReadRun", Name(1), ADMIN).and_peers(),
+                local("ReadEvents", Name(1), ADMIN).and_peers(),
             ],
         },
         Service {
@@ -551,6 +556,12 @@ pub(crate) fn path(rpc: &'static Rpc) -> String {
 /// The handler of a method; `None` if a service outside the frontend handles it.
 pub(crate) fn handler_of(rpc: &'static Rpc) -> Option<Handler> {
     row_of(rpc)?.1.handler
+}
+
+/// Whom a method is for. Applications also reach the Nexus methods that have a handler here, over HTTP.
+pub(crate) fn api_of(rpc: &'static Rpc) -> Api {
+    let is_public = row_of(rpc).is_some_and(|(service, _)| service.name.starts_with("temporal.api."));
+    if is_public || handler_of(rpc).is_some() { Api::Temporal } else { Api::Meridian }
 }
 
 /// Finds a method in the table. Compares addresses, because different services have methods with the same name.

@@ -10,6 +10,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use history::Reservation;
 use http::{Request, Response};
 use http_body_util::{BodyExt as _, Limited};
 use proto::grpc::BytesCodec;
@@ -23,10 +24,10 @@ use tonic::{
 };
 
 use crate::{
+    call_bytes::hold_until_sent,
     caller::{self, Caller},
-    errors::unimplemented,
+    errors::{Error, unimplemented},
     frontend::Frontend,
-    request_bytes::Charge,
     rpc::Rpc,
     rpcs::{WORKFLOW, handled},
 };
@@ -66,15 +67,15 @@ impl Service<Request<Body>> for WorkflowService {
             return refuse(unimplemented(method(&request)), request);
         };
         let (head, body) = request.into_parts();
-        let (body, charge) = self.frontend.request_bytes.count(body);
+        let (body, received) = self.frontend.count_body(body);
         let request = Request::from_parts(head, body);
-        let unary = Unary { frontend: self.frontend.clone(), rpc, is_internal: false, charge: Some(charge) };
+        let unary = Unary { frontend: self.frontend.clone(), rpc, is_internal: false, received: Some(received) };
         Box::pin(async move {
             let mut server = Grpc::new(BytesCodec)
                 .accept_compressed(CompressionEncoding::Gzip)
                 .send_compressed(CompressionEncoding::Gzip)
                 .max_decoding_message_size(MAX_REQUEST);
-            Ok(rewrite_size_error(server.unary(unary, request).await))
+            Ok(hold_response(rewrite_size_error(server.unary(unary, request).await)))
         })
     }
 }
@@ -110,7 +111,7 @@ impl Service<Request<Body>> for InternalWorkflowService {
         let Some(rpc) = handled(method(&request)) else {
             return refuse(unimplemented(method(&request)), request);
         };
-        let unary = Unary { frontend: self.frontend.clone(), rpc, is_internal: true, charge: None };
+        let unary = Unary { frontend: self.frontend.clone(), rpc, is_internal: true, received: None };
         Box::pin(async move {
             let mut server = Grpc::new(BytesCodec).max_decoding_message_size(MAX_REQUEST);
             Ok(server.unary(unary, request).await)
@@ -123,8 +124,8 @@ struct Unary {
     frontend: Frontend,
     rpc: &'static Rpc,
     is_internal: bool,
-    /// `None` if the host that has forwarded the call counts its bytes.
-    charge: Option<Arc<Charge>>,
+    /// The bytes of the request; `None` if the host that has forwarded the call counts them.
+    received: Option<Arc<Reservation>>,
 }
 
 impl UnaryService<Bytes> for Unary {
@@ -132,20 +133,34 @@ impl UnaryService<Bytes> for Unary {
     type Future = Pin<Box<dyn Future<Output = Result<tonic::Response<Bytes>, Status>> + Send>>;
 
     fn call(&mut self, request: tonic::Request<Bytes>) -> Self::Future {
-        let (frontend, rpc, is_internal, charge) =
-            (self.frontend.clone(), self.rpc, self.is_internal, self.charge.take());
+        let (frontend, rpc, is_internal, received) =
+            (self.frontend.clone(), self.rpc, self.is_internal, self.received.take());
         Box::pin(async move {
             let (headers, extensions, request) = request.into_parts();
-            charge.iter().try_for_each(|charge| charge.raise_to(request.len()))?;
+            if let Some(received) = &received {
+                // Decompression may have added bytes.
+                received.grow(request.len().saturating_sub(received.bytes())).map_err(Error::from)?;
+            }
             let deadline = caller::timeout(&headers).map(|timeout| frontend.now() + timeout);
             let origin = frontend.origin(&extensions, &headers, is_internal);
             let caller = Caller { rpc, request, headers, origin, deadline, is_internal };
-            let result = match is_internal {
-                true => frontend.serve_internal(&caller).await,
-                false => frontend.serve(&caller).await,
-            };
-            result.map(tonic::Response::new)
+            if is_internal {
+                return frontend.serve_internal(&caller).await.map(tonic::Response::new);
+            }
+            let mut response = tonic::Response::new(frontend.serve(&caller).await?);
+            if let Some(held) = frontend.hold_response(&caller, response.get_ref().len())? {
+                response.extensions_mut().insert(Arc::new(held));
+            }
+            Ok(response)
         })
+    }
+}
+
+/// Moves the reservation of a response, if it has one, to its body.
+fn hold_response(mut response: Response<Body>) -> Response<Body> {
+    match response.extensions_mut().remove::<Arc<Reservation>>() {
+        Some(held) => response.map(|body| hold_until_sent(body, held)),
+        None => response,
     }
 }
 
@@ -166,7 +181,8 @@ pub(crate) fn refuse(status: Status, request: Request<Body>) -> ResponseFuture {
 /// error, and closes connections with many such errors.
 pub(crate) async fn drain(request: Request<Body>) {
     // A streaming client may wait for the response before it continues.
-    let _received = timeout(DRAIN_TIMEOUT, Limited::new(request.into_body(), MAX_REQUEST).collect()).await;
+    let mut body = Limited::new(request.into_body(), MAX_REQUEST);
+    let _received = timeout(DRAIN_TIMEOUT, async { while let Some(Ok(_)) = body.frame().await {} }).await;
 }
 
 /// Rewrites the error for an oversized request, which is rejected before any handler runs. Client libraries recognise

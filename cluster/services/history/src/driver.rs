@@ -27,9 +27,10 @@ use tracing::{Instrument, Span, info_span};
 
 use crate::{
     admission,
-    event::{Event, QuarantineRequest},
+    byte_budget::Reservation,
+    event::{Event, QuarantineRequest, RepairRequest, Waiter},
     health,
-    memory::{MemoryShare, Reservation},
+    memory::MemoryShare,
     peer_history::peer_history,
     ports::{AcquireReason, Ports},
     recent::RecentBatches,
@@ -81,6 +82,8 @@ pub(crate) struct Driver {
     recent: Arc<Mutex<RecentBatches>>,
     watches: Arc<Watches>,
     callers: BTreeMap<RequestId, (oneshot::Sender<Reply>, Option<Reservation>)>,
+    /// The slots of the calls that may wait for a worker, until their workflows have decided them.
+    undecided: Vec<(RequestId, WorkflowKey, admission::Permit)>,
     /// Traced calls, with their workflows.
     traced: BTreeMap<RequestId, (WorkflowKey, Span)>,
     share: MemoryShare,
@@ -127,6 +130,7 @@ impl Driver {
             recent,
             watches,
             callers: BTreeMap::new(),
+            undecided: Vec::new(),
             traced: BTreeMap::new(),
             share,
             scans,
@@ -183,9 +187,14 @@ impl Driver {
                     self.apply_memory_limits();
                     self.shard.trim_cache();
                 }
-                () = sleep => self.shard.handle_timeout((self.ports.clock)()),
+                () = sleep => {
+                    let now = self.now();
+                    self.shard.handle_timeout(now);
+                }
             }
             self.drain();
+            self.undecided
+                .retain(|(id, workflow, _)| self.callers.contains_key(id) && self.shard.is_busy_with(workflow));
             self.apply_memory_limits();
             if self.ownership == ShardOwnership::Releasing && !self.shard.is_writing() {
                 let ending = if self.is_outdated { Ending::Outdated } else { Ending::Stopped };
@@ -234,7 +243,7 @@ impl Driver {
     }
 
     fn handle_completion(&mut self, answer: Completion) {
-        let now = (self.ports.clock)();
+        let now = self.now();
         match answer {
             Completion::Permitted(key, number, permit) if self.is_open(key, number) => {
                 self.permits.entry(key).or_default().push_back(permit);
@@ -276,17 +285,18 @@ impl Driver {
     }
 
     fn handle(&mut self, event: Event) {
-        let now = (self.ports.clock)();
+        let now = self.now();
         match event {
             // The caller may have stopped waiting.
             Event::Request(_, caller, ..) | Event::Apply(.., caller) if self.ownership == ShardOwnership::Releasing => {
                 drop(caller.send(Err(Failure::ShardMoved)))
             }
             Event::Request(request, caller, ..) if caller.is_closed() && !request.call.is_from_worker() => {}
-            Event::Request(request, caller, reservation, span, gone) => {
+            Event::Request(request, caller, reservation, span, waiter) => {
                 let id = self.expect_reply(caller, Some(reservation));
-                if let Some(gone) = gone {
+                if let Some(Waiter { gone, permit }) = waiter.map(|waiter| *waiter) {
                     let workflow = request.workflow.clone();
+                    self.undecided.extend(permit.map(|permit| (id, workflow.clone(), permit)));
                     self.in_flight.push(Box::pin(async move {
                         let _ = gone.await;
                         Completion::CallerGone(workflow, id)
@@ -303,6 +313,8 @@ impl Driver {
                 self.shard.set_routings((self.ports.routings)());
                 self.shard.handle_request(now, id, *request);
             }
+            Event::Repair(request) => self.handle_repair(now, request),
+            Event::ClockTrusted => self.shard.handle_clock_trusted(now),
             Event::Apply(from, task, caller) => {
                 let id = self.expect_reply(caller, None);
                 self.shard.apply_task(now, id, from, &task);
@@ -372,6 +384,31 @@ impl Driver {
                 self.shard.skip_quarantined(id, &tasks);
             }
         }
+    }
+
+    fn handle_repair(&mut self, now: Timestamp, request: RepairRequest) {
+        match request {
+            // The caller takes the closed channel for a shard that has moved.
+            _ if self.ownership == ShardOwnership::Releasing => {}
+            RepairRequest::Run(repair, caller) => {
+                let id = self.expect_reply(caller, None);
+                self.shard.repair(now, id, *repair);
+            }
+            RepairRequest::Task(category, key, caller) => {
+                let id = self.expect_reply(caller, None);
+                self.shard.delete_unreadable_task(id, category, key);
+            }
+            RepairRequest::Evidence(run, start, caller) if self.shard.is_ready() => {
+                _ = caller.send((self.shard.has_applied_all_of(&run.workflow), self.shard.has_had_start(&run, start)));
+            }
+            RepairRequest::Evidence(..) => {}
+        }
+    }
+
+    /// Reads the clock, and tells the shard how far the clock is trusted.
+    fn now(&mut self) -> Timestamp {
+        self.shard.trust_clock_until(Timestamp(self.ports.clock_limit.load(Relaxed)));
+        (self.ports.clock)()
     }
 
     /// Registers a caller, and returns the id under which the shard will reply.

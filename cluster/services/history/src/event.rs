@@ -4,6 +4,11 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use proto::temporal::server::api::replication::v1::ReplicationTask;
 use replicator::{
+    ids::RunKey,
+    task::{Category, TaskKey},
+    workflow::{chains::record::StartClock, repair::Repair},
+};
+use replicator::{
     ids::{ClusterId, NamespaceId, TaskId, WorkflowKey},
     io::{Frame, QuarantinedTask, Reply, Request, StreamKey},
     namespace::NamespaceSnapshot,
@@ -17,18 +22,22 @@ use tokio::sync::oneshot;
 use tracing::Span;
 
 use crate::{
+    admission::Permit,
+    byte_budget::Reservation,
     health::{CheckedNamespace, ShardHealth},
-    memory::Reservation,
     stream_wire::FrameSink,
 };
 
 /// Everything that can wake a shard.
 pub(crate) enum Event {
-    /// A caller's request, with its memory reservation. The span is the caller's, if calls are traced. A query also has
-    /// a channel that closes when its caller stops waiting.
-    Request(Box<Request>, oneshot::Sender<Reply>, Reservation, Span, Option<oneshot::Receiver<()>>),
+    /// A caller's request, with its memory reservation. The span is the caller's, if calls are traced.
+    Request(Box<Request>, oneshot::Sender<Reply>, Reservation, Span, Option<Box<Waiter>>),
     /// A replication task of the named cluster that came on no stream. The reply is sent once it is durable.
     Apply(ClusterId, Box<ReplicationTask>, oneshot::Sender<Reply>),
+    /// A request about damage. A reply to a write is sent once it is durable.
+    Repair(RepairRequest),
+    /// The clock is trusted again.
+    ClockTrusted,
     /// These namespaces are new or have changed.
     Namespaces(NamespaceSnapshot, Arc<[NamespaceId]>),
     /// The worker deployments have changed.
@@ -80,4 +89,22 @@ pub(crate) enum QuarantineRequest {
     Retry(TaskId, oneshot::Sender<bool>),
     /// Skip these tasks. The reply is sent once they are removed.
     Skip(Vec<TaskId>, oneshot::Sender<Reply>),
+}
+
+/// A request about damage in one shard.
+pub(crate) enum RepairRequest {
+    /// Rewrite a run.
+    Run(Box<Repair>, oneshot::Sender<Reply>),
+    /// Delete a row of a queue that cannot be read.
+    Task(Category, TaskKey, oneshot::Sender<Reply>),
+    /// Asks for [`crate::History::evidence`].
+    Evidence(RunKey, StartClock, oneshot::Sender<(bool, bool)>),
+}
+
+/// The caller of a request that may wait for a worker.
+pub(crate) struct Waiter {
+    /// Closes when the caller stops waiting.
+    pub(crate) gone: oneshot::Receiver<()>,
+    /// The request's slots, which it needs only until it is decided.
+    pub(crate) permit: Option<Permit>,
 }

@@ -2,7 +2,10 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, Mutex, MutexGuard, PoisonError, atomic::Ordering::Relaxed},
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicU32, Ordering::Relaxed},
+    },
 };
 
 use proto::temporal::server::api::replication::v1::ReplicationTask;
@@ -36,10 +39,11 @@ use crate::{
 /// The handle to the shards of this host. Clones share them.
 #[derive(Clone)]
 pub struct History {
-    shards: Arc<Shards>,
+    pub(crate) shards: Arc<Shards>,
     ports: Ports,
     watches: Arc<Watches>,
     pub(crate) bandwidth: Arc<Bandwidth>,
+    scrub_rate: Arc<AtomicU32>,
 }
 
 impl History {
@@ -52,6 +56,7 @@ impl History {
             ports,
             watches,
             bandwidth: Arc::default(),
+            scrub_rate: Arc::new(DEFAULT_SCRUB_RATE.into()),
         }
     }
 
@@ -314,7 +319,15 @@ impl History {
     /// The memory use of this host's shards.
     #[must_use]
     pub fn memory(&self) -> Memory {
-        self.shards.budget().memory()
+        let recent =
+            |shard: Arc<Handle>| shard.recent.lock().unwrap_or_else(std::sync::PoisonError::into_inner).bytes();
+        self.shards.budget().memory(self.shards.all().into_values().map(recent).sum())
+    }
+
+    /// Whether the workflows of a namespace may call those of other namespaces.
+    #[must_use]
+    pub fn allows_cross_namespace_commands(&self, namespace: &str) -> bool {
+        self.shards.limits().for_namespace(namespace).cross_namespace_commands
     }
 
     /// Limit the bytes that the workflows of all shards take in memory; `None`: the default.
@@ -340,6 +353,17 @@ impl History {
     /// Waits until that limit allows this many more runs.
     pub async fn pace_scan(&self, runs: usize) {
         self.shards.scans().pace(runs).await;
+    }
+
+    /// Limits the runs per second that the scrubber reads; `None`: the default.
+    pub fn limit_scrubbing(&self, runs_per_second: Option<u32>) {
+        self.scrub_rate.store(runs_per_second.unwrap_or(DEFAULT_SCRUB_RATE).max(1), Relaxed);
+    }
+
+    /// That limit.
+    #[must_use]
+    pub fn scrub_rate(&self) -> u32 {
+        self.scrub_rate.load(Relaxed)
     }
 
     /// Has every shard read [`Ports::routings`] again.
@@ -389,6 +413,9 @@ fn failure(error: HistoryError) -> Failure {
         HistoryError::Unavailable(why) => Failure::Unavailable(why.0),
     }
 }
+
+/// A pass over 17 million runs then takes a day.
+const DEFAULT_SCRUB_RATE: u32 = 200;
 
 /// Tasks per read when counting a peer's backlog.
 const BACKLOG_PAGE_SIZE: usize = 128;

@@ -5,11 +5,14 @@
 //! (`driver`). `streams` dials peers and serves their streams, in the form of `stream_wire`. `peer_history` fetches
 //! missing events, and `temporal` translates them for Temporal peers. `recent` caches what was just written, so that it is not
 //! read again. `watches` wakes callers that wait for a run to change. `router` forwards external requests between
-//! workflows. `memory` shares a host's memory among its shards. `quarantine` has the operators' requests about tasks that
+//! workflows. `budgets` divides a host's memory among its uses, `memory` among its shards, and `byte_budget` among
+//! the calls of namespaces. `quarantine` has the operators' requests about tasks that
 //! could not be applied. `ports` has what the shards need from the process, and `event` the messages that a shard's
 //! task receives. `admission` orders and sheds calls under overload, and `health` answers the quorum's check.
 
 mod admission;
+mod budgets;
+mod byte_budget;
 mod driver;
 mod endpoint;
 mod event;
@@ -21,6 +24,7 @@ mod peer_history;
 mod ports;
 mod quarantine;
 mod recent;
+mod repairs;
 mod restarts;
 mod router;
 mod scans;
@@ -30,7 +34,9 @@ mod streams;
 mod temporal;
 mod watches;
 
-pub use admission::{Admission, AdmissionStats, BUSY_SLOTS, Permit, Priority, overloaded};
+pub use admission::{Admission, AdmissionStats, BUSY_SLOTS, Permit, Priority};
+pub use budgets::Budgets;
+pub use byte_budget::{Account, ByteBudget, CallKind, Reservation};
 pub use endpoint::{Endpoint, ForTemporal};
 pub use health::{CheckedNamespace, ShardHealth};
 pub use history::History;

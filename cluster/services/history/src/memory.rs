@@ -12,6 +12,8 @@ use std::sync::{
 use replicator::{queue::QueueLimits, shard::CacheStats, tables::TablePool, time::Timestamp};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
+use crate::{budgets::Budgets, byte_budget::ByteBudget};
+
 /// The limits for all shards of a host, and their current use.
 pub(crate) struct MemoryBudget {
     /// Bytes that workflows may take.
@@ -24,10 +26,11 @@ pub(crate) struct MemoryBudget {
     workflows: AtomicUsize,
     cached: AtomicUsize,
     evicted: AtomicU64,
-    /// Bytes of pending requests.
-    waiting: AtomicUsize,
-    /// Requests rejected for lack of capacity.
-    refused: AtomicU64,
+    /// Bytes of the replication tasks in memory.
+    replication: AtomicUsize,
+    /// The requests that wait for a reply.
+    pub(crate) requests: ByteBudget,
+    budgets: Budgets,
     /// Signalled when memory is short, and shards above their share should check their use.
     pressure: watch::Sender<()>,
     /// When `pressure` was last signalled.
@@ -48,6 +51,8 @@ pub struct Memory {
     pub workflows: usize,
     /// Workflows evicted so far.
     pub evicted: u64,
+    /// Bytes of the newest events, which are kept for readers and for replication.
+    pub recent: usize,
     /// Bytes of pending requests.
     pub waiting: usize,
     /// Requests rejected so far for lack of capacity.
@@ -55,17 +60,18 @@ pub struct Memory {
 }
 
 impl MemoryBudget {
-    pub(crate) fn new() -> Self {
+    pub(crate) fn new(budgets: Budgets) -> Self {
         Self {
-            limit: AtomicUsize::new(DEFAULT_CACHE_LIMIT),
+            limit: AtomicUsize::new(budgets.cache),
             task_limit: AtomicUsize::new(DEFAULT_TASK_LIMIT),
             tables: Mutex::default(),
             shards: AtomicUsize::default(),
             workflows: AtomicUsize::default(),
             cached: AtomicUsize::default(),
             evicted: AtomicU64::default(),
-            waiting: AtomicUsize::default(),
-            refused: AtomicU64::default(),
+            replication: AtomicUsize::default(),
+            requests: ByteBudget::new("requests to shards", budgets.shard_requests),
+            budgets,
             pressure: watch::Sender::new(()),
             last_pressure: AtomicI64::new(i64::MIN),
             background_reads: Arc::new(Semaphore::new(1)),
@@ -74,7 +80,7 @@ impl MemoryBudget {
 
     /// Limit the bytes of workflows; `None`: the default.
     pub(crate) fn limit_cache(&self, limit: Option<usize>) {
-        self.limit.store(limit.unwrap_or(DEFAULT_CACHE_LIMIT), Relaxed);
+        self.limit.store(limit.unwrap_or(self.budgets.cache), Relaxed);
         self.pressure.send_replace(());
     }
 
@@ -83,44 +89,22 @@ impl MemoryBudget {
         self.task_limit.store(limit.unwrap_or(DEFAULT_TASK_LIMIT), Relaxed);
     }
 
-    /// The current use.
-    pub(crate) fn memory(&self) -> Memory {
+    /// The current use. `recent`: the bytes of the batches that are kept for readers.
+    pub(crate) fn memory(&self, recent: usize) -> Memory {
         Memory {
             limit: self.limit.load(Relaxed),
             cached: self.cached.load(Relaxed),
             workflows: self.workflows.load(Relaxed),
             evicted: self.evicted.load(Relaxed),
-            waiting: self.waiting.load(Relaxed),
-            refused: self.refused.load(Relaxed),
+            recent: recent + self.replication.load(Relaxed),
+            waiting: self.requests.held(),
+            refused: self.requests.refused(),
         }
-    }
-
-    /// Reserves `bytes` for a request until it gets its reply. If no other request is pending, it is accepted whatever
-    /// its size.
-    pub(crate) fn admit(self: &Arc<Self>, bytes: usize) -> Option<Reservation> {
-        let take = |waiting: usize| (waiting == 0 || waiting + bytes <= MAX_PENDING_BYTES).then_some(waiting + bytes);
-        if self.waiting.fetch_update(Relaxed, Relaxed, take).is_ok() {
-            return Some(Reservation { budget: Arc::clone(self), bytes });
-        }
-        self.refused.fetch_add(1, Relaxed);
-        None
     }
 
     /// Each shard's equal share of `total`.
     fn equal_share(&self, total: usize) -> usize {
         total / self.shards.load(Relaxed).max(1)
-    }
-}
-
-/// The memory reserved for a request until it gets its reply.
-pub(crate) struct Reservation {
-    budget: Arc<MemoryBudget>,
-    bytes: usize,
-}
-
-impl Drop for Reservation {
-    fn drop(&mut self) {
-        self.budget.waiting.fetch_sub(self.bytes, Relaxed);
     }
 }
 
@@ -151,6 +135,7 @@ impl MemoryShare {
         budget.evicted.fetch_add(cache.evicted - self.cache.evicted, Relaxed);
         // A decrease wraps around in the subtraction and again in the addition, so the sums end up correct.
         budget.workflows.fetch_add(cache.workflows.wrapping_sub(self.cache.workflows), Relaxed);
+        budget.replication.fetch_add(cache.replication_bytes.wrapping_sub(self.cache.replication_bytes), Relaxed);
         let change = cache.bytes.wrapping_sub(self.cache.bytes);
         let all = budget.cached.fetch_add(change, Relaxed).wrapping_add(change);
         self.cache = cache;
@@ -163,7 +148,7 @@ impl MemoryShare {
 
     /// How many bytes of recent batches the shard may keep.
     pub(crate) fn batch_limit(&self) -> usize {
-        self.budget.equal_share(RECENT_BATCH_BYTES)
+        self.budget.equal_share(self.budget.budgets.recent_batches)
     }
 
     /// Waits until the shard may perform a background read. The shards take turns.
@@ -202,22 +187,16 @@ impl Drop for MemoryShare {
     fn drop(&mut self) {
         self.budget.workflows.fetch_sub(self.cache.workflows, Relaxed);
         self.budget.cached.fetch_sub(self.cache.bytes, Relaxed);
+        self.budget.replication.fetch_sub(self.cache.replication_bytes, Relaxed);
         self.budget.shards.fetch_sub(1, Relaxed);
     }
 }
-
-/// Default limit of the bytes that workflows take in memory.
-const DEFAULT_CACHE_LIMIT: usize = 256 << 20;
 
 /// The default number of tasks of each kind that the shards of a host hold in memory.
 const DEFAULT_TASK_LIMIT: usize = 50_000;
 
 /// However many shards there are, each may hold this many, so that it does not read for every task.
 const MIN_SHARD_TASKS: usize = 32;
-/// Maximum bytes of pending requests. A host with more is too slow for its callers, and rejects requests.
-const MAX_PENDING_BYTES: usize = 64 << 20;
-/// Bytes of recent batches kept for readers. The same amount is kept for replication.
-const RECENT_BATCH_BYTES: usize = 32 << 20;
 /// Minimum interval between two pressure signals, in nanoseconds.
 const PRESSURE_INTERVAL: i64 = 100_000_000;
 
@@ -236,7 +215,7 @@ mod tests {
         assert_eq!(shares[0].set(at(0), bytes(25)), 25);
         assert_eq!(shares[1].set(at(0), bytes(60)), 45);
         assert_eq!(shares[2].set(at(0), bytes(30)), 25);
-        assert_eq!(room.memory().cached, 115);
+        assert_eq!(room.memory(0).cached, 115);
     }
 
     #[test]
@@ -248,7 +227,7 @@ mod tests {
             others.iter_mut().for_each(|share| _ = share.set(at(0), bytes(30)));
             assert_eq!(first.set(at(0), bytes(5)), 25);
         }
-        assert_eq!(room.memory().cached, 5);
+        assert_eq!(room.memory(0).cached, 5);
         assert_eq!(first.set(at(0), bytes(5)), 100);
     }
 
@@ -268,18 +247,6 @@ mod tests {
         assert!(is_under_pressure(&mut idle).await);
     }
 
-    #[test]
-    fn requests_are_admitted_while_there_is_capacity() {
-        let budget = Arc::new(MemoryBudget::new());
-        let huge = budget.admit(2 * MAX_PENDING_BYTES).expect("nobody waits");
-        assert!(budget.admit(1).is_none());
-        drop(huge);
-        let half = [budget.admit(MAX_PENDING_BYTES / 2), budget.admit(MAX_PENDING_BYTES / 2)];
-        assert!(half.iter().all(Option::is_some) && budget.admit(1).is_none());
-        drop(half);
-        assert_eq!((budget.memory().waiting, budget.memory().refused), (0, 2));
-    }
-
     async fn is_under_pressure(share: &mut MemoryShare) -> bool {
         tokio::select! {
             biased;
@@ -289,13 +256,13 @@ mod tests {
     }
 
     fn budget(limit: usize) -> Arc<MemoryBudget> {
-        let budget = MemoryBudget::new();
+        let budget = MemoryBudget::new(Budgets::default());
         budget.limit_cache(Some(limit));
         Arc::new(budget)
     }
 
     fn bytes(bytes: usize) -> CacheStats {
-        CacheStats { workflows: 1, bytes, evicted: 0 }
+        CacheStats { workflows: 1, bytes, ..CacheStats::default() }
     }
 
     fn at(now: i64) -> Timestamp {

@@ -80,6 +80,8 @@ pub struct Ports {
     pub lists_runs_by_shard: bool,
     /// The wall clock.
     pub clock: Arc<dyn Fn() -> Timestamp + Send + Sync>,
+    /// The latest time that is known to be plausible, in nanoseconds. At a later one, no run is hidden or erased.
+    pub clock_limit: Arc<std::sync::atomic::AtomicI64>,
     /// Runs background work.
     pub spawn: Spawner,
     /// Seeds all ids that the shards generate; different at every start.
@@ -102,6 +104,8 @@ pub struct Ports {
     pub reinstate_failover: Arc<dyn Fn(WorkflowKey, FailoverVersion) + Send + Sync>,
     /// How much each shard keeps for a disconnected peer.
     pub backlog_limit: BacklogLimit,
+    /// How much memory the shards may use.
+    pub budgets: crate::budgets::Budgets,
     /// The initial run limits; [`crate::History::limit_runs`] changes them.
     pub run_limits: Limits,
     /// Calls a workflow whose shard is on another host, or whose namespace is active in another cluster. `None`: there

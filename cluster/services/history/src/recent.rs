@@ -36,6 +36,11 @@ impl RecentBatches {
         }
     }
 
+    /// Their estimated size in memory.
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
     /// The batches that make up `ranges`, up to `max_events` events, if all of them are cached.
     pub(crate) fn read(&self, ranges: &[BranchRange], max_events: usize) -> Option<Events> {
         let mut batches = Vec::new();

@@ -22,10 +22,11 @@ use tokio::{
 use tracing::{Level, Span};
 
 use crate::{
-    admission::{self, Admission},
+    admission::{self, Admission, Permit},
+    byte_budget::Reservation,
     driver::{CALLS, Driver, Ending},
-    event::Event,
-    memory::{MemoryBudget, MemoryShare, Reservation},
+    event::{Event, Waiter},
+    memory::{MemoryBudget, MemoryShare},
     ports::Ports,
     recent::RecentBatches,
     restarts::Panics,
@@ -113,7 +114,7 @@ impl State {
 impl Shards {
     pub(crate) fn new(count: u32, ports: Ports, watches: Arc<Watches>) -> Arc<Self> {
         let state = State { limits: Arc::new(ports.run_limits.clone()), ..State::default() };
-        let (budget, state) = (Arc::new(MemoryBudget::new()), RwLock::new(state));
+        let (budget, state) = (Arc::new(MemoryBudget::new(ports.budgets)), RwLock::new(state));
         let scans = Arc::new(Scans::new(Arc::clone(&ports.store), (!ports.lists_runs_by_shard).then_some(count)));
         let (ports, calls) = (Arc::new(ports), Arc::default());
         Arc::new_cyclic(|myself| Self {
@@ -136,15 +137,15 @@ impl Shards {
         let (namespace, bytes) = (request.workflow.namespace, request.estimated_size());
         let shard = shard_of(namespace, &request.workflow.workflow, self.count);
         self.get(shard).ok_or(Failure::ShardMoved)?;
-        let reservation = self.budget.admit(bytes).ok_or_else(admission::overloaded)?;
-        let permit = match admission::priority(&request.call) {
+        let reservation = self.budget.requests.reserve((namespace, admission::kind(&request.call)), bytes)?;
+        let mut permit = match admission::priority(&request.call) {
             Some(priority) => Some(self.admission.admit(namespace, priority, bytes).await?),
             None => None,
         };
-        // Waiting for a worker is no load.
-        let permit = permit.filter(|_| !request.call.may_wait());
+        // Waiting for a worker is no load. Only the shard knows when that begins, so it releases the slots.
+        let until_decided = permit.take_if(|_| request.call.may_wait());
         let began = admission::is_plain_write(&request.call).then(Instant::now);
-        let response = self.send(shard, request, reservation).await?;
+        let response = self.send(shard, request, reservation, until_decided).await?;
         if let Some(waited) = admission::task_wait(&response) {
             self.admission.record_task(namespace, waited);
         }
@@ -158,15 +159,15 @@ impl Shards {
         Ok(response)
     }
 
-    async fn send(&self, shard: ShardId, request: Request, reservation: Reservation) -> Reply {
+    async fn send(&self, shard: ShardId, request: Request, reservation: Reservation, permit: Option<Permit>) -> Reply {
         self.publish_if_new(request.workflow.namespace);
         let ((reply_to, reply), handle) = (oneshot::channel(), self.get(shard).ok_or(Failure::ShardMoved)?);
         let mut pending = Pending { reply, events: &handle.events, workflow: Some(request.workflow.clone()) };
         let span = if tracing::enabled!(target: CALLS, Level::INFO) { Span::current() } else { Span::none() };
         // The channel closes when this call returns or is dropped.
         let (_waits, gone) = oneshot::channel();
-        let gone = request.call.may_wait().then_some(gone);
-        let sent = handle.events.send(Event::Request(Box::new(request), reply_to, reservation, span, gone));
+        let waiter = request.call.may_wait().then(|| Box::new(Waiter { gone, permit }));
+        let sent = handle.events.send(Event::Request(Box::new(request), reply_to, reservation, span, waiter));
         sent.map_err(|_| Failure::ShardMoved)?;
         let reply = (&mut pending.reply).await;
         pending.workflow = None;
@@ -388,6 +389,11 @@ impl Shards {
         if self.read().unpublished.contains(&id) {
             self.write().publish();
         }
+    }
+
+    /// The current run limits.
+    pub(crate) fn limits(&self) -> Arc<Limits> {
+        Arc::clone(&self.read().limits)
     }
 
     /// Gives the run limits to every shard, including those that start later.

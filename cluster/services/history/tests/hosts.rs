@@ -226,6 +226,7 @@ impl World {
     fn host(&self, seed: u64, claim: Option<Claim>) -> History {
         let clock = self.clock.clone();
         let ports = Ports {
+            budgets: history::Budgets::default(),
             store: self.store.clone(),
             clock: Arc::new(move || Timestamp(clock.load(Ordering::Relaxed))),
             spawn: spawner(),
@@ -236,6 +237,7 @@ impl World {
             report: Arc::new(|_, _| {}),
             count_sent_bytes: Arc::new(|_| Box::new(|_, _| {})),
             handover: Arc::new(|_, _, _| {}),
+            clock_limit: Arc::new(i64::MAX.into()),
             reinstate_failover: Arc::new(|_, _| {}),
             refresh_namespace: Arc::new(|_, _| {}),
             lists_runs_by_shard: false,

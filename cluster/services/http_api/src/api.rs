@@ -165,7 +165,10 @@ where
     match Limited::new(body, MAX_BODY).collect().await {
         Ok(body) => Ok(body.to_bytes()),
         Err(error) if error.is::<LengthLimitError>() => Err(Status::invalid_argument("http: request body too large")),
-        Err(error) => Err(Status::invalid_argument(format!("the body cannot be read: {error}"))),
+        Err(error) => Err(match error.downcast_ref::<Status>() {
+            Some(refusal) if refusal.code() == Code::ResourceExhausted => refusal.clone(),
+            _ => Status::invalid_argument(format!("the body cannot be read: {error}")),
+        }),
     }
 }
 

@@ -55,9 +55,9 @@ impl Member {
         let listener = TcpListener::bind(grpc)
             .await
             .map_err(|error| Failed(format!("cannot listen on {grpc} for the witness: {error}")))?;
-        let (tls, cluster_tokens) = Default::default();
+        let (tls, cluster_tokens, members) = Default::default();
         witness::run(
-            Witness { log, name, grpc, rpc_address: grpc.to_string(), file, tls, cluster_tokens },
+            Witness { log, name, grpc, rpc_address: grpc.to_string(), file, tls, cluster_tokens, members },
             listener,
             &overrides,
         )

@@ -49,7 +49,16 @@ impl Member {
             let listener =
                 TcpListener::bind(grpc).await.map_err(|error| Failed(format!("cannot listen on {grpc}: {error}")))?;
             return witness::run(
-                Witness { log, grpc, rpc_address: address(&name), name, file, tls, cluster_tokens },
+                Witness {
+                    log,
+                    grpc,
+                    rpc_address: address(&name),
+                    name,
+                    file,
+                    tls,
+                    cluster_tokens,
+                    members: Vec::new(),
+                },
                 listener,
                 &overrides,
             )

@@ -67,7 +67,7 @@ impl Archives {
                 .transpose()
         };
         let state = match self.store.load(shard, Load::Run(run.clone())).await {
-            Loaded::Run(Some(stored)) => MutableState::decode(stored).map_err(archive_error)?,
+            Loaded::Run(Some(stored)) => MutableState::read(stored).map_err(archive_error)?,
             Loaded::Failed(why) => return Err(Unavailable(why)),
             _ => return Ok(false),
         };

@@ -5,8 +5,11 @@ use std::{collections::BTreeMap, future::Future, pin::Pin, sync::Arc};
 use bytes::Bytes;
 use replicator_types::{
     history::Branch,
-    ids::{EventId, NamespaceId, RecordVersion, RunId, ShardId, StoreIncarnation, TaskId, WorkflowId, WorkflowKey},
-    io::{CommitOutcome, Load, Loaded, Transaction},
+    ids::{
+        BranchId, EventId, NamespaceId, RecordVersion, RunId, ShardId, StoreIncarnation, TaskId, WorkflowId,
+        WorkflowKey,
+    },
+    io::{CommitOutcome, Load, Loaded, Transaction, VisibilityRecord},
     time::Timestamp,
 };
 use uuid::Uuid;
@@ -128,6 +131,21 @@ pub trait Store: Send + Sync + 'static {
         limit: usize,
     ) -> StoreFuture<'a, Result<Vec<ScannedRun>, Unavailable>>;
 
+    /// The branches that have batches in a tree. A repair needs them if the run's record no longer names them.
+    fn branches<'a>(
+        &'a self,
+        _shard: ShardId,
+        _workflow: &'a WorkflowKey,
+        _tree: RunId,
+    ) -> StoreFuture<'a, Result<Vec<BranchId>, Unavailable>> {
+        Box::pin(async { Err(Unavailable("this store does not list branches".into())) })
+    }
+
+    /// How the rows that lists read compare with a visibility record.
+    fn compare_visibility<'a>(&'a self, _record: &'a VisibilityRecord) -> StoreFuture<'a, Result<Listed, Unavailable>> {
+        Box::pin(async { Ok(Listed::Elsewhere) })
+    }
+
     /// All namespaces, and the notification version that the next write must expect.
     fn namespaces(&self) -> StoreFuture<'_, Result<NamespaceTable, Unavailable>>;
 
@@ -216,6 +234,19 @@ pub trait Store: Send + Sync + 'static {
 
     /// Flush queued writes and close. Later calls return [`Unavailable`].
     fn close(&self) -> StoreFuture<'_, ()>;
+}
+
+/// What a store has of a visibility record.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Listed {
+    /// The record and its search attributes. The number of state transitions is not compared: it grows without a write of the record.
+    Equal,
+    /// Rows with other values.
+    Different,
+    /// No record.
+    Missing,
+    /// The store keeps no visibility records.
+    Elsewhere,
 }
 
 /// Why history could not be read.

@@ -15,14 +15,14 @@ use replicator_types::{
         CommitOutcome, CurrentWrite, HistoryWrite, Load, Loaded, RunChange, RunWrite, StoredRun, Transaction,
         TransactionId, VisibilityWrite,
     },
-    task::HistoryTask,
+    task::{Category, HistoryTask, TaskKind},
     version::VersionHistories,
 };
 
 use crate::{
     Failed, Identity, NamespaceWrite, NamespacesWritten, ScannedRun, Store, StoreFuture, Unavailable,
     release::Release,
-    table::{Columns, Malformed, bytes, column, counter::Counter, task},
+    table::{Columns, Malformed, bytes, column, counter::Counter},
 };
 
 /// The store operations that a copy needs and a server does not.
@@ -201,6 +201,20 @@ pub async fn copy_with_layout(
     Ok(runs)
 }
 
+/// The number of shards of the cluster that has used a store, and the shards that it has acquired.
+///
+/// # Errors
+///
+/// No cluster has started on the store, this release cannot use it, or it holds an incomplete copy.
+pub async fn shards_of(store: &dyn CopyableStore) -> Result<(u32, Vec<ShardId>), Failed> {
+    check_finished(store).await?;
+    Release::current().check_store(store).await?;
+    let inventory = store.inventory().await?;
+    let identity = inventory.identity.ok_or_else(|| Failed("no cluster has started on the database".into()))?;
+    let (own, _) = cluster_records(store, identity).await?;
+    Ok((own.history_shard_count.unsigned_abs(), inventory.shards.into_keys().collect()))
+}
+
 /// The record of the store's own cluster, and those of its peers.
 async fn cluster_records(
     store: &dyn Store,
@@ -250,7 +264,7 @@ impl Copy<'_> {
 
     /// Copy the queues of a shard of the source.
     async fn tasks(&self, shard: ShardId) -> Result<(), Failed> {
-        for category in task::CATEGORIES {
+        for category in Category::ALL {
             let mut after = None;
             loop {
                 let tasks = match self.from.load(shard, Load::Tasks { category, after, limit: PAGE }).await {
@@ -259,7 +273,9 @@ impl Copy<'_> {
                 };
                 let Some(last) = tasks.last() else { break };
                 after = Some(last.key);
-                let placed = tasks.into_iter().filter_map(|task| match self.layout {
+                // The scrubber gives a run new tasks if one is missing.
+                let readable = tasks.into_iter().filter(|task| !matches!(task.kind, TaskKind::Unreadable(_)));
+                let placed = readable.filter_map(|task| match self.layout {
                     Some(layout) => layout.task(task),
                     None => Some((shard, task)),
                 });

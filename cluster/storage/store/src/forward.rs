@@ -1,12 +1,21 @@
 //! Delegation for stores that wrap another store.
 
 /// Implements the methods of [`Store`](crate::Store) by delegating to a field of `self`: all except `commit`, `load`,
-/// `list`, `count` and `close`.
+/// `list`, `count` and `close`. `without history` also leaves out the two reads of history.
 #[macro_export]
 macro_rules! forward {
     ($to:ident) => {
         $crate::forward!(@history $to: read_history read_history_reverse);
+        $crate::forward!($to without history);
+    };
+    ($to:ident without history) => {
         $crate::forward!(@ $to<'a>:
+            branches(
+                shard: $crate::types::ids::ShardId,
+                workflow: &'a $crate::types::ids::WorkflowKey,
+                tree: $crate::types::ids::RunId
+            ) -> Vec<$crate::types::ids::BranchId>;
+            compare_visibility(record: &'a $crate::types::io::VisibilityRecord) -> $crate::Listed;
             scan(
                 namespace: $crate::types::ids::NamespaceId,
                 after: Option<(&'a $crate::types::ids::WorkflowId, $crate::types::ids::RunId)>,

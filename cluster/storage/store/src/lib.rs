@@ -47,9 +47,10 @@ pub use replicator_types as types;
 
 pub use crate::{
     contract::{
-        ClusterRecord, HistoryError, HistoryPage, Identity, MemberRecord, NamespaceRecord, NamespaceTable,
+        ClusterRecord, HistoryError, HistoryPage, Identity, Listed, MemberRecord, NamespaceRecord, NamespaceTable,
         NamespaceWrite, NamespacesWritten, Node, ScannedRun, Spawner, Store, StoreFuture, StoredBatch,
     },
     errors::{Failed, Unavailable},
+    page::loaded as loaded_branch,
     server::{Address, Fence, PasswordSource, ServerStore, Tls, schema::check_server},
 };

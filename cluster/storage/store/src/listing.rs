@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use replicator_types::ids::NamespaceId;
 
 use crate::{
-    select::{self, Dialect, Statement},
-    table::{Column as _, Columns, Malformed, visibility::Row},
+    select::{self, Dialect, Payloads, SMALL_PAYLOAD_BYTES, Statement},
+    table::{Column as _, Columns, Malformed, Record, visibility::Row},
     visibility::{Count, Page, VisibilityError, filter::Query, page_size, token},
 };
 
@@ -26,11 +26,18 @@ impl<'q> Listing<'q> {
         size: usize,
         token: &[u8],
         first: Option<usize>,
+        payloads: Payloads,
     ) -> Result<(Self, Statement), VisibilityError> {
         let size = page_size(size);
         let after = token::decode(token, query).map_err(VisibilityError::InvalidArgument)?;
-        let statement = select::list(dialect, namespace, query, size, after.as_ref(), first);
+        let statement = select::list(dialect, namespace, query, size, after.as_ref(), first, payloads);
         Ok((Self { query, size }, statement.map_err(VisibilityError::InvalidArgument)?))
+    }
+
+    /// Reads a row of a statement for small payloads: their size, and the record if they are small.
+    pub(crate) fn read_small(row: &impl Columns) -> Result<(usize, Option<Row>), Malformed> {
+        let size = usize::try_from(i64::required(row, <Row as Record>::COLUMNS)?).unwrap_or(usize::MAX);
+        Ok((size, (size <= SMALL_PAYLOAD_BYTES).then(|| Row::read(row)).transpose()?))
     }
 
     /// Build the page from these rows. An extra row shows that there is another page.

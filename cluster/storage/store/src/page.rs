@@ -50,7 +50,11 @@ pub(crate) trait Tree {
 pub(crate) const MAX_HISTORY_PAGE_BYTES: usize = 3 << 20;
 
 /// Convert a page of history to the result of a shard's read.
-pub(crate) fn loaded(page: Result<HistoryPage, HistoryError>) -> Result<Loaded, Unavailable> {
+///
+/// # Errors
+///
+/// Whatever kept the page from being read, as [`Unavailable`].
+pub fn loaded(page: Result<HistoryPage, HistoryError>) -> Result<Loaded, Unavailable> {
     match page {
         Ok(page) => Ok(Loaded::Branch {
             batches: page.batches.into_iter().map(|batch| batch.events).collect(),

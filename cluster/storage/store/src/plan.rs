@@ -30,6 +30,8 @@ pub(crate) struct View {
     pub(crate) workflows: HashMap<WorkflowKey, Workflow>,
     /// For each shard, a task id up to which the replication queue is known to be empty.
     trimmed: HashMap<ShardId, TaskId>,
+    /// Workflows of which a condition has failed. Their rows may have been lost, or changed by someone else.
+    doubted: Vec<WorkflowKey>,
 }
 
 /// The cached rows of a workflow.
@@ -196,6 +198,7 @@ impl View {
     /// Clear the cached workflows when there are too many, to bound memory. Active ones are reloaded by their next
     /// write.
     pub(crate) fn trim(&mut self) {
+        self.doubted.drain(..).for_each(|workflow| _ = self.workflows.remove(&workflow));
         if self.workflows.len() > MAX_WORKFLOWS {
             self.workflows.clear();
         }
@@ -261,6 +264,7 @@ impl Plan {
     ) -> CommitOutcome {
         let outcome = view.check(transaction);
         if outcome != CommitOutcome::Committed {
+            view.doubted.extend(workflow(transaction).cloned());
             return outcome;
         }
         let shard = transaction.shard;

@@ -1,24 +1,24 @@
 //! Logic common to all stores, whatever the database: dispatching a shard's reads, starting lists and counts, and
 //! sending changes to the writer.
 
-use std::future::Future;
+use std::{collections::BTreeSet, future::Future};
 
 use replicator_types::{
     history::Branch,
     ids::{NamespaceId, RunId, RunKey, ShardId, StoreIncarnation, TaskId, WorkflowId, WorkflowKey},
-    io::{BacklogTask, CommitOutcome, Load, Loaded, StoredRun, Transaction},
+    io::{BacklogTask, CommitOutcome, Load, Loaded, StoredRun, Transaction, VisibilityRecord},
     task::{Category, HistoryTask, TaskKey},
 };
 use tokio::sync::{mpsc, oneshot};
 
 use crate::{
-    HistoryError, HistoryPage, Unavailable,
+    HistoryError, HistoryPage, Listed, Unavailable,
     group::{Job, Member},
     listing::{Counting, Listing},
     page::{self, MAX_HISTORY_PAGE_BYTES, PageRequest},
     plan,
-    select::{self, Dialect, Purpose, Statement},
-    table::{self, Columns, Malformed},
+    select::{self, Dialect, Payloads, Purpose, Statement},
+    table::{self, Columns, Malformed, Values, bytes, column},
     visibility::{Count, Page, VisibilityError, filter::Query},
 };
 
@@ -135,9 +135,43 @@ pub(crate) async fn list<R: Reads>(
     token: &[u8],
 ) -> Result<Page, VisibilityError> {
     let first = most_selective(reads, namespace, query, Purpose::List).await?;
-    let (listing, statement) = Listing::new(R::DIALECT, namespace, query, page_size, token, first)?;
+    let prepare = |size, payloads| Listing::new(R::DIALECT, namespace, query, size, token, first, payloads);
+    // A full page of large memos would take gigabytes. So the first statement leaves them out, and tells how many of them fit.
+    let (listing, statement) = prepare(page_size, Payloads::Small)?;
+    let rows = reads.filtered(statement, Listing::read_small).await.map_err(VisibilityError::Unavailable)?;
+    let (sizes, rows): (Vec<usize>, Vec<_>) = rows.into_iter().unzip();
+    if let Some(rows) = rows.into_iter().collect() {
+        return Ok(listing.page(rows));
+    }
+    let size = crate::visibility::fitting(sizes).min(crate::visibility::page_size(page_size));
+    let (listing, statement) = prepare(size, Payloads::All)?;
     let rows = reads.filtered(statement, table::visibility::Row::read).await;
     Ok(listing.page(rows.map_err(VisibilityError::Unavailable)?))
+}
+
+/// Compares the rows of `visibility` and `attribute` with those that a write of the record would leave.
+pub(crate) async fn compare_visibility<R: Reads>(reads: &R, record: &VisibilityRecord) -> Result<Listed, Unavailable> {
+    let (namespace, run) = (record.run.workflow.namespace, record.run.run);
+    let key = table::visibility::Key { namespace, position: table::visibility::position(record), run };
+    let select = |columns: &str, table: &str| {
+        let mut values = Values::default();
+        table::Key::bind(&key, &mut values);
+        let [a, b, c, d] = if R::DIALECT.numbered { ["$1", "$2", "$3", "$4"] } else { ["?"; 4] };
+        let at_key = format!("namespace = {a} AND closed = {b} AND started = {c} AND run = {d}");
+        Statement { text: format!("SELECT {columns} FROM {table} WHERE {at_key}"), values }
+    };
+    let read = |row: &R::Row| Ok(table::visibility::Row::read(row).ok());
+    let Some(stored) = reads.filtered(select(table::visibility::COLUMNS, "visibility"), read).await?.pop() else {
+        return Ok(Listed::Missing);
+    };
+    let is_equal = stored.is_some_and(|table::visibility::Row(stored)| {
+        VisibilityRecord { state_transitions: record.state_transitions, ..*stored } == *record
+    });
+    let read = |row: &R::Row| Ok(column::<String>(row, 0).and_then(|name| Ok((name, bytes(row, 1)?))).ok());
+    let attributes = BTreeSet::from_iter(reads.filtered(select("name, value", "attribute"), read).await?);
+    let expected =
+        table::attribute::rows(key, &record.search_attributes).into_iter().map(|it| Some((it.name, it.value)));
+    Ok(if is_equal && attributes == expected.collect() { Listed::Equal } else { Listed::Different })
 }
 
 /// A count.

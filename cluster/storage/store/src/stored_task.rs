@@ -4,7 +4,7 @@ use bytes::Bytes;
 use replicator_types::{
     ids::RunId,
     io::BacklogTask,
-    task::{Category, HistoryTask, ReplicationTask, TaskKey, TaskKind, WrittenBatch},
+    task::{Category, HistoryTask, MalformedTask, ReplicationTask, TaskKey, TaskKind, WrittenBatch},
 };
 
 use crate::{
@@ -12,9 +12,13 @@ use crate::{
     page::{self, PageRequest, Tree},
 };
 
-/// Decode the task at a key; `None` if it does not belong to that queue.
+/// Decodes the task at a key; `None` if it is of a later release. A damaged row must not keep the rest of its queue from being read.
 pub(crate) fn decode(category: Category, key: TaskKey, body: Bytes) -> Option<HistoryTask> {
-    HistoryTask::decode(key, body).ok().filter(|task| task.kind.category() == category)
+    match HistoryTask::decode(key, body) {
+        Ok(task) if task.kind.category() == category => Some(task),
+        Err(cause) if cause == MalformedTask::UNKNOWN_KIND => None,
+        Ok(_) | Err(_) => Some(HistoryTask::unreadable(category, key)),
+    }
 }
 
 /// The batches that a task refers to: its own, and the first batch of the run that it started.
@@ -39,16 +43,15 @@ pub(crate) async fn with_events<T: Tree>(
             new_run_events = read(tree(batch.branch.tree), batch).await?.into_iter().next();
         }
     }
-    Ok(BacklogTask { task, events, new_run_events })
+    Ok(BacklogTask { task, events, new_run_events, is_damaged: false })
 }
 
-/// Read all batches of an event range; none if the run is gone.
+/// Read all batches of an event range; none if some are missing, as when the run is gone.
 async fn read(mut tree: impl Tree, batch: &WrittenBatch) -> Result<Vec<Bytes>, Unavailable> {
     let request = PageRequest { first: batch.first, end: batch.next, max_events: usize::MAX, max_bytes: usize::MAX };
     match page::forward(&mut tree, &batch.branch, request).await {
         Ok(page) => Ok(page.batches.into_iter().map(|batch| batch.events).collect()),
-        Err(HistoryError::NotFound) => Ok(Vec::new()),
-        Err(HistoryError::DataLoss(text)) => Err(Unavailable(text)),
+        Err(HistoryError::NotFound | HistoryError::DataLoss(_)) => Ok(Vec::new()),
         Err(HistoryError::Unavailable(cause)) => Err(cause),
     }
 }

@@ -200,7 +200,7 @@ pub(crate) async fn read(
         Loaded::Run(None) => return Ok(None),
         other => return Err(load_error(other)),
     };
-    let state = MutableState::decode(stored.clone()).map_err(|why| Unavailable(format!("run {}: {why}", run.run)))?;
+    let state = MutableState::read(stored.clone()).map_err(|why| Unavailable(format!("run {}: {why}", run.run)))?;
     let VisibilityWrite::Put(record) = state.visibility();
     Ok(state.local.hidden.is_none().then_some((stored, *record)))
 }

@@ -1,6 +1,6 @@
 //! `meridian apply`: applies namespace failover policies from a file.
 
-use std::{fmt, fs, path::PathBuf};
+use std::{fmt, path::PathBuf};
 
 use policies::{is_applied, name, request, to_proto};
 use proto::{
@@ -52,11 +52,12 @@ impl Apply {
     /// [`Failed`]. Policies earlier in the file remain applied.
     pub async fn run(&self, output: Output) -> Result<(), Failed> {
         let file = self.file.display();
-        let text = fs::read(&self.file).map_err(|error| Failed(format!("cannot read {file}: {error}")))?;
-        let text = config::decode_text(text).map_err(|problem| Failed(format!("{file} {problem}")))?;
-        let (policies, notices) = config::parse_policies(&text).map_err(|problems| {
-            let lines: Vec<_> = problems.iter().map(|problem| format!("\n  {problem}")).collect();
-            Failed(format!("{file} is invalid{}", lines.concat()))
+        let (policies, notices) = config::load_policies(&self.file).map_err(|error| match error {
+            config::LoadError::Unreadable { error, .. } => Failed(format!("cannot read {file}: {error}")),
+            config::LoadError::Refused { problems, .. } => {
+                let lines: Vec<_> = problems.iter().map(|problem| format!("\n  {problem}")).collect();
+                Failed(format!("{file} is invalid{}", lines.concat()))
+            }
         })?;
         notices.iter().for_each(|notice| write_note(&format!("{file}: {notice}")));
         let mut client = QuorumServiceClient::new(self.address.connect().await?);

@@ -171,7 +171,7 @@ impl QuorumStatus {
                 witness: member.is_some_and(|member| member.is_witness),
                 votes: status.is_voter,
                 last_heard_seconds: last_contact,
-                trouble: (!status.trouble.is_empty()).then(|| status.trouble.into()),
+                trouble: [status.denial, status.trouble].into_iter().find(|it| !it.is_empty()).map(Into::into),
             }
         });
         let members: Vec<_> = members.collect();

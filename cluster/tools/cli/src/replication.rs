@@ -2,7 +2,7 @@
 
 use system::Failed;
 
-use super::{Output, divergence::Report, quarantine::Quarantine, returned::Returned, verify::Verify};
+use super::{Output, divergence::Report, quarantine::Quarantine, repair::Repair, returned::Returned, verify::Verify};
 
 /// Commands for inspecting and repairing replication.
 #[derive(Debug, clap::Subcommand)]
@@ -10,6 +10,8 @@ pub enum Replication {
     /// Inspect, retry or skip replication tasks that could not be applied.
     #[command(subcommand)]
     Quarantine(Quarantine),
+    /// Repair or discard a run whose stored data is damaged.
+    Repair(Repair),
     /// Show conflicting writes by two clusters, and how they were resolved.
     Report(Report),
     /// Find open runs that may be stale copies of closed runs, and terminate them.
@@ -27,6 +29,7 @@ impl Replication {
     pub async fn run(&self, output: Output) -> Result<(), Failed> {
         match self {
             Self::Quarantine(quarantine) => quarantine.run(output).await,
+            Self::Repair(repair) => repair.run(output).await,
             Self::Report(report) => report.run(output).await,
             Self::Returned(returned) => returned.run(output).await,
             Self::Verify(verify) => verify.run(output).await,

@@ -125,6 +125,8 @@ struct Cluster {
     /// The runs that a resync in progress has sent to the cluster.
     #[serde(skip_serializing_if = "Option::is_none")]
     resynced_runs: Option<i64>,
+    /// Time since its scrubber last completed a pass; `None` if it has not.
+    last_scrub_seconds: Option<f64>,
     /// Set if it is a Temporal cluster.
     #[serde(skip_serializing_if = "Option::is_none")]
     temporal: Option<Temporal>,
@@ -389,6 +391,8 @@ impl ClusterStatus {
         (self.findings, self.headline) = (Findings::of(diagnosis.findings), text(diagnosis.headline));
         for health in diagnosis.clusters {
             let Some(cluster) = self.clusters.iter_mut().find(|it| it.name.as_str() == health.name) else { continue };
+            cluster.last_scrub_seconds =
+                health.since_scrub.as_ref().map(|age| replicator_types::time::duration(Some(age)).as_secs_f64());
             cluster.state = match health.state() {
                 ClusterState::Unspecified => UNKNOWN,
                 ClusterState::Up => "up",
@@ -452,6 +456,7 @@ impl ClusterStatus {
                 state: UNKNOWN,
                 last_heard_seconds,
                 is_lag_unknown: false,
+                last_scrub_seconds: None,
                 resynced_runs: peer.flatten().filter(|_| link == Link::Seeding).map(|peer| peer.resynced_runs),
                 temporal: peer.flatten().and_then(|peer| peer.temporal.clone()).map(Temporal::of),
             });
@@ -540,6 +545,20 @@ impl fmt::Display for ClusterStatus {
         table.fmt(f)?;
         for (name, shares) in self.namespaces.iter().filter_map(|it| Some((&it.name, it.shares.as_ref()?))) {
             write!(f, "\nNamespace {name} is split: {shares}.")?;
+        }
+        let scrubs =
+            Vec::from_iter(self.clusters.iter().filter(|it| it.temporal.is_none()).map(
+                |it| match it.last_scrub_seconds {
+                    Some(age) => format!(
+                        "{} {} ago",
+                        it.name,
+                        reports::time::format_duration(std::time::Duration::from_secs(age as u64))
+                    ),
+                    None => format!("{} not yet", it.name),
+                },
+            ));
+        if self.clusters.iter().any(|it| it.last_scrub_seconds.is_some()) {
+            writeln!(f, "\nLast complete check of stored data: {}.", scrubs.join(", "))?;
         }
         if self.quorum.exists() {
             write!(f, "\nQuorum: {}", self.quorum.availability())?;

@@ -22,7 +22,7 @@ use super::{
     output::write_note,
 };
 
-/// Compare a namespace in two clusters, checking the content of every run as well as its presence.
+/// Compare a namespace in two clusters, by the checksums in the record of every run.
 ///
 /// Waits for replication that is in flight. A long comparison shows its progress, and resumes after a restart of either
 /// cluster. Exits with 1 if runs differ. Also warns of anything else that a standby
@@ -37,6 +37,9 @@ pub struct Verify {
     /// Maximum time to wait for replication that is in flight.
     #[arg(long, value_name = "TIME", default_value = "10s", value_parser = time::parse)]
     patience: Duration,
+    /// First have both clusters read all their stored events, items and tasks, and recompute their checksums.
+    #[arg(long)]
+    deep: bool,
     #[command(flatten)]
     address: Address,
 }
@@ -44,6 +47,8 @@ pub struct Verify {
 /// How often, and at what interval, an interrupted comparison is resumed without progress: long enough for a restart.
 const MAX_ATTEMPTS: u32 = 60;
 const RETRY_DELAY: Duration = Duration::from_secs(1);
+
+const DEEP: &str = "stored-data";
 
 /// The result of the comparison.
 #[derive(Debug, Default, Serialize)]
@@ -59,6 +64,8 @@ pub(crate) struct Verified {
     moving: i64,
     /// Whether all earlier writes had been acknowledged at the last check.
     caught_up: bool,
+    /// `stored-data` if all stored data was read, and `records` if only the checksums in the runs' records were compared.
+    depth: &'static str,
     seconds: f64,
     differences: Vec<Difference>,
     /// What a standby lacks to take the namespace over.
@@ -98,7 +105,7 @@ impl Verify {
     /// Compares a namespace with a peer, as a step of another command.
     pub(crate) async fn with_peer(address: &Address, namespace: &str, peer: &str) -> Result<Verified, Failed> {
         let patience = Duration::from_secs(10);
-        Self { namespace: namespace.into(), to: Some(peer.into()), patience, address: address.clone() }
+        Self { namespace: namespace.into(), to: Some(peer.into()), patience, deep: false, address: address.clone() }
             .compare_all()
             .await
     }
@@ -134,6 +141,7 @@ impl Verify {
             cluster_name: self.to.clone().unwrap_or_default(),
             patience: Some(proto_duration(self.patience)),
             resume: progress.clone(),
+            deep: self.deep,
         };
         let mut stream = client.verify_namespace(request).await?.into_inner();
         let mut differences = Vec::new();
@@ -196,6 +204,7 @@ impl Verified {
             different: summary.different,
             moving: summary.moving,
             caught_up: summary.caught_up,
+            depth: if summary.deep { DEEP } else { "records" },
             seconds: duration(summary.took.as_ref()).as_secs_f64(),
             differences: std::mem::take(&mut self.differences),
             missing: summary.missing.iter().cloned().map(Missing::from).collect(),
@@ -226,6 +235,7 @@ impl From<wire::Aspect> for Aspect {
                 Kind::Branch => "branch",
                 Kind::Events => "events",
                 Kind::State => "state",
+                Kind::Damage => "damage",
                 Kind::Unspecified => "unknown",
             },
             here: text(aspect.here),
@@ -254,6 +264,10 @@ impl fmt::Display for Verified {
             _ => format!(" {shards} shards of which {different_shards} differed at first,"),
         };
         writeln!(f, "{runs_here} runs here and {runs_there} there,{shards} in {seconds:.2} s.")?;
+        match self.depth {
+            DEEP => writeln!(f, "Depth: both clusters have read all stored data, and recomputed its checksums.")?,
+            _ => writeln!(f, "Depth: the checksums in the runs' records. With --deep, all stored data is read.")?,
+        }
         if *different == 0 && self.missing.iter().any(|missing| missing.blocks_handover) {
             return writeln!(f, "The runs are consistent, but a standby is not ready to take the namespace over.");
         }
@@ -315,6 +329,7 @@ Workflow order-7, run r:
   because in quarantine in b: events are missing
 
 9 runs here and 8 there, 4 shards of which 1 differed at first, in 0.00 s.
+Depth: the checksums in the runs' records. With --deep, all stored data is read.
 1 runs differ; 0 of them were still changing.
 ";
         assert_eq!(verified.render(Output::Text), expected);

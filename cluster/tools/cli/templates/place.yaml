@@ -39,10 +39,21 @@ deployment:
   grpcPort: {{ own.port }}
   bindOnIP: "{{ own.bind_ip() }}"
   file: witness.db
-{% endif %}global:
+  # Only these may call the witness, and the members that the quorum adds later.
+  members:
+{% for place in init.places() %}{% if place.name != own.name %}    - "{{ place.name }}"
+{% endif %}{% endfor %}{% endif %}global:
 {% if sql.is_some() %}  metrics:
     prometheus: {listenAddress: "{{ metrics }}"}
-{% endif %}  tls:
+{% if init.authorization %}  authorization:
+    authorizer: default
+    claimMapper: default
+    # Clusters and witnesses need no entry: they are known by their names.
+    certificatePermissions:
+      operator: ["temporal-system:admin"]
+      application:
+{% for permission in init.application_permissions() %}        - {{ self::quoted(permission) }}
+{% endfor %}{% endif %}{% endif %}  tls:
     frontend:
       server: {certFile: tls.crt, keyFile: tls.key, clientCaFiles: [ca.crt], requireClientAuth: true}
     remoteClusters:

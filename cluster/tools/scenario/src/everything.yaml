@@ -30,6 +30,7 @@ steps:
   - {restore: b, from: monday}
   - {restore: b}
   - {loseDatabase: w}
+  - {damage: b, how: changeEvents, workflow: order-1}
   - {missingVolume: b, for: 5s}
   - {meridian: cluster add @c, killAfter: 500ms, via: b}
   - {meridian: [quorum, pause, "--reason", a new rack], result: paused}

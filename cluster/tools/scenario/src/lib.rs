@@ -23,7 +23,7 @@ pub use crate::{
     fault::{Fault, Faults, Target},
     file::Scenario,
     operation::{BatchAction, Call, Failover, Operation, Request, Selector},
-    step::{Action, Backup, Condition, Event, Step, parse_fault},
+    step::{Action, Backup, Condition, Damage, Event, Harm, Step, parse_fault},
     workload::{Instruction, Load},
 };
 

@@ -42,8 +42,58 @@ pub enum Action {
     Restore(Backup),
     /// Kills a member, and starts it on an empty database. Its backups stay.
     LoseDatabase(String),
+    /// Kills a cluster, damages one of its runs, and starts it again.
+    Damage(Damage),
     /// Calls a cluster.
     Operation(Operation),
+}
+
+/// Damage to a stored run.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Damage {
+    /// The cluster.
+    pub cluster: String,
+    /// What happens to the run.
+    pub how: Harm,
+    /// The run's workflow ID. Without one, it is the first run that can be damaged that way, and an open one if possible.
+    pub workflow: Option<String>,
+}
+
+/// What happens to a run.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Harm {
+    /// A byte of its record changes.
+    ChangeRecord,
+    /// A byte of one of its items changes.
+    ChangeItem,
+    /// A byte of its events changes.
+    ChangeEvents,
+    /// One of its items is lost.
+    DropItem,
+    /// One of its tasks is lost.
+    DropTask,
+    /// Its record and items are those of the cluster's latest backup again.
+    RollBack,
+}
+
+impl Harm {
+    const NAMES: [(&str, Self); 6] = [
+        ("changeRecord", Self::ChangeRecord),
+        ("changeItem", Self::ChangeItem),
+        ("changeEvents", Self::ChangeEvents),
+        ("dropItem", Self::DropItem),
+        ("dropTask", Self::DropTask),
+        ("rollBack", Self::RollBack),
+    ];
+
+    fn parse(text: &str) -> Result<Self, String> {
+        let name = choose(text, Self::NAMES.map(|(name, _)| name))?;
+        Ok(Self::NAMES.into_iter().find(|(known, _)| *known == name).expect("it was chosen from them").1)
+    }
+
+    fn name(self) -> &'static str {
+        Self::NAMES.into_iter().find(|(_, harm)| *harm == self).expect("each has a name").0
+    }
 }
 
 /// A backup of a cluster.
@@ -145,6 +195,11 @@ impl Action {
             "backup" => Self::Backup(Backup { name: fields.text("as"), cluster: deployment.cluster(fields, key)? }),
             "restore" => Self::Restore(Backup { name: fields.text("from"), cluster: deployment.cluster(fields, key)? }),
             "loseDatabase" => Self::LoseDatabase(fields.parsed(key, |name| choose(name, deployment.members()))?),
+            "damage" => Self::Damage(Damage {
+                workflow: fields.text("workflow"),
+                how: fields.require("how", "changeEvents").parsed("how", Harm::parse)?,
+                cluster: deployment.cluster(fields, key)?,
+            }),
             "anyFault" => Self::AnyFault(fields.number(key, 1..=2).unwrap_or_default(), fields.duration("for")),
             _ if Fault::KEYS.contains(&key) => {
                 let lasts = fields.duration("for");
@@ -200,6 +255,15 @@ impl fmt::Display for Action {
                 write!(f, "restore: {}{}", text(cluster), option("from", name.as_deref().map(text)))
             }
             Self::LoseDatabase(member) => write!(f, "loseDatabase: {}", text(member)),
+            Self::Damage(Damage { cluster, how, workflow }) => {
+                write!(
+                    f,
+                    "damage: {}, how: {}{}",
+                    text(cluster),
+                    how.name(),
+                    option("workflow", workflow.as_deref().map(text))
+                )
+            }
             Self::Operation(operation) => operation.fmt(f),
         }
     }
@@ -224,10 +288,10 @@ impl fmt::Display for Condition {
     }
 }
 
-const MAINTENANCE: [&str; 4] = ["repair", "backup", "restore", "loseDatabase"];
+const MAINTENANCE: [&str; 5] = ["repair", "backup", "restore", "loseDatabase", "damage"];
 
 /// The keys that some actions take besides their own.
-pub(crate) const OPTIONS: [&str; 18] = [
+pub(crate) const OPTIONS: [&str; 20] = [
     "for",
     "by",
     "oneWay",
@@ -246,4 +310,6 @@ pub(crate) const OPTIONS: [&str; 18] = [
     "from",
     "killAfter",
     "matching",
+    "how",
+    "workflow",
 ];

@@ -58,7 +58,7 @@ impl Injector {
         Faults(self.faults.borrow().values().map(|(fault, _)| fault.clone()).collect())
     }
 
-    /// Carries out a fault, a repair, a backup, a restore or the loss of a database. It is in effect when this returns.
+    /// Carries out a fault, a repair, a backup, a restore, damage or the loss of a database. It is in effect when this returns.
     ///
     /// # Errors
     ///
@@ -106,6 +106,13 @@ impl Injector {
                 self.replace_database(cluster, Replacement::Backup(number.ok_or_else(missing)?)).await
             }
             Action::LoseDatabase(member) => self.replace_database(member, Replacement::Empty).await,
+            Action::Damage(damage) => {
+                let (cluster, backup) = (&damage.cluster, state.latest_backups.get(&damage.cluster).copied());
+                if damage.how == scenario::Harm::RollBack && backup.is_none() {
+                    return Err(format!("{cluster} has no backup yet to roll a run back to"));
+                }
+                self.while_down(cluster, async { self.testbed.damage(damage, backup).await }).await
+            }
             Action::AnyFault(..) | Action::Operation(_) => Err(format!("{{{action}}} is not a single fault")),
         }
     }
@@ -152,13 +159,17 @@ impl Injector {
         self.testbed.apply(&self.faults()).await
     }
 
-    /// The member is down meanwhile.
     async fn replace_database(&self, member: &str, by: Replacement) -> Result<(), String> {
+        self.while_down(member, async { self.testbed.replace_database(member, by).await }).await
+    }
+
+    /// Kills a member, changes its database, and starts it again.
+    async fn while_down(&self, member: &str, change: impl Future<Output = Result<(), String>>) -> Result<(), String> {
         let mut meanwhile = self.faults();
         meanwhile.0.push(Fault::Kill(Target::whole(member)));
         self.testbed.apply(&meanwhile).await?;
-        let replaced = self.testbed.replace_database(member, by).await;
-        replaced.and(self.testbed.apply(&self.faults()).await)
+        let changed = change.await;
+        changed.and(self.testbed.apply(&self.faults()).await)
     }
 
     fn record(&self, kind: Kind, fault: &Fault) {

@@ -21,6 +21,9 @@ pub trait Testbed: Send + Sync {
     /// Replaces the database of a killed member.
     fn replace_database<'a>(&'a self, member: &'a str, by: Replacement) -> BoxFuture<'a, Result<(), String>>;
 
+    /// Damages a run of a killed cluster. `backup`: the number of that cluster's latest backup, for a rollback.
+    fn damage<'a>(&'a self, damage: &'a scenario::Damage, backup: Option<usize>) -> BoxFuture<'a, Result<(), String>>;
+
     /// Runs a command of `meridian` against a cluster, and answers its questions with yes. Returns what it has printed, as an
     /// error if it has failed. To drop the future is to kill the command.
     fn run_command<'a>(&'a self, via: &'a str, line: &'a CommandLine) -> LocalBoxFuture<'a, Result<String, String>>;

@@ -104,6 +104,22 @@ impl Store for FaultyStore {
         self.store.scan(namespace, after, limit)
     }
 
+    fn branches<'a>(
+        &'a self,
+        shard: ShardId,
+        workflow: &'a WorkflowKey,
+        tree: RunId,
+    ) -> StoreFuture<'a, Result<Vec<replicator_types::ids::BranchId>, Unavailable>> {
+        self.store.branches(shard, workflow, tree)
+    }
+
+    fn compare_visibility<'a>(
+        &'a self,
+        record: &'a replicator_types::io::VisibilityRecord,
+    ) -> StoreFuture<'a, Result<store::Listed, Unavailable>> {
+        self.store.compare_visibility(record)
+    }
+
     fn namespaces(&self) -> StoreFuture<'_, Result<NamespaceTable, Unavailable>> {
         self.store.namespaces()
     }

@@ -7,6 +7,7 @@
 
 pub mod command;
 pub mod control;
+mod damage;
 mod faulty_store;
 pub mod front;
 mod group;

@@ -245,6 +245,13 @@ impl Testbed for Local {
         })
     }
 
+    fn damage<'a>(&'a self, damage: &'a scenario::Damage, backup: Option<usize>) -> BoxFuture<'a, Result<(), String>> {
+        Box::pin(async move {
+            let (database, backup) = (self.database(&damage.cluster).await?, backup.map(|number| self.backup(number)));
+            crate::damage::damage(&database, damage, backup.as_deref()).await.map_err(|failed| failed.0)
+        })
+    }
+
     fn run_command<'a>(&'a self, via: &'a str, line: &'a CommandLine) -> LocalBoxFuture<'a, Result<String, String>> {
         let address = |member: &str| dialled(self.sockets[member].grpc);
         let words =

@@ -16,8 +16,16 @@ impl Role {
     /// May do everything.
     pub const ADMIN: Self = Self(8);
 
-    const NAMES: [(&'static str, Self); 4] =
-        [("worker", Self::WORKER), ("read", Self::READER), ("write", Self::WRITER), ("admin", Self::ADMIN)];
+    /// May do what [`Self::WRITER`] may, but only through Temporal's API. It is not ordered among the others.
+    const APPLICATION: Self = Self(16);
+
+    const NAMES: [(&'static str, Self); 5] = [
+        ("worker", Self::WORKER),
+        ("read", Self::READER),
+        ("write", Self::WRITER),
+        ("admin", Self::ADMIN),
+        ("application", Self::APPLICATION),
+    ];
 
     /// Parses the role name of a permission. Returns `None` for an unknown role.
     pub(crate) fn from_name(name: &str) -> Option<Self> {
@@ -27,6 +35,22 @@ impl Role {
     fn union(self, other: Self) -> Self {
         Self(self.0 | other.0)
     }
+
+    /// Whether these roles allow a method that needs another.
+    fn allows(self, needed: Self, api: Api) -> bool {
+        let ordered = Self(self.0 & !Self::APPLICATION.0);
+        let is_application = self != ordered && api == Api::Temporal;
+        needed <= ordered || is_application && needed <= Self::WRITER
+    }
+}
+
+/// Whom a method is for.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Api {
+    /// It is part of Temporal's public API, which applications use.
+    Temporal,
+    /// It is for operators and other clusters.
+    Meridian,
 }
 
 impl fmt::Display for Role {
@@ -51,7 +75,26 @@ impl Caller {
     /// Whether the caller has the required role, in a namespace or cluster-wide.
     #[must_use]
     pub fn may(&self, needed: Role, namespace: Option<&str>) -> bool {
-        self.0.iter().any(|claims| claims.may(needed, namespace))
+        self.may_call(Api::Meridian, needed, namespace)
+    }
+
+    /// Like [`Self::may`], for a method of this API.
+    #[must_use]
+    pub fn may_call(&self, api: Api, needed: Role, namespace: Option<&str>) -> bool {
+        self.0.iter().any(|claims| claims.roles_in(namespace).allows(needed, api))
+    }
+
+    /// Whether `application` is the only role that the caller has anywhere.
+    #[must_use]
+    pub fn is_only_application(&self) -> bool {
+        let roles = self.0.iter().flat_map(|claims| claims.namespaces.values().chain([&claims.cluster]));
+        roles.fold(Role::default(), |all, role| all.union(*role)) == Role::APPLICATION
+    }
+
+    /// All claims of the caller's verified token, as JSON; `None` without a token, or if they are not kept.
+    #[must_use]
+    pub fn token_claims(&self) -> Option<Arc<str>> {
+        self.0.first()?.json.clone()
     }
 }
 
@@ -63,6 +106,8 @@ pub struct Claims {
     /// The cluster-wide role, which applies in every namespace.
     cluster: Role,
     namespaces: BTreeMap<String, Role>,
+    /// The body of the token, for an external authorizer.
+    pub(crate) json: Option<Arc<str>>,
 }
 
 impl Claims {
@@ -84,8 +129,17 @@ impl Claims {
     /// Whether the caller has the required role, in a namespace or cluster-wide.
     #[must_use]
     pub fn may(&self, needed: Role, namespace: Option<&str>) -> bool {
-        let there = namespace.and_then(|namespace| self.namespaces.get(namespace)).copied().unwrap_or_default();
-        needed <= self.cluster.union(there)
+        self.roles_in(namespace).allows(needed, Api::Meridian)
+    }
+
+    /// Adds the roles of a group.
+    pub(crate) fn extend(&mut self, group: &Self) {
+        self.cluster = self.cluster.union(group.cluster);
+        group.namespaces.iter().for_each(|(namespace, role)| self.grant(namespace, *role));
+    }
+
+    fn roles_in(&self, namespace: Option<&str>) -> Role {
+        self.cluster.union(namespace.and_then(|namespace| self.namespaces.get(namespace)).copied().unwrap_or_default())
     }
 }
 
@@ -119,6 +173,17 @@ mod tests {
         claims.grant("orders", Role::WRITER);
         assert!(claims.may(Role::READER, None) && claims.may(Role::READER, Some("bills")));
         assert!(claims.may(Role::WRITER, Some("orders")) && !claims.may(Role::WRITER, Some("bills")));
+    }
+
+    #[test]
+    fn an_application_writes_through_temporals_api_only() {
+        let mut claims = Claims::new("somebody".into());
+        claims.grant("orders", Role::APPLICATION);
+        let caller = Caller(vec![Arc::new(claims)]);
+        assert!(caller.may_call(Api::Temporal, Role::WRITER, Some("orders")) && caller.is_only_application());
+        assert!(!caller.may_call(Api::Temporal, Role::ADMIN, Some("orders")));
+        assert!(!caller.may_call(Api::Temporal, Role::READER, Some("bills")));
+        assert!(!caller.may_call(Api::Meridian, Role::READER, Some("orders")));
     }
 
     #[test]

@@ -27,13 +27,18 @@ pub struct DecisionRequest {
     pub role: String,
     /// Whether the permissions of the token and certificate would allow the call.
     pub allowed_by_roles: bool,
+    /// The verified claims of the caller's token, as a JSON object.
+    #[serde(skip)]
+    pub claims: Option<Arc<str>>,
 }
 
 impl DecisionRequest {
     /// The request body: a JSON object with this request as its `input`.
     #[must_use]
     pub fn body(&self) -> Vec<u8> {
-        json!({ "input": self }).to_string().into_bytes()
+        let mut input = json!(self);
+        input["claims"] = self.claims.as_ref().and_then(|claims| serde_json::from_str(claims).ok()).unwrap_or_default();
+        json!({ "input": input }).to_string().into_bytes()
     }
 }
 
@@ -139,6 +144,7 @@ mod tests {
             namespace: Some("orders".into()),
             role: "write".into(),
             allowed_by_roles: true,
+            claims: Some(r#"{"sub": "billing", "groups": ["finance"]}"#.into()),
         }
     }
 
@@ -153,6 +159,7 @@ mod tests {
             "namespace": "orders",
             "role": "write",
             "allowedByRoles": true,
+            "claims": {"sub": "billing", "groups": ["finance"]},
         }});
         assert_eq!(body, expected);
     }

@@ -54,26 +54,20 @@ impl Guard {
     ///
     /// # Errors
     ///
-    /// [`Problem`], if the permissions pattern or a certificate's permission is invalid.
+    /// [`Problem`], if the permissions pattern or a permission of a certificate or a group is invalid.
     pub fn new(config: &Authorization) -> Result<Self, Problem> {
         signatures::install();
         let permission_format = PermissionFormat::new(&config.permissions_pattern);
         let permission_format =
             permission_format.map_err(|text| Problem::new("global.authorization.permissionsRegex", text))?;
-        let mut certificates = BTreeMap::new();
-        for (name, permissions) in &config.certificates {
-            let mut claims = Claims::new(name.clone());
-            if let Some(wrong) = permissions.iter().find(|permission| !permission_format.grant(permission, &mut claims))
-            {
-                let path = format!("global.authorization.certificatePermissions.{name}");
-                return Err(Problem::new(&path, format!("{wrong:?} is not a permission; write one as orders:read")));
-            }
-            certificates.insert(name.clone(), Arc::new(claims));
-        }
+        let certificates = claims_by_name("certificatePermissions", &config.certificates, &permission_format)?;
         let rules = Rules {
             audience: config.audience.clone(),
             issuer: config.issuer.clone(),
             permissions: config.permissions_claim.clone(),
+            groups_claim: config.groups_claim.clone(),
+            groups: claims_by_name("groupPermissions", &config.groups, &permission_format)?,
+            keeps_claims: config.external_authorizer.is_some(),
             permission_format,
         };
         let state = State { fetched: vec![Default::default(); config.key_sources.len()], ..State::default() };
@@ -177,6 +171,24 @@ impl Guard {
     fn lock(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// Parses the permissions of each name in a key of the configuration.
+fn claims_by_name(
+    key: &str,
+    configured: &BTreeMap<String, Vec<String>>,
+    format: &PermissionFormat,
+) -> Result<BTreeMap<String, Arc<Claims>>, Problem> {
+    let mut all = BTreeMap::new();
+    for (name, permissions) in configured {
+        let mut claims = Claims::new(name.clone());
+        if let Some(wrong) = permissions.iter().find(|permission| !format.grant(permission, &mut claims)) {
+            let path = format!("global.authorization.{key}.{name}");
+            return Err(Problem::new(&path, format!("{wrong:?} is not a permission; write one as orders:read")));
+        }
+        all.insert(name.clone(), Arc::new(claims));
+    }
+    Ok(all)
 }
 
 const NO_KEYS: &str = "has no RSA, EC or Ed25519 signing key with a kid, so all of its earlier keys are withdrawn";

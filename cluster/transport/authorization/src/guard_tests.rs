@@ -20,6 +20,23 @@ fn a_signed_token_says_what_its_bearer_may_do() {
 }
 
 #[test]
+fn the_groups_of_a_token_add_their_roles() {
+    let (signer, guard) = (Signer::ed25519("one"), guard(""));
+    publish_keys(&guard, &[&signer], NOW);
+    for (groups, is_admin) in
+        [(json!(["sales", "finance"]), true), (json!("finance"), true), (json!(["sales", 1]), false)]
+    {
+        let mut body = body(&["orders:write"]);
+        body["groups"] = groups;
+        let claims = verify(&guard, &signer.sign(&body), NOW).unwrap();
+        assert_eq!(
+            [claims.may(Role::WRITER, Some("orders")), claims.may(Role::ADMIN, Some("bills"))],
+            [true, is_admin]
+        );
+    }
+}
+
+#[test]
 fn each_kind_of_key_signs() {
     for signer in [Signer::ed25519("one"), Signer::p256("one")] {
         let guard = guard("");
@@ -205,6 +222,8 @@ fn a_permission_of_a_certificate_that_cannot_be_read() {
         permissions_pattern: String::new(),
         audience: String::new(),
         certificates: [("ops".to_owned(), vec!["orders:owner".to_owned()])].into(),
+        groups_claim: "groups".into(),
+        groups: Default::default(),
         external_authorizer: None,
     };
     assert_eq!(
@@ -233,6 +252,8 @@ fn guard(audience: &str) -> Guard {
         permissions_pattern: String::new(),
         audience: audience.into(),
         certificates: [("billing.example".to_owned(), vec!["orders:write".to_owned()])].into(),
+        groups_claim: "groups".into(),
+        groups: [("finance".to_owned(), vec!["bills:admin".to_owned()])].into(),
         external_authorizer: None,
     };
     Guard::new(&config).unwrap()

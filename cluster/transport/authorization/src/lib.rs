@@ -25,7 +25,7 @@ mod cluster_tokens;
 
 pub use crate::{
     api_keys::ApiKeys,
-    claims::{Caller, Claims, Role},
+    claims::{Api, Caller, Claims, Role},
     cluster_tokens::ClusterTokens,
     decisions::{Decision, DecisionCache, DecisionRequest},
     guard::{Guard, KeyFetch},

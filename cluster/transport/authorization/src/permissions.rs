@@ -34,7 +34,8 @@ impl PermissionFormat {
                 let [namespace, role] = GROUPS.map(|group| found.name(group).map(|part| part.as_str()));
                 namespace.zip(role)
             }),
-            None => permission.split_once(':'),
+            // A role has no colon, but the name of a namespace may.
+            None => permission.rsplit_once(':'),
         };
         let Some((namespace, role)) = parts else { return false };
         let Some(role) = Role::from_name(role) else { return false };
@@ -59,7 +60,7 @@ mod tests {
         let claims = granted("", "orders:Write").unwrap();
         assert!(claims.may(Role::WRITER, Some("orders")) && !claims.may(Role::READER, Some("bills")));
         assert!(granted("", "temporal-system:admin").unwrap().may(Role::ADMIN, None));
-        for nonsense in ["", "orders", "orders:", "orders:owner", "orders:write:read"] {
+        for nonsense in ["", "orders", "orders:", "orders:owner"] {
             assert_eq!(granted("", nonsense), None, "{nonsense}");
         }
     }

@@ -1,5 +1,7 @@
 //! Token validation: signature, issuer, audience and validity period.
 
+use std::{collections::BTreeMap, sync::Arc};
+
 use jsonwebtoken::{Validation, decode, decode_header};
 use serde::Deserialize;
 use serde_json::{Map, Number, Value};
@@ -57,6 +59,12 @@ pub(crate) struct Rules {
     /// The claim with the permissions.
     pub(crate) permissions: String,
     pub(crate) permission_format: PermissionFormat,
+    /// The claim with the groups.
+    pub(crate) groups_claim: String,
+    /// The roles of each group.
+    pub(crate) groups: BTreeMap<String, Arc<Claims>>,
+    /// Whether an external authorizer needs all claims.
+    pub(crate) keeps_claims: bool,
 }
 
 /// The claims of a verified token, and its expiry in seconds since the Unix epoch.
@@ -92,10 +100,13 @@ impl Rules {
         // The library would read the system clock.
         (signed.validate_exp, signed.validate_nbf, signed.validate_aud) = (false, false, false);
         signed.required_spec_claims.clear();
-        let body = decode::<Body>(token, &key.key, &signed).map_err(|_| Refusal::Signature)?.claims;
+        let all = decode::<Value>(token, &key.key, &signed).map_err(|_| Refusal::Signature)?.claims;
+        let body = Body::deserialize(&all).map_err(|_| Refusal::Signature)?;
         let expires_at = self.check(&body, now)?;
         let Some(Value::String(subject)) = body.sub else { return Err(Refusal::NoSubject) };
-        Ok(VerifiedToken { claims: self.claims(subject, &body.rest), expires_at })
+        let mut claims = self.claims(subject, &body.rest);
+        claims.json = self.keeps_claims.then(|| all.to_string().into());
+        Ok(VerifiedToken { claims, expires_at })
     }
 
     /// Checks the token's validity period, issuer and audience. Returns its expiry.
@@ -129,6 +140,12 @@ impl Rules {
             if !is_read {
                 tracing::debug!(subject = claims.subject, %permission, "ignoring a permission that cannot be parsed");
             }
+        }
+        // Some issuers write a single group without a list.
+        let groups =
+            rest.get(&self.groups_claim).map(|it| it.as_array().map_or(std::slice::from_ref(it), Vec::as_slice));
+        for group in groups.into_iter().flatten().filter_map(|group| self.groups.get(group.as_str()?)) {
+            claims.extend(group);
         }
         claims
     }

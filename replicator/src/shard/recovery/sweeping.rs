@@ -148,7 +148,7 @@ impl Recoveries {
         let mut check = checks.remove(run)?;
         let (goes_on, removal) = match (check.asked.take(), loaded) {
             (None, Loaded::Run(stored)) => {
-                let state = MutableState::decode(stored?).ok().filter(MutableState::is_open)?;
+                let state = MutableState::read(stored?).ok().filter(MutableState::is_open)?;
                 let (peer, versions) =
                     (self.peer_that_had(&state, sender, meta)?, state.histories.current().versions.clone());
                 check.asked = Some(Question { peer, versions });

@@ -96,6 +96,11 @@ impl Sender {
         self.queue.set_cache_limit(bytes);
     }
 
+    /// The estimated bytes of the cached replication tasks.
+    pub(crate) fn memory_used(&self) -> usize {
+        self.queue.cached_bytes()
+    }
+
     /// Shares the table of memberships with other shards, if it has changed.
     pub(crate) fn share_tables<P: DerefMut<Target = TablePool>>(&mut self, pool: impl Fn() -> P) {
         if self.memberships.known.is_own() {

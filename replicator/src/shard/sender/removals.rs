@@ -106,7 +106,12 @@ impl Sender {
         let tasks: Vec<HistoryTask> = tasks.collect();
         let Some(transaction) = storage.new_transaction() else { return false };
         let transaction = Transaction { tasks: tasks.clone(), ..transaction };
-        let rows = tasks.into_iter().map(|task| BacklogTask { task, events: Vec::new(), new_run_events: None });
+        let rows = tasks.into_iter().map(|task| BacklogTask {
+            task,
+            events: Vec::new(),
+            new_run_events: None,
+            is_damaged: false,
+        });
         if let Some(progress) = self.scan_mut(key).and_then(|scan| scan.removals.as_mut()) {
             progress.is_writing |= cursor.is_some();
         }

@@ -118,7 +118,7 @@ impl Store {
     }
 
     fn backlog(&self, task: &HistoryTask) -> BacklogTask {
-        let mut row = BacklogTask { task: task.clone(), events: Vec::new(), new_run_events: None };
+        let mut row = BacklogTask { task: task.clone(), events: Vec::new(), new_run_events: None, is_damaged: false };
         if let TaskKind::Replication(ReplicationTask::History(history_task)) = &task.kind {
             let of = |batch: &WrittenBatch| self.history(&batch.branch, batch.first, batch.next);
             row.events = of(&history_task.batch);

@@ -454,7 +454,8 @@ impl Turn {
             | TaskKind::Tombstone(_)
             | TaskKind::Overflow(_)
             | TaskKind::ExpiredBranch(_)
-            | TaskKind::Visibility(_) => {}
+            | TaskKind::Visibility(_)
+            | TaskKind::Unreadable(_) => {}
         }
     }
 

@@ -19,7 +19,7 @@ use crate::{
     workflow::{
         MutableState,
         messages::updates_in_memory::UpdatesInMemory,
-        state::{execution::Phase as RunPhase, size::RowSizes},
+        state::{execution::Phase as RunPhase, size::StoredRows},
         transaction::draft::{Changes, Run},
     },
 };
@@ -33,7 +33,7 @@ pub(crate) enum ReadOutcome {
     RangeUnreadable(Option<Work>, String),
     /// The stored state is corrupt, so that retrying does not help. The work of replication has left the slot, so that it
     /// blocks nothing else.
-    Corrupt(VecDeque<Work>, String),
+    Corrupt(VecDeque<Work>, RunKey, String),
     Failed(String),
 }
 
@@ -106,8 +106,12 @@ impl Slot {
         ReadOutcome::RangeUnreadable(self.parked.pop_front(), problem)
     }
 
-    fn on_corrupt(&mut self, problem: String) -> ReadOutcome {
-        ReadOutcome::Corrupt(self.take_parked(|work| matches!(work, Work::Incoming(_) | Work::Resync(..))), problem)
+    fn on_corrupt(&mut self, (run, problem): (RunKey, String)) -> ReadOutcome {
+        ReadOutcome::Corrupt(
+            self.take_parked(|work| matches!(work, Work::Incoming(_) | Work::Resync(..))),
+            run,
+            problem,
+        )
     }
 }
 
@@ -127,14 +131,15 @@ impl Workflows {
     }
 }
 
-fn decode(stored: StoredRun) -> Result<Run, String> {
+fn decode(stored: StoredRun) -> Result<Run, (RunKey, String)> {
     let key: RunKey = stored.run.clone();
-    let rows = RowSizes::from_rows(&stored.state, &stored.items);
-    let state = MutableState::decode(stored).map_err(|error| alloc::format!("run {}: {error}", key.run))?;
+    let rows = StoredRows::from_rows(&stored.state, &stored.items);
+    let state = MutableState::read_with(stored, &rows.items)
+        .map_err(|error| (key.clone(), alloc::format!("run {}: {error}", key.run)))?;
     Ok(Run {
         state,
         changes: Changes::default(),
-        row_sizes: rows,
+        stored_rows: rows,
         queries: BTreeMap::new(),
         updates: UpdatesInMemory::default(),
         speculative_tasks: Vec::new(),

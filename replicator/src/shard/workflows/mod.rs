@@ -23,7 +23,7 @@ use alloc::{
 pub(crate) use self::{
     deciding::{AdmissionContext, Turn},
     loading::ReadOutcome,
-    rejecting::{BRANCH_UNREADABLE, Rejection},
+    rejecting::{BRANCH_UNREADABLE, RUN_DAMAGED, Rejection},
     slot::Slot,
     turn::{FollowUp, Step},
 };

@@ -37,6 +37,8 @@ impl Workflows {
     ) -> Option<Rejection> {
         let has_events = matches!(inbound.incoming.kind, IncomingKind::History(_) | IncomingKind::Reference { .. });
         let is_retried = match inbound.incoming.kind {
+            // The task can be applied after the repair. It may carry a signal that is acknowledged once this cluster confirms it.
+            _ if reason.starts_with(RUN_DAMAGED) => true,
             IncomingKind::Deletion { .. } => reason.starts_with(BRANCH_UNREADABLE),
             // Temporal takes an acknowledgement for proof that a task is applied, and sends nothing again.
             IncomingKind::Activity { .. } => {
@@ -90,6 +92,9 @@ pub(super) const FETCH_FAILED: &str = "the events before it cannot be fetched";
 
 /// How the reason begins if a read of this store has failed.
 pub(crate) const BRANCH_UNREADABLE: &str = "the branch that it belongs to cannot be read";
+
+/// How the reason begins if a stored run does not match its checksums.
+pub(crate) const RUN_DAMAGED: &str = "what is stored of its workflow cannot be read";
 
 /// Until a task is this old, the removal of its run or a third cluster's events may be in flight.
 const ORPHAN_AGE: Duration = Duration::from_secs(60);

@@ -30,7 +30,8 @@ impl Slot {
         // Earlier fetches are irrelevant to tasks that arrive for the run later.
         self.fetched.remove(&id);
         let Some(run) = self.runs.remove(&id) else { return };
-        let branches = run.state.histories.all().iter().map(|history| history.branch.clone()).collect();
+        let branches = run.state.histories.all().iter().map(|history| &history.branch);
+        let branches = branches.chain(&run.state.local.replaced_branches).cloned().collect();
         let written = closed.runs.iter().position(|write| write.run.run == id);
         let expected = match written {
             Some(index) => closed.runs.remove(index).expected,

@@ -49,6 +49,8 @@ pub(crate) struct Slot {
     pub(super) loaded_ranges: LoadedRanges,
     /// Whether a read or write failed, and the parked work waits for its time in the shard's retry list.
     pub(super) is_backing_off: bool,
+    /// Whether the write in flight is a repair, after which nothing is loaded.
+    pub(super) is_being_repaired: bool,
     /// The value of the access counter when the slot was last used.
     pub(super) last_access: u64,
     /// The slot's last estimated size, in bytes.
@@ -68,7 +70,7 @@ impl Slot {
 
     /// Drops the loaded state, which is reloaded on demand. Parked work stays.
     pub(crate) fn unload(&mut self) {
-        self.phase = Phase::Empty;
+        (self.phase, self.is_being_repaired) = (Phase::Empty, false);
         self.runs.clear();
         self.absent.clear();
         self.needed_run = None;

@@ -56,8 +56,18 @@ impl Workflows {
     pub(crate) fn on_committed(&mut self, key: &WorkflowKey, id: TransactionId) {
         if let Some(slot) = self.get_mut(key) {
             assert_eq!(slot.phase, Phase::Committing(id), "one write at a time");
-            slot.phase = Phase::Ready;
+            slot.phase = if core::mem::take(&mut slot.is_being_repaired) { Phase::Empty } else { Phase::Ready };
         }
+    }
+
+    /// Drops a workflow's loaded state for the write of a repair. Returns the callers that were waiting on that state.
+    pub(crate) fn begin_repair(&mut self, key: &WorkflowKey, write: TransactionId) -> Vec<RequestId> {
+        let slot = self.touch(key);
+        let callers = slot.runs.values_mut().flat_map(|run| run.take_callers()).collect();
+        slot.unload();
+        (slot.phase, slot.is_being_repaired) = (Phase::Committing(write), true);
+        self.update_size(key);
+        callers
     }
 
     /// Requeues the work of a workflow's failed write. Returns the callers that were waiting on the discarded state.

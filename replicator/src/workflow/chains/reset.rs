@@ -33,7 +33,7 @@ use crate::{
         identity::{RESETTER, SERVER},
         messages::updates_in_memory::UpdatesInMemory,
         request::{self, start_pending, terminate},
-        state::size::RowSizes,
+        state::size::StoredRows,
         transaction::draft::{Changes, Draft, Run, Transition},
         workflow_tasks::transient::record_transient,
     },
@@ -142,7 +142,7 @@ pub fn fork(
     Ok(Run {
         state,
         changes,
-        row_sizes: RowSizes::default(),
+        stored_rows: StoredRows::default(),
         queries: BTreeMap::new(),
         updates: UpdatesInMemory::default(),
         speculative_tasks: Vec::new(),

@@ -29,6 +29,7 @@ impl Completion<'_, '_> {
             bytes,
             self.transition.limits.memo_size,
         )?;
+        self.transition.check_upserts("the memo", before, &memo.fields).map_err(|detail| Refusal::new(BAD, detail))?;
         let attributes = WorkflowPropertiesModifiedEventAttributes {
             workflow_task_completed_event_id: self.event.0,
             upserted_memo: Some(memo.clone()),

@@ -11,6 +11,7 @@ use proto::temporal::api::{
 use super::{Completion, MAX_NAME_LENGTH, Refusal, check_queue, check_size};
 use crate::{
     history::event::Attributes,
+    routing::check_priority,
     time::{duration, proto_duration},
     workflow::{EventMeta, api_values::normal_queue, retry, transaction::limits::RunLimits},
 };
@@ -73,6 +74,8 @@ fn scheduled(
         use_workflow_build_id: command.use_workflow_build_id,
         ..ActivityTaskScheduledEventAttributes::default()
     };
+    check_priority(command.priority.as_ref())
+        .map_err(|problem| Refusal::new(BAD, format!("invalid priorities: {problem}")))?;
     normalized(attributes, run, limits).map_err(|detail| Refusal::new(BAD, detail))
 }
 

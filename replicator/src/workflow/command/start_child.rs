@@ -17,6 +17,7 @@ use super::{Completion, MAX_NAME_LENGTH, Refusal, check_queue, check_search_attr
 use crate::{
     history::event::Attributes,
     namespace::Namespace,
+    routing::check_priority,
     search::value::with_values,
     time::{duration, proto_duration},
     version::Feature,
@@ -171,6 +172,7 @@ impl Completion<'_, '_> {
             Cron::parse(&command.cron_schedule)
                 .map_err(|problem| refuse(format!("invalid CronSchedule on {NAME}: {problem}. {context}")))?;
         }
+        check_priority(command.priority.as_ref()).map_err(|problem| refuse(problem.into()))?;
         if let Some(given) = &command.versioning_override {
             let given = overrides::normalize(given, None).map_err(refuse)?;
             self.require(Feature::WorkerVersions, BAD)?;

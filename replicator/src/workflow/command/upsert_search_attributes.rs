@@ -29,6 +29,9 @@ impl Completion<'_, '_> {
         all.extend(changes.indexed_fields.clone());
         check_total(SearchAttributes { indexed_fields: all }.encoded_len())
             .map_err(|problem| bad_search_attributes(BAD, problem))?;
+        let before = &self.transition.run.state.execution.search_attributes;
+        let checked = self.transition.check_upserts("the search attributes", before, &changes.indexed_fields);
+        checked.map_err(|detail| Refusal::new(BAD, detail))?;
         let attributes = UpsertWorkflowSearchAttributesEventAttributes {
             workflow_task_completed_event_id: self.event.0,
             search_attributes: Some(changes),

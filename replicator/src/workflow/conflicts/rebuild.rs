@@ -67,6 +67,7 @@ impl Run {
             suppressed_by: old.local.suppressed_by,
             newest_loser: old.local.newest_loser,
             branch_checksums: old.local.branch_checksums.clone(),
+            replaced_branches: old.local.replaced_branches.clone(),
             reset_run: old.local.reset_run,
             zombie_check: old.local.zombie_check,
             survived_deletion: old.local.survived_deletion,

@@ -33,15 +33,20 @@ pub(super) fn handle(
     identity: &str,
 ) -> Result<Response, Failure> {
     let run = find::open_run(draft, request)?;
-    let mut transition = draft.transition(run).expect("the run is loaded");
+    let transition = draft.transition(run).expect("the run is loaded");
     let scheduled = find::started_activity(&transition, claim)?;
     let empty = FailureMessage::default();
     let failure = report.failure.unwrap_or(&empty);
+    let decision = decide(transition.activity(scheduled).expect("a pending activity"), failure, transition.now);
+    // Only a next attempt needs the details.
+    if let Decision::Retry(_) = decision {
+        draft.check_heartbeat(run, scheduled, report.last_heartbeat)?;
+    }
+    let mut transition = draft.transition(run).expect("the run is loaded");
     if let Some(details) = report.last_heartbeat {
         transition.record_heartbeat(scheduled, Some(details.clone()));
     }
-    let activity = transition.activity(scheduled).expect("a pending activity");
-    match decide(activity, failure, transition.now) {
+    match decision {
         Decision::Retry(delay) => transition.retry_attempt(scheduled, failure, delay),
         Decision::GiveUp(retry_state) => {
             let attributes = ActivityTaskFailedEventAttributes {

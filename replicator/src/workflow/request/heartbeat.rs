@@ -15,7 +15,7 @@ pub(super) fn handle(
     details: Option<&Payloads>,
 ) -> Result<Response, Failure> {
     let run = find::open_run(draft, request)?;
-    let mut transition = draft.transition(run).expect("the run is loaded");
+    let transition = draft.transition(run).expect("the run is loaded");
     let scheduled = find::activity(&transition, claim)?;
     let activity = transition.activity(scheduled).expect("a pending activity");
     if activity.started.is_none() {
@@ -26,6 +26,7 @@ pub(super) fn handle(
         is_paused: activity.control.pause.is_some(),
         is_reset: activity.control.reset.is_some_and(|reset| reset.notifies_worker),
     };
-    transition.record_heartbeat(scheduled, details.cloned());
+    draft.check_heartbeat(run, scheduled, details)?;
+    draft.transition(run).expect("the run is loaded").record_heartbeat(scheduled, details.cloned());
     Ok(response)
 }

@@ -9,7 +9,7 @@ use super::{
     event_context::EventContext,
     execution::{Execution, Start},
     mutable_state::Local,
-    size::RowSizes,
+    size::StoredRows,
 };
 use crate::{
     history::{
@@ -111,7 +111,7 @@ impl Run {
         let mut run = Self {
             state,
             changes,
-            row_sizes: RowSizes::default(),
+            stored_rows: StoredRows::default(),
             queries: BTreeMap::new(),
             updates: UpdatesInMemory::default(),
             speculative_tasks: Vec::new(),
@@ -180,7 +180,7 @@ impl Draft<'_> {
         let new = Run {
             state,
             changes,
-            row_sizes: RowSizes::default(),
+            stored_rows: StoredRows::default(),
             queries: BTreeMap::new(),
             updates: UpdatesInMemory::default(),
             speculative_tasks: Vec::new(),

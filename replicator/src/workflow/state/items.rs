@@ -86,6 +86,8 @@ pub(in crate::workflow) trait AnyItemCollection: Any {
     fn item_kind(&self) -> ItemKind;
     /// The rows changed since the last call. A row without a value must be deleted.
     fn take_changed(&mut self) -> Vec<(ItemKey, Option<Bytes>)>;
+    /// All rows, changed or not.
+    fn rows(&self) -> Vec<(ItemKey, Bytes)>;
     fn load_row(&mut self, key: &[u8], value: Bytes) -> Result<(), MalformedRun>;
     /// Recompute the changed rows, given that the store holds the rows of `stored`.
     fn diff_against_stored(&mut self, stored: &dyn AnyItemCollection);
@@ -106,6 +108,11 @@ impl<K: ItemCollection + Any> AnyItemCollection for K {
         let row =
             |key| (ItemKey { kind: K::ITEM_KIND, key: K::encode_key(&key) }, self.table().get(&key).map(K::encode));
         changed.map(row).collect()
+    }
+
+    fn rows(&self) -> Vec<(ItemKey, Bytes)> {
+        let row = |(key, item)| (ItemKey { kind: K::ITEM_KIND, key: K::encode_key(key) }, K::encode(item));
+        self.table().iter().map(row).collect()
     }
 
     fn load_row(&mut self, key: &[u8], value: Bytes) -> Result<(), MalformedRun> {

@@ -2,6 +2,7 @@
 
 pub mod apply;
 pub mod begin;
+pub mod checked;
 pub mod encoding;
 pub(in crate::workflow) mod event_context;
 pub mod execution;

@@ -128,6 +128,8 @@ pub struct Local {
     pub sticky: Option<Sticky>,
     /// The activities that were pending when the run closed, as shown to operators at that time.
     pub abandoned_activities: Vec<proto::temporal::api::workflow::v1::PendingActivityInfo>,
+    /// The branches that a repair has replaced. They are deleted with the run.
+    pub replaced_branches: Vec<crate::history::Branch>,
 }
 
 /// Why a run is hidden. It does not exist for callers, and is an ordinary run for replication. The numbers are stored.

@@ -4,23 +4,26 @@ use alloc::vec::Vec;
 
 use proto::temporal::api::common::v1::{Header, Payloads};
 
+use super::checked::ItemChecksums;
 use crate::io::{ItemKey, ItemKind, RunChange};
 
-/// Sizes of a run's rows when they were last read or written.
-#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
-pub struct RowSizes {
+/// What is known of a run's rows since they were last read or written.
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+pub struct StoredRows {
     /// Size of the record.
     pub record: usize,
     /// Size of the start item.
     pub start: usize,
+    /// The checksums of the items.
+    pub items: ItemChecksums,
 }
 
-impl RowSizes {
-    /// The row sizes of a run that was read.
+impl StoredRows {
+    /// Describes the rows of a run that was read.
     #[must_use]
     pub fn from_rows(record: &[u8], items: &[(ItemKey, bytes::Bytes)]) -> Self {
         let start = items.iter().find(|(key, _)| key.kind == ItemKind::Start);
-        Self { record: record.len(), start: start.map_or(0, |(_, value)| value.len()) }
+        Self { record: record.len(), start: start.map_or(0, |(_, value)| value.len()), items: ItemChecksums::of(items) }
     }
 
     /// Update the sizes after the run was written.

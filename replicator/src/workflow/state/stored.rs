@@ -20,6 +20,7 @@ use super::{
 use crate::{
     defects::{Defect, planted},
     divergence::Suppression,
+    history::Branch,
     ids::{EventId, TaskId},
     io::{ItemKey, ItemKind, StoredRun},
     time::Timestamp,
@@ -50,9 +51,13 @@ use crate::{
 };
 
 impl MutableState {
-    /// Encode the run's record.
+    /// The run's record, without checksums. A store gets [`Self::sealed_record`].
     #[must_use]
     pub fn encode_record(&self) -> Bytes {
+        self.record().encode_to_vec().into()
+    }
+
+    pub(super) fn record(&self) -> wire::Run {
         let execution = &self.execution;
         let start = &execution.start;
         let (phase, close) = match &execution.phase {
@@ -66,7 +71,7 @@ impl MutableState {
         };
         let attributes = &start.attributes;
         let local = &self.local;
-        let record = wire::Run {
+        wire::Run {
             phase,
             close,
             backoff_pending: execution.backoff_pending,
@@ -119,8 +124,9 @@ impl MutableState {
             pause: execution.options.pause.as_deref().map(Pause::to_wire),
             builds: execution.builds.iter().map(Build::to_wire).collect(),
             versioning: execution.versioning.as_deref().cloned(),
-        };
-        record.encode_to_vec().into()
+            items_checksum: None,
+            replaced_branches: local.replaced_branches.iter().map(Branch::token).collect(),
+        }
     }
 
     /// The item that holds the run's start.
@@ -152,27 +158,26 @@ impl MutableState {
         (upserts, deletes)
     }
 
-    /// Read a stored run.
+    /// Decodes a stored run without checking it. Whatever serves or sends the run uses [`Self::read`].
     ///
     /// # Errors
     ///
     /// [`MalformedRun`], naming the part that cannot be read.
     pub fn decode(stored: StoredRun) -> Result<Self, MalformedRun> {
-        let record = wire::Run::decode(stored.state).map_err(|_| MalformedRun("record"))?;
+        Self::from_record(wire::Run::decode(stored.state.clone()).map_err(|_| MalformedRun("record"))?, stored)
+    }
+
+    pub(super) fn from_record(record: wire::Run, stored: StoredRun) -> Result<Self, MalformedRun> {
+        let replaced = record.replaced_branches.iter().map(|token| Branch::from_token(token));
+        let replaced_branches = replaced.collect::<Result<_, _>>().map_err(|_| MalformedRun("replaced branch"))?;
         let start = stored.items.iter().find(|(key, _)| key.kind == ItemKind::Start);
         let (start, chain) = start_from_wire(start.ok_or(MalformedRun("start is missing"))?.1.clone())?;
-        let phase = match (record.phase, record.close) {
-            (RUNNING, None) => Phase::Running,
-            (ZOMBIE, None) => Phase::Zombie,
-            (CLOSED, Some(close)) => Phase::Closed(close_from_wire(&close)?),
-            _ => return Err(MalformedRun("phase")),
-        };
         let fields = |changed: Option<wire::Fields>, start: Payloads| changed.map_or(start, |now| now.fields);
         let settled = record.settled.into_iter().map(EventId).collect();
         let mut state = Self {
             run: stored.run,
             execution: Execution {
-                phase,
+                phase: phase_from_wire(record.phase, record.close.as_ref())?,
                 backoff_pending: record.backoff_pending,
                 cancel_requested: optional_event(record.cancel_requested),
                 memo: fields(record.memo, start.memo()),
@@ -228,6 +233,7 @@ impl MutableState {
                 first_write_task_id: TaskId(record.born),
                 close_replication_task_id: TaskId(record.told),
                 abandoned_activities: record.abandoned,
+                replaced_branches,
                 sticky: record.sticky.map(|sticky| Sticky {
                     task_queue: sticky.task_queue,
                     schedule_to_start: from_nanos(sticky.schedule_to_start),
@@ -287,6 +293,15 @@ fn close_to_wire(close: &Close) -> wire::Close {
         delete_after: close.delete_after.0,
         lost: close.lost,
         abandoned: close.abandoned,
+    }
+}
+
+fn phase_from_wire(phase: i32, close: Option<&wire::Close>) -> Result<Phase, MalformedRun> {
+    match (phase, close) {
+        (RUNNING, None) => Ok(Phase::Running),
+        (ZOMBIE, None) => Ok(Phase::Zombie),
+        (CLOSED, Some(close)) => Ok(Phase::Closed(close_from_wire(close)?)),
+        _ => Err(MalformedRun("phase")),
     }
 }
 

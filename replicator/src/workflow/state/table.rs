@@ -198,6 +198,12 @@ impl<K: Ord + Clone, V: Item<K>> Table<K, V> {
         self.estimated_size
     }
 
+    /// Like [`Self::estimated_size`], but including the items that a transaction is changing.
+    #[must_use]
+    pub fn estimated_size_with_changes(&self) -> usize {
+        self.estimated_size + self.stale().map(|(key, value)| estimated_size(key, value)).sum::<usize>()
+    }
+
     /// The earliest deadline, and the item that has it.
     #[must_use]
     pub fn earliest(&self) -> Option<(Timestamp, K)> {

@@ -68,7 +68,8 @@ impl MutableState {
             | TaskKind::Tombstone(_)
             | TaskKind::Overflow(_)
             | TaskKind::ExpiredBranch(_)
-            | TaskKind::Visibility(_) => false,
+            | TaskKind::Visibility(_)
+            | TaskKind::Unreadable(_) => false,
         }
     }
 }

@@ -244,6 +244,7 @@ fn task_summary(cluster: &Cluster) -> String {
                 TaskKind::Transfer(TransferTask::Reapply) => "reapply".to_string(),
                 TaskKind::Diverged => "diverged".to_string(),
                 TaskKind::Visibility(_) => "visibility".to_string(),
+                TaskKind::Unreadable(_) => "unreadable".to_string(),
                 TaskKind::Transfer(TransferTask::Delete) => "delete".to_string(),
                 TaskKind::Transfer(TransferTask::Call) => "call".to_string(),
                 TaskKind::Transfer(TransferTask::Workflow { .. } | TransferTask::Activity { .. })

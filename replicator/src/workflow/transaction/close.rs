@@ -23,7 +23,7 @@ use crate::{
         activities::{activity::Activity, sync_activity},
         conflicts::clock::RunClock,
         request,
-        state::execution::Phase,
+        state::{checked::ItemChecksums, execution::Phase},
         tasks::task_generation::{Scope, TaskDiff},
         workflow_tasks::speculative,
     },
@@ -303,8 +303,8 @@ impl ClosedDraft {
         let expected = (!changes.created).then_some(state.local.record_version);
         state.local.record_version = RecordVersion(state.local.record_version.0 + 1);
         state.local.state_transitions += i64::from(!changes.is_bookkeeping || !changes.batches.is_empty());
-        let change = put_run(state, changes.created);
-        run.row_sizes.update(&change);
+        let change = put_run(state, &mut run.stored_rows.items, changes.created);
+        run.stored_rows.update(&change);
         self.runs.push(RunWrite { run: state.run.clone(), expected, change });
         self.write_visibility(state, &changes);
         self.notifications.push(Notification {
@@ -426,14 +426,15 @@ fn write(branch: &Branch, batch: &HistoryBatch, transaction: TaskId, previous: T
 }
 
 /// The write for the run's record and its changed items. The start item is written only once.
-fn put_run(state: &mut MutableState, created: bool) -> RunChange {
+fn put_run(state: &mut MutableState, items: &mut ItemChecksums, created: bool) -> RunChange {
     let (mut upserts, deletes) = state.take_changed_items();
     if created {
         upserts.push(state.start_item());
     }
+    items.update(&upserts, &deletes);
     RunChange::Put {
         record: state.local.record_version,
-        state: state.encode_record(),
+        state: state.sealed_record(items),
         upserts,
         deletes: if created { Vec::new() } else { deletes },
     }

@@ -32,7 +32,7 @@ use crate::{
     time::Timestamp,
     version::{AnnouncedFeatures, Base, ClusterName, FailoverVersion, Feature, Gap, TemporalServer, Topology},
     workflow::{
-        MutableState, conflicts::clock::RunClock, messages::updates_in_memory::UpdatesInMemory, state::size::RowSizes,
+        MutableState, conflicts::clock::RunClock, messages::updates_in_memory::UpdatesInMemory, state::size::StoredRows,
     },
 };
 
@@ -154,7 +154,7 @@ pub struct Run {
     /// The draft's changes to the run.
     pub changes: Changes,
     /// The sizes of its rows.
-    pub row_sizes: RowSizes,
+    pub stored_rows: StoredRows,
     /// Queries waiting for a workflow task. They exist only in memory; if they are lost, their callers get UNAVAILABLE.
     pub queries: BTreeMap<String, BufferedQuery>,
     /// The in-memory state of the run's updates.

@@ -29,6 +29,10 @@ pub struct RunLimits {
     pub blob_size: usize,
     /// Maximum size of a memo in bytes, enforced in the same way.
     pub memo_size: usize,
+    /// Maximum size of a run's heartbeat details, memo and search attributes together, in bytes.
+    pub state_size: usize,
+    /// Operators are warned about a run whose heartbeats take that size beyond this.
+    pub state_size_warning: usize,
     /// Whether a workflow may start, signal and cancel workflows of other namespaces.
     pub cross_namespace_commands: bool,
     /// Whether activities may be dispatched eagerly, in response to the workflow task completion that schedules them.
@@ -109,6 +113,8 @@ impl Default for RunLimits {
             callbacks: 2000,
             blob_size: 2 << 20,
             memo_size: 2 << 20,
+            state_size: 8 << 20,
+            state_size_warning: 1 << 20,
             cross_namespace_commands: false,
             eager_activities: true,
             signals: 10_000,
@@ -146,5 +152,6 @@ mod tests {
         ];
         assert_eq!((pending, defaults.pending_operations, defaults.callbacks), ([2_000; 4], 30, 2_000));
         assert_eq!([defaults.blob_size, defaults.memo_size], [2_097_152; 2]);
+        assert_eq!([defaults.state_size, defaults.state_size_warning], [8_388_608, 1_048_576]);
     }
 }

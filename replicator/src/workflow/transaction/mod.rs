@@ -5,4 +5,5 @@ pub mod draft;
 mod growth;
 pub mod limits;
 mod size;
+mod state_limit;
 pub mod transition;

@@ -3,8 +3,10 @@
 //! The estimate uses values that are already known: the sizes of the stored rows, the sums that the run's tables
 //! maintain, and the sizes of the enclosing structures. Nothing is encoded for it, and only what changed is inspected.
 
+use alloc::string::String;
+
 use prost::Message;
-use proto::temporal::api::history::v1::HistoryEvent;
+use proto::temporal::api::{common::v1::Payload, history::v1::HistoryEvent};
 
 use super::draft::Run;
 use crate::workflow::state::{
@@ -25,9 +27,16 @@ impl Run {
         let callers = self.callers().count() * WAITING_CALLER_SIZE;
         let updates = self.updates.admitted.iter().map(|update| 2 * update.encoded_len()).sum::<usize>();
         let fixed = size_of::<Self>() + size_of::<Start>();
-        let stored = self.row_sizes.record + self.row_sizes.start;
+        let stored = self.stored_rows.record + self.stored_rows.start + self.stored_rows.items.estimated_size();
+        // The record stores the memo only once it has changed, but the state always has a copy of its keys.
+        let stored = stored + state.execution.memo.iter().map(key_bytes).sum::<usize>();
         fixed + stored + payload_count(&state.execution) * PAYLOAD_OVERHEAD + items + buffered + callers + updates
     }
+}
+
+/// The bytes that a clone of a memo's field does not share.
+fn key_bytes((key, payload): (&String, &Payload)) -> usize {
+    key.len() + payload.metadata.keys().map(String::len).sum::<usize>()
 }
 
 /// The number of payloads that a run holds from its start.

@@ -56,6 +56,16 @@ impl MutableState {
             || self.lineage.reset_that_created(self.run.run).is_some_and(|reset| event <= reset.event)
     }
 
+    /// What the visibility record of an open run may still be, if its workers report no build. That alone is not worth a write.
+    #[must_use]
+    pub fn visibility_without_builds(&self) -> Option<Box<VisibilityRecord>> {
+        let VisibilityWrite::Put(mut record) = self.visibility();
+        let mut attributes = with_registered_types(self.search_attributes());
+        let builds = attributes.indexed_fields.remove("BuildIds")?;
+        record.search_attributes = attributes.encode_to_vec().into();
+        (self.is_open() && builds.data.as_ref() == br#"["unversioned"]"#).then_some(record)
+    }
+
     /// The run's current visibility record. Sizes are filled in once the run has closed.
     #[must_use]
     pub fn visibility(&self) -> VisibilityWrite {

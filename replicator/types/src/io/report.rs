@@ -120,6 +120,11 @@ pub enum Report {
         /// The namespace.
         namespace: NamespaceId,
     },
+    /// The record or the items of a run do not match their checksums.
+    Damaged {
+        /// The run.
+        run: RunKey,
+    },
     /// A run cannot be read, and is therefore missing from the resync of a peer.
     UnreadableRun {
         /// The run.
@@ -155,6 +160,13 @@ pub enum Report {
         measure: Measure,
         /// Its current value.
         now: i64,
+    },
+    /// The payloads in the state of a run have exceeded the warning threshold.
+    StateLimitWarning {
+        /// The run.
+        run: RunKey,
+        /// Their size.
+        bytes: usize,
     },
     /// A run was terminated because its history exceeded the limit, or would have.
     HistoryLimitExceeded {

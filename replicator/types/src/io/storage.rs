@@ -154,6 +154,22 @@ pub enum ItemKind {
     InputOutcome = 16,
 }
 
+impl ItemKind {
+    /// All kinds.
+    pub const ALL: [Self; 10] = [
+        Self::Start,
+        Self::Activity,
+        Self::Timer,
+        Self::SignalRequest,
+        Self::Reapplied,
+        Self::PendingExternal,
+        Self::Operation,
+        Self::Callback,
+        Self::Update,
+        Self::InputOutcome,
+    ];
+}
+
 /// A batch that is added to a branch.
 #[derive(Clone, Debug, PartialEq)]
 pub struct HistoryWrite {
@@ -358,4 +374,6 @@ pub struct BacklogTask {
     pub events: Vec<Bytes>,
     /// First batch of the run that it started.
     pub new_run_events: Option<Bytes>,
+    /// Whether `events` is empty because they are damaged. The peer must not conclude that the run is gone.
+    pub is_damaged: bool,
 }

@@ -14,6 +14,7 @@ pub mod refusal;
 pub mod archival;
 pub mod federation;
 pub mod settings;
+mod texts;
 
 pub mod collision;
 

@@ -58,6 +58,7 @@ pub fn register(
     namespace.owner_email.clone_from(&request.owner_email);
     namespace.data.clone_from(&request.data);
     namespace.data.remove(Namespace::SHARES_KEY);
+    super::texts::check(None, &namespace)?;
     namespace.extra_config.history_archival = history_archival;
     namespace.extra_config.visibility_archival = visibility_archival;
     if namespace.is_global {

@@ -22,7 +22,7 @@ use super::{
     federation::distinct,
     moves,
     refusal::{Refusal, invalid},
-    settings,
+    settings, texts,
 };
 use crate::{
     placement::{IdSet, Placement},
@@ -70,6 +70,7 @@ pub fn update(
         failover = set_active(&mut new, config, now, federation)?;
     }
 
+    texts::check(Some(old), &new)?;
     federation.check_clusters(&new, Some(old))?;
     if new.is_global {
         if !federation.global_namespaces {

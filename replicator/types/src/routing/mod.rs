@@ -16,7 +16,7 @@ pub mod temporal;
 pub use self::{
     directive::{Affinity, DispatchDirective, Version, inherit_priority},
     fields::{Overridden, merge, stamp_changes, without_stamps},
-    rank::{DEFAULT_PRIORITY, fairness_weight, priority_level},
+    rank::{DEFAULT_PRIORITY, check_priority, fairness_weight, priority_level},
     record::{Entry, next_change_time, queues_of},
     table::{Routing, Routings, Split, is_in_force, percentile},
 };

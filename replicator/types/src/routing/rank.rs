@@ -5,6 +5,21 @@ use proto::temporal::api::{common::v1::Priority, taskqueue::v1::TaskQueueConfig}
 /// The priority of tasks that specify none.
 pub const DEFAULT_PRIORITY: i32 = 3;
 
+/// Checks a priority in a request or a command.
+///
+/// # Errors
+///
+/// What is wrong with it, in Temporal's words.
+pub fn check_priority(priority: Option<&Priority>) -> Result<(), &'static str> {
+    const MAX_FAIRNESS_KEY: usize = 64;
+    match priority {
+        Some(it) if it.priority_key < 0 => Err("priority key can't be negative"),
+        Some(it) if MAX_FAIRNESS_KEY < it.fairness_key.len() => Err("fairness key length exceeds limit"),
+        Some(it) if it.fairness_weight < 0.0 => Err("must be greater than zero"),
+        _ => Ok(()),
+    }
+}
+
 /// The priority level, from 1 to 5.
 #[must_use]
 pub fn priority_level(priority: Option<&Priority>) -> i32 {

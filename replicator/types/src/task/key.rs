@@ -23,6 +23,20 @@ pub enum Category {
     TombstoneOverflow = 19,
 }
 
+impl Category {
+    /// All queues.
+    pub const ALL: [Self; 8] = [
+        Self::Transfer,
+        Self::Timer,
+        Self::Replication,
+        Self::Visibility,
+        Self::Quarantine,
+        Self::Divergence,
+        Self::Tombstone,
+        Self::TombstoneOverflow,
+    ];
+}
+
 /// Position of a task in its queue.
 #[derive(Clone, Copy, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct TaskKey {

@@ -63,6 +63,8 @@ pub enum TaskKind {
     Overflow(Box<Overflow>),
     /// Write a change of the run to separate visibility stores. The core neither writes nor reads these tasks.
     Visibility(Bytes),
+    /// A row of this queue that is damaged. A store returns it in the place of the task, and a shard never gets it.
+    Unreadable(Category),
 }
 
 impl TaskKind {
@@ -84,6 +86,7 @@ impl TaskKind {
             Self::Tombstone(_) | Self::ExpiredBranch(_) => Category::Tombstone,
             Self::Overflow(_) => Category::TombstoneOverflow,
             Self::Visibility(_) => Category::Visibility,
+            Self::Unreadable(category) => *category,
         }
     }
 }

@@ -16,3 +16,4 @@ pub use offer::{DispatchQueue, Offer};
 pub use overflow::{overflow_position, overflow_range};
 pub use quarantined::Quarantined;
 pub use removal::{ExpiredBranch, Removal, Tombstone};
+pub use stored::MalformedTask;

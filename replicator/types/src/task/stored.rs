@@ -11,12 +11,13 @@ use proto::{
 };
 
 use super::{
-    ExpiredBranch, HistoryReplicationTask, HistoryTask, Offer, Overflow, Quarantined, Removal, ReplicationTask,
-    TaskKey, TaskKind, TimerTask, Tombstone, TransferTask, WrittenBatch,
+    Category, ExpiredBranch, HistoryReplicationTask, HistoryTask, Offer, Overflow, Quarantined, Removal,
+    ReplicationTask, TaskKey, TaskKind, TimerTask, Tombstone, TransferTask, WrittenBatch,
     removal::{items, versions},
 };
 use crate::{
     ids::{ClusterId, EventId, NamespaceId, RunId, RunKey, ShardId, TaskId, WorkflowKey},
+    seal::{self, Opened},
     time::Timestamp,
     version::{Base, FailoverVersion, VersionHistoryItem, histories::BranchHistory},
 };
@@ -29,6 +30,7 @@ impl HistoryTask {
         let attempt = |scheduled: EventId, attempt| wire::TaskAttempt { scheduled: scheduled.0, attempt };
         let kind = match self.kind.unwrapped() {
             TaskKind::Overflow(_) => unreachable!("a task is moved to the overflow queue once"),
+            TaskKind::Unreadable(_) => unreachable!("a damaged task is never written"),
             TaskKind::Transfer(TransferTask::Workflow { scheduled, attempt: n }) => {
                 Kind::TransferWorkflow(attempt(*scheduled, *n))
             }
@@ -131,7 +133,15 @@ impl HistoryTask {
             kind: Some(kind),
             spilled_from: if let TaskKind::Overflow(it) = &self.kind { Some(it.expires_at.0) } else { None },
         };
-        task.encode_to_vec().into()
+        seal::seal_message(&task, place_of(self.key))
+    }
+
+    /// Stands for a damaged row of a queue.
+    #[must_use]
+    pub fn unreadable(category: Category, key: TaskKey) -> Self {
+        let workflow = WorkflowKey { namespace: NamespaceId::from_bytes([0; 16]), workflow: "".into() };
+        let run = RunKey { workflow, run: RunId::from_bytes([0; 16]) };
+        Self { key, run, version: FailoverVersion::EMPTY, kind: TaskKind::Unreadable(category) }
     }
 
     /// Read a task's row.
@@ -140,10 +150,16 @@ impl HistoryTask {
     ///
     /// [`MalformedTask`], naming what is wrong with the value.
     pub fn decode(key: TaskKey, value: Bytes) -> Result<Self, MalformedTask> {
-        let task = wire::Task::decode(value).map_err(|_| MalformedTask("no task"))?;
+        let (Opened::Intact(value) | Opened::Unsealed(value)) = seal::open(value, place_of(key)) else {
+            return Err(MalformedTask("it does not match its checksum"));
+        };
+        Self::from_wire(key, wire::Task::decode(value).map_err(|_| MalformedTask("no task"))?)
+    }
+
+    fn from_wire(key: TaskKey, task: wire::Task) -> Result<Self, MalformedTask> {
         let namespace = NamespaceId::from_bytes(id_bytes(&task.namespace, "namespace")?);
         let workflow = WorkflowKey { namespace, workflow: task.workflow.into() };
-        let kind = match task.kind.ok_or(MalformedTask("kind"))? {
+        let kind = match task.kind.ok_or(MalformedTask::UNKNOWN_KIND)? {
             Kind::TransferWorkflow(t) => {
                 TaskKind::Transfer(TransferTask::Workflow { scheduled: EventId(t.scheduled), attempt: t.attempt })
             }
@@ -223,10 +239,19 @@ impl HistoryTask {
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct MalformedTask(pub &'static str);
 
+impl MalformedTask {
+    /// The task may be intact, and of a later release.
+    pub const UNKNOWN_KIND: Self = Self("kind");
+}
+
 impl fmt::Display for MalformedTask {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "stored task is malformed: {}", self.0)
     }
+}
+
+fn place_of(key: TaskKey) -> u64 {
+    seal::place(&[&key.fire_time.0.to_le_bytes(), &key.id.0.to_le_bytes()])
 }
 
 fn to_cluster(to: Option<ClusterId>) -> i32 {

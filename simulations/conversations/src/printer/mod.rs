@@ -146,12 +146,14 @@ pub(crate) fn report(report: &Report) -> String {
         Report::UnknownNamespace { namespace, .. } => format!("drops tasks of {namespace}"),
         Report::Restored { namespaces } => format!("was restored with {namespaces} namespaces"),
         Report::Recovered { namespace } => format!("has recovered {namespace}"),
+        Report::Damaged { run } => format!("finds {} damaged", run.run),
         Report::UnreadableRun { run, to, reason } => format!("cannot send {} to {}: {reason}", run.run, cluster(*to)),
         Report::Conflict { run, won, lost } => format!("switches {} from {lost} to {won}", run.run),
         Report::EventsLost { run, events, bytes } => {
             format!("finds that {events} events of {} lost, ~{bytes} bytes", run.run)
         }
         Report::HistoryLimitWarning { run, measure, now } => format!("warns of {}: {measure:?} ~{now}", run.run),
+        Report::StateLimitWarning { run, bytes } => format!("warns of the state of {}: ~{bytes}", run.run),
         Report::HistoryLimitExceeded { run, measure, now } => format!("ends {}: {measure:?} ~{now}", run.run),
         Report::Reapplied { from, into, given, known, lost } => {
             format!("applies inputs of {} to {into:?}: {given} given, {known} known, {lost} lost", from.run)

@@ -74,6 +74,8 @@ pub(crate) struct World {
     may_be_split: Cell<bool>,
     /// Whether the operator has asked for the mode `manual`.
     may_be_manual: Cell<bool>,
+    /// Whether the operator has tried to take a cluster out of the namespace.
+    has_asked_for_removal: Cell<bool>,
 }
 
 /// Who has which role in a round.
@@ -111,6 +113,7 @@ impl World {
             calm: Cell::new(Calm::Never),
             unfinished: RefCell::default(),
             may_be_split: Cell::new(false),
+            has_asked_for_removal: Cell::new(false),
             may_be_manual: Cell::new(plan.policy.protection == Protection::Manual),
             plan,
             ledger,

@@ -56,6 +56,7 @@ impl World {
             }
             Procedure::RemoveFromNamespace => {
                 self.owe(Unfinished::AddToNamespace);
+                self.has_asked_for_removal.set(true);
                 self.set_clusters(active, self.clusters().filter(|it| it.index != standby.index)).await?;
                 sleep(pace.pause()).await;
                 Ok(())
@@ -175,6 +176,18 @@ impl World {
         Ok(())
     }
 
+    /// Replicates the namespace to every cluster again. A refusal says what that takes if the namespace was ever split.
+    pub(super) async fn add_to_namespace(&self, at: &Member) -> CallResult {
+        match self.set_clusters(at, self.clusters()).await {
+            Err(refusal) if refusal.contains("--coalesce") => {
+                self.unite(at).await?;
+                self.operator.change(at, &format!("placement {NAMESPACE} --coalesce")).await?;
+                self.set_clusters(at, self.clusters()).await
+            }
+            result => result,
+        }
+    }
+
     /// Leaves as many clusters as the deployment needs for its quorum.
     async fn begin_retirement(&self, old: &Member, manner: Manner) -> CallResult {
         let needed = if self.plan.layout.has_quorum() && !self.plan.layout.has_witness() { 3 } else { 2 };
@@ -221,7 +234,8 @@ impl World {
         let line = format!("cluster replace {} --yes", Vec::from_iter(lost.iter().map(|it| it.name)).join(" "));
         match self.operator.change(at, &line).await {
             Err(refusal) if refusal.contains("fail it over to one cluster first") => {
-                self.unite(at).await?;
+                let without = String::from_iter(lost.iter().map(|it| format!(" --without {}", it.name)));
+                self.operator.change(at, &format!("failover {NAMESPACE} --to {}{without}", at.name)).await?;
                 self.operator.change(at, &line).await
             }
             result => result,

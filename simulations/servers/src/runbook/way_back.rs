@@ -92,7 +92,7 @@ impl World {
         let at = at.ok_or("no cluster has the namespace")?;
         match rest {
             Unfinished::AddVoter(voter) => self.add_voter(at, &self.members[voter]).await,
-            Unfinished::AddToNamespace => self.set_clusters(at, self.clusters()).await,
+            Unfinished::AddToNamespace => self.add_to_namespace(at).await,
             Unfinished::AddCluster(new) => self.add_cluster(at, &self.members[new]).await,
             Unfinished::Retire(old) => self.retire(&self.members[old]).await,
             Unfinished::Replace(lost) => {
@@ -159,6 +159,10 @@ impl World {
             return Err(Obstacle(WAY_BACK, format!("the namespace is not served: {:?}", status.headline)));
         };
         if let Some(missing) = self.clusters().find(|cluster| namespace.clusters.iter().all(|it| it != cluster.name)) {
+            // A request whose answer was lost may take effect after the operator has last looked.
+            if self.has_asked_for_removal.get() {
+                self.owe(Unfinished::AddToNamespace);
+            }
             return Err(Obstacle(WAY_BACK, format!("the namespace is not replicated to {}", missing.name)));
         }
         let mut voters = self.members.iter().filter(|it| self.plan.layout.has_quorum() && it.is_present());

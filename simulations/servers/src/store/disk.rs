@@ -278,7 +278,8 @@ impl Store for Disk {
         max_events: usize,
     ) -> StoreFuture<'a, Result<HistoryPage, HistoryError>> {
         let budget = PageBudget::new(max_events);
-        let read = self.read(move |tables| tables.trees.read(workflow, branch, first, end, budget));
+        let read = self
+            .read(move |tables| tables.with_damage(branch, tables.trees.read(workflow, branch, first, end, budget)?));
         Box::pin(async { read.await.map_err(HistoryError::Unavailable)? })
     }
 
@@ -292,7 +293,9 @@ impl Store for Disk {
         max_events: usize,
     ) -> StoreFuture<'a, Result<HistoryPage, HistoryError>> {
         let budget = PageBudget::new(max_events);
-        let read = self.read(move |tables| tables.trees.read_reverse(workflow, branch, first, end, budget));
+        let read = self.read(move |tables| {
+            tables.with_damage(branch, tables.trees.read_reverse(workflow, branch, first, end, budget)?)
+        });
         Box::pin(async { read.await.map_err(HistoryError::Unavailable)? })
     }
 
@@ -323,6 +326,22 @@ impl Store for Disk {
         limit: usize,
     ) -> StoreFuture<'a, Result<Vec<ScannedRun>, Unavailable>> {
         Box::pin(self.read(move |tables| tables.scan(namespace, after, limit)))
+    }
+
+    fn branches<'a>(
+        &'a self,
+        _shard: ShardId,
+        workflow: &'a WorkflowKey,
+        tree: RunId,
+    ) -> StoreFuture<'a, Result<Vec<replicator::ids::BranchId>, Unavailable>> {
+        Box::pin(self.read(move |tables| tables.trees.branches(workflow, tree)))
+    }
+
+    fn compare_visibility<'a>(
+        &'a self,
+        record: &'a replicator::io::VisibilityRecord,
+    ) -> StoreFuture<'a, Result<store::Listed, Unavailable>> {
+        Box::pin(self.read(move |tables| tables.visibility.compare(record)))
     }
 
     fn namespaces(&self) -> StoreFuture<'_, Result<NamespaceTable, Unavailable>> {

@@ -2,12 +2,14 @@
 
 use prost::Message as _;
 use proto::meridian::persistence::v1::Upgrade;
+use replicator::{history::Branch, ids::EventId};
 use replicator::{
     ids::{NamespaceId, RunId, RunKey, ShardId, WorkflowId, WorkflowKey},
     io::{CommitOutcome, Load, Loaded, RunChange, Transaction, VisibilityWrite},
 };
+use simulations::damage::{Damage, changed};
 use simulations::store::Store as Rows;
-use store::{HistoryError, ScannedRun};
+use store::{HistoryError, HistoryPage, ScannedRun};
 
 use super::{
     shared::Shared,
@@ -31,6 +33,23 @@ impl Tables {
     pub fn format(&self) -> u32 {
         let upgrade = self.shared.document(store::release::DOCUMENT).and_then(|(_, bytes)| Upgrade::decode(bytes).ok());
         upgrade.map_or(0, |upgrade| upgrade.format)
+    }
+
+    /// A document of the cluster.
+    #[must_use]
+    pub fn document(&self, name: &str) -> Option<bytes::Bytes> {
+        self.shared.document(name).map(|(_, bytes)| bytes)
+    }
+
+    /// A page of a branch as a reader gets it, if the branch's first batch is damaged.
+    pub(super) fn with_damage(&self, branch: &Branch, mut page: HistoryPage) -> Result<HistoryPage, HistoryError> {
+        let first = page.batches.iter_mut().find(|batch| batch.node.first == EventId::FIRST);
+        match first.zip(self.rows.damage.damage_in(branch, EventId::FIRST, EventId(i64::MAX))) {
+            Some((_, Damage::DropEvents)) => return Err(HistoryError::DataLoss("events from 1 are missing".into())),
+            Some((batch, _)) => batch.events = changed(&batch.events),
+            None => {}
+        }
+        Ok(page)
     }
 
     /// The clusters for which the namespace replication queue is retained.
@@ -107,7 +126,7 @@ impl Tables {
         let runs = self.rows.runs().filter(|run| run.workflow.namespace == namespace);
         let runs = runs.filter(|run| after.is_none_or(|after| after < (&run.workflow.workflow, run.run)));
         let scanned = |run: &RunKey| {
-            let stored = self.rows.run(run)?;
+            let stored = self.rows.damage.show(self.rows.run(run)?);
             Some(ScannedRun {
                 workflow: run.workflow.workflow.clone(),
                 run: run.run,

@@ -55,6 +55,11 @@ impl Trees {
             .insert((node, transaction), Batch { transaction, next, previous, events });
     }
 
+    /// The branches that have batches in a tree.
+    pub(super) fn branches(&self, workflow: &WorkflowKey, tree: RunId) -> Vec<BranchId> {
+        self.0.get(&(workflow.clone(), tree)).iter().flat_map(|tree| tree.branches.keys().copied()).collect()
+    }
+
     /// A run is created (again): the branches of its tree no longer count as dropped.
     pub(super) fn adopt(&mut self, workflow: &WorkflowKey, run: RunId) {
         if let Some(tree) = self.0.get_mut(&(workflow.clone(), run)) {

@@ -2,7 +2,6 @@
 
 use std::{cmp::Ordering, collections::BTreeMap};
 
-use bytes::Bytes;
 use replicator::{
     ids::{NamespaceId, RunId},
     io::VisibilityRecord,
@@ -27,6 +26,19 @@ impl Visibility {
             (record.history_length, record.history_size, record.state_transitions) = (0, 0, 0);
         }
         self.0.insert((record.run.workflow.namespace, record.run.run), record);
+    }
+
+    /// How the stored record compares with this one.
+    pub(super) fn compare(&self, record: &VisibilityRecord) -> store::Listed {
+        match self.0.get(&(record.run.workflow.namespace, record.run.run)) {
+            None => store::Listed::Missing,
+            Some(stored)
+                if VisibilityRecord { state_transitions: record.state_transitions, ..stored.clone() } == *record =>
+            {
+                store::Listed::Equal
+            }
+            Some(_) => store::Listed::Different,
+        }
     }
 
     /// Removes the record of a run.
@@ -54,13 +66,7 @@ impl Visibility {
             found.retain(|(position, _)| order(&after, position, query) == Ordering::Less);
         }
         let size = page_size(size);
-        let is_more = found.len() > size;
-        found.truncate(size);
-        let next = match found.last() {
-            Some((_, last)) if is_more => token::encode(last, query),
-            _ => Bytes::new(),
-        };
-        Ok(Page { records: found.into_iter().map(|(_, record)| record.clone()).collect(), next })
+        Ok(Page::of(found.into_iter().take(size + 1).map(|(_, record)| record.clone()).collect(), size, query))
     }
 
     /// Counts the matching records.

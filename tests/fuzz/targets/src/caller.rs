@@ -44,6 +44,8 @@ fn guard() -> Guard {
         permissions_pattern: String::new(),
         audience: String::new(),
         certificates: Default::default(),
+        groups_claim: "groups".into(),
+        groups: Default::default(),
         external_authorizer: None,
     };
     let guard = Guard::new(&config).expect("a proper configuration");

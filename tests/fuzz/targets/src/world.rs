@@ -320,8 +320,12 @@ impl World {
                     |category: Category, key: &TaskKey| category == Category::Replication && key.id > after;
                 let tasks = self.stored.tasks.iter().filter(|((category, key), _)| is_in_backlog(*category, key));
                 // The tasks' events are missing, as for a deleted run.
-                let row =
-                    |task: &HistoryTask| BacklogTask { task: task.clone(), events: Vec::new(), new_run_events: None };
+                let row = |task: &HistoryTask| BacklogTask {
+                    task: task.clone(),
+                    events: Vec::new(),
+                    new_run_events: None,
+                    is_damaged: false,
+                };
                 Loaded::Backlog(tasks.take(limit).map(|(_, task)| row(task)).collect())
             }
             Load::Runs { namespace, after, limit } => {

@@ -63,6 +63,16 @@ fn operators_configure_task_queues() {
 }
 
 #[test]
+fn a_command_with_a_long_fairness_key_fails_its_task() {
+    compare("long fairness key", async |side| {
+        side.start("one").await;
+        let (task, priority) = (side.workflow_task().await, json!({"priority": {"fairnessKey": "x".repeat(65)}}));
+        side.complete(&task, json!([activity("a", &side.script, priority)])).await;
+        side.history("one").await;
+    });
+}
+
+#[test]
 fn an_activity_inherits_what_its_priority_leaves_open() {
     compare("inherited priority", async |side| {
         side.start_with("one", json!({"priority": {"priorityKey": 2, "fairnessKey": "customer"}})).await;

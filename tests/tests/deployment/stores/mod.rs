@@ -10,6 +10,7 @@ use tokio::sync::RwLock;
 mod archival;
 mod cassandra;
 mod copies;
+mod damage;
 mod lists;
 mod mysql;
 

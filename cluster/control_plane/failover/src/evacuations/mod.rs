@@ -194,6 +194,8 @@ impl EvacuationService for Evacuator {
                 by,
                 "an evacuation or failback has started"
             );
+            // Each cluster tells the quorum whether it is evacuated. If this cluster is lost next, the others must know.
+            self.document.synchronize().await;
             Ok(Response::new(started))
         })
     }

@@ -96,7 +96,7 @@ impl Operations {
         let mut response = ListOpenRunsResponse::default();
         for run in page.map_err(|cause| Status::unavailable(cause.0))? {
             let execution = WorkflowExecution { workflow_id: run.workflow.to_string(), run_id: run.run.to_string() };
-            if digests::run_digest(&run)?.0.phase != CLOSED {
+            if digests::run_digest(namespace, &run).0.phase != CLOSED {
                 response.runs.push(execution.clone());
             }
             response.after = Some(execution);
@@ -140,7 +140,7 @@ impl Operations {
             Loaded::Failed(reason) => return Err(Status::unavailable(reason)),
             _ => None,
         };
-        stored.map(MutableState::decode).transpose().map_err(|corrupt| Status::data_loss(corrupt.to_string()))
+        stored.map(MutableState::read).transpose().map_err(|corrupt| Status::data_loss(corrupt.to_string()))
     }
 
     /// Copies runs. Returns those that cannot be applied; any other error ends the copy.

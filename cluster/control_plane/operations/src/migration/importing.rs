@@ -5,7 +5,10 @@ use proto::{
         ImportRunRequest, ImportRunResponse, RemoveImportedRunRequest, RemoveImportedRunResponse,
         import_run_request::Events,
     },
-    temporal::api::{common::v1::WorkflowExecution, history::v1::HistoryEvent},
+    temporal::api::{
+        common::v1::WorkflowExecution,
+        history::v1::{History, HistoryEvent},
+    },
 };
 use replicator::{
     history::{HistoryBatch, event::Attributes},
@@ -17,10 +20,14 @@ use replicator::{
 };
 use tonic::Status;
 
-use super::{not_applied, run_key};
+use super::{confinement::confine, not_applied, run_key};
 use crate::Operations;
 
-pub(super) async fn import(here: &Operations, request: ImportRunRequest) -> Result<ImportRunResponse, Status> {
+pub(super) async fn import(
+    here: &Operations,
+    mut request: ImportRunRequest,
+    rights: Option<&frontend::Rights>,
+) -> Result<ImportRunResponse, Status> {
     let namespace = here.namespace(&request.namespace)?;
     if namespace.is_replicated() {
         let text = format!(
@@ -29,7 +36,7 @@ pub(super) async fn import(here: &Operations, request: ImportRunRequest) -> Resu
         );
         return Err(Status::failed_precondition(text));
     }
-    let (mut events, omitted_fields) = match request.events.clone() {
+    let (mut events, omitted_fields) = match request.events.take() {
         Some(Events::History(history)) => (history.events, Vec::new()),
         Some(Events::Json(json)) => {
             let file = http_api::read_history_file(&json).map_err(Status::invalid_argument)?;
@@ -44,6 +51,9 @@ pub(super) async fn import(here: &Operations, request: ImportRunRequest) -> Resu
     {
         started.workflow_id.clone_from(&request.default_workflow_id);
     }
+    let confined = confine(here, &namespace, rights, &mut events).await?;
+    // The host that owns the run does not know the caller.
+    request.events = Some(Events::History(History { events: events.clone() }));
     let find = |name: &str| here.metadata.namespaces().get(name).map(|namespace| namespace.id);
     let mut run = ImportedRun::new(&namespace, &execution, events, &find).map_err(Status::invalid_argument)?;
     run.start_request_id.clone_from(&request.start_request_id);
@@ -51,7 +61,12 @@ pub(super) async fn import(here: &Operations, request: ImportRunRequest) -> Resu
     let store_here = || store(here, &namespace, &run, request);
     let stored =
         here.on_owner(&run.run.workflow, store_here, |mut host| async move { host.import_run(request.clone()).await });
-    Ok(ImportRunResponse { omitted_fields, ..stored.await? })
+    Ok(ImportRunResponse {
+        omitted_fields,
+        confined_namespaces: confined.namespaces.into_iter().take(MAX_NAMED_NAMESPACES).collect(),
+        dropped_callbacks: i64::try_from(confined.callbacks).unwrap_or(i64::MAX),
+        ..stored.await?
+    })
 }
 
 pub(super) async fn remove(
@@ -112,7 +127,7 @@ async fn store(
         }),
         new_events: (run.next_event_id().0 - first.0).max(0),
         is_open: stored.is_open(),
-        omitted_fields: Vec::new(),
+        ..ImportRunResponse::default()
     })
 }
 
@@ -153,3 +168,5 @@ async fn last_event(here: &Operations, state: &MutableState) -> Result<Option<Hi
         }
     }
 }
+
+const MAX_NAMED_NAMESPACES: usize = 10;

@@ -1,5 +1,6 @@
 //! `meridian.migration.v1.MigrationService`: brings runs and settings from Temporal into this cluster.
 
+mod confinement;
 mod copying;
 mod importing;
 pub(super) mod verifying;
@@ -134,7 +135,8 @@ impl MigrationService for Operations {
     }
 
     fn import_run(&self, request: Request<wire::ImportRunRequest>) -> Reply<'_, wire::ImportRunResponse> {
-        Box::pin(async move { importing::import(self, request.into_inner()).await.map(Response::new) })
+        let (_, extensions, request) = request.into_parts();
+        Box::pin(async move { importing::import(self, request, extensions.get()).await.map(Response::new) })
     }
 
     fn list_imported_runs(
@@ -179,6 +181,23 @@ impl MigrationService for Operations {
             checked.map_err(|violation| Status::invalid_argument(violation.to_string()))?;
             if request.endpoints.iter().any(|endpoint| endpoint.id.is_empty() || endpoint.spec.is_none()) {
                 return Err(Status::invalid_argument("endpoints has one without an id or a spec"));
+            }
+            if request.endpoints.iter().any(|endpoint| MAX_ENDPOINT_BYTES < endpoint.encoded_len()) {
+                return Err(Status::invalid_argument(format!(
+                    "endpoints has one of more than {MAX_ENDPOINT_BYTES} bytes"
+                )));
+            }
+            let builds = request.deployments.values().flat_map(|deployment| deployment.builds.keys());
+            if request
+                .deployments
+                .keys()
+                .chain(builds)
+                .chain(request.queues.keys())
+                .any(|name| MAX_NAME_BYTES < name.len())
+            {
+                return Err(Status::invalid_argument(format!(
+                    "deployments or queues has a name of more than {MAX_NAME_BYTES} bytes"
+                )));
             }
             self.metadata.nexus_endpoints().import(std::mem::take(&mut request.endpoints)).await?;
             if !request.deployments.is_empty() || !request.queues.is_empty() {
@@ -251,3 +270,7 @@ const SOURCE_TIMEOUT: Duration = Duration::from_secs(8);
 const MAX_RUNS: usize = 1000;
 const MAX_STEPS: usize = 100;
 const MAX_STEP_BYTES: usize = 2000;
+
+/// Temporal's own limits are below these.
+const MAX_ENDPOINT_BYTES: usize = 32 << 10;
+const MAX_NAME_BYTES: usize = 1_000;

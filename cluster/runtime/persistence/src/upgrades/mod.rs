@@ -106,6 +106,21 @@ impl Upgrades {
         })
     }
 
+    /// Calls `enable` as soon as this process knows that a format is finalized, which may be now.
+    pub fn on_finalized(&self, format: u32, enable: impl FnOnce() + Send + 'static, spawn: &store::Spawner) {
+        let mut changes = self.known.subscribe();
+        if format <= changes.borrow_and_update().format {
+            return enable();
+        }
+        spawn(Box::pin(async move {
+            while changes.changed().await.is_ok() {
+                if format <= changes.borrow_and_update().format {
+                    return enable();
+                }
+            }
+        }));
+    }
+
     /// Whether this process may still use the store, according to a new read.
     pub async fn is_usable(&self) -> bool {
         self.refresh().await.is_ok_and(|(_, upgrade)| self.release.check(&upgrade).is_ok())

@@ -35,6 +35,9 @@ pub(crate) async fn dispatch(
     dispatch_request: DispatchRequest,
 ) -> Result<DispatchResponse, Error> {
     validation::task_queue(dispatch_request.task_queue.as_ref(), call.sizes)?;
+    if dispatch_request.task_queue.as_ref().is_some_and(|queue| !queue.normal_name.is_empty()) {
+        return Err(Error::invalid("task_queue.normal_name is only for sticky queues"));
+    }
     let mut request = dispatch_request.request.unwrap_or_default();
     match &mut request.variant {
         None => return Err(Error::invalid("request is not set")),

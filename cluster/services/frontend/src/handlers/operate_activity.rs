@@ -31,6 +31,7 @@ pub(crate) async fn pause(
     request: PauseActivityRequest,
 ) -> Result<PauseActivityResponse, Error> {
     let (workflow, run) = validation::execution(call.id(), request.execution.as_ref())?;
+    validation::pause_texts([&request.reason, &request.identity, &request.request_id], call.sizes)?;
     frontend.execute(workflow, run, io::Call::PauseActivity(Box::new(request))).await?;
     Ok(PauseActivityResponse::default())
 }

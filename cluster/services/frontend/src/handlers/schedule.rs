@@ -58,6 +58,7 @@ pub(crate) async fn create(
         return Err(Error::invalid("RequestId is not set on request."));
     }
     validation::schedule_id(&request.schedule_id, call.sizes)?;
+    validation::request_id(&request.request_id, call.sizes)?;
     check(call, request.schedule.get_or_insert_default())?;
     let (id, acts) = (request.schedule_id.clone(), request.initial_patch.as_ref().is_some_and(acts_now));
     frontend.execute(workflow(call, &id), None, io::Call::CreateSchedule(Box::new(request))).await?;
@@ -106,6 +107,7 @@ pub(crate) async fn update(
     mut request: UpdateScheduleRequest,
 ) -> Result<UpdateScheduleResponse, Error> {
     validation::schedule_id(&request.schedule_id, call.sizes)?;
+    validation::request_id(&request.request_id, call.sizes)?;
     let action = request.schedule.as_ref().and_then(|schedule| schedule.action.as_ref());
     if action.is_none_or(|action| action.action.is_none()) {
         return Err(Error::invalid("Only StartWorkflow action is supported for schedules"));
@@ -122,6 +124,7 @@ pub(crate) async fn patch(
     request: PatchScheduleRequest,
 ) -> Result<PatchScheduleResponse, Error> {
     validation::schedule_id(&request.schedule_id, call.sizes)?;
+    validation::request_id(&request.request_id, call.sizes)?;
     let Some(patch) = &request.patch else { return Err(Error::invalid("Patch is not set on request.")) };
     for notes in [&patch.pause, &patch.unpause] {
         if notes.len() > MAX_NOTES_LENGTH {

@@ -100,7 +100,13 @@ pub(crate) async fn list(
     let first = String::from_utf8(request.next_page_token.into())
         .map_err(|_| Error::invalid("next_page_token is malformed"))?;
     let found = find(frontend, call, &request.query, request.include_system_workers, first)?;
-    let (page, rest) = found.split_at(found.len().min(validation::page_size(request.page_size)));
+    // A response has each heartbeat twice.
+    let mut bytes = 0;
+    let fitting = found.iter().take(validation::page_size(request.page_size)).take_while(|worker| {
+        bytes += 2 * worker.encoded_len();
+        bytes <= store::visibility::MAX_PAGE_BYTES
+    });
+    let (page, rest) = found.split_at(fitting.count());
     Ok(api::ListWorkersResponse {
         workers_info: page.iter().map(|worker| full_info(worker)).collect(),
         workers: page.iter().map(|worker| list_info(worker.as_ref().clone())).collect(),

@@ -28,7 +28,7 @@ pub(crate) use crate::validation::{
     execution::{chain, execution},
     limits::{SizeLimits, blob, identity, page_size, request_id},
     nexus::{callbacks, operation_id, operation_token, standalone_operation},
-    pause::pause,
+    pause::{pause, pause_texts},
     poll::{build_id, deployment, deployment_name, poll},
     priority::priority,
     queue::task_queue,

@@ -19,9 +19,12 @@ pub(crate) fn pause(
     if !named.run_id.is_empty() && RunId::parse(&named.run_id).is_err() {
         return Err(Error::invalid("RunId is not valid UUID."));
     }
-    let too_long = ["reason", "identity", "request id"].into_iter().zip(texts).find(|(_, text)| sizes.id < text.len());
-    if let Some((what, _)) = too_long {
-        return Err(Error::invalid(format!("{what} is too long.")));
-    }
+    pause_texts(texts, sizes)?;
     super::execution(namespace, Some(named))
+}
+
+/// The reason, the identity and the request id of a pause. The run's state keeps them.
+pub(crate) fn pause_texts(texts: [&String; 3], sizes: SizeLimits) -> Result<(), Error> {
+    let too_long = ["reason", "identity", "request id"].into_iter().zip(texts).find(|(_, text)| sizes.id < text.len());
+    too_long.map_or(Ok(()), |(what, _)| Err(Error::invalid(format!("{what} is too long."))))
 }

@@ -25,6 +25,12 @@ pub(crate) fn poll(
     task_queue(queue, sizes)?;
     identity(caller_identity, sizes)?;
     deployment(deployment_options)?;
+    // Matching remembers these, whether the worker uses versioning or not.
+    let of_options =
+        deployment_options.map(|it| [("deployment_name", &it.deployment_name), ("build_id", &it.build_id)]);
+    let of_version =
+        version.map(|it| [("deployment_series_name", &it.deployment_series_name), ("build_id", &it.build_id)]);
+    of_options.into_iter().chain(of_version).flatten().try_for_each(|(field, text)| length(field, text))?;
     match version {
         // Some SDKs set both fields.
         _ if Version::from_deployment_options(deployment_options).is_some() => Ok(()),
@@ -63,12 +69,16 @@ pub(crate) fn build_id(id: &str) -> Check {
 }
 
 fn part_of_version(field: &str, text: &str) -> Check {
+    length(field, text)?;
     match text.len() {
         0 => Err(Error::invalid(format!("{field} cannot be empty"))),
-        1001.. => Err(Error::invalid(format!("{field} exceeds 1000 bytes"))),
         _ if text.starts_with("__") => Err(Error::invalid(format!("{field} cannot start with '__'"))),
         _ => Ok(()),
     }
+}
+
+fn length(field: &str, text: &str) -> Check {
+    if text.len() <= 1000 { Ok(()) } else { refuse(format!("{field} exceeds 1000 bytes")) }
 }
 
 #[cfg(test)]

@@ -1,25 +1,14 @@
 //! Priorities.
 
 use proto::temporal::api::common::v1::Priority;
+use replicator::routing::check_priority;
 
 use super::{Check, refuse};
 
 /// The priority key and the fairness settings.
 pub(crate) fn priority(priority: Option<&Priority>) -> Check {
-    let Some(priority) = priority else { return Ok(()) };
-    if priority.priority_key < 0 {
-        return refuse("priority key can't be negative");
-    }
-    if MAX_FAIRNESS_KEY < priority.fairness_key.len() {
-        return refuse("fairness key length exceeds limit");
-    }
-    if priority.fairness_weight < 0.0 {
-        return refuse("must be greater than zero");
-    }
-    Ok(())
+    check_priority(priority).or_else(refuse)
 }
-
-const MAX_FAIRNESS_KEY: usize = 64;
 
 #[cfg(test)]
 mod tests {

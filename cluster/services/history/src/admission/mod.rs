@@ -27,6 +27,7 @@ use self::{
     limit::Limit,
     queue::{FairQueue, Ticket},
 };
+use crate::byte_budget::CallKind;
 
 /// The admission control of one resource. Clones share it.
 #[derive(Clone)]
@@ -70,11 +71,12 @@ impl Admission {
     ///
     /// # Errors
     ///
-    /// [`overloaded`], at once if the namespace has a standing queue of this priority or, for a start, of tasks.
+    /// A refusal that SDKs retry. It comes at once if the namespace has a standing queue of this priority or, for a start, of tasks.
     pub async fn admit(&self, namespace: NamespaceId, priority: Priority, bytes: usize) -> Result<Permit, Failure> {
         let (now, shed) = (Instant::now(), || {
-            self.lock().shed += 1;
-            overloaded()
+            let mut state = self.lock();
+            state.shed += 1;
+            overloaded(state.limit.slots())
         });
         let entered = {
             let State { limit, queue, .. } = &mut *self.lock();
@@ -128,9 +130,9 @@ impl Drop for Permit {
 }
 
 /// The rejection of a call that has had no effect. SDKs retry it with backoff.
-#[must_use]
-pub fn overloaded() -> Failure {
-    let message = "too many requests are pending on this host".into();
+fn overloaded(slots: usize) -> Failure {
+    let message =
+        format!("too many requests are pending on this host: the limit of admission control is {slots} slots");
     Failure::ResourceExhausted { message, cause: ResourceExhaustedCause::SystemOverloaded.into() }
 }
 
@@ -149,6 +151,15 @@ pub(crate) fn priority(call: &Call) -> Option<Priority> {
         }
         call if call.is_from_worker() => Some(Priority::Finish),
         _ => Some(Priority::Normal),
+    }
+}
+
+/// The account that a call's bytes count in.
+pub(crate) fn kind(call: &Call) -> CallKind {
+    match priority(call) {
+        _ if call.may_wait() => CallKind::Waiting,
+        Some(Priority::Finish) => CallKind::Report,
+        _ => CallKind::Other,
     }
 }
 

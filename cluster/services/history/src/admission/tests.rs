@@ -112,7 +112,7 @@ async fn a_stalled_namespace_blocks_only_itself() {
     assert!(admission.admit(NOISY, Priority::Finish, 0).now_or_never().is_none());
     assert_eq!(admission.stats().waiting, 0, "the caller has gone");
     assert!(admission.admit(QUIET, Priority::Start, 0).now_or_never().is_some_and(|it| it.is_ok()));
-    assert_eq!(admission.admit(NOISY, Priority::Start, 0).await.err(), Some(overloaded()));
+    assert_eq!(admission.admit(NOISY, Priority::Start, 0).await.err(), Some(overloaded(admission.stats().limit)));
 }
 
 #[tokio::test(start_paused = true)]

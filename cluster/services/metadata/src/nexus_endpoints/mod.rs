@@ -167,8 +167,12 @@ impl NexusEndpoints {
     ///
     /// # Errors
     ///
-    /// When the store is unavailable.
+    /// When the store is unavailable, or an endpoint is larger than any cluster would have accepted.
     pub async fn receive(&self, request: TellEndpointsRequest) -> Result<TellEndpointsResponse, Status> {
+        let mut told = request.endpoints.iter().flat_map(|endpoints| &endpoints.all);
+        if told.any(|(id, endpoint)| MAX_ENDPOINT_SIZE < id.len() + endpoint.encoded_len()) {
+            return Err(Status::invalid_argument(format!("endpoints: one has more than {MAX_ENDPOINT_SIZE} bytes")));
+        }
         let table = match request.endpoints {
             Some(theirs) => self.merge(theirs).await?,
             None => self.table(),
@@ -224,3 +228,4 @@ const DOCUMENT: &str = "nexus-endpoints";
 
 /// Maximum size of all endpoints together, in bytes.
 const MAX_SIZE: usize = 4 << 20;
+const MAX_ENDPOINT_SIZE: usize = 64 << 10;

@@ -148,11 +148,18 @@ impl NamespaceCalls {
         };
         let mut after = (!token.is_empty()).then(|| token.to_owned());
         let mut response = ListNamespacesResponse::default();
-        while response.namespaces.len() < size {
+        let mut bytes = 0;
+        while response.namespaces.len() < size && bytes < MAX_PAGE_BYTES {
             let remaining = size - response.namespaces.len();
-            let found = self.namespaces.list_after(after.as_deref(), remaining);
+            let mut found = self.namespaces.list_after(after.as_deref(), remaining);
+            let (count, mut fitting) = (found.len(), 0);
+            while fitting < count && bytes < MAX_PAGE_BYTES {
+                bytes += found[fitting].text_bytes() + DESCRIPTION_OVERHEAD;
+                fitting += 1;
+            }
+            found.truncate(fitting);
             after = found.last().map(|namespace| namespace.name.clone());
-            let is_end = found.len() < remaining;
+            let is_end = count < remaining && fitting == count;
             let shown = found.iter().filter(|n| include_deleted || n.state != NamespaceState::Deleted);
             response.namespaces.extend(shown.map(|namespace| self.description(namespace)));
             if is_end {
@@ -317,3 +324,8 @@ fn check_name(name: &str) -> Result<(), Status> {
 
 /// Default size of a page of namespaces.
 const DEFAULT_PAGE_SIZE: usize = 100;
+
+/// A page ends with the namespace that reaches this size. Many clients accept no more than 4 MiB.
+const MAX_PAGE_BYTES: usize = 3 << 20;
+/// About what the description of a namespace has besides its free text.
+const DESCRIPTION_OVERHEAD: usize = 512;

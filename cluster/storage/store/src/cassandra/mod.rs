@@ -192,6 +192,15 @@ impl Store for CassandraStore {
         Box::pin(async move { self.tables.scan(self.tables.shards().await?, namespace, after, limit).await })
     }
 
+    fn branches<'a>(
+        &'a self,
+        shard: ShardId,
+        workflow: &'a WorkflowKey,
+        tree: RunId,
+    ) -> StoreFuture<'a, Result<Vec<crate::types::ids::BranchId>, Unavailable>> {
+        Box::pin(self.tables.branches(shard, keys::run(workflow, tree)))
+    }
+
     fn namespaces(&self) -> StoreFuture<'_, Result<NamespaceTable, Unavailable>> {
         Box::pin(self.tables.namespaces())
     }

@@ -64,6 +64,14 @@ impl Cache {
             self.records.extend(keys.into_iter().map(|key| ((kind, key), None)));
             found.into_iter().for_each(|(key, record)| self.insert(kind, key, Some(&record)));
         }
+        // A pointer to a run that was lost is no pointer, as for a reader. Otherwise no run of the workflow could become current.
+        for write in group.iter().filter_map(|it| it.current.as_ref()).filter(|write| write.expected.is_none()) {
+            if let Some(run) = self.pointer(&write.workflow).map(|run| keys::run(&write.workflow, run))
+                && tables.records.one(partition, RUN, &run).await?.is_none()
+            {
+                self.insert(RUN, keys::workflow(&write.workflow), None);
+            }
+        }
         Ok(())
     }
 

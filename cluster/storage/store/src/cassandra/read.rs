@@ -1,9 +1,9 @@
 //! Reads of shard data.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use replicator_types::{
-    ids::{NamespaceId, RecordVersion, RunId, RunKey, ShardId, WorkflowId, WorkflowKey},
+    ids::{BranchId, NamespaceId, RecordVersion, RunId, RunKey, ShardId, WorkflowId, WorkflowKey},
     io::{Load, Loaded, StoredRun},
     task::{Category, HistoryTask, TaskKey},
     time::Timestamp,
@@ -86,7 +86,8 @@ impl Tables {
                 let staged = self.records.one(partition, STAGED, &staging::key(&key, item, record.version)).await?;
                 record = staged.ok_or_else(|| Unavailable("a run was changed while it was read".into()))?;
             }
-            items.push((keys::read_item(item)?, record.value));
+            // The checksum in the run's record shows that an unreadable item is missing.
+            items.extend(keys::read_item(item).map(|item| (item, record.value)));
         }
         Ok(Some(StoredRun { run, record: RecordVersion(record.version), state: record.value, items }))
     }
@@ -105,6 +106,12 @@ impl Tables {
             stored_task::decode(category, keys::read_task(&key)?, record.value).ok_or_else(keys::malformed)
         });
         tasks.collect()
+    }
+
+    /// The branches that have batches in a tree.
+    pub(super) async fn branches(&self, shard: ShardId, tree: Key) -> Result<Vec<BranchId>, Unavailable> {
+        let ends = self.nodes.tree(shard, tree).ends().await?;
+        Ok(Vec::from_iter(BTreeSet::from_iter(ends.into_iter().map(|(branch, _)| BranchId(branch)))))
     }
 
     /// The shards that have ever been acquired.

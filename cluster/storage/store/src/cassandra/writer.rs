@@ -126,6 +126,12 @@ impl Writer {
             }));
         }
 
+        // The cache is wrong if a row was lost or changed by someone else. A repair's next attempt must see the rows.
+        let is_cache_doubted = outcomes.iter().any(|it| matches!(it, Outcome::Commit(CommitOutcome::ConditionFailed)));
+        if is_cache_doubted {
+            self.cache = Default::default();
+        }
+
         // Serials are never reused, so this stamp identifies the values staged here.
         for staged in staging::stage(&mut plan.changes, Head { serial: self.serial + 1, ..head }.stamp()) {
             let next = self.next(head);

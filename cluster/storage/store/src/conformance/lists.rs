@@ -319,3 +319,19 @@ pub async fn wrong_queries_are_refused(fixture: &dyn Fixture) {
     let refused = owner.store.count(namespace(), &parse("ORDER BY StartTime")).await;
     assert!(matches!(refused, Err(VisibilityError::InvalidArgument(_))), "{refused:?}");
 }
+
+/// A page has a limit in bytes, and the next page goes on where it has ended.
+pub async fn a_page_of_large_memos_ends_early(fixture: &dyn Fixture) {
+    let owner = Owner::of(fixture).await;
+    let record = |(number, (name, size)): (u8, (&str, usize))| VisibilityRecord {
+        memo: vec![number; size].into(),
+        ..visibility_record(&run(name, number.into()), (10 - i64::from(number)) * SECOND)
+    };
+    let sizes = [("a", 1), ("b", 1 << 20), ("c", 1 << 20), ("d", 3 << 19), ("e", 5_000), ("f", 1)];
+    let all = Vec::from_iter((1..).zip(sizes).map(record));
+    add(&owner, &all).await;
+    let first = list(&owner, "", 0, b"").await;
+    let second = list(&owner, "", 0, &first.next).await;
+    assert_eq!([names(&first.records), names(&second.records)], ["abc", "def"]);
+    assert!(second.next.is_empty() && [first.records, second.records].concat() == all);
+}

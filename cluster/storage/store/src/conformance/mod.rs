@@ -36,6 +36,7 @@ macro_rules! suite {
         $crate::suite!(@ $fixture, lists:
             filters_find_what_they_say,
             pages_do_not_shift,
+            a_page_of_large_memos_ends_early,
             orders_and_pages_agree,
             counts_come_in_groups,
             queries_on_workflows_leave_out_other_runs,

@@ -53,7 +53,8 @@ impl Pool {
                 rows => rows,
             }
         };
-        let rows = before_commit(self.response_timeout, rows).await?;
+        // Connecting takes a future of 30 KB, which every caller would otherwise hold on its stack several times.
+        let rows = before_commit(self.response_timeout, Box::pin(rows)).await?;
         rows.iter().map(read).collect::<Result<_, _>>().map_err(|error| unwritten(&error).into())
     }
 }

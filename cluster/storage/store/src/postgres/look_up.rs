@@ -82,7 +82,8 @@ pub(crate) async fn entries(
             None => None,
         };
         match run {
-            None => known.pointer = Some(Some(RunId::from_bytes(id_bytes(row, 2)?))),
+            // A pointer to a record that is lost counts as none, as it does for readers.
+            None => known.pointer = Some(stored.map(|_| id_bytes(row, 2)).transpose()?.map(RunId::from_bytes)),
             Some(run) => {
                 known.entries.insert(*run, Some(Entry { row: column(row, 1)?, run: stored }));
             }

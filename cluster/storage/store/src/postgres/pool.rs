@@ -48,7 +48,8 @@ impl Pool {
                 rows => rows,
             }
         };
-        with_timeout(self.response_timeout, rows).await
+        // Connecting takes a future of 30 KB, which every caller would otherwise hold on its stack several times.
+        with_timeout(self.response_timeout, Box::pin(rows)).await
     }
 }
 

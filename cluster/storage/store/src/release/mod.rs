@@ -85,6 +85,9 @@ const THIS: Release = Release {
     ],
 };
 
+/// From this format on, stored batches are [sealed](replicator_types::seal). An earlier release would send a seal to its peers.
+pub const SEALED_BATCHES: u32 = 3;
+
 /// The name of the document that holds the last finalized upgrade.
 pub const DOCUMENT: &str = "upgrade";
 

@@ -49,6 +49,17 @@ fn conditions(query: &Query) -> Vec<&Condition> {
     query.condition.iter().flat_map(parts).collect()
 }
 
+/// Which memos and search attributes a list reads. Its last column is their size in any case.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum Payloads {
+    /// Those of a record are null if they have more than [`SMALL_PAYLOAD_BYTES`] together.
+    Small,
+    All,
+}
+
+/// A full page of such records is within the limit of a page.
+pub(crate) const SMALL_PAYLOAD_BYTES: usize = crate::visibility::MAX_PAGE_BYTES / crate::visibility::MAX_PAGE_SIZE;
+
 /// The statement of a list, which fetches one run more than a page. The condition at `first` drives it, if there is a
 /// choice.
 pub(crate) fn list(
@@ -58,10 +69,16 @@ pub(crate) fn list(
     page_size: usize,
     after: Option<&After>,
     first: Option<usize>,
+    payloads: Payloads,
 ) -> Result<Statement, String> {
+    const SIZE: &str = "length(v.memo) + length(v.search)";
     query.check_for_list()?;
-    let columns: Vec<_> = visibility::COLUMNS.split(", ").map(|column| format!("v.{column}")).collect();
-    let mut select = Select::new(dialect, format!("SELECT {} ", columns.join(", ")));
+    let column = |name| match (name, payloads) {
+        ("memo" | "search", Payloads::Small) => format!("CASE WHEN {SIZE} <= {SMALL_PAYLOAD_BYTES} THEN v.{name} END"),
+        _ => format!("v.{name}"),
+    };
+    let columns = Vec::from_iter(visibility::COLUMNS.split(", ").map(column)).join(", ");
+    let mut select = Select::new(dialect, format!("SELECT {columns}, CAST({SIZE} AS BIGINT) "));
     let conditions = conditions(query);
     let driver = first.or_else(|| access::default_driver(dialect, &conditions, Purpose::List));
     if driver.is_some() || !access::scans_times(dialect, query, &conditions, Purpose::List) {
@@ -459,7 +476,7 @@ mod tests {
     }
 
     fn first_page(namespace: NamespaceId, query: &Query) -> Statement {
-        list(&sqlite::DIALECT, namespace, query, 10, None, None).expect("a list")
+        list(&sqlite::DIALECT, namespace, query, 10, None, None, Payloads::Small).expect("a list")
     }
 
     /// A page of runs with a given value is one index range, already sorted.
@@ -517,7 +534,8 @@ mod tests {
         connection.execute(insert).await.expect("inserted");
         let (query, mut after, mut found) = (on_workflows("StartTime < 50"), None, Vec::new());
         for _ in 0..6 {
-            let statement = list(&sqlite::DIALECT, NAMESPACE, &query, 10, after.as_ref(), None).expect("a list");
+            let statement =
+                list(&sqlite::DIALECT, NAMESPACE, &query, 10, after.as_ref(), None, Payloads::All).expect("a list");
             for row in rows(&mut connection, statement).await {
                 let (closed, started) = (row.get("closed"), row.get("started"));
                 found.push(started);

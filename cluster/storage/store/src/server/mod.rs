@@ -193,6 +193,22 @@ impl<D: Database> Store for ServerStore<D> {
         Box::pin(read::scan(&self.runs, namespace, after, limit))
     }
 
+    fn branches<'a>(
+        &'a self,
+        _: ShardId,
+        workflow: &'a WorkflowKey,
+        tree: RunId,
+    ) -> StoreFuture<'a, Result<Vec<crate::types::ids::BranchId>, Unavailable>> {
+        Box::pin(read::branches(&self.runs, crate::table::name::Key { workflow: workflow.clone(), run: Some(tree) }))
+    }
+
+    fn compare_visibility<'a>(
+        &'a self,
+        record: &'a crate::types::io::VisibilityRecord,
+    ) -> StoreFuture<'a, Result<crate::Listed, Unavailable>> {
+        Box::pin(reads::compare_visibility(&self.runs, record))
+    }
+
     fn namespaces(&self) -> StoreFuture<'_, Result<NamespaceTable, Unavailable>> {
         Box::pin(shared::namespaces(&self.database))
     }

@@ -119,7 +119,7 @@ async fn find<D: Database>(
                 let (record, state) = (RecordVersion(column(row, 2)?), bytes(row, 5)?);
                 RunRow::Run(StoredRun { run, record, state, items: Vec::new() })
             }
-            1 => RunRow::Item(item::read(row, 3)?, bytes(row, 5)?),
+            1 => item::read(row, 3).and_then(|key| Ok(RunRow::Item(key, bytes(row, 5)?))).unwrap_or(RunRow::Unreadable),
             _ => RunRow::HasRuns,
         })
     });
@@ -128,6 +128,7 @@ async fn find<D: Database>(
             RunRow::Run(run) => found = Some(run),
             RunRow::Item(key, value) => items.push((key, value)),
             RunRow::HasRuns => has_runs = true,
+            RunRow::Unreadable => {}
         }
     }
     Ok((found.map(|found: StoredRun| StoredRun { items, ..found }), has_runs))
@@ -138,6 +139,8 @@ enum RunRow {
     Run(StoredRun),
     Item(replicator_types::io::ItemKey, Bytes),
     HasRuns,
+    /// The checksum in the run's record shows that this item is missing.
+    Unreadable,
 }
 
 /// Selects entries that refer to a run: not the current-run pointer, and not a tree that outlived its run.
@@ -183,6 +186,16 @@ pub(crate) async fn scan<D: Database>(
         })
     });
     runs.await
+}
+
+const BRANCHES: &str = "SELECT DISTINCT n.branch FROM node AS n \
+    WHERE n.tree = (SELECT t.row FROM name AS t WHERE t.namespace = $1 AND t.workflow = $2 AND t.run = $3)";
+
+/// The branches that have batches in a tree.
+pub(crate) async fn branches<D: Database>(database: &D, tree: name::Key) -> Result<Vec<BranchId>, Unavailable> {
+    let mut values = Values::default();
+    tree.bind(&mut values);
+    database.query(BRANCHES, values, |row| Ok(BranchId::from_bytes(id_bytes(row, 0)?))).await
 }
 
 /// The bound values for a page of runs after `after`.

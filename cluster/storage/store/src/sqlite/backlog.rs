@@ -51,7 +51,7 @@ pub(super) async fn backlog(
                 new_run_events = batches(readers, &task.run.workflow, batch).await?.into_iter().next();
             }
         }
-        backlog.push(BacklogTask { task, events, new_run_events });
+        backlog.push(BacklogTask { task, events, new_run_events, is_damaged: false });
     }
     Ok(backlog)
 }
@@ -78,17 +78,16 @@ async fn single_batches(readers: &Readers, tasks: &[HistoryTask]) -> Result<Vec<
          AND other.node >= want.first AND other.node < want.next AND other.seq <> at.seq)",
         tuples(7, count)
     );
-    read::filtered(readers, Statement { text, values }, |row| Ok((TaskId(column(row, 0)?), unpack(bytes(row, 1)?, 1)?)))
+    read::filtered(readers, Statement { text, values }, |row| Ok((TaskId(column(row, 0)?), unpack(bytes(row, 1)?))))
         .await
 }
 
-/// Read all batches of an event range; none if the run is gone.
+/// Read all batches of an event range; none if some are missing, as when the run is gone.
 async fn batches(readers: &Readers, workflow: &WorkflowKey, batch: &WrittenBatch) -> Result<Vec<Bytes>, Unavailable> {
     let request = PageRequest { first: batch.first, end: batch.next, max_events: usize::MAX, max_bytes: usize::MAX };
     match read::history(readers, workflow, &batch.branch, request).await {
         Ok(page) => Ok(page.batches.into_iter().map(|batch| batch.events).collect()),
-        Err(HistoryError::NotFound) => Ok(Vec::new()),
-        Err(HistoryError::DataLoss(text)) => Err(Unavailable(text)),
+        Err(HistoryError::NotFound | HistoryError::DataLoss(_)) => Ok(Vec::new()),
         Err(HistoryError::Unavailable(cause)) => Err(cause),
     }
 }

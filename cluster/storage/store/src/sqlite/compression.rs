@@ -11,8 +11,6 @@ use zstd::{
     zstd_safe,
 };
 
-use crate::table::{Malformed, malformed};
-
 thread_local! {
     static CONTEXTS: RefCell<(Compressor<'static>, Decompressor<'static>)> = RefCell::default();
 }
@@ -33,16 +31,16 @@ pub(super) fn pack(value: Bytes) -> Bytes {
     }
 }
 
-/// The value that was stored in this form, in the column `at`.
-pub(super) fn unpack(stored: Bytes, at: usize) -> Result<Bytes, Malformed> {
+/// The value that was stored in this form. A damaged frame is returned as it is, and then fails the value's checksum.
+pub(super) fn unpack(stored: Bytes) -> Bytes {
     if !stored.starts_with(&MAGIC) {
-        return Ok(stored);
+        return stored;
     }
     let length = zstd_safe::get_frame_content_size(&stored).ok().flatten().and_then(|it| usize::try_from(it).ok());
     let value = length
         .filter(|length| *length <= MAX_BYTES)
         .and_then(|length| CONTEXTS.with_borrow_mut(|(_, decompressor)| decompressor.decompress(&stored, length)).ok());
-    value.map(Bytes::from).ok_or_else(|| malformed(at, "cannot be decompressed"))
+    value.map_or(stored, Bytes::from)
 }
 
 const MAGIC: [u8; 4] = zstd_safe::MAGICNUMBER.to_le_bytes();
@@ -66,15 +64,15 @@ mod tests {
         {
             let stored = pack(value.clone().into());
             assert_eq!(stored != value, is_changed, "{} bytes", value.len());
-            assert_eq!(unpack(stored, 0).unwrap(), value);
+            assert_eq!(unpack(stored), value);
         }
     }
 
     #[test]
-    fn a_damaged_frame_is_an_error() {
+    fn a_damaged_frame_is_left_to_the_checksum() {
         let stored = pack(vec![7; MIN_BYTES].into());
         for length in [MAGIC.len(), stored.len() - 1] {
-            assert!(unpack(stored.slice(..length), 4).unwrap_err().to_string().contains("cannot be decompressed"));
+            assert_eq!(unpack(stored.slice(..length)), stored.slice(..length));
         }
     }
 }

@@ -379,6 +379,22 @@ impl Store for SqliteStore {
         Box::pin(scan::runs(&self.readers, namespace, after, limit))
     }
 
+    fn branches<'a>(
+        &'a self,
+        _: ShardId,
+        workflow: &'a WorkflowKey,
+        tree: RunId,
+    ) -> StoreFuture<'a, Result<Vec<crate::types::ids::BranchId>, Unavailable>> {
+        Box::pin(scan::branches(&self.readers, workflow, tree))
+    }
+
+    fn compare_visibility<'a>(
+        &'a self,
+        record: &'a crate::types::io::VisibilityRecord,
+    ) -> StoreFuture<'a, Result<crate::Listed, Unavailable>> {
+        Box::pin(reads::compare_visibility(&self.readers, record))
+    }
+
     fn namespaces(&self) -> StoreFuture<'_, Result<NamespaceTable, Unavailable>> {
         Box::pin(async move {
             // The version is selected with every row, or alone if there is none, so that both come from one snapshot.

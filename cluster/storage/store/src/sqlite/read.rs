@@ -201,15 +201,15 @@ async fn find(
                 return Ok(());
             }
             4 => {
-                let row = item::Row::read(&row)?;
-                items.push((row.key.item, row.value));
+                // The checksum in the run's record shows that an unreadable item is missing.
+                items.extend(item::Row::read(&row).map(|row| (row.key.item, row.value)));
                 return Ok(());
             }
             _ => {}
         }
         let stored = table::run::Row::read(&row, 0)?;
         if column::<Option<Bytes>>(&row, 6)?.is_some() {
-            items.push((ItemKey { kind: ItemKind::Start, key: bytes(&row, 6)? }, unpack(bytes(&row, 7)?, 7)?));
+            items.push((ItemKey { kind: ItemKind::Start, key: bytes(&row, 6)? }, unpack(bytes(&row, 7)?)));
         }
         let run = RunKey { workflow: workflow.clone(), run: stored.id };
         found = Some(StoredRun { run, record: RecordVersion(stored.record.0), state: stored.state, items: Vec::new() });
@@ -307,8 +307,7 @@ impl TreeReader<'_> {
     async fn nodes(&mut self, text: &'static str, values: Values) -> Result<Vec<StoredNode>, Unavailable> {
         let query = sqlx::query_with(text, arguments(values.into_iter()));
         let rows = query.fetch_all(self.reader.connection()).await.map_err(unavailable)?;
-        let read =
-            |row| StoredNode::read(row).and_then(|node| Ok(StoredNode { events: unpack(node.events, 4)?, ..node }));
+        let read = |row| StoredNode::read(row).map(|node| StoredNode { events: unpack(node.events), ..node });
         rows.iter().map(read).collect::<Result<_, _>>().map_err(unavailable)
     }
 }

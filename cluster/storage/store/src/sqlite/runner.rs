@@ -118,6 +118,8 @@ fn open_file(path: PathBuf, tuning: &Tuning) -> rusqlite::Result<Connection> {
         None => Connection::open_with_flags(path, flags),
     }?;
     connection.pragma_update(None, "synchronous", "FULL")?;
+    // Otherwise the payloads of erased runs stay readable in free pages.
+    connection.pragma_update(None, "secure_delete", "ON")?;
     // The VFS relies on this.
     connection.pragma_update(None, "cache_spill", "OFF")?;
     connection.pragma_update(None, "wal_autocheckpoint", tuning.checkpoint_pages)?;

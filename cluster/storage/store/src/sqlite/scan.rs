@@ -1,7 +1,7 @@
-//! Scans all runs of a namespace, ordered by workflow id and run id.
+//! Scans all runs of a namespace, ordered by workflow id and run id, and all branches of a tree.
 
 use bytes::Bytes;
-use replicator_types::ids::{NamespaceId, RecordVersion, RunId, WorkflowId};
+use replicator_types::ids::{BranchId, NamespaceId, RecordVersion, RunId, WorkflowId, WorkflowKey};
 
 use super::read::{self, Readers};
 use crate::{
@@ -36,4 +36,17 @@ pub(super) async fn runs(
         })
     })
     .await
+}
+
+const BRANCHES: &str = "SELECT DISTINCT at.branch FROM name CROSS JOIN node_at AS at ON at.tree = name.row \
+    WHERE name.namespace = ? AND name.workflow = ? AND name.run = ?";
+
+pub(super) async fn branches(
+    readers: &Readers,
+    workflow: &WorkflowKey,
+    tree: RunId,
+) -> Result<Vec<BranchId>, Unavailable> {
+    let mut values = table::Values::default();
+    table::Key::bind(&table::name::Key { workflow: workflow.clone(), run: Some(tree) }, &mut values);
+    read::table(readers, BRANCHES, values, |row| Ok(BranchId::from_bytes(id_bytes(row, 0)?))).await
 }

@@ -40,18 +40,6 @@ pub(crate) fn number(category: Category) -> i64 {
     }
 }
 
-/// All task categories.
-pub(crate) const CATEGORIES: [Category; 8] = [
-    Category::Transfer,
-    Category::Timer,
-    Category::Replication,
-    Category::Visibility,
-    Category::Quarantine,
-    Category::Divergence,
-    Category::Tombstone,
-    Category::TombstoneOverflow,
-];
-
 impl super::Key for Key {
     const TABLE: &'static str = Row::TABLE;
     const KEY: &'static str = "(shard, category, fire_time, id)";
@@ -84,7 +72,7 @@ mod tests {
 
     #[test]
     fn a_row_is_read_as_written() {
-        let all = CATEGORIES;
+        let all = Category::ALL;
         for category in all {
             assert_eq!(number(category), category as i64, "the number of the core is the stored number");
             let key = TaskKey { fire_time: Timestamp(i64::MAX), id: TaskId(8) };

@@ -16,6 +16,19 @@ use crate::errors::Unavailable;
 /// The maximum and default page size.
 pub const MAX_PAGE_SIZE: usize = 1000;
 
+/// The maximum size of a page's memos and search attributes, unless its first record has more. Many clients accept no more than
+/// 4 MiB, and the other fields of a full page take some of that.
+pub const MAX_PAGE_BYTES: usize = 3 << 20;
+
+/// How many records with payloads of these sizes a page has room for. The first always fits.
+pub(crate) fn fitting(sizes: impl IntoIterator<Item = usize>) -> usize {
+    let totals = sizes.into_iter().scan(0, |total, size| {
+        *total += size;
+        Some(*total)
+    });
+    totals.take_while(|total| *total <= MAX_PAGE_BYTES).count().max(1)
+}
+
 /// A page of a list.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Page {
@@ -26,9 +39,11 @@ pub struct Page {
 }
 
 impl Page {
-    /// Build a page from the first records of a list. More than `size` records show that there is another page.
+    /// Build a page from the first records of a list. Records beyond `size` or [`MAX_PAGE_BYTES`] show that there is
+    /// another page.
     #[must_use]
     pub fn of(mut records: Vec<VisibilityRecord>, size: usize, query: &filter::Query) -> Self {
+        let size = size.min(fitting(records.iter().map(|it| it.memo.len() + it.search_attributes.len())));
         let more = records.len() > size;
         records.truncate(size);
         let next = records.last().filter(|_| more).map(|last| token::encode(last, query)).unwrap_or_default();

@@ -52,6 +52,10 @@ pub struct Init {
     /// As for `meridian policy`.
     #[arg(long)]
     retry_activities: bool,
+    /// Give the application's certificate only the rights of an application, in these namespaces. Without this, every certificate
+    /// may do everything.
+    #[arg(long)]
+    authorization: bool,
     /// The number of shards of each cluster.
     #[arg(long, value_name = "N", default_value_t = 16)]
     shards: u32,
@@ -233,6 +237,10 @@ impl Init {
 
     fn places(&self) -> impl Iterator<Item = &Place> {
         self.regions.iter().chain(&self.witnesses)
+    }
+
+    fn application_permissions(&self) -> Vec<String> {
+        self.namespaces.iter().map(|namespace| format!("{namespace}:application")).collect()
     }
 
     fn has_quorum(&self) -> bool {

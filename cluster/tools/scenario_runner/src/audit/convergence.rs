@@ -31,6 +31,7 @@ pub(crate) async fn check(context: &Context) -> Result<(), Status> {
 
 async fn compare(context: &Context, namespace: &str, here: &str, there: &str) -> Result<(), Status> {
     let request = VerifyNamespaceRequest {
+        deep: false,
         namespace: namespace.into(),
         cluster_name: there.into(),
         patience: Some(proto_duration(PATIENCE)),

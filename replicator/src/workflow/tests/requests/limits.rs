@@ -153,6 +153,36 @@ fn the_limit_on_pending_activities_is_configurable() {
     assert!(world.history().ends_with("WftCompleted ActScheduled ActScheduled"), "{}", world.history());
 }
 
+#[test]
+fn heartbeats_beyond_the_state_limit_are_refused_and_the_run_goes_on() {
+    let mut world = World::taken();
+    world.complete(["a", "b"].map(activity)).unwrap();
+    let [a, b] = ["a", "b"].map(|id| world.take_activity(id).claim());
+    world.heartbeat(a.clone(), "0123456789").unwrap();
+    world.cluster.limits.state_size = prost::Message::encoded_len(&payloads("0123456789")) + 1;
+    assert!(refusal(world.heartbeat(b.clone(), "more")).contains("limit.mutableStateSize.error is"));
+    world.heartbeat(a.clone(), "9876543210").expect("it replaces the earlier details");
+    world.complete_activity(a).unwrap();
+    world.heartbeat(b, "more").expect("there is room again");
+}
+
+#[test]
+fn a_run_that_is_beyond_the_state_limit_can_finish() {
+    let mut world = World::taken();
+    world.complete([activity("a")]).unwrap();
+    let a = world.take_activity("a").claim();
+    world.heartbeat(a.clone(), "0123456789").unwrap();
+    world.cluster.limits.state_size = 1;
+    world.heartbeat(a.clone(), "less").unwrap();
+    world.signal("1").unwrap();
+    world.take();
+    world.complete([activity("b"), timer("t", 5)]).unwrap();
+    world.complete_activity(a).unwrap();
+    world.take();
+    world.complete([done()]).unwrap();
+    assert!(world.history().ends_with("Completed"), "{}", world.history());
+}
+
 fn limit_count(world: &mut World, limit: i64) {
     world.cluster.limits.history_count = HistoryLimit { max: limit, ..ENDLESS };
 }

@@ -1,0 +1,52 @@
+//! How the results of the scrubbers merge. Each cluster writes only the entries that name it.
+
+use std::cmp::Reverse;
+
+use proto::meridian::verification::v1::{Damage, Scrubs};
+use replicator::time::Timestamp;
+
+use crate::document::Replicated;
+
+impl Replicated for Scrubs {
+    const NAME: &'static str = "scrubs";
+
+    /// Keeps the later pass of each cluster, and the later entry about each copy of a run.
+    fn merge_copy(&mut self, other: Self) {
+        self.passes.extend(other.passes);
+        self.passes.sort_by_key(|it| (it.cluster.clone(), Reverse((it.end_time.map(Timestamp::from), it.runs))));
+        self.passes.dedup_by(|earlier, later| earlier.cluster == later.cluster);
+        self.passes.truncate(MAX_ENTRIES);
+
+        let newest_first = |it: &Damage| Reverse((it.time.map(Timestamp::from), it.obstacle.clone(), it.fault.clone()));
+        self.damage.extend(other.damage);
+        self.damage.sort_by_cached_key(|it| (subject(it).map(str::to_owned), newest_first(it)));
+        self.damage.dedup_by(|earlier, later| subject(earlier) == subject(later));
+        self.damage.sort_by_cached_key(newest_first);
+        self.damage.truncate(MAX_ENTRIES);
+    }
+}
+
+/// The copy of a run that an entry is about.
+pub fn subject(damage: &Damage) -> [&str; 4] {
+    [&damage.cluster, &damage.namespace, &damage.workflow_id, &damage.run_id]
+}
+
+/// Damage that does not fit is found again by the next pass.
+const MAX_ENTRIES: usize = 200;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_repair_replaces_the_finding_in_either_order() {
+        let entry = |time: i64, obstacle: &str| Scrubs {
+            damage: vec![Damage { time: Some(Timestamp(time).into()), obstacle: obstacle.into(), ..Damage::default() }],
+            ..Scrubs::default()
+        };
+        for (mut one, other) in [(entry(1, "no copy"), entry(2, "")), (entry(2, ""), entry(1, "no copy"))] {
+            one.merge_copy(other);
+            assert_eq!(one, entry(2, ""));
+        }
+    }
+}
