@@ -271,6 +271,7 @@ fn start_monitor(parts: &Parts<'_>, quorum: &quorum_driver::Service) -> Monitor 
         writability: base.writability.clone(),
         documents: base.documents.clone(),
         forwarding: config.redirection.as_str(),
+        certificates: ports.certificates.clone(),
         go_away: Arc::default(),
         state: Arc::default(),
     };
@@ -299,10 +300,6 @@ impl Recovery {
         let Parts { base, engine, namespaces, config, ports, .. } = *parts;
         let (documents, log, lags) = (&base.documents, &base.failover_log, &failovers.operations.lags);
         log.start(lags.clone(), engine.quorum.clone(), &ports.spawn).await;
-        let document = documents.evacuations.clone();
-        let evacuator =
-            Evacuator { document, failovers: failovers.clone(), namespaces: namespaces.clone(), log: log.clone() };
-        evacuator.start();
         let shares = Shares { failovers: failovers.clone(), documents: documents.clone() };
         shares.start().await;
         let anti_entropy =
@@ -328,6 +325,14 @@ impl Recovery {
             settings: doctor::static_settings(config),
             ports: ports.clone(),
         };
+        let evacuator = Evacuator {
+            document: documents.evacuations.clone(),
+            failovers: failovers.clone(),
+            namespaces: namespaces.clone(),
+            log: log.clone(),
+            doctor: Arc::new(doctor.clone()),
+        };
+        evacuator.start();
         let here = Lags { shards: AllShards { hosts: None, ..lags.shards.clone() }, ..lags.clone() };
         let timeline = Timeline::new(
             here,

@@ -2,6 +2,8 @@
 
 import asyncio
 import itertools
+import json
+import random
 import sys
 import time
 
@@ -68,9 +70,10 @@ class Applications(Deployment):
             process = await start_piped(self.cleanup, *command, cwd=self.folder / "application", stderr=log)
         return Application(sdk, process)
 
-    async def survive(self, fault):
+    async def survive(self, *faults):
+        """Each fault hits the active region. Before the next fault, the namespace fails back as soon as it can."""
         require("haproxy", "go", "java")
-        await self.deploy(has_links=fault == self.cut_off)
+        await self.deploy(has_links=self.cut_off in faults)
         self.spawn("application", "haproxy -f haproxy-a.cfg")
         await self.eventually("the proxy", lambda: self.output(f"meridian status --address {self.proxy}"))
         java = ["java", "-XX:TieredStopAtLevel=1", "-cp", f"{PROVISIONED}/java:{PROVISIONED}/java/*"]
@@ -88,19 +91,38 @@ class Applications(Deployment):
 
         await self.eventually("workflows before the fault", progress)
         await self.until_healthy()
-        fault("a")
-        moment = time.monotonic()
-        await self.eventually("workflows after the fault", progress)
+        for number, fault in enumerate(faults):
+            if number:
+                await self.fail_back(faults[number - 1])
+            fault("a")
+            moment = time.monotonic()
+            await self.eventually("workflows after the fault", progress)
+            print(fault.__name__, *(f"{one.sdk} {min(one.completed_since(moment)):.1f} s" for one in applications))
         stop.set()
         await load
 
         for one in applications:
-            recovery = min(one.completed_since(moment))
-            print(f"{fault.__name__}, {one.sdk}: {recovery:.1f} s, {len(one.failures)} failed calls", *one.failures[:3])
+            print(f"{one.sdk}: {len(one.failures)} failed calls", *one.failures[:3])
             for name, acknowledged in one.acknowledged.items():
                 result = await one.call(f"result {name}")
                 self.assertIsNotNone(result, one.failures)
                 self.assertCountEqual([item for item in result.split(",") if item in acknowledged], acknowledged, name)
+
+    async def fail_back(self, fault):
+        if fault == self.kill:
+            self.start("a")
+        self.thaw("a")
+        self.links.heal()
+        await self.eventually("the plan", lambda: self.output("meridian failover shop --to a --plan", "b"))
+        await self.output("meridian failback a", "b")
+
+        async def is_protected():
+            expect(json.loads(await self.output("meridian policy shop -o json", "a"))["policies"][0]["confirmed_by"], "none")
+
+        await self.eventually("a synchronous replica", is_protected)
+
+    async def test_ten_outages_in_a_row(self):
+        await self.survive(*random.Random(1).sample([self.kill, self.freeze, self.cut_off] * 4, 10))
 
     async def test_the_region_is_killed(self):
         await self.survive(self.kill)

@@ -6,7 +6,7 @@
 //!   cluster; two multi-process clusters.
 //! - [`secured`], [`certificates`], [`tokens`]: two TLS-only clusters, and the credentials used with them.
 //! - [`stores`]: databases and indexes prepared for the servers.
-//! - [`proxy`]: a link between two servers that can be cut.
+//! - [`proxy`]: a link between two servers that can be cut; [`relay`]: two clusters that pass for one.
 //! - [`written`], [`pages`]: each host's writes, as recorded by its database; a server's HTTP endpoints and metrics.
 //! - [`ui`], [`browser`]: the published Web UI in front of a server, and a browser that reads it.
 //! - [`sdk`]: the Python and the TypeScript SDK behind one line protocol; [`cli`]: the command lines.
@@ -30,6 +30,7 @@ pub mod proxy;
 pub mod quorum;
 pub mod raw;
 pub mod regions;
+pub mod relay;
 pub mod request;
 pub mod sdk;
 pub mod secured;

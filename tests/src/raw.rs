@@ -253,6 +253,12 @@ pub fn http_path(method: &MethodDescriptor) -> Option<(&'static str, String)> {
     })
 }
 
+/// The namespace that an encoded request of the public API names.
+pub(crate) fn namespace_of(rpc: &str, request: &Bytes) -> Option<String> {
+    let request = DynamicMessage::decode(rpcs().find(|method| method.name() == rpc)?.input(), request.clone()).ok()?;
+    Some(request.get_field_by_name("namespace")?.as_str()?.to_owned())
+}
+
 /// The RPC with this name, preferring the public API.
 fn method(rpc: &str) -> MethodDescriptor {
     rpcs().chain(every_rpc()).find(|method| method.name() == rpc).unwrap_or_else(|| panic!("no RPC {rpc}"))

@@ -16,6 +16,7 @@ use crate::{
     process::Process,
     provision,
     raw::Client,
+    relay::{Arrangement, Relay},
     wait,
 };
 
@@ -55,6 +56,7 @@ pub struct Server {
     namespaces: Namespaces,
     process: Process,
     time_to_first_response: Duration,
+    relay: Option<Relay>,
 }
 
 /// The namespaces that exist at startup.
@@ -162,10 +164,30 @@ impl Server {
     }
 
     /// The server that tests of one cluster run against: Meridian with one cluster, or the real dev server if
-    /// `TESTS_SERVER=temporal`, which is how the tests themselves are tested.
+    /// `TESTS_SERVER=temporal`, which is how the tests themselves are tested. With `failovers` or `split`, it is
+    /// [two clusters](crate::relay).
     #[must_use]
     pub fn under_test(name: &str) -> Self {
-        if temporal_is_under_test() { Self::temporal(name, &[]) } else { Self::meridian(name, 1, &[]) }
+        match arrangement() {
+            Some(arrangement) => Self::relayed(name, arrangement, &[("", ""); 0]),
+            None if temporal_is_under_test() => Self::temporal(name, &[]),
+            None => Self::meridian(name, 1, &[]),
+        }
+    }
+
+    /// Two clusters with these dynamic settings, behind the one address of a relay. HTTP goes to the first cluster directly.
+    #[must_use]
+    pub fn relayed(name: &str, arrangement: Arrangement, settings: &[(&str, impl fmt::Display)]) -> Self {
+        let port = free_port(2);
+        let mut command = vec!["dev".to_owned(), format!("--port={}", port + 1)];
+        command.extend([format!("--http-port={}", port + 10), format!("--metrics-port={}", port + 20)]);
+        command.extend(settings.iter().map(|(key, value)| format!("--dynamic-config-value={key}={value}")));
+        let (ports, folder) = (vec![port + 1, port + 1 + CLUSTER_STEP], provision::scratch(name));
+        let mut server = Self::start(&provision::meridian(), &folder, command, ports, Namespaces::Default);
+        let address = format!("127.0.0.1:{port}");
+        server.relay = Some(Relay::start(arrangement, &address, server.address(0), &["default"]));
+        server.addresses = vec![address];
+        server
     }
 
     /// The real dev server with these dynamic settings.
@@ -209,6 +231,7 @@ impl Server {
             namespaces,
             process: launch(binary, folder, &command),
             time_to_first_response: Duration::ZERO,
+            relay: None,
             command,
         };
         server.wait_until_ready();
@@ -310,6 +333,16 @@ impl Server {
     #[must_use]
     pub fn folder(&self) -> &Path {
         &self.folder
+    }
+}
+
+/// How two clusters stand in for one, if `TESTS_SERVER` asks for that.
+#[must_use]
+pub fn arrangement() -> Option<Arrangement> {
+    match env::var("TESTS_SERVER").as_deref() {
+        Ok("failovers") => Some(Arrangement::Failovers),
+        Ok("split") => Some(Arrangement::Split),
+        _ => None,
     }
 }
 

@@ -21,8 +21,24 @@ use crate::{
     worker::QUERY,
 };
 
-/// Makes the calls of one client plan, retrying until all are acknowledged.
-pub(crate) async fn run(callers: Callers, namespace: NamespaceId, number: usize, plan: ClientPlan) {
+/// When a client queries its workflow.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum Queries {
+    /// At the time in its plan.
+    AsPlanned,
+    /// Also as soon as a signal is acknowledged, which is when a stale answer is most likely.
+    AfterEachSignal,
+}
+
+/// Makes the calls of one client plan, retrying until all are acknowledged. Describes the first answer to a query that lacks an
+/// acknowledged signal.
+pub(crate) async fn run(
+    callers: Callers,
+    namespace: NamespaceId,
+    number: usize,
+    plan: ClientPlan,
+    queries: Queries,
+) -> Option<String> {
     let workflow = workflow_id(number);
     let key = WorkflowKey { namespace, workflow: workflow.as_str().into() };
     let request = StartWorkflowExecutionRequest {
@@ -57,19 +73,25 @@ pub(crate) async fn run(callers: Callers, namespace: NamespaceId, number: usize,
         plan.signals.iter().map(|(after, region)| (*after, *region, true)).collect();
     calls.extend(plan.query.map(|after| (after, plan.region, false)));
     calls.sort_by_key(|(after, ..)| *after);
-    let mut sent = 0;
+    let (mut sent, mut acknowledged, mut stale) = (0, 0, None);
     for (after, region, is_signal) in calls {
         sleep_until(begin + after).await;
         if is_signal {
             sent += 1;
-            signal(&callers, region, &key, run, format!("signal-{number}-{sent}")).await;
-        } else {
-            query(&callers, region, &workflow).await;
+            acknowledged += usize::from(signal(&callers, region, &key, run, format!("signal-{number}-{sent}")).await);
+        }
+        if !is_signal || queries == Queries::AfterEachSignal {
+            let answer = query(&callers, plan.region, &workflow).await;
+            if answer.parse().is_ok_and(|received: usize| received < acknowledged) {
+                stale.get_or_insert(format!("{workflow} reports {answer} of {acknowledged} signals"));
+            }
         }
     }
+    stale
 }
 
-async fn signal(callers: &Callers, region: usize, workflow: &WorkflowKey, run: RunId, request_id: String) {
+/// Returns whether the signal was acknowledged.
+async fn signal(callers: &Callers, region: usize, workflow: &WorkflowKey, run: RunId, request_id: String) -> bool {
     let request = SignalWorkflowExecutionRequest {
         namespace: NAMESPACE.into(),
         workflow_execution: Some(execution(workflow.workflow.as_str())),
@@ -84,10 +106,12 @@ async fn signal(callers: &Callers, region: usize, workflow: &WorkflowKey, run: R
         async move { client.signal_workflow_execution(request).await }
     });
     if signaled.await.is_none() {
-        return callers.ledger.count("client: duplicate signal");
+        callers.ledger.count("client: duplicate signal");
+        return false;
     }
     callers.ledger.count("client: signal acknowledged");
     callers.ledger.acknowledged(&Fact::Signaled { workflow: workflow.clone(), request_id, run });
+    true
 }
 
 /// Queries how many signals a workflow has received.

@@ -5,7 +5,7 @@
 //! Datagrams are lost instead.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     future::Future,
     io,
     net::SocketAddr,
@@ -62,6 +62,8 @@ struct State {
     gates: BTreeMap<(Site, Site), Gate>,
     /// Until when the link between two sites is slow, and its extra latency.
     slow: BTreeMap<(Site, Site), (Instant, Duration)>,
+    /// The sites that cannot dial another cluster, because they have started without a name server.
+    without_addresses: BTreeSet<Site>,
     /// Connections that are not known to be closed.
     open: Vec<Connection>,
     trace: Trace,
@@ -102,6 +104,7 @@ impl Network {
             cut,
             gates,
             slow,
+            without_addresses: BTreeSet::new(),
             open,
             trace,
         })))
@@ -160,6 +163,14 @@ impl Network {
         self.lock().gates.entry((from, to)).or_default().clone()
     }
 
+    /// Decides anew whether a site lacks the addresses of other clusters. `lacks_them` gets the answer so far.
+    pub(crate) fn set_lacks_addresses(&self, site: Site, lacks_them: impl FnOnce(bool) -> bool) {
+        let sites = &mut self.lock().without_addresses;
+        if lacks_them(sites.remove(&site)) {
+            sites.insert(site);
+        }
+    }
+
     /// Adds latency to the link from one site to another for `time`.
     pub fn slow(&self, from: Site, to: Site, time: Duration, by: Duration) {
         let end = Instant::now() + time;
@@ -207,6 +218,10 @@ impl Network {
             let Some(to) = self.lock().any_at(&address) else {
                 return Err(io::ErrorKind::ConnectionRefused.into());
             };
+            let is_other_cluster = matches!((from, to), (Site::Host(own, _), Site::Host(other, _)) if own != other);
+            if is_other_cluster && self.lock().without_addresses.contains(&from) {
+                return Err(io::ErrorKind::HostUnreachable.into());
+            }
             let arrives = self.lock().arrival(from, to);
             sleep_until(arrives).await;
             self.gate(from, to).opened().await;

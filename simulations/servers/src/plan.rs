@@ -228,6 +228,14 @@ impl Plan {
         }
     }
 
+    /// Further queries would change the worlds of the earlier seeds.
+    pub(crate) fn queries(&self) -> crate::client::Queries {
+        match DAMAGE <= self.seed {
+            true => crate::client::Queries::AfterEachSignal,
+            false => crate::client::Queries::AsPlanned,
+        }
+    }
+
     /// Whether both sides of a failover may write.
     #[must_use]
     pub fn may_conflict(&self) -> bool {

@@ -36,6 +36,7 @@ struct Simulated {
     shell: Shell,
     /// By their numbers.
     backups: Mutex<BTreeMap<usize, Tables>>,
+    faults: Mutex<Faults>,
 }
 
 struct Member {
@@ -99,6 +100,7 @@ impl Simulated {
             background: Background::new(&ledger),
             ledger,
             backups: Mutex::default(),
+            faults: Mutex::default(),
         }
     }
 
@@ -111,11 +113,13 @@ impl Simulated {
     }
 
     fn set_faults(&self, faults: &Faults) {
+        self.faults.lock().unwrap_or_else(PoisonError::into_inner).clone_from(faults);
         for Member { name, hosts, storage, .. } in &self.members {
             storage.set_profile(DiskProfile { write: WRITE_LATENCY, ..DiskProfile::IDEAL });
             storage.delay_writes(faults.write_delay(name));
             storage.fill(if faults.is_full(name) { FOREVER } else { Duration::ZERO });
             for (number, host) in hosts.iter().enumerate() {
+                self.network.set_lacks_addresses(host.site, |lacked| faults.lacks_addresses(name, number, lacked));
                 host.clock().set_wall_skew(faults.skew(name));
                 if faults.is_killed(name, number) {
                     host.crash()
@@ -175,6 +179,10 @@ impl Testbed for Simulated {
     fn apply<'a>(&'a self, faults: &'a Faults) -> BoxFuture<'a, Result<(), String>> {
         self.set_faults(faults);
         ready(Ok(())).boxed()
+    }
+
+    fn faults(&self) -> Faults {
+        self.faults.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     fn back_up<'a>(&'a self, cluster: &'a str, number: usize) -> BoxFuture<'a, Result<(), String>> {

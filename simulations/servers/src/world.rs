@@ -96,14 +96,16 @@ impl World {
             damage::until_repaired(&self.callers, &self.disks).await;
         }
         let healed = Instant::now();
+        let mut stale_answer = None;
         for (number, client) in clients.into_iter().enumerate() {
-            if timeout_at(healed + QUIESCENCE_TIMEOUT, client).await.is_err() {
+            let Ok(stale) = timeout_at(healed + QUIESCENCE_TIMEOUT, client).await else {
                 let text = format!("the client of {} is still waiting", client::workflow_id(number));
                 return self.ledger.report_violation(
                     QUIESCENCE_INVARIANT,
                     format!("{text}, {QUIESCENCE_TIMEOUT:?} after the last fault"),
                 );
-            }
+            };
+            stale_answer = stale_answer.or(stale.ok().flatten());
         }
         let pending = async || match operator::pending_evacuation(&self.callers).await {
             None => quiescence::pending_work(&self.callers, &self.disks).await,
@@ -121,6 +123,11 @@ impl World {
         self.ledger.note("the world is quiescent".into());
         self.roll_back_and_check().await;
         self.check_stores();
+        if let Some(text) = stale_answer
+            && self.had_only_graceful_failovers()
+        {
+            self.ledger.report_violation("a query reflects the inputs that were acknowledged before it", text);
+        }
         quiescence::check_results(&self.callers, &self.plan).await;
         if let Some(retirement) = self.plan.retirement {
             operator.retire_standby(retirement, namespace, &self.plan).await;
@@ -159,15 +166,19 @@ impl World {
         }
     }
 
-    fn start_clients(&self, begin: Instant, namespace: NamespaceId) -> Vec<tokio::sync::oneshot::Receiver<()>> {
+    fn start_clients(
+        &self,
+        begin: Instant,
+        namespace: NamespaceId,
+    ) -> Vec<tokio::sync::oneshot::Receiver<Option<String>>> {
         let plans = self.plan.clients.iter().cloned().enumerate();
+        let queries = self.plan.queries();
         let start_client = |(number, client_plan): (usize, crate::plan::ClientPlan)| {
             let (done, is_done) = tokio::sync::oneshot::channel();
             let callers = self.callers.clone();
             self.background.spawn(async move {
                 sleep_until(begin + client_plan.at).await;
-                client::run(callers, namespace, number, client_plan).await;
-                let _ = done.send(());
+                let _ = done.send(client::run(callers, namespace, number, client_plan, queries).await);
             });
             is_done
         };
@@ -225,13 +236,17 @@ impl World {
         }
     }
 
+    fn had_only_graceful_failovers(&self) -> bool {
+        !self.plan.may_conflict() && !self.ledger.counts().contains_key("operator: handover taken back")
+    }
+
     fn check_stores(&self) {
         let tables: Vec<_> = self.disks.iter().map(|disk| disk.tables()).collect();
         let tables: Vec<&crate::store::Tables> = tables.iter().map(|tables| &**tables).collect();
         self.ledger.check_quiescent(&tables);
-        let is_planned =
-            !self.plan.may_conflict() && !self.ledger.counts().contains_key("operator: handover taken back");
-        if is_planned && let Some(run) = tables.iter().find_map(|tables| quiescence::has_conflict(tables)) {
+        if self.had_only_graceful_failovers()
+            && let Some(run) = tables.iter().find_map(|tables| quiescence::has_conflict(tables))
+        {
             let text = format!("{} has two branches (run {})", run.workflow.workflow, run.run);
             self.ledger.report_violation("a planned switchover makes no conflict", text);
         }

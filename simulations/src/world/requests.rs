@@ -91,7 +91,11 @@ pub(super) fn request(
                 query_reject_condition,
                 ..Default::default()
             };
-            Call::Query { query: Box::new(query_request), deadline: Timestamp::MAX }
+            Call::Query {
+                query: Box::new(query_request),
+                deadline: Timestamp::MAX,
+                consistency: replicator::io::Consistency::Local,
+            }
         }
         ClientCall::Cancel => Call::RequestCancel(Box::new(api::RequestCancelWorkflowExecutionRequest {
             workflow_execution: execution,

@@ -132,6 +132,8 @@ fn an_expired_certificate_is_reported_and_a_bad_one_changes_nothing() {
     wait::until_eq(&2.0, || b.metric("certificates_expired"));
     let _ = cli::meridian_with(&client, &["status", "--address", b.address()]).refused();
     b.until_logged("it does not accept the certificate presented to it (expired)");
+    let (code, reason) = tests::pages::page(&tests::pages::http(b.address()), "/routable");
+    assert!(code == 503 && reason.contains("certificate has expired"), "{code} {reason}");
 }
 
 /// All certificates are replaced by those of another CA while workflows run on one cluster and replicate to the other.

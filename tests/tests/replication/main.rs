@@ -12,6 +12,7 @@ mod doctor;
 mod drills;
 mod evacuations;
 mod failover;
+mod graceful;
 mod handover;
 mod in_flight;
 mod java;

@@ -86,7 +86,7 @@ impl Doctor {
     }
 
     /// The facts of all hosts.
-    async fn facts(&self) -> Result<Facts, Status> {
+    async fn facts(&self, request: GetFactsRequest) -> Result<Facts, Status> {
         let mut facts = Facts {
             replication: Some(self.replication().await?),
             settings: self.settings.clone().into_iter().chain((self.ports.settings)()).collect(),
@@ -104,17 +104,23 @@ impl Doctor {
                 }
             }
         }
+        for (namespace, poller) in request.with_pollers.then(|| frontend.pollers()).into_iter().flatten() {
+            if let Some(namespace) = self.lags.metadata.namespaces().get_by_id(namespace) {
+                facts.pollers.entry(namespace.name.clone()).or_default().all.push(poller);
+            }
+        }
         let others = self.hosts.iter().flat_map(Hosts::all_others).map(|host| async move {
-            timeout(HOST_TIMEOUT, DoctorServiceClient::new(host.channel()).get_facts(GetFactsRequest {}))
-                .await
-                .ok()?
-                .ok()
+            timeout(HOST_TIMEOUT, DoctorServiceClient::new(host.channel()).get_facts(request)).await.ok()?.ok()
         });
         for theirs in join_all(others).await.into_iter().flatten().map(Response::into_inner) {
             for (key, expiry) in theirs.certificates {
                 let known = facts.certificates.entry(key).or_insert(expiry);
                 known.seconds = known.seconds.min(expiry.seconds);
             }
+            theirs
+                .pollers
+                .into_iter()
+                .for_each(|(name, pollers)| facts.pollers.entry(name).or_default().all.extend(pollers.all));
             for (theirs, ours) in [(theirs.polled, &mut facts.polled), (theirs.unpolled, &mut facts.unpolled)] {
                 theirs.into_iter().for_each(|(name, queues)| ours.entry(name).or_default().names.extend(queues.names));
             }
@@ -124,7 +130,7 @@ impl Doctor {
 
     async fn facts_of(&self, name: &str, channel: PeerChannel) -> Option<(String, Facts, Skew)> {
         let (sent, mut client) = ((self.ports.now)(), DoctorServiceClient::new(channel));
-        let facts = timeout(PEER_TIMEOUT, client.get_facts(GetFactsRequest {})).await.ok()?.ok()?.into_inner();
+        let facts = timeout(PEER_TIMEOUT, client.get_facts(GetFactsRequest::default())).await.ok()?.ok()?.into_inner();
         let theirs = facts.time.map_or(sent, Timestamp::from);
         Some((name.to_owned(), facts, Skew { ahead: theirs.since((self.ports.now)()), behind: sent.since(theirs) }))
     }
@@ -157,7 +163,7 @@ impl Doctor {
                 seen.skews.insert(name, skew);
             }
         }
-        seen.facts.insert(seen.here.clone(), self.facts().await?);
+        seen.facts.insert(seen.here.clone(), self.facts(GetFactsRequest::default()).await?);
         let members =
             seen.namespaces.iter().flat_map(|namespace| namespace.members().map(move |cluster| (namespace, cluster)));
         let members = members.filter(|(it, cluster)| {
@@ -193,8 +199,8 @@ impl DoctorService for Doctor {
         Box::pin(async move { Ok(Response::new(self.monitor.heartbeat(request.into_inner()))) })
     }
 
-    fn get_facts(&self, _: Request<GetFactsRequest>) -> Reply<'_, Facts> {
-        Box::pin(async move { self.facts().await.map(Response::new) })
+    fn get_facts(&self, request: Request<GetFactsRequest>) -> Reply<'_, Facts> {
+        Box::pin(async move { self.facts(request.into_inner()).await.map(Response::new) })
     }
 }
 

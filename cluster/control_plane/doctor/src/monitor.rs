@@ -2,7 +2,8 @@
 //! heartbeats and health checks, and tell the frontend which calls to hold.
 
 use std::{
-    collections::BTreeMap,
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
@@ -18,7 +19,7 @@ use metadata::Metadata;
 use multi_host::missing_service;
 use operations::heartbeats::Heartbeats;
 use persistence::writability::Writability;
-use proto::meridian::doctor::v1::{GetHeartbeatRequest, Heartbeat};
+use proto::meridian::doctor::v1::{GetHeartbeatRequest, Heartbeat, WorkResults};
 use quorum_driver::Quorum;
 use replicator::{
     identity::{Database, Evidence},
@@ -50,6 +51,8 @@ pub struct Monitor {
     pub documents: Documents,
     /// The name of the cluster's policy for forwarding calls.
     pub forwarding: &'static str,
+    /// When each certificate of this process expires, by its configuration key.
+    pub certificates: Arc<dyn Fn() -> BTreeMap<String, replicator::time::Timestamp> + Send + Sync>,
     /// Notified when the clients' connections should get a GOAWAY.
     pub go_away: Arc<Notify>,
     /// What clones of the monitor share.
@@ -125,6 +128,31 @@ impl Monitor {
         overdue.collect()
     }
 
+    fn has_expired_certificate(&self) -> bool {
+        let now = (self.frontend.clock)();
+        (self.certificates)()
+            .iter()
+            .any(|(key, expiry)| key.starts_with("global.tls.frontend.server.") && *expiry <= now)
+    }
+
+    /// A heartbeat has no room for all work. So it has what fails here, and for comparison what fails at a peer.
+    fn failing_work(&self, peers: &BTreeMap<String, Contact>) -> Vec<WorkResults> {
+        let namespaces = self.metadata.namespaces();
+        let reported = peers.values().flat_map(|it| &it.heartbeat).flat_map(|it| &it.work);
+        let failing_elsewhere = reported.filter(|it| health::is_failing([it.completed, it.failed]));
+        let failing_elsewhere = BTreeSet::from_iter(
+            failing_elsewhere.filter_map(|it| Some((namespaces.get(&it.namespace)?.id, it.work.clone()))),
+        );
+        let is_wanted = |work: &_, counts| health::is_failing(counts) || failing_elsewhere.contains(work);
+        let mut counts = Vec::from_iter(self.frontend.task_results.recent((self.frontend.clock)(), is_wanted));
+        counts.sort_by_key(|(work, [_, failed])| Reverse((failing_elsewhere.contains(work), *failed)));
+        let results =
+            counts.into_iter().take(MAX_REPORTED_WORK).filter_map(|((namespace, work), [completed, failed])| {
+                Some(WorkResults { namespace: namespaces.get_by_id(namespace)?.name.clone(), work, completed, failed })
+            });
+        results.collect()
+    }
+
     /// What this process has in its memory.
     pub fn observe_self(&self) -> Observations {
         let view = self.metadata.clusters().view();
@@ -143,6 +171,8 @@ impl Monitor {
                 forwarding: self.forwarding.into(),
                 time: Some((self.frontend.clock)().into()),
                 clock_doubt: self.clock_doubt.get().unwrap_or_default(),
+                has_expired_certificate: self.has_expired_certificate(),
+                work: self.failing_work(&peers),
             },
             peers,
             disowned_by: state.disowned.clone().filter(|(_, at)| at.elapsed() < DISOWNED_TIME).map(|(by, _)| by),
@@ -219,6 +249,8 @@ fn views_of_shares(namespace: Arc<Namespace>) -> Vec<Arc<Namespace>> {
 }
 
 const INTERVAL: Duration = Duration::from_millis(500);
+
+const MAX_REPORTED_WORK: usize = 32;
 
 /// A client may reconnect before DNS or its load balancer has switched, so the GOAWAY is repeated.
 const GO_AWAY_INTERVAL: Duration = Duration::from_secs(5);

@@ -332,6 +332,7 @@ impl FailoverService for Failovers {
             let namespace = self.driver.metadata.namespaces().resolve(&request.into_inner().namespace)?;
             let mut readiness = self.driver.inspector().local(&namespace).await;
             readiness.supports_shares &= self.split_obstacle(&namespace).is_none();
+            readiness.serving_obstacle = self.serving_obstacle(&namespace).await.unwrap_or_default();
             Ok(Response::new(readiness))
         })
     }

@@ -28,6 +28,21 @@ impl Failovers {
         }
     }
 
+    /// Why this cluster could not serve at once if it were handed a namespace now. Only a namespace that fails over automatically needs
+    /// a lease.
+    pub(super) async fn serving_obstacle(&self, namespace: &Namespace) -> Option<String> {
+        let (quorum, here) = (&self.driver.quorum, self.driver.metadata.clusters().own().name.clone());
+        if !quorum.controls_failover(namespace.id) || namespace.is_active_in(&here) {
+            return None;
+        }
+        for source in namespace.active_clusters().filter(|it| **it != here) {
+            if self.contact(source).is_some_and(|it| !it.is_answering()) && self.problem(source).await.is_some() {
+                return Some(format!("it does not reach {source}"));
+            }
+        }
+        quorum.obstacle_to_lease().await
+    }
+
     /// The evidence about a peer, if it is connected.
     pub(super) fn contact(&self, cluster: &ClusterName) -> Option<health::Contact> {
         Some(self.monitor.heartbeats.contact(self.driver.metadata.clusters().view().peers.get(cluster)?))

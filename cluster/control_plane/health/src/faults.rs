@@ -25,8 +25,18 @@ use crate::observations::{Observations, OverdueMove, critical, warning};
 
 pub(crate) fn check(seen: &Observations) -> Vec<Finding> {
     let links = seen.links().filter_map(|(from, peer)| link(seen, from, peer)).collect();
-    [links, evacuations(seen), quorum(seen), quarantine(seen), unserved(seen), groups(seen), setup(seen), moves(seen)]
-        .concat()
+    [
+        links,
+        evacuations(seen),
+        quorum(seen),
+        quarantine(seen),
+        unserved(seen),
+        groups(seen),
+        setup(seen),
+        moves(seen),
+        certificates(seen),
+    ]
+    .concat()
 }
 
 /// A finding for the namespaces that take no writes, and that no other critical finding names.
@@ -52,6 +62,25 @@ fn moves(seen: &Observations) -> Vec<Finding> {
         Finding { command, ..warning("moves", "", vec![namespace.clone()], text, advice) }
     };
     seen.overdue_moves.iter().map(finding).collect()
+}
+
+/// `doctor` has all certificates of the clusters that it could ask, with their dates.
+fn certificates(seen: &Observations) -> Vec<Finding> {
+    let is_checked_by_doctor = |name: &str| seen.has_asked_peers && seen.facts.contains_key(name);
+    let has_expired =
+        |name: &&str| seen.report(name).is_some_and(|it| it.has_expired_certificate) && !is_checked_by_doctor(name);
+    let finding = |name| {
+        let text =
+            format!("The certificate of cluster {name} has expired, so no client or peer can open a connection to it.");
+        critical(
+            "certificates",
+            name,
+            seen.shared_by(&[name]),
+            text,
+            "Replace its files; they are reloaded without a restart.",
+        )
+    };
+    seen.cluster_names().filter(has_expired).map(finding).collect()
 }
 
 fn setup(seen: &Observations) -> Vec<Finding> {

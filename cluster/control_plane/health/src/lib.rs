@@ -19,6 +19,7 @@ mod faults;
 mod damage;
 mod preparedness;
 mod verifications;
+mod workers;
 
 mod headline;
 
@@ -32,13 +33,20 @@ pub use self::{
     departures::{departed, departed_ids, evacuated_ids, evacuated_namespaces, is_evacuated},
     observations::{FORWARDING_KEY, Observations, OverdueMove, Skew},
     verdicts::Route,
+    workers::{fails_more, is_failing},
 };
 
 /// What is wrong now. If the peers were asked for their facts, also what would spoil a failover.
 #[must_use]
 pub fn diagnose(seen: &Observations) -> Diagnosis {
-    let mut findings =
-        [clusters::check(seen), faults::check(seen), damage::check(seen), verifications::check(seen)].concat();
+    let mut findings = [
+        clusters::check(seen),
+        faults::check(seen),
+        damage::check(seen),
+        verifications::check(seen),
+        workers::check(seen),
+    ]
+    .concat();
     findings.extend(faults::refusals(seen, &findings));
     if seen.has_asked_peers {
         findings.extend(preparedness::check(seen));

@@ -51,6 +51,9 @@ impl Observations {
     /// The reason why it should not, as a clause.
     pub fn check_routable(&self, only: Option<&str>) -> Result<(), String> {
         self.problem(&self.here).map_or(Ok(()), Err)?;
+        if self.own.has_expired_certificate {
+            return Err("this cluster's certificate has expired".into());
+        }
         let deciding: Vec<_> = match only {
             Some(name) => self.all_namespaces().filter(|it| it.name == name).collect(),
             None if self.namespaces.is_empty() => self.unreplicated.iter().collect(),
@@ -156,7 +159,7 @@ impl Observations {
         self.quorum.unprotected.iter().find(|it| it.blocks_writes && it.namespace == name)
     }
 
-    fn report(&self, cluster: &str) -> Option<&Heartbeat> {
+    pub(crate) fn report(&self, cluster: &str) -> Option<&Heartbeat> {
         if cluster == self.here { Some(&self.own) } else { self.peers.get(cluster)?.report() }
     }
 

@@ -418,6 +418,20 @@ impl Quorum {
         })
     }
 
+    /// Why this cluster could not accept a namespace at once, as a clause. It needs a lease, and a round trip to the leader.
+    pub async fn obstacle_to_lease(&self) -> Option<String> {
+        let Ok(Ok(view)) = timeout(LOCATION_TIMEOUT, self.describe()).await else {
+            return Some("its member of the quorum does not respond".into());
+        };
+        let leader = view.members.iter().find(|member| member.name == view.leader);
+        let hears_leader = leader.and_then(|it| it.heard).is_some_and(|ago| duration(Some(&ago)) < CONTACT_TIMEOUT);
+        match (hears_leader, duration(view.lease.as_ref()).is_zero()) {
+            (false, _) => Some("it has no contact with the quorum's leader".into()),
+            (true, true) => Some("it has no lease from the quorum".into()),
+            (true, false) => None,
+        }
+    }
+
     /// The decisions and the members, as this cluster's member sees them.
     pub async fn describe(&self) -> Result<GetQuorumResponse, Status> {
         match self.locate().await? {

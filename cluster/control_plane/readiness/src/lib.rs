@@ -140,6 +140,7 @@ impl Inspector<'_> {
             silent_shards: lacking.unresponsive.iter().map(|shard| shard.0).collect(),
             unannounced_clusters: unannounced.map(ToString::to_string).collect(),
             metadata: Some(self.local_metadata(namespace)),
+            serving_obstacle: String::new(),
         }
     }
 

@@ -27,6 +27,9 @@ enum Requirement {
     Shards,
     /// The last writes of third clusters have arrived. Each cluster replicates only its own.
     ThirdClusterWrites,
+    /// The cluster has its lease, and reaches the cluster that is to be its standby. After an outage, that takes seconds longer than
+    /// receiving the missing events.
+    Contact,
     /// The shards know which features the other clusters support. Otherwise they reject them all.
     PeerFeatures,
     /// The cluster's release reports what the following requirements compare.
@@ -98,12 +101,13 @@ pub struct Takeover<'a> {
 type Finding = Option<(Effect, String)>;
 
 impl Requirement {
-    const ALL: [Self; 15] = [
+    const ALL: [Self; 16] = [
         Self::NamespaceRecord,
         Self::Quarantine,
         Self::Resync,
         Self::Shards,
         Self::ThirdClusterWrites,
+        Self::Contact,
         Self::PeerFeatures,
         Self::MetadataReport,
         Self::NamespaceSettings,
@@ -124,6 +128,7 @@ impl Requirement {
             Self::Resync => "resync",
             Self::Shards => "shards",
             Self::ThirdClusterWrites => "third-cluster-writes",
+            Self::Contact => "contact",
             Self::PeerFeatures => "peer-features",
             Self::MetadataReport => "metadata-report",
             Self::NamespaceSettings => "namespace-settings",
@@ -153,6 +158,7 @@ impl Requirement {
             Self::Resync => takeover.resync(),
             Self::Shards => takeover.shards(),
             Self::ThirdClusterWrites => takeover.third_cluster_writes(),
+            Self::Contact => takeover.contact(),
             Self::PeerFeatures => takeover.peer_features(),
             Self::MetadataReport => takeover.metadata_report(),
             Self::NamespaceSettings => takeover.settings(),
@@ -219,6 +225,12 @@ impl Takeover<'_> {
             let (to, names) = (self.to, names.join(", "));
             (Effect::Wait, format!("cluster {to} may lack writes from {names} (exclude lost clusters with --without)"))
         })
+    }
+
+    fn contact(&self) -> Finding {
+        let (to, obstacle) = (self.to, &self.target.serving_obstacle);
+        (!obstacle.is_empty())
+            .then(|| (Effect::Wait, format!("cluster {to} could not serve at once, because {obstacle}")))
     }
 
     fn peer_features(&self) -> Finding {

@@ -131,6 +131,31 @@ pub fn omissions(evacuation: &Evacuation) -> Vec<String> {
     all.into_iter().flatten().collect()
 }
 
+/// What becomes of the cluster's workers, in sentences.
+pub fn workers(evacuation: &Evacuation) -> Vec<String> {
+    let (request, namespaces) = (evacuation.request.clone().unwrap_or_default(), &evacuation.worker_namespaces);
+    let get = if evacuation.start_time.is_some() { "get" } else { "would get" };
+    let tasks = if request.is_failback { "tasks again" } else { "no more tasks" };
+    let change = (!namespaces.is_empty())
+        .then(|| format!("The workers of {} {get} {tasks} in: {}.", request.cluster, some_names(namespaces)));
+    let unknown = evacuation
+        .moves
+        .iter()
+        .map(|it| it.namespace.clone())
+        .filter(|it| request.excludes_workers && !namespaces.contains(it));
+    let unknown = Some(Vec::from_iter(unknown)).filter(|it| !it.is_empty()).map(|names| {
+        format!(
+            "They still get tasks in: {}. Repeat the command at a cluster that has those namespaces.",
+            some_names(&names)
+        )
+    });
+    let orphaned = evacuation
+        .orphaned_queues
+        .iter()
+        .map(|it| format!("Task queue {} of {} has no other worker.", it.task_queue, it.namespace));
+    change.into_iter().chain(unknown).chain(orphaned).collect()
+}
+
 /// The state of a move, as a word.
 pub fn state(evacuation: &Evacuation, planned: &Move) -> &'static str {
     match planned.state() {
@@ -179,6 +204,14 @@ pub struct Report<'a> {
     moves: Vec<Row>,
     unreplicated_namespaces: &'a [String],
     unreachable_clusters: &'a [String],
+    worker_namespaces: &'a [String],
+    queues_without_workers: Vec<Queue<'a>>,
+}
+
+#[derive(Debug, Serialize)]
+struct Queue<'a> {
+    namespace: &'a str,
+    task_queue: &'a str,
 }
 
 #[derive(Debug, Serialize)]
@@ -225,6 +258,12 @@ impl<'a> Report<'a> {
             moves: evacuation.moves.iter().map(row).collect(),
             unreplicated_namespaces: &evacuation.unreplicated_namespaces,
             unreachable_clusters: &evacuation.unreachable_clusters,
+            worker_namespaces: &evacuation.worker_namespaces,
+            queues_without_workers: evacuation
+                .orphaned_queues
+                .iter()
+                .map(|it| Queue { namespace: &it.namespace, task_queue: &it.task_queue })
+                .collect(),
         }
     }
 }
@@ -256,6 +295,7 @@ impl fmt::Display for Report<'_> {
             }
         }
         omissions(self.evacuation).iter().try_for_each(|line| writeln!(f, "{line}"))?;
+        workers(self.evacuation).into_iter().try_for_each(|line| writeln!(f, "{}", Text::from(line)))?;
         if !self.plan && !self.evacuation.evacuated_namespaces.is_empty() {
             writeln!(
                 f,

@@ -4,21 +4,37 @@ use std::{io, sync::Arc, time::Duration};
 
 use hyper_util::rt::TokioIo;
 use tls::{Client, LogLimiter, TlsStream, reason};
-use tokio::{net::TcpStream, time::timeout};
+use tokio::{
+    net::{TcpStream, lookup_host},
+    time::timeout,
+};
 use tonic::transport::{Channel, Endpoint, Error, Uri};
 use tower::{Service, service_fn};
 use tracing::warn;
+
+use crate::names::Names;
 
 /// Opens a channel to `host:port`. The channel connects on first use, and reconnects when needed.
 pub type Connector = Arc<dyn Fn(&str) -> Channel + Send + Sync>;
 
 /// Dials with TLS wherever `client_for` returns a client.
 pub fn tls_connector(client_for: impl Fn(&str) -> Option<Client> + Send + Sync + 'static) -> Connector {
-    let log_limiter = Arc::new(LogLimiter::default());
+    let (log_limiter, names) = (Arc::new(LogLimiter::default()), Arc::new(Names::default()));
     Arc::new(move |address| match (endpoint(address), client_for(address)) {
-        (Ok(endpoint), None) => endpoint.connect_lazy(),
+        (Ok(endpoint), None) => {
+            let names = names.clone();
+            endpoint.connect_with_connector_lazy(service_fn(move |uri: Uri| {
+                let names = names.clone();
+                async move { connect_tcp(&names, &uri).await.map(TokioIo::new) }
+            }))
+        }
         (Ok(endpoint), Some(client)) => {
-            let dialer = TlsDialer { client, address: address.to_owned(), log_limiter: Some(log_limiter.clone()) };
+            let dialer = TlsDialer {
+                client,
+                address: address.to_owned(),
+                log_limiter: Some(log_limiter.clone()),
+                names: names.clone(),
+            };
             dialer.origin(endpoint).connect_with_connector_lazy(dialer.dial())
         }
         // Addresses are validated earlier. An invalid one gets a channel to a host that does not exist.
@@ -34,6 +50,7 @@ struct TlsDialer {
     address: String,
     /// Rate-limits the logging of failures; `None` if the caller sees them anyway.
     log_limiter: Option<Arc<LogLimiter>>,
+    names: Arc<Names>,
 }
 
 impl TlsDialer {
@@ -60,10 +77,8 @@ impl TlsDialer {
     }
 
     async fn connect(&self, uri: &Uri) -> io::Result<TlsStream<TcpStream>> {
-        let host = uri.host().unwrap_or_default();
-        let stream = TcpStream::connect((host.trim_matches(['[', ']']), uri.port_u16().unwrap_or(443))).await?;
-        stream.set_nodelay(true)?;
-        self.client.connect(host, stream).await.map_err(|error| {
+        let stream = connect_tcp(&self.names, uri).await?;
+        self.client.connect(uri.host().unwrap_or_default(), stream).await.map_err(|error| {
             let reason = reason(&error);
             if let Some(withheld) = self.log_limiter.as_ref().and_then(|log_limiter| log_limiter.admit(reason.as_str()))
             {
@@ -72,6 +87,14 @@ impl TlsDialer {
             io::Error::other(reason.to_string())
         })
     }
+}
+
+async fn connect_tcp(names: &Names, uri: &Uri) -> io::Result<TcpStream> {
+    let name = format!("{}:{}", uri.host().unwrap_or_default(), uri.port_u16().unwrap_or(443));
+    let addresses = names.resolve(&name, async { lookup_host(&name).await.map(Vec::from_iter) }).await?;
+    let stream = TcpStream::connect(addresses.as_slice()).await?;
+    stream.set_nodelay(true)?;
+    Ok(stream)
 }
 
 /// The endpoint settings for dialling `host:port`.
@@ -104,7 +127,7 @@ pub async fn connect_now(endpoint: Endpoint, address: &str, tls_client: Option<C
     match tls_client {
         None => endpoint.connect().await,
         Some(client) => {
-            let dialer = TlsDialer { client, address: address.to_owned(), log_limiter: None };
+            let dialer = TlsDialer { client, address: address.to_owned(), log_limiter: None, names: Arc::default() };
             dialer.origin(endpoint).connect_with_connector(dialer.dial()).await
         }
     }
@@ -114,7 +137,7 @@ pub async fn connect_now(endpoint: Endpoint, address: &str, tls_client: Option<C
 #[must_use]
 pub fn connect_lazily(endpoint: Endpoint, address: &str, tls_client: Option<Client>) -> Channel {
     let Some(client) = tls_client else { return endpoint.connect_lazy() };
-    let dialer = TlsDialer { client, address: address.to_owned(), log_limiter: None };
+    let dialer = TlsDialer { client, address: address.to_owned(), log_limiter: None, names: Arc::default() };
     dialer.origin(endpoint).connect_with_connector_lazy(dialer.dial())
 }
 

@@ -6,6 +6,8 @@
 #![allow(clippy::disallowed_methods, reason = "this is the real world")]
 
 mod clock;
+mod names;
+
 pub mod dial;
 mod failed;
 mod signals;

@@ -68,6 +68,14 @@ pub enum Error {
 }
 
 impl Error {
+    /// Whether a run, or a part of one, is missing.
+    pub(crate) fn is_not_found(&self) -> bool {
+        match self {
+            Self::Status(status) => status.code() == Code::NotFound,
+            error => matches!(error, Self::Refused(Failure::NotFound(_))),
+        }
+    }
+
     /// An invalid-argument error. Retrying does not help.
     pub fn invalid(message: impl Into<String>) -> Self {
         Self::Refused(Failure::InvalidArgument(message.into()))
@@ -341,6 +349,15 @@ const MAX_MESSAGE_WITH_DETAIL: usize = 2000;
 const MAX_DETAIL: usize = 2000;
 
 const TRUNCATED: &str = "... <truncated>";
+
+/// The cluster that an error names as the active one.
+pub(crate) fn reported_active_cluster(error: &Error) -> Option<String> {
+    match error {
+        Error::Refused(Failure::NotActive { active, .. }) => Some(active.clone()),
+        Error::Status(status) => active_cluster(status),
+        _ => None,
+    }
+}
 
 #[cfg(test)]
 mod tests {

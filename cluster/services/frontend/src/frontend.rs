@@ -17,7 +17,7 @@ use metadata::PeerChannel;
 use proto::temporal::api::workflowservice::v1::get_system_info_response::Capabilities;
 use replicator::{
     ids::{RunId, WorkflowId, WorkflowKey},
-    io::{Call, Request, Response, RunView},
+    io::{Call, Failure, Reply, Request, Response, RunView},
     namespace::Namespace,
     time::Timestamp,
     version::ClusterName,
@@ -39,6 +39,7 @@ use crate::{
     refused_workers::RefusedWorkers,
     shards::Shards,
     shares::ShareWorkers,
+    task_results::TaskResults,
     visibility_reader::VisibilityReader,
     workers::Workers,
 };
@@ -154,6 +155,8 @@ pub struct Frontend {
     pub(crate) call_bytes: history::ByteBudget,
     pub(crate) refused_workers: RefusedWorkers,
     pub(crate) polled_queues: PolledQueues,
+    /// What has become of the tasks of the workers that are connected to this process.
+    pub task_results: TaskResults,
     pub(crate) workers: Arc<Workers>,
     /// Identifies this process incarnation: see [`Self::start_id`].
     incarnation: Uuid,
@@ -182,6 +185,7 @@ impl Frontend {
             call_bytes: history::ByteBudget::new("requests and responses", budgets.calls),
             refused_workers: RefusedWorkers::default(),
             polled_queues: PolledQueues::default(),
+            task_results: TaskResults::default(),
             workers: Arc::new(Workers::new(budgets.workers)),
             incarnation,
             polls: Arc::default(),
@@ -212,6 +216,12 @@ impl Frontend {
     #[must_use]
     pub fn polled_queues(&self) -> Vec<(replicator::ids::NamespaceId, String)> {
         self.polled_queues.recent(self.now())
+    }
+
+    /// The workers behind [`Self::polled_queues`].
+    #[must_use]
+    pub fn pollers(&self) -> Vec<(replicator::ids::NamespaceId, proto::meridian::doctor::v1::Poller)> {
+        self.polled_queues.pollers(self.now())
     }
 
     /// Determines the origin of a call, if access control is enabled. `is_internal`: another host of the cluster
@@ -297,7 +307,29 @@ impl Frontend {
         run: Option<RunId>,
         call: Call,
     ) -> Result<Response, Error> {
-        Ok(self.shards.call(Request { workflow, run, call }).await?)
+        Ok(self.call_unless_cut_off(Request { workflow, run, call }).await?)
+    }
+
+    /// A shard holds its replies until the synchronous replica has confirmed their writes. A cluster that is cut off can neither get that
+    /// confirmation nor drop the replica, so its callers must be sent away.
+    pub(crate) async fn call_unless_cut_off(&self, request: Request) -> Reply {
+        let namespace = request.workflow.namespace;
+        let reply = self.shards.call(request);
+        if self.namespaces.by_id(namespace).is_none_or(|it| it.sync_replica.is_none()) {
+            return reply.await;
+        }
+        let cut_off = async {
+            sleep(MIN_CONFIRMATION_WAIT).await;
+            self.outlooks.wait_for_unavailable(namespace).await;
+        };
+        tokio::select! {
+            biased;
+            reply = reply => reply,
+            () = cut_off => {
+                let text = "this cluster can no longer serve the namespace; the outcome of the call is unknown; try again";
+                Err(Failure::Unavailable(text.into()))
+            }
+        }
     }
 
     /// Sends a shard a request whose response carries no data.
@@ -329,5 +361,8 @@ impl std::ops::Deref for Frontend {
 pub(crate) fn unexpected(response: &Response) -> Error {
     Error::Internal(format!("unexpected response from a shard: {response:?}"))
 }
+
+/// A read that needs no confirmation is answered by then, also in a cluster that is cut off.
+const MIN_CONFIRMATION_WAIT: Duration = Duration::from_millis(500);
 
 const MAX_CONCURRENT_LISTS: usize = 16;

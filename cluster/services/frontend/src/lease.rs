@@ -9,7 +9,7 @@ use std::time::Duration;
 use authorization::Role;
 use replicator::{io::Failure, namespace::Namespace};
 use tokio::time::{Instant, sleep};
-use tonic::{Code, Status};
+use tonic::Status;
 
 use crate::{
     caller::Caller,
@@ -48,7 +48,7 @@ impl Frontend {
         {
             return Err(Failure::Unavailable(status.message().into()));
         }
-        self.shards.call(request).await
+        self.call_unless_cut_off(request).await
     }
 
     /// Fails if another cluster is known to be active. The quorum knows this before the namespace's record does,
@@ -63,11 +63,7 @@ impl Frontend {
     /// Maps the error of a failed read: without a lease, `NOT_FOUND` becomes the lease error. A run that is missing
     /// here may have started in another cluster, and SDKs do not retry `NOT_FOUND`.
     pub(crate) fn recheck_not_found(&self, caller: &Caller, namespace: &Namespace, error: Error) -> Error {
-        let is_missing = match &error {
-            Error::Status(status) => status.code() == Code::NotFound,
-            error => matches!(error, Error::Refused(Failure::NotFound(_))),
-        };
-        if is_missing { self.check_lease(caller, namespace).err().unwrap_or(error) } else { error }
+        if error.is_not_found() { self.check_lease(caller, namespace).err().unwrap_or(error) } else { error }
     }
 
     /// Fails if this cluster does not hold the lease, or has lost it.
@@ -99,6 +95,7 @@ mod tests {
     use metadata::{PeerChannel, Signature};
     use proto::temporal::api::{common::v1::WorkflowExecution, workflowservice::v1 as api};
     use replicator::{io::Response, version::ClusterName};
+    use tonic::Code;
 
     use super::*;
     use crate::{

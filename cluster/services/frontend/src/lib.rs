@@ -41,6 +41,7 @@ mod workers;
 mod outlook;
 pub mod share_lag;
 mod shares;
+mod task_results;
 
 mod frontend;
 mod long_polls;

@@ -41,10 +41,15 @@ impl Outlooks {
     /// Returns when a long poll should end as if it had timed out, so that the next one can go to another cluster. An
     /// error would make the SDK back off.
     pub(crate) async fn until_unavailable(&self, namespace: NamespaceId) {
-        let mut changes = self.0.subscribe();
         if self.of(namespace) == Some(Outlook::Unavailable) {
             sleep(MIN_POLL_TIME).await;
         }
+        self.wait_for_unavailable(namespace).await;
+    }
+
+    /// Returns as soon as a namespace is unavailable.
+    pub(crate) async fn wait_for_unavailable(&self, namespace: NamespaceId) {
+        let mut changes = self.0.subscribe();
         while self.of(namespace) != Some(Outlook::Unavailable) {
             // This holds the sender, so the channel is never closed.
             let _ = changes.changed().await;

@@ -11,8 +11,7 @@ use hosts::poll_redirect_target;
 use prost::Message;
 use proto::temporal::api::enums::v1::NamespaceState as State;
 use replicator::{
-    ids::NamespaceId,
-    io::Failure,
+    io::{Consistency, Failure},
     namespace::{Namespace, NamespaceState},
     placement::IdSet,
     time::Timestamp,
@@ -28,7 +27,7 @@ use crate::{
     call_bytes,
     caller::{Caller, FORWARDED_VERSION},
     claim::{Claim, undecodable},
-    errors::{Error, active_cluster},
+    errors::{Error, reported_active_cluster},
     frontend::Frontend,
     handlers,
     metrics::UNKNOWN,
@@ -62,7 +61,9 @@ impl Frontend {
             match namespace {
                 Some(namespace) => {
                     self.polled_queues.record(caller, namespace.id, metrics.began);
-                    self.route_to_cluster(caller, &namespace).await
+                    let response = self.route_to_cluster(caller, &namespace).await?;
+                    self.task_results.record(caller, &namespace, metrics.began);
+                    Ok(response)
                 }
                 None => self.handle(caller, None).await,
             }
@@ -176,13 +177,19 @@ impl Frontend {
                 }
                 // A refusal would deny what the first attempt may have done.
                 _ if 0 < attempt && caller.rpc.waits_after_write => return outcome.map_err(|_| outcome_unknown()),
+                // An update that was only admitted is not replicated. Its caller is sending it again at this moment.
+                _ if 0 < attempt && caller.rpc.name == "PollWorkflowExecutionUpdate" => {
+                    return outcome
+                        .map_err(|it| if it.is_not_found() { failover_in_progress(&namespace.name) } else { it });
+                }
                 _ => return outcome,
             }
         }
         Err(failover_in_progress(&namespace.name))
     }
 
-    /// Forwards a call, and abandons it shortly after the namespace fails over from that cluster.
+    /// Forwards a call, and abandons it shortly after the namespace fails over from that cluster. A read, such as a long poll, then goes
+    /// to the new active cluster.
     async fn forward_while_active(
         &self,
         caller: &Caller,
@@ -197,12 +204,15 @@ impl Frontend {
                 known = self.namespaces.changed(&known).await?;
             }
             sleep(FORWARD_GRACE_PERIOD).await;
-            Some(())
+            Some(known)
         };
         select! {
             biased;
             response = self.forward(caller, cluster, namespace.id) => response.map_err(Error::from),
-            Some(()) = failed_over => {
+            Some(known) = failed_over => {
+                if caller.rpc.is_read() {
+                    return Err(self.not_active(caller, &known));
+                }
                 let text = format!("cluster {cluster} does not respond, and the namespace has failed over from it; try again");
                 Err(Undelivered::NoResponse.status(text).into())
             }
@@ -227,31 +237,42 @@ impl Frontend {
             true => self.is_active_for(caller, known),
             false => version <= caller.assignment(known).version,
         };
-        match self.await_namespace_update(namespace.id, is_current).await {
-            true => self.serve_locally(caller, namespace).await,
-            false => outcome,
+        match self.await_namespace_update(namespace, is_current).await {
+            Some(updated) => self.serve_locally(caller, &updated).await,
+            None => outcome,
         }
     }
 
-    /// Waits briefly for a newer record of a namespace. Returns whether it arrived.
-    async fn await_namespace_update(&self, id: NamespaceId, is_current: impl Fn(&Namespace) -> bool) -> bool {
+    /// Waits briefly for a record of a namespace that is newer than `seen`, unless `seen` is current and still the newest.
+    async fn await_namespace_update(
+        &self,
+        seen: &Arc<Namespace>,
+        is_current: impl Fn(&Namespace) -> bool,
+    ) -> Option<Arc<Namespace>> {
         let updated = async {
-            let mut known = self.namespaces.by_id(id).filter(|known| !is_current(known))?;
+            let mut known = self.namespaces.by_id(seen.id)?;
             while !is_current(&known) {
                 known = self.namespaces.changed(&known).await?;
             }
-            Some(())
+            Some(known).filter(|known| !Arc::ptr_eq(known, seen))
         };
-        matches!(timeout(FAILOVER_PROPAGATION_TIMEOUT, updated).await, Ok(Some(())))
+        timeout(FAILOVER_PROPAGATION_TIMEOUT, updated).await.ok()?
     }
 
     /// Serves a call in this cluster.
     pub(crate) async fn serve_locally(&self, caller: &Caller, namespace: &Arc<Namespace>) -> Result<Bytes, Error> {
         check_state(caller.rpc, namespace)?;
         let is_active = self.is_active_for(caller, namespace);
+        // Each cluster with a share describes its own part of a task queue.
+        let describes_own_part =
+            caller.rpc.name == "DescribeTaskQueue" && namespace.has_share_in(&self.cluster_info.cluster);
+        let needs_latest = self.consistency_for(caller, namespace) == Consistency::Latest;
+        // A shard refuses a write by itself, but as a standby it would answer a read.
+        if needs_latest && caller.rpc.is_read() && !is_active && !describes_own_part {
+            return Err(self.not_active(caller, namespace));
+        }
         if !caller.rpc.needs_lease() || !is_active {
-            // A caller whose read may be forwarded expects the active cluster's data.
-            let expects_latest = is_active && self.may_forward(caller, namespace);
+            let expects_latest = is_active && needs_latest;
             if expects_latest {
                 self.check_active_cluster(caller, namespace)?;
             }
@@ -450,15 +471,6 @@ fn check_state(rpc: &Rpc, namespace: &Namespace) -> Result<(), Error> {
         return Ok(());
     }
     Err(Error::NamespaceInvalidState { namespace: namespace.name.clone(), state, allowed: allowed.to_vec() })
-}
-
-/// The cluster that an error names as the active one.
-fn reported_active_cluster(error: &Error) -> Option<String> {
-    match error {
-        Error::Refused(Failure::NotActive { active, .. }) => Some(active.clone()),
-        Error::Status(status) => active_cluster(status),
-        _ => None,
-    }
 }
 
 /// Records the metrics of one call. If it is dropped before `end`, the call counts as cancelled.

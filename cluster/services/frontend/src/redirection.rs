@@ -11,7 +11,12 @@ use config::Setting;
 use hosts::calls;
 use http::uri::PathAndQuery;
 use proto::grpc::BytesCodec;
-use replicator::{ids::NamespaceId, namespace::Namespace, version::ClusterName};
+use replicator::{
+    ids::NamespaceId,
+    io::{Consistency, Failure},
+    namespace::Namespace,
+    version::ClusterName,
+};
 use tonic::{
     Code, Request, Status,
     client::Grpc,
@@ -26,6 +31,7 @@ use crate::{
     errors::Error,
     frontend::Frontend,
     redirection_policy::Policy,
+    rpc::ClusterRouting,
     rpcs,
     scheduled_drills::DRILL_HEADER,
 };
@@ -35,6 +41,22 @@ impl Frontend {
     pub(crate) fn may_forward(&self, caller: &Caller, namespace: &Namespace) -> bool {
         let is_covered = self.policy_of(namespace).covers(caller.rpc.cluster_routing);
         is_covered && !caller.was_forwarded() && !caller.disables_forwarding()
+    }
+
+    /// What a read must reflect. A caller whose read is forwarded, or may be, relies on the active cluster's answer.
+    pub(crate) fn consistency_for(&self, caller: &Caller, namespace: &Namespace) -> Consistency {
+        let is_routed = !matches!(caller.rpc.cluster_routing, ClusterRouting::Local | ClusterRouting::Both);
+        match is_routed && (caller.was_forwarded() || self.may_forward(caller, namespace)) {
+            true => Consistency::Latest,
+            false => Consistency::Local,
+        }
+    }
+
+    /// The refusal of a call that belongs to another cluster.
+    pub(crate) fn not_active(&self, caller: &Caller, namespace: &Namespace) -> Error {
+        let (current, active) =
+            (self.cluster_info.cluster.to_string(), caller.assignment(namespace).cluster.to_string());
+        Failure::NotActive { namespace: namespace.name.clone(), current, active }.into()
     }
 
     /// The forwarding policy currently in effect for a namespace.

@@ -36,6 +36,11 @@ impl Rpc {
         self.cluster_routing == ClusterRouting::Both || self.reads_visibility
     }
 
+    /// Whether the method changes nothing, so that a call of it can be repeated anywhere.
+    pub(crate) fn is_read(&self) -> bool {
+        self.role == Some(Role::READER)
+    }
+
     /// Whether the method addresses a single shard.
     pub(crate) fn is_shard_scoped(&self) -> bool {
         self.host_routing == HostRouting::Shard

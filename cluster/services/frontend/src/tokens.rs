@@ -95,6 +95,17 @@ impl TaskToken {
         seal(Kind::Task, &self.to_wire())
     }
 
+    /// Like [`Self::encode`], with the type of the activity or workflow, for [`work_of`].
+    #[must_use]
+    pub fn encode_with_type(&self, name: &str) -> Bytes {
+        let mut token = self.to_wire();
+        match self.task {
+            TaskRef::Workflow(_) => token.workflow_type = name.into(),
+            TaskRef::Activity { .. } => token.activity_type = name.into(),
+        }
+        seal(Kind::Task, &token)
+    }
+
     /// Encodes the token so that Temporal accepts it, too.
     #[must_use]
     pub fn encode_for_temporal(&self) -> Bytes {
@@ -182,6 +193,13 @@ impl TaskToken {
             TaskRef::Workflow(_) => None,
         }
     }
+}
+
+/// The kind of work that a task token stands for, such as `activity charge`; `None` if the token does not say.
+pub(crate) fn work_of(bytes: &[u8]) -> Option<String> {
+    let token: wire::TaskToken = open(Kind::Task, bytes).ok()?;
+    let kinds = [("activity", token.activity_type), ("workflow", token.workflow_type)];
+    kinds.into_iter().find(|(_, name)| !name.is_empty()).map(|(kind, name)| format!("{kind} {name}"))
 }
 
 /// Reads a task token in Temporal's form.

@@ -139,7 +139,7 @@ async fn a_query_is_dropped_with_its_caller() {
     let ask = |query_type: &str| {
         let query = Some(WorkflowQuery { query_type: query_type.into(), ..Default::default() });
         let question = QueryWorkflowRequest { query, ..Default::default() }.into();
-        call(Call::Query { query: question, deadline: Timestamp::MAX })
+        call(Call::Query { query: question, deadline: Timestamp::MAX, consistency: replicator::io::Consistency::Local })
     };
     assert_eq!(ask("first").now_or_never(), None);
     let mut second = Box::pin(ask("second"));

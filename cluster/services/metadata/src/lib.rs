@@ -19,8 +19,10 @@ mod temporal_tags;
 
 mod documents;
 pub mod introduction;
-pub mod namespaces;
 pub mod peer;
+mod propagation;
+
+pub mod namespaces;
 
 mod comparing;
 mod confirm;

@@ -190,6 +190,11 @@ impl Namespaces {
         writer.listeners.push(listener);
     }
 
+    /// Waits briefly until the connected clusters of a namespace have its latest change.
+    pub async fn await_peers(&self, namespace: &Namespace) {
+        crate::propagation::await_peers(&self.shared.ports, &self.shared.clusters, namespace).await;
+    }
+
     /// Waits until no change is in progress. While the guard is held, this process changes nothing.
     pub(crate) async fn lock_writes(&self) -> WriteGuard<'_> {
         WriteGuard { shared: &self.shared, writer: self.shared.writer.lock().await }

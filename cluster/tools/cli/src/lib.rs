@@ -29,6 +29,7 @@ pub mod terminal;
 pub mod upgrade;
 pub mod verify;
 pub mod visibility;
+pub mod workers;
 pub mod workflow_pending;
 pub mod workflow_top;
 pub mod workflow_tree;
@@ -76,6 +77,8 @@ pub enum Remote {
     Evacuate(evacuation::Evacuate),
     /// Bring back the namespaces that have left a cluster.
     Failback(evacuation::Failback),
+    /// Show or set whose workers get the tasks of a namespace.
+    Workers(workers::Workers),
     /// Manage groups of namespaces that fail over together.
     #[command(subcommand)]
     Group(group::Group),
@@ -130,6 +133,7 @@ impl Remote {
                 Self::Doctor(command) => return command.run(output).await,
                 Self::Evacuate(command) => return command.run(output).await,
                 Self::Failback(command) => return command.run(output).await,
+                Self::Workers(command) => command.run(output).await?,
                 Self::Group(command) => command.run(output).await?,
                 Self::Failover(command) => return command.run(output).await,
                 Self::Placement(command) => command.run(output).await?,

@@ -32,6 +32,8 @@ steps:
   - {loseDatabase: w}
   - {damage: b, how: changeEvents, workflow: order-1}
   - {missingVolume: b, for: 5s}
+  - {failWorkers: b, for: 5s}
+  - {cutNameServer: b, for: 5s}
   - {meridian: cluster add @c, killAfter: 500ms, via: b}
   - {meridian: [quorum, pause, "--reason", a new rack], result: paused}
   - {followAdvice: b}

@@ -31,6 +31,11 @@ pub enum Fault {
     MissingVolume(String),
     /// A member's wall clock is ahead by this many nanoseconds, or behind.
     SkewClock(String, i64),
+    /// The activities fail that workers report through a cluster.
+    FailWorkers(String),
+    /// A member gets no answer from its name server. A running process remembers the addresses of the other members. One that starts
+    /// meanwhile cannot call them.
+    CutNameServer(String),
 }
 
 /// A member, or one of its processes: `a`, `a/2`.
@@ -48,8 +53,19 @@ pub struct Faults(pub Vec<Fault>);
 
 impl Fault {
     /// The keys that name a fault.
-    pub const KEYS: [&str; 9] =
-        ["kill", "freeze", "isolate", "cut", "slowLink", "slowDatabase", "fullDatabase", "missingVolume", "skewClock"];
+    pub const KEYS: [&str; 11] = [
+        "kill",
+        "freeze",
+        "isolate",
+        "cut",
+        "slowLink",
+        "slowDatabase",
+        "fullDatabase",
+        "missingVolume",
+        "skewClock",
+        "failWorkers",
+        "cutNameServer",
+    ];
 
     /// The members that it names.
     #[must_use]
@@ -61,6 +77,8 @@ impl Fault {
             | Self::SlowDatabase(member, _)
             | Self::FullDatabase(member)
             | Self::MissingVolume(member)
+            | Self::FailWorkers(member)
+            | Self::CutNameServer(member)
             | Self::SkewClock(member, _) => std::slice::from_ref(member),
             Self::Cut(ends) | Self::CutOneWay(ends) | Self::SlowLink(ends, _) => ends,
         }
@@ -85,6 +103,8 @@ impl Fault {
             }
             "fullDatabase" => Self::FullDatabase(deployment.cluster(fields, key)?),
             "missingVolume" => Self::MissingVolume(fields.parsed(key, member)?),
+            "failWorkers" => Self::FailWorkers(deployment.cluster(fields, key)?),
+            "cutNameServer" => Self::CutNameServer(fields.parsed(key, member)?),
             _ => Self::SkewClock(fields.require("by", "-30s").parsed(key, member)?, fields.parsed("by", skew)?),
         })
     }
@@ -175,6 +195,19 @@ impl Faults {
         self.0.iter().any(|it| matches!(it, Fault::FullDatabase(name) if name == member))
     }
 
+    /// Whether the activities fail that are reported through a cluster.
+    #[must_use]
+    pub fn fails_workers(&self, cluster: &str) -> bool {
+        self.0.iter().any(|it| matches!(it, Fault::FailWorkers(name) if name == cluster))
+    }
+
+    /// Whether a process knows no addresses of other members. `lacked_them`: the answer for the faults before these.
+    #[must_use]
+    pub fn lacks_addresses(&self, member: &str, process: usize, lacked_them: bool) -> bool {
+        let is_cut = self.0.iter().any(|it| matches!(it, Fault::CutNameServer(name) if name == member));
+        is_cut && (lacked_them || self.is_killed(member, process))
+    }
+
     /// The members that run without their own database.
     #[must_use]
     pub fn without_volume(&self) -> BTreeSet<String> {
@@ -206,6 +239,8 @@ impl fmt::Display for Fault {
             Self::SlowDatabase(cluster, by) => write!(f, "slowDatabase: {}, by: {}", text(cluster), time(*by)),
             Self::FullDatabase(cluster) => write!(f, "fullDatabase: {}", text(cluster)),
             Self::MissingVolume(member) => write!(f, "missingVolume: {}", text(member)),
+            Self::FailWorkers(cluster) => write!(f, "failWorkers: {}", text(cluster)),
+            Self::CutNameServer(member) => write!(f, "cutNameServer: {}", text(member)),
             Self::SkewClock(member, by) => {
                 let sign = if *by < 0 { "-" } else { "" };
                 write!(f, "skewClock: {}, by: {sign}{}", text(member), time(Duration::from_nanos(by.unsigned_abs())))

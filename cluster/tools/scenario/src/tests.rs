@@ -124,8 +124,9 @@ fn seeds_draw_every_kind_of_fault_and_times_within_the_range() {
         assert!(*second.after.as_ref().unwrap().end() <= Duration::from_secs(2));
         written += &drawn.to_string();
     }
-    // A missing volume may need an operator, whom a scenario with `anyFault` does not have.
-    assert!(Fault::KEYS.iter().all(|key| written.contains(key) != (*key == "missingVolume")));
+    // These may need an operator, whom a scenario with `anyFault` does not have.
+    let undrawn = ["missingVolume", "failWorkers", "cutNameServer"];
+    assert!(Fault::KEYS.iter().all(|key| written.contains(key) != undrawn.contains(key)));
     assert!(!written.contains("anyFault"));
 }
 

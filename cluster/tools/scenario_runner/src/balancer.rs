@@ -5,7 +5,14 @@ use std::{collections::BTreeSet, error::Error, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use http::uri::PathAndQuery;
-use proto::grpc::BytesCodec;
+use prost::Message;
+use proto::{
+    grpc::BytesCodec,
+    temporal::api::{
+        failure::v1::{Failure, failure::FailureInfo},
+        workflowservice::v1::{RespondActivityTaskCompletedRequest, RespondActivityTaskFailedRequest},
+    },
+};
 use tokio::{
     select,
     sync::watch,
@@ -21,6 +28,7 @@ use crate::{
 /// Sends each call to the first of the healthiest endpoints. Clones share all state.
 #[derive(Clone)]
 pub struct Balancer {
+    testbed: Arc<dyn Testbed>,
     endpoints: Arc<[Endpoint]>,
     pub(crate) health: watch::Sender<Vec<Health>>,
     /// The clusters that get only the calls which name them. An operator would not list a spare or a retired cluster.
@@ -33,7 +41,7 @@ impl Balancer {
     pub fn start(testbed: &Arc<dyn Testbed>) -> Self {
         let endpoints: Arc<[Endpoint]> = testbed.endpoints().into();
         let health = watch::Sender::new(vec![Health::Down; endpoints.len()]);
-        let balancer = Self { health, endpoints, unlisted: Shared::default() };
+        let balancer = Self { testbed: testbed.clone(), health, endpoints, unlisted: Shared::default() };
         for index in 0..balancer.endpoints.len() {
             testbed.spawn(Box::pin(balancer.clone().check(testbed.clone(), index)));
         }
@@ -72,6 +80,30 @@ impl Balancer {
             Some(_) => Status::unavailable(format!("no connection to {cluster}")),
             None => status,
         })
+    }
+
+    /// Turns the completion of an activity into a failure, if it goes to a cluster whose workers are to fail.
+    pub fn with_worker_faults(
+        &self,
+        via: Option<&str>,
+        path: PathAndQuery,
+        request: &mut Request<Bytes>,
+    ) -> PathAndQuery {
+        let is_failed = path.path().ends_with("/RespondActivityTaskCompleted")
+            && self.testbed.faults().fails_workers(via.unwrap_or_else(|| self.preferred(None)));
+        let Some(Ok(completed)) =
+            is_failed.then(|| RespondActivityTaskCompletedRequest::decode(request.get_ref().clone()))
+        else {
+            return path;
+        };
+        let RespondActivityTaskCompletedRequest { task_token, identity, namespace, .. } = completed;
+        let failure_info = Some(FailureInfo::ApplicationFailureInfo(Default::default()));
+        let failure =
+            Some(Failure { message: "the fault failWorkers is in effect".into(), failure_info, ..Failure::default() });
+        let failed =
+            RespondActivityTaskFailedRequest { task_token, identity, namespace, failure, ..Default::default() };
+        *request.get_mut() = failed.encode_to_vec().into();
+        PathAndQuery::from_static("/temporal.api.workflowservice.v1.WorkflowService/RespondActivityTaskFailed")
     }
 
     /// A channel to the healthiest process of a cluster.

@@ -50,9 +50,10 @@ impl Gateway {
         &self,
         via: Option<&str>,
         path: PathAndQuery,
-        request: Request<Bytes>,
+        mut request: Request<Bytes>,
     ) -> Result<Response<Bytes>, Status> {
         self.triggers.until_resumed().await;
+        let path = self.balancer.with_worker_faults(via, path, &mut request);
         let (method, message) =
             (path.path().strip_prefix(WORKFLOW_SERVICE).unwrap_or_default(), request.get_ref().clone());
         let (hash, last_sent) =

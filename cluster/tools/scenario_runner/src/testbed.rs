@@ -15,6 +15,9 @@ pub trait Testbed: Send + Sync {
     /// Makes these the faults that are in effect, and repairs all others.
     fn apply<'a>(&'a self, faults: &'a Faults) -> BoxFuture<'a, Result<(), String>>;
 
+    /// The faults that are in effect.
+    fn faults(&self) -> Faults;
+
     /// Backs a cluster's database up. No two backups have the same number.
     fn back_up<'a>(&'a self, cluster: &'a str, number: usize) -> BoxFuture<'a, Result<(), String>>;
 

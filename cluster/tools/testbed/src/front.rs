@@ -62,7 +62,10 @@ impl Front {
             request.metadata_mut().remove(of_this_hop);
         }
         let response = match self {
-            Self::Plain(balancer) => balancer.call(None, path, request).await,
+            Self::Plain(balancer) => {
+                let path = balancer.with_worker_faults(None, path, &mut request);
+                balancer.call(None, path, request).await
+            }
             Self::Recorded(gateway, via) => gateway.call(via.as_deref(), path, request).await,
         };
         Ok(Response::new(response?.into_inner()))

@@ -2,7 +2,7 @@
 //!
 //! A cut link is silent, like a network that drops packets. Connections stay open, and their bytes arrive after the repair.
 
-use std::{io, net::SocketAddr, time::Duration};
+use std::{collections::BTreeSet, io, net::SocketAddr, time::Duration};
 
 use bytes::BytesMut;
 use futures_util::future::try_join;
@@ -24,6 +24,8 @@ pub(crate) struct Link {
     pub(crate) ends: [String; 2],
     pub(crate) latency: Duration,
     pub(crate) faults: watch::Receiver<Faults>,
+    /// The members that cannot open connections.
+    pub(crate) without_addresses: watch::Receiver<BTreeSet<String>>,
 }
 
 impl Link {
@@ -34,6 +36,9 @@ impl Link {
 
     async fn relay(mut self, mut caller: TcpStream, target: String) -> io::Result<()> {
         let [from, to] = &self.ends;
+        if self.without_addresses.borrow().contains(from) {
+            return Err(io::ErrorKind::HostUnreachable.into());
+        }
         _ = timeout(CONNECT_TIMEOUT, self.faults.wait_for(|it| !it.is_cut(from, to) && !it.is_cut(to, from))).await?;
         let mut server = TcpStream::connect(target).await?;
         server.set_nodelay(true)?;

@@ -53,6 +53,8 @@ pub struct Local {
     /// Where each member listens.
     pub sockets: BTreeMap<String, Sockets>,
     faults: watch::Sender<Faults>,
+    /// The members that have started without a name server.
+    without_addresses: watch::Sender<std::collections::BTreeSet<String>>,
     processes: Mutex<(Group, BTreeMap<String, Process>)>,
     folder: TemporaryFolder,
     _reserved: Vec<TcpSocket>,
@@ -87,6 +89,7 @@ impl Local {
             reserved.extend(sockets.entry(name.into()).or_insert(Sockets::FREE).reserve()?);
         }
         let (folder, faults, mut processes) = (TemporaryFolder::create()?, watch::Sender::default(), BTreeMap::new());
+        let without_addresses = watch::Sender::default();
         for name in deployment.members() {
             let mut proxies = BTreeMap::new();
             for other in deployment.members().filter(|other| *other != name) {
@@ -94,6 +97,7 @@ impl Local {
                     ends: [name.into(), other.into()],
                     latency: deployment.latency(name, other),
                     faults: faults.subscribe(),
+                    without_addresses: without_addresses.subscribe(),
                 };
                 proxies.insert(other.into(), link.open(dialled(sockets[other].grpc)).await?);
             }
@@ -113,6 +117,7 @@ impl Local {
             deployment: deployment.clone(),
             sockets,
             faults,
+            without_addresses,
             processes: Mutex::new((group, processes)),
             folder,
             _reserved: reserved,
@@ -196,6 +201,11 @@ impl Testbed for Local {
     fn apply<'a>(&'a self, faults: &'a Faults) -> BoxFuture<'a, Result<(), String>> {
         Box::pin(async move {
             let (group, processes) = &mut *self.processes.lock().await;
+            self.without_addresses.send_modify(|all| {
+                let lacking =
+                    self.deployment.members().filter(|name| faults.lacks_addresses(name, 0, all.contains(*name)));
+                *all = lacking.map(str::to_owned).collect();
+            });
             self.faults.send_replace(faults.clone());
             for (name, process) in processes {
                 process
@@ -205,6 +215,10 @@ impl Testbed for Local {
             }
             Ok(())
         })
+    }
+
+    fn faults(&self) -> Faults {
+        self.faults.borrow().clone()
     }
 
     fn back_up<'a>(&'a self, cluster: &'a str, number: usize) -> BoxFuture<'a, Result<(), String>> {

@@ -110,7 +110,8 @@ fn an_abandoned_query_is_dropped() {
 fn query_request(run: RunId, query_type: &str) -> Request {
     let query = WorkflowQuery { query_type: query_type.to_string(), ..WorkflowQuery::default() };
     let request = api::QueryWorkflowRequest { query: Some(query), ..api::QueryWorkflowRequest::default() };
-    let call = Call::Query { query: request.into(), deadline: Timestamp::MAX };
+    let call =
+        Call::Query { query: request.into(), deadline: Timestamp::MAX, consistency: crate::io::Consistency::Local };
     Request { workflow: workflow(), run: Some(run), call }
 }
 

@@ -92,7 +92,10 @@ pub enum Handled {
 /// Returns the rejection. See the module documentation for whether anything changed.
 pub fn handle(draft: &mut Draft<'_>, id: RequestId, request: &Request) -> Result<Handled, Failure> {
     match &request.call {
-        Call::Query { query, deadline } => {
+        Call::Query { query, deadline, consistency } => {
+            if *consistency == crate::io::Consistency::Latest {
+                draft.require_active()?;
+            }
             let result = query::handle(draft, id, request, query, *deadline)?;
             return Ok(result.map_or(Handled::Deferred, Handled::Replied));
         }

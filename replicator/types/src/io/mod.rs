@@ -20,7 +20,7 @@ pub use outbound::{Delivery, Outbound, OutboundId, Purpose};
 pub use output::{Dispatch, HandoverProgress, Lag, Limit, Notification, Output, QuarantinedTask, StoredBacklog};
 pub use report::{Measure, Report};
 pub use request::{
-    ActivityClaim, Call, DirectQuery, Failure, QueryResults, Reply, Request, RequestId, Response, RunView,
+    ActivityClaim, Call, Consistency, DirectQuery, Failure, QueryResults, Reply, Request, RequestId, Response, RunView,
     StartedActivity, StartedWorkflowTask, TaskClaim, UpdateOutcome, UpdateStage, Updated,
 };
 pub use storage::{

@@ -201,6 +201,8 @@ pub enum Call {
         query: Box<api::QueryWorkflowRequest>,
         /// The caller's deadline.
         deadline: Timestamp,
+        /// Whether a standby may answer.
+        consistency: Consistency,
     },
     /// Get the state of the run that is needed to read its history.
     View,
@@ -510,3 +512,13 @@ pub enum Failure {
 
 /// Results of buffered queries that arrived with a workflow task completion.
 pub type QueryResults = BTreeMap<String, WorkflowQueryResult>;
+
+/// What a query must reflect.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Consistency {
+    /// Every input that was acknowledged before it. Only the active cluster can promise that: it sends the query with the pending
+    /// workflow task, which a standby has to pass by.
+    Latest,
+    /// Whatever this cluster has.
+    Local,
+}

@@ -7,6 +7,7 @@ pub mod closed_runs;
 pub mod group;
 mod snapshot;
 pub mod stamps;
+pub mod workers;
 
 pub mod record;
 pub mod refusal;
@@ -41,6 +42,7 @@ pub use record::{Archival, ExtraConfig, Namespace, NamespaceState, Pause, Replic
 pub use refusal::Refusal;
 pub use snapshot::NamespaceSnapshot;
 pub use stamps::Stamps;
+pub use workers::WorkerSelection;
 
 use proto::temporal::server::api::enums::v1::NamespaceOperation;
 

@@ -19,9 +19,11 @@ impl Actors {
             "signal" => Call::Signal(self.with_request_id(&format!("signal_name={word}"), more)?),
             "update" => Call::Update(update(word, more)?),
             "poll-update" => Call::PollUpdate(with_defaults(&format!("update_ref.update_id={word}"), more)?),
-            "query" => {
-                Call::Query { query: with_defaults("query=count", rest)?, deadline: self.testbed.now + QUERY_TIMEOUT }
-            }
+            "query" => Call::Query {
+                query: with_defaults("query=count", rest)?,
+                deadline: self.testbed.now + QUERY_TIMEOUT,
+                consistency: replicator::io::Consistency::Local,
+            },
             "cancel" => Call::RequestCancel(self.with_request_id("", rest)?),
             "terminate" => Call::Terminate(with_defaults("", rest)?),
             "reset" => Call::Reset(self.with_request_id(&format!("workflow_task_finish_event_id={word}"), more)?),

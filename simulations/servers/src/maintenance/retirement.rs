@@ -37,7 +37,7 @@ impl Operator {
         }
         let program = Program(vec![Instruction::Activities(2)]);
         let last = ClientPlan { at: Duration::ZERO, region: active, program, signals: Vec::new(), query: None };
-        client::run(callers.clone(), namespace, plan.clients.len(), last).await;
+        client::run(callers.clone(), namespace, plan.clients.len(), last, client::Queries::AsPlanned).await;
 
         let clusters = vec![ClusterReplicationConfig { cluster_name: name(active).into(), ..Default::default() }];
         let replication_config = Some(NamespaceReplicationConfig { clusters, ..Default::default() });

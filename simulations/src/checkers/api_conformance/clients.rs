@@ -162,7 +162,7 @@ pub(super) fn check<'a>(exchange: &Exchange<'a>, before: &'a MutableState, after
         (Call::Describe, Ok(Response::Described(response))) => {
             describe_matches_history::check_reply(response, after, &Replay::of(after, exchange.store)?)
         }
-        (Call::Query { query: query_request, deadline }, reply) if query_request.query.is_some() => {
+        (Call::Query { query: query_request, deadline, .. }, reply) if query_request.query.is_some() => {
             let is_rejected = match (before.execution.close(), query_request.query_reject_condition()) {
                 (None, _) => is_paused(exchange, before),
                 (Some(close), QueryRejectCondition::NotCompletedCleanly) => close.status != Status::Completed,

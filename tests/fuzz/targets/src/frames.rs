@@ -12,7 +12,7 @@ use proto::temporal::server::api::{
 };
 use replicator::{
     ids::NamespaceId,
-    io::{Call, Frame, StreamEvent},
+    io::{Call, Consistency, Frame, StreamEvent},
     namespace::{
         Namespace,
         merge::{ExistingNamespaces, merge},
@@ -131,7 +131,10 @@ fn inspect(world: &mut World) {
     for run in world.runs() {
         world.call(&run, Call::View);
         world.call(&run, Call::Describe);
-        world.call(&run, Call::Query { query: Box::default(), deadline: Timestamp::MAX });
+        world.call(
+            &run,
+            Call::Query { query: Box::default(), deadline: Timestamp::MAX, consistency: Consistency::Local },
+        );
     }
 }
 

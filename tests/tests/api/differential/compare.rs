@@ -10,7 +10,12 @@ use std::{
 };
 
 use serde_json::Value;
-use tests::{provision, raw::Refusal, server::Server};
+use tests::{
+    provision,
+    raw::Refusal,
+    relay::Arrangement,
+    server::{Server, arrangement},
+};
 
 use super::{
     known, normal,
@@ -43,6 +48,12 @@ impl Servers {
         Self { both, settings, prepare }
     }
 
+    fn two_clusters(&self, script: &str, arrangement: Arrangement) -> Server {
+        let server = Server::relayed(&format!("clusters for {script}"), arrangement, &self.settings);
+        (self.prepare)(&server);
+        server
+    }
+
     fn another_temporal(&self, script: &str) -> Server {
         let server = Server::temporal_with_settings(&format!("temporal for {script}"), &self.settings);
         (self.prepare)(&server);
@@ -71,7 +82,10 @@ pub(crate) fn compare(script: &str, run: impl AsyncFn(&mut Side)) {
 pub(crate) fn compare_on(servers: &Servers, script: &str, run: impl AsyncFn(&mut Side)) {
     assert!(SCRIPTS.lock().expect("no panic here").insert(script.to_owned()), "two scripts are called {script}");
     let [meridian, temporal] = &servers.both;
-    let ours = run_script(meridian, script, &run);
+    // A started task of one script would keep the namespace of all scripts from moving.
+    let own = arrangement().map(|arrangement| servers.two_clusters(script, arrangement));
+    let ours = run_script(own.as_ref().unwrap_or(meridian), script, &run);
+    drop(own);
     let theirs = panic::catch_unwind(AssertUnwindSafe(|| run_script(temporal, script, &run))).ok();
     let theirs = theirs.filter(|theirs| differences(script, &ours, theirs).is_empty());
     let theirs = theirs.unwrap_or_else(|| run_script(&servers.another_temporal(script), script, &run));

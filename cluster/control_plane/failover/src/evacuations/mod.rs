@@ -7,9 +7,11 @@
 mod executor;
 mod planning;
 mod survey;
+mod workers;
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
+use doctor::Doctor;
 use documents::document::Document;
 use futures_util::future::{join, join_all};
 use metadata::{Peer, service::NamespaceCalls};
@@ -41,6 +43,8 @@ pub struct Evacuator {
     pub namespaces: NamespaceCalls,
     /// Records what each failover has cost.
     pub log: FailoverRecorder,
+    /// Knows which workers poll this cluster.
+    pub doctor: Arc<Doctor>,
 }
 
 impl Evacuator {
@@ -98,14 +102,21 @@ impl Evacuator {
         let is_whole = request.selector.as_ref().is_none_or(|selector| *selector == Selector::default());
         let releases = request.is_failback
             && asked.namespaces.iter().any(|name| request.selector.as_ref().is_some_and(|it| survey::names(it, name)));
-        if !is_whole && !releases && plan.moves.is_empty() && plan.unreplicated_namespaces.is_empty() {
+        let worker_namespaces = Vec::from_iter(self.worker_namespaces(request).iter().map(|it| it.name.clone()));
+        let matches_nothing =
+            plan.moves.is_empty() && plan.unreplicated_namespaces.is_empty() && worker_namespaces.is_empty();
+        if !is_whole && !releases && matches_nothing {
             let place = if request.is_failback { "has left" } else { "is active in" };
             return Err(Status::not_found(format!("no namespace that {place} {} matches", request.cluster)));
         }
         let unreachable = view.records.keys().map(ToString::to_string).filter(|name| !surveys.contains_key(name));
         let unreachable = unreachable
             .filter(|name| view.peers.get(&ClusterName::from(name.as_str())).is_none_or(|it| it.temporal.is_none()));
-        Ok(Evacuation { unreachable_clusters: unreachable.collect(), ..plan })
+        let unreachable_clusters = unreachable.collect();
+        let mut orphaned_queues =
+            if request.excludes_workers { self.orphaned_queues(request).await? } else { Vec::new() };
+        orphaned_queues.truncate(MAX_MOVES);
+        Ok(Evacuation { unreachable_clusters, worker_namespaces, orphaned_queues, ..plan })
     }
 
     /// `None` if the peer does not respond, or runs a release that cannot take part.
@@ -140,6 +151,14 @@ impl Evacuator {
         if request.to_cluster == request.cluster || request.is_failback && target.is_some() {
             return Err(Status::invalid_argument("to_cluster must be another cluster, and is only for an evacuation"));
         }
+        if request.is_failback && request.excludes_workers
+            || !request.excludes_workers && !request.worker_identities.is_empty()
+        {
+            return Err(Status::invalid_argument(
+                "excludes_workers is only for an evacuation, and worker_identities needs it",
+            ));
+        }
+        workers::entry(request)?;
         if !(0..=MAX_PARALLEL).contains(&request.parallel) {
             return Err(Status::invalid_argument(format!("parallel must be at most {MAX_PARALLEL}")));
         }
@@ -185,6 +204,7 @@ impl EvacuationService for Evacuator {
                 Ok(last.clone())
             };
             let started = self.document.change(start).await?;
+            self.change_workers(&request).await?;
             let (moves, by) = (started.moves.len(), author.as_str());
             tracing::info!(
                 cluster,

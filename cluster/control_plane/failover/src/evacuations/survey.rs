@@ -15,7 +15,7 @@ use readiness::{
     requirements::{Takeover, Waivers},
 };
 use replicator::{
-    namespace::{GroupMembership, Namespace, NamespaceState},
+    namespace::{GroupMembership, Namespace, NamespaceState, workers::matches_pattern},
     placement::{IdSet, NamedPlacement},
     version::ClusterName,
 };
@@ -34,8 +34,9 @@ impl Failovers {
             lost_clusters: request.without_clusters.iter().map(|it| it.as_str().into()).collect(),
             is_automatic: false,
         };
-        let surveyed =
-            Vec::from_iter(selected.iter().map(|namespace| self.survey_namespace(namespace, &lags, &waivers)));
+        let surveyed = Vec::from_iter(
+            selected.iter().map(|namespace| self.survey_namespace(namespace, &lags, &waivers, &request)),
+        );
         let surveyed: Vec<_> = stream::iter(surveyed).buffered(CONCURRENCY).collect().await;
         let namespaces = selected
             .iter()
@@ -75,6 +76,7 @@ impl Failovers {
         namespace: &Namespace,
         lags: &BTreeMap<Arc<str>, PeerLag>,
         waivers: &Waivers,
+        request: &EvacuationRequest,
     ) -> SurveyedNamespace {
         let here = self.driver.metadata.clusters().own().name.clone();
         let GroupMembership { group, position } =
@@ -96,7 +98,11 @@ impl Failovers {
             }
         }
         if !namespace.is_active_in(&here) {
-            let target = &self.driver.inspector().local(namespace).await;
+            let mut target = self.driver.inspector().local(namespace).await;
+            if !request.is_forced {
+                target.serving_obstacle = self.serving_obstacle(namespace).await.unwrap_or_default();
+            }
+            let target = &target;
             surveyed.blockers =
                 requirements::blockers(&Takeover { namespace, to: &here, target, active: None, waivers }.unmet());
         }
@@ -142,7 +148,7 @@ fn moving_ids(namespace: &Namespace, asked: &GetSurveyRequest) -> IdSet {
     if request.is_failback { left.without(&there) } else { there }
 }
 
-fn matches(selector: &Selector, namespace: &Namespace) -> bool {
+pub(super) fn matches(selector: &Selector, namespace: &Namespace) -> bool {
     (selector.patterns.is_empty() || selector.patterns.iter().any(|pattern| matches_pattern(pattern, &namespace.name)))
         && selector.labels.iter().all(|(key, value)| namespace.data.get(key) == Some(value))
 }
@@ -150,13 +156,6 @@ fn matches(selector: &Selector, namespace: &Namespace) -> bool {
 /// Whether a selector selects a namespace by its name alone.
 pub(super) fn names(selector: &Selector, name: &str) -> bool {
     selector.labels.is_empty() && selector.patterns.iter().any(|pattern| matches_pattern(pattern, name))
-}
-
-fn matches_pattern(pattern: &str, name: &str) -> bool {
-    let Some((start, rest)) = pattern.split_once('*') else { return pattern == name };
-    let (middle, end) = rest.rsplit_once('*').unwrap_or(("", rest));
-    let between = name.strip_prefix(start).and_then(|name| name.strip_suffix(end));
-    between.and_then(|name| middle.split('*').try_fold(name, |name, part| Some(name.split_once(part)?.1))).is_some()
 }
 
 const CONCURRENCY: usize = 16;
@@ -171,19 +170,6 @@ mod tests {
     use replicator::{ids::NamespaceId, version::FailoverVersion};
 
     use super::*;
-
-    #[test]
-    fn a_star_stands_for_any_text() {
-        for (pattern, name) in
-            [("shop", "shop"), ("*", ""), ("s*", "shop"), ("*p", "shop"), ("s*o*", "shop"), ("**h**p", "shop")]
-        {
-            assert!(matches_pattern(pattern, name), "{pattern}");
-        }
-        for (pattern, name) in [("sho", "shop"), ("sh*hop", "shop"), ("*o*h*", "shop"), ("", "shop"), ("s?op", "shop")]
-        {
-            assert!(!matches_pattern(pattern, name), "{pattern}");
-        }
-    }
 
     #[test]
     fn a_selected_namespace_brings_its_group() {

@@ -39,8 +39,9 @@ pub(super) fn judge(source: &TaskCounts, target: &TaskCounts, min_tasks: u32) ->
             finished(target)
         ));
     }
-    let [ours, theirs] = [source, target].map(|it| it.failed.saturating_mul(100) / finished(it).max(1));
-    if ours + FAILURE_MARGIN < theirs {
+    if let Some([ours, theirs]) =
+        health::fails_more([source.completed, source.failed], [target.completed, target.failed])
+    {
         return Verdict::Worse(format!("{theirs} % of the target's tasks failed, and {ours} % of the source's"));
     }
     let [ours, theirs] = [source, target].map(|it| it.wait_micros / it.started.max(1) / 1_000);
@@ -61,7 +62,6 @@ pub(super) fn judge(source: &TaskCounts, target: &TaskCounts, min_tasks: u32) ->
 }
 
 /// In percentage points.
-const FAILURE_MARGIN: u64 = 5;
 const UNFINISHED_MARGIN: u64 = 20;
 /// In milliseconds.
 const WAIT_MARGIN: u64 = 250;

@@ -11,7 +11,11 @@ use hosts::Hosts;
 use proto::meridian::shares::v1::{
     CanaryState, GetWorkloadRequest, QueueName, Workload, share_service_client::ShareServiceClient,
 };
-use replicator::{ids::NamespaceId, namespace::Namespace, version::ClusterName};
+use replicator::{
+    ids::NamespaceId,
+    namespace::{Namespace, WorkerSelection},
+    version::ClusterName,
+};
 use tokio::time::{sleep, timeout};
 use tonic::{Response, Status};
 
@@ -94,6 +98,7 @@ impl Shares {
         let running = self.canary(&namespace.name).filter(|it| it.state() == CanaryState::Unspecified);
         running.and_then(|it| it.request).is_none_or(|it| it.to_cluster != cluster.as_str())
             && Namespace::borrows_workers(&namespace.data)
+            && !WorkerSelection(&namespace.data).is_active_only()
     }
 }
 

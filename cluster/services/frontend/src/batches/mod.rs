@@ -3,7 +3,7 @@
 
 mod operations;
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use futures_util::{
     FutureExt, StreamExt,
@@ -22,6 +22,7 @@ use replicator::{
     activity,
     ids::WorkflowKey,
     io::{Call, Failure, Response},
+    namespace::Namespace,
     search::Names,
     time::Timestamp,
     workflow::kinds::{BatchJobState, KindState},
@@ -35,7 +36,7 @@ use tonic::Code;
 
 use crate::{
     batch_request::{explicit_targets, target_query, target_type},
-    errors::Error,
+    errors::{Error, reported_active_cluster},
     frontend::Frontend,
 };
 
@@ -134,7 +135,7 @@ impl Frontend {
             }
             let mut work = Vec::new();
             for target in chunk {
-                work.push(self.process_target(&namespace, &job.request, target).boxed());
+                work.push(self.process_target(key, &job.request, target).boxed());
             }
             for outcome in join_all(work).await {
                 match outcome? {
@@ -202,26 +203,37 @@ impl Frontend {
     }
 
     /// Applies the job's operation to one workflow. A workflow that is not found counts as complete.
+    ///
+    /// Only a refusal that concerns the run is a failure. A failover, an outage or overload holds the job, for however long it lasts.
+    /// The error means that this host no longer executes the job.
     async fn process_target(
         &self,
-        namespace: &std::sync::Arc<replicator::namespace::Namespace>,
+        job: &WorkflowKey,
         request: &StartBatchOperationRequest,
         target: &WorkflowExecution,
     ) -> Result<Outcome, Error> {
         let mut backoff = RETRY_INTERVAL / 10;
-        for _ in 0..MAX_ATTEMPTS {
-            let outcome = self.apply_batch_operation(namespace, request, target).await;
-            if let Err(Error::Refused(Failure::NotActive { .. })) = outcome {
-                return Err(outcome.expect_err("just matched as an error"));
+        loop {
+            let is_active = |it: &Arc<Namespace>| it.is_active_for(&job.workflow, &self.cluster_info.cluster);
+            let namespace = self.namespaces.by_id(job.namespace).filter(is_active);
+            let namespace =
+                namespace.ok_or_else(|| Failure::Unavailable("the job has moved to another cluster".into()))?;
+            let Err(error) = self.apply_batch_operation(&namespace, request, target).await else {
+                return Ok(Outcome::Complete);
+            };
+            let (is_elsewhere, status) = (reported_active_cluster(&error).is_some(), tonic::Status::from(error));
+            match status.code() {
+                Code::NotFound => return Ok(Outcome::Complete),
+                Code::Unavailable | Code::ResourceExhausted | Code::DeadlineExceeded => {}
+                _ if is_elsewhere => {}
+                _ => return Ok(Outcome::Failed),
             }
-            match outcome.map_err(tonic::Status::from).map_err(|status| status.code()) {
-                Ok(()) | Err(Code::NotFound) => return Ok(Outcome::Complete),
-                Err(Code::Unavailable | Code::ResourceExhausted | Code::DeadlineExceeded) => sleep(backoff).await,
-                Err(_) => return Ok(Outcome::Failed),
+            sleep(backoff).await;
+            backoff = RETRY_INTERVAL.min(2 * backoff);
+            if self.is_stopping() || self.open_job(job).await?.is_none() {
+                return Err(status.into());
             }
-            backoff *= 2;
         }
-        Ok(Outcome::Failed)
     }
 }
 
@@ -246,9 +258,6 @@ const MAX_RPS: f64 = 10_000.0;
 
 /// How often per second a fast job checks whether it was stopped.
 const STOP_CHECKS_PER_SECOND: f64 = 50.0;
-
-/// Maximum number of attempts per workflow.
-const MAX_ATTEMPTS: usize = 6;
 
 /// Maximum number of retries while the namespace is active in another cluster. If the namespace fails back later, the
 /// job is offered again.

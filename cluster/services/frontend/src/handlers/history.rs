@@ -1,7 +1,7 @@
 //! Reads the histories of runs, forward and in reverse.
 //!
-//! A reader gets all events that exist when it starts. Its page tokens contain the run, the last event and the branch,
-//! so the pages are consistent whatever happens meanwhile. A long-polling reader starts a new range each time it has
+//! A reader gets all events that exist when it starts. Its page tokens contain the run, and the ID and version of the last event.
+//! Those identify a branch in every cluster, so the pages are consistent whatever happens meanwhile. A long-polling reader starts a new range each time it has
 //! read everything.
 
 use std::time::Duration;
@@ -18,7 +18,7 @@ use proto::temporal::api::{
 };
 use replicator::{
     ids::{EventId, RunId, WorkflowKey},
-    io::RunView,
+    io::{Failure, RunView},
     time::Timestamp,
     version::VersionHistories,
 };
@@ -58,7 +58,7 @@ pub(crate) async fn reverse(
     let token = decode_token(Direction::Reverse, &request.next_page_token, run)?;
     let view = frontend.view(workflow, token.as_ref().map(|token| token.run).or(run)).await?;
     let (view, end) = match &token {
-        Some(token) => (on_branch(view, token)?, token.first),
+        Some(token) => (on_branch(view, token, frontend.is_active_for(call.caller, call.namespace))?, token.first),
         None => {
             let end = view.next_event_id;
             (view, end)
@@ -121,11 +121,12 @@ impl Reader<'_> {
         size: usize,
     ) -> Result<HistoryPage, Error> {
         let mut view = self.frontend.view(self.workflow.clone(), run).await?;
+        let is_active = self.frontend.is_active_for(self.call.caller, self.call.namespace);
         let (first, end) = match &token {
             None => (EventId::FIRST, view.next_event_id),
             // The next page.
             Some(token) if token.first < token.end => {
-                view = on_branch(view, token)?;
+                view = on_branch(view, token, is_active)?;
                 (token.first, token.end.min(view.next_event_id))
             }
             // Everything has been read. A long-polling reader starts a new range from there.
@@ -134,7 +135,7 @@ impl Reader<'_> {
                 if self.waits && !has_progressed(&view) {
                     view = self.wait(view, has_progressed).await?;
                 }
-                check_on_branch(&view.histories, token)?;
+                check_on_branch(&view.histories, token, is_active)?;
                 (token.first.min(view.next_event_id), view.next_event_id)
             }
         };
@@ -182,7 +183,7 @@ impl Reader<'_> {
     async fn wait(&self, seen: RunView, is_ready: impl Fn(&RunView) -> bool) -> Result<RunView, Error> {
         let frontend = self.frontend;
         let _waiting = frontend.long_polls.enter(self.call.namespace, self.call.caller.rpc.name)?;
-        let until = long_poll_deadline(frontend.now(), self.call.caller.deadline);
+        let until = long_poll_deadline(frontend.now(), self.call.long_poll_time(frontend), self.call.caller.deadline);
         // Subscribe before reading, so that no change is missed in between.
         let mut watch = frontend.shards.watch(&seen.run);
         let timeout = sleep(until.since(frontend.now()));
@@ -207,8 +208,8 @@ impl Reader<'_> {
 }
 
 /// When a long poll returns without new events: before the caller's deadline.
-pub(super) fn long_poll_deadline(now: Timestamp, deadline: Option<Timestamp>) -> Timestamp {
-    let latest = now + LONG_POLL_TIMEOUT;
+pub(super) fn long_poll_deadline(now: Timestamp, longest: Duration, deadline: Option<Timestamp>) -> Timestamp {
+    let latest = now + longest;
     match deadline {
         None => latest,
         Some(deadline) => latest.min(deadline - DEADLINE_MARGIN.min(deadline.since(now) / 2)),
@@ -258,16 +259,14 @@ fn decode_token(direction: Direction, bytes: &[u8], run: Option<RunId>) -> Resul
 
 /// Returns the view with the token's branch as the current one. Another branch may have won since, but a reader stays
 /// on the branch on which it started.
-fn on_branch(view: RunView, token: &HistoryToken) -> Result<RunView, Error> {
+fn on_branch(view: RunView, token: &HistoryToken, is_active: bool) -> Result<RunView, Error> {
     let all = view.histories.all();
-    let last = token.versions.last();
-    let is_token_branch =
-        |index: &usize| all[*index].branch.token() == token.branch && all[*index].versions.contains(last);
+    let is_token_branch = |index: &usize| all[*index].versions.contains(token.versions.last());
     let current = view.histories.current_index();
     let index = Some(current)
         .filter(is_token_branch)
         .or_else(|| (0..all.len()).find(is_token_branch))
-        .ok_or_else(invalid_token)?;
+        .ok_or_else(|| unknown_branch(&view.histories, token, is_active))?;
     if index == current {
         return Ok(view);
     }
@@ -277,10 +276,20 @@ fn on_branch(view: RunView, token: &HistoryToken) -> Result<RunView, Error> {
 }
 
 /// Rejects a long poll on a losing branch, which gets no new events.
-fn check_on_branch(histories: &VersionHistories, token: &HistoryToken) -> Result<(), Error> {
-    let current = histories.current();
-    let is_token_branch = current.branch.token() == token.branch && current.versions.contains(token.versions.last());
-    if is_token_branch { Ok(()) } else { Err(invalid_token()) }
+fn check_on_branch(histories: &VersionHistories, token: &HistoryToken, is_active: bool) -> Result<(), Error> {
+    let is_token_branch = histories.current().versions.contains(token.versions.last());
+    if is_token_branch { Ok(()) } else { Err(unknown_branch(histories, token, is_active)) }
+}
+
+/// A standby may yet receive the events that a reader has seen in another cluster.
+fn unknown_branch(histories: &VersionHistories, token: &HistoryToken, is_active: bool) -> Error {
+    match !is_active && token.versions.contains(histories.current().versions.last()) {
+        true => {
+            Failure::Unavailable("this cluster has not received the events of the page token yet; try again".into())
+                .into()
+        }
+        false => invalid_token(),
+    }
 }
 
 fn invalid_token() -> Error {
@@ -290,9 +299,6 @@ fn invalid_token() -> Error {
 fn decode(batch: &Bytes) -> Result<History, Error> {
     History::decode(batch.clone()).map_err(|cause| Error::Internal(format!("cannot decode a stored batch: {cause}")))
 }
-
-/// Maximum duration of a long poll.
-const LONG_POLL_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A long poll returns this long before the caller's deadline.
 const DEADLINE_MARGIN: Duration = Duration::from_secs(1);

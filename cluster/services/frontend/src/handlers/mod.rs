@@ -40,9 +40,10 @@ pub(crate) mod update;
 pub(crate) mod update_options;
 pub(crate) mod visibility;
 pub(crate) mod worker;
+mod worker_selection;
 pub(crate) mod workflow_rule;
 
-use std::{pin::Pin, sync::Arc};
+use std::{pin::Pin, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use prost::Message;
@@ -62,6 +63,17 @@ pub(crate) struct Call<'a> {
 impl Call<'_> {
     fn id(&self) -> NamespaceId {
         self.namespace.id
+    }
+
+    /// How long a client's long poll may wait.
+    ///
+    /// The SDKs on Temporal's Rust core retry a call only during its first ten seconds. If a region is lost later in a long poll, they
+    /// raise an error. So where a lost region is replaced automatically, their polls end sooner.
+    fn long_poll_time(&self, frontend: &Frontend) -> Duration {
+        let client = self.caller.header("client-name");
+        let retries_briefly =
+            matches!(client, "temporal-python" | "temporal-dotnet" | "temporal-ruby" | "temporal-rust");
+        Duration::from_secs(if retries_briefly && frontend.outlooks.of(self.id()).is_some() { 4 } else { 20 })
     }
 }
 

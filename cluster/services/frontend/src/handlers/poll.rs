@@ -27,20 +27,24 @@ use tokio::{
 use tonic::transport::Channel;
 use uuid::Uuid;
 
-use super::{Call, build_ids, deployment, worker};
+use super::{
+    Call, build_ids, deployment, worker,
+    worker_selection::{is_admitted, until_admission_is},
+};
 use crate::{
     caller::{Caller, FORWARDED_BY_HOST},
     errors::Error,
     frontend::Frontend,
+    outlook::Outlook,
 };
 
 type HostClient = HostServiceClient<Channel>;
 
 /// Encodes a task token in the form that every cluster of its namespace accepts.
-pub(super) fn task_token(frontend: &Frontend, token: &crate::tokens::TaskToken) -> bytes::Bytes {
+pub(super) fn task_token(frontend: &Frontend, token: &crate::tokens::TaskToken, type_name: &str) -> bytes::Bytes {
     match frontend.namespaces.is_shared_with_temporal(token.workflow.namespace) {
         true => token.encode_for_temporal(),
-        false => token.encode(),
+        false => token.encode_with_type(type_name),
     }
 }
 
@@ -84,6 +88,9 @@ pub(super) async fn wait(
     instance: &str,
     until: Timestamp,
 ) -> Result<PollOutcome, Error> {
+    if !is_admitted(frontend, call, &poller.identity) {
+        return Ok(Box::pin(wait_while_excluded(frontend, call, &queue, &poller.identity, until)).await);
+    }
     let queue = queue.for_version(Version::from_poller(poller.deployment.as_ref(), poller.version.as_ref()));
     match &queue.version {
         Some(build) if build.deployment().is_empty() => {
@@ -128,6 +135,42 @@ pub(super) async fn wait(
     Ok(response.map_or(PollOutcome::Empty, PollOutcome::Forwarded))
 }
 
+/// The poll of a worker that may get no task. It ends when that changes, so that the worker's next poll is an ordinary one.
+async fn wait_while_excluded(
+    frontend: &Frontend,
+    call: Call<'_>,
+    queue: &QueueKey,
+    identity: &str,
+    until: Timestamp,
+) -> PollOutcome {
+    // The tasks in its sticky queue would wait for their timeouts. That queue is in the active cluster.
+    if queue.kind == QueueKind::Sticky {
+        frontend.matching.shutdown_worker(call.id(), &queue.name);
+        if let Some(active) = frontend.forwarding_target(call.caller, call.namespace)
+            && let Ok(response) = frontend.forward(call.caller, &active, call.id()).await
+            && has_task(&response)
+        {
+            return PollOutcome::Forwarded(response);
+        }
+    }
+    if !call.caller.was_forwarded() {
+        select! {
+            biased;
+            () = until_admission_is(frontend, call, identity, true) => {}
+            () = frontend.wait_after_stop(Duration::ZERO) => {}
+            () = frontend.outlooks.until_unavailable(call.id()) => {}
+            () = sleep(until.since(frontend.now())) => {}
+        }
+    }
+    PollOutcome::Empty
+}
+
+/// Whether a poll whose task could not be started should end. In a cluster that is cut off, it would be matched with the same task
+/// again and again.
+pub(super) fn is_in_vain(frontend: &Frontend, call: Call<'_>) -> bool {
+    frontend.outlooks.of(call.id()) == Some(Outlook::Unavailable)
+}
+
 async fn wait_locally(
     frontend: &Frontend,
     call: Call<'_>,
@@ -140,9 +183,11 @@ async fn wait_locally(
         until_split_is(frontend, call, true).await;
         sleep(LOAN_TIME).await;
     };
+    let identity = poller.identity.clone();
     let ended = async {
         select! {
             biased;
+            () = until_admission_is(frontend, call, &identity, false), if call.namespace.is_global => {}
             () = wait_for_forwarder_shutdown(frontend, call) => {}
             () = wait_for_worker_shutdown(frontend, call, instance) => {}
             () = frontend.outlooks.until_unavailable(call.id()) => {}

@@ -62,6 +62,9 @@ pub(crate) async fn poll(
                 if let Some(activity) = started {
                     return Ok(RawResponse(activity));
                 }
+                if poll::is_in_vain(frontend, call) {
+                    return Ok(RawResponse::default());
+                }
             }
         }
     }
@@ -156,6 +159,6 @@ pub(super) fn activity_task(
             activity_id: activity.activity_id.clone(),
         },
     };
-    activity.task_token = poll::task_token(frontend, &token);
+    activity.task_token = poll::task_token(frontend, &token, activity.activity_type.as_ref().map_or("", |it| &it.name));
     activity
 }

@@ -69,6 +69,9 @@ pub(crate) async fn poll(
                 if let Some(task) = started {
                     return Ok(RawResponse(task));
                 }
+                if poll::is_in_vain(frontend, call) {
+                    return Ok(RawResponse::default());
+                }
             }
         }
     }
@@ -186,7 +189,7 @@ pub(super) async fn workflow_task(
     let token =
         TaskToken { workflow: run.workflow.clone(), run: run.run, task: TaskRef::Workflow(started.claim.clone()) };
     let response = PollWorkflowTaskQueueResponse {
-        task_token: poll::task_token(frontend, &token),
+        task_token: poll::task_token(frontend, &token, &started.workflow_type),
         previous_started_event_id: started.previous_started.0,
         started_event_id: started.claim.started.0,
         attempt: started.claim.attempt,

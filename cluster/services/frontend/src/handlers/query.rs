@@ -48,7 +48,11 @@ pub(crate) async fn query(
     validation::blob(query.query_args.as_ref(), call.sizes)?;
     let _waiting = frontend.long_polls.enter(call.namespace, call.caller.rpc.name)?;
     let deadline = call.caller.deadline.unwrap_or_else(|| frontend.now() + DEFAULT_QUERY_TIMEOUT);
-    match frontend.call_shard(workflow, run, io::Call::Query { query: Box::new(request), deadline }).await? {
+    let consistency = frontend.consistency_for(call.caller, call.namespace);
+    match frontend
+        .call_shard(workflow, run, io::Call::Query { query: Box::new(request), deadline, consistency })
+        .await?
+    {
         Response::Queried(answer) => Ok(*answer),
         Response::QueryDirectly(direct) => query_directly(frontend, call, query, *direct, deadline).await,
         other => Err(unexpected(&other)),

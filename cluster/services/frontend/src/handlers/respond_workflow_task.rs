@@ -11,7 +11,7 @@ use replicator::{
     io::{self, Response, TaskClaim},
 };
 
-use super::{Call, poll_activity::activity_task, poll_workflow_task::workflow_task};
+use super::{Call, poll_activity::activity_task, poll_workflow_task::workflow_task, worker_selection::is_admitted};
 use crate::{
     commands::target_namespace,
     errors::Error,
@@ -33,7 +33,11 @@ pub(crate) async fn completed(
     if let Some(unknown) = names.find(|name| frontend.namespaces.by_name(name).is_none()) {
         return Err(Error::NamespaceNotFound(unknown.to_owned()));
     }
-    if versions::mishandles_eager_activities(call.caller) {
+    let is_excluded = !is_admitted(frontend, call, &request.identity);
+    if is_excluded {
+        (request.sticky_attributes, request.return_new_workflow_task) = (None, false);
+    }
+    if is_excluded || versions::mishandles_eager_activities(call.caller) {
         for command in &mut request.commands {
             if let Some(Attributes::ScheduleActivityTaskCommandAttributes(activity)) = &mut command.attributes {
                 activity.request_eager_execution = false;

@@ -125,7 +125,7 @@ async fn wait<D: Described>(
         return Ok(Some(described));
     }
     let _waiting = frontend.long_polls.enter(call.namespace, call.caller.rpc.name)?;
-    let until = long_poll_deadline(frontend.now(), call.caller.deadline);
+    let until = long_poll_deadline(frontend.now(), call.long_poll_time(frontend), call.caller.deadline);
     // Subscribe before reading, so that no change is missed in between.
     let mut watch = frontend.shards.watch(&run);
     let timeout = sleep(until.since(frontend.now()));

@@ -8,7 +8,7 @@ use replicator::{
     io::{self, Response},
 };
 
-use super::{Call, poll_workflow_task::workflow_task};
+use super::{Call, poll_workflow_task::workflow_task, worker_selection::is_admitted};
 use crate::{
     errors::Error,
     frontend::{Frontend, unexpected},
@@ -24,6 +24,7 @@ pub(crate) async fn start(
     validation::start(&mut request, call.sizes)?;
     // A share's tasks are for its own workers first.
     request.request_eager_execution &= !(call.namespace.placement.is_split() && call.caller.was_forwarded());
+    request.request_eager_execution = request.request_eager_execution && is_admitted(frontend, call, &request.identity);
     validation::callbacks(&mut request.completion_callbacks, &frontend.allowed_destinations, &call.namespace.name)?;
     // SDKs send a callback's links twice, for servers that read only one of the two fields.
     request.links.retain(|link| !request.completion_callbacks.iter().any(|callback| callback.links.contains(link)));

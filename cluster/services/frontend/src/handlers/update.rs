@@ -3,8 +3,6 @@
 //! A caller names the stage that the update must reach before the call returns. If that takes too long, the caller gets
 //! the current stage and polls again.
 
-use std::time::Duration;
-
 use proto::temporal::api::{
     common::v1::{
         Link, WorkflowExecution,
@@ -114,7 +112,7 @@ pub(super) async fn call_with_timeout(
     let response = tokio::select! {
         biased;
         response = frontend.call_shard(workflow.clone(), run, waiting) => response,
-        _ = timeout(LONG_POLL_TIMEOUT, frontend.outlooks.until_unavailable(call.id())) => {
+        _ = timeout(call.long_poll_time(frontend), frontend.outlooks.until_unavailable(call.id())) => {
             frontend.call_shard(workflow.clone(), run, non_blocking).await
         }
     };
@@ -207,6 +205,3 @@ fn outcome(attributes: Option<Attributes>) -> Result<Outcome, Error> {
         other => Err(Error::Internal(format!("unexpected event for an update's outcome: {other:?}"))),
     }
 }
-
-/// Maximum time to wait for an update.
-const LONG_POLL_TIMEOUT: Duration = Duration::from_secs(20);

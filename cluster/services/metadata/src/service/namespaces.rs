@@ -96,7 +96,7 @@ impl NamespaceCalls {
         confirm(namespace).await
     }
 
-    /// RegisterNamespace. When this returns, the namespace is visible to every other call.
+    /// RegisterNamespace. When this returns, the namespace is visible to every other call, also in its connected clusters.
     ///
     /// # Errors
     ///
@@ -112,6 +112,7 @@ impl NamespaceCalls {
             .add(name, move |taken, id, federation| register::register(&request, taken, id, federation))
             .await?;
         tracing::info!(namespace = added.name, id = %added.id, version = %added.home().version, "namespace registered");
+        self.namespaces.await_peers(&added).await;
         Ok(RegisterNamespaceResponse::default())
     }
 
@@ -221,6 +222,7 @@ impl NamespaceCalls {
         // An operator ends an outage by changing the active cluster or the list of clusters, so those never wait.
         if old.is_some_and(|old| (&old.placement, &old.clusters) == (&new.placement, &new.clusters)) {
             self.confirm(new.id).await?;
+            self.namespaces.await_peers(&new).await;
         }
         Ok(UpdateNamespaceResponse {
             namespace_info: Some(self.info(&new)),
@@ -275,6 +277,7 @@ impl NamespaceCalls {
         let deprecate = |old: &Namespace, _, federation: &_| update::deprecate(old, federation);
         let deprecated = self.namespaces.change(request.namespace, deprecate).await?;
         self.confirm(deprecated.id).await?;
+        self.namespaces.await_peers(&deprecated).await;
         Ok(DeprecateNamespaceResponse::default())
     }
 

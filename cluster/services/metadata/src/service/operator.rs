@@ -69,6 +69,7 @@ impl Operator {
     ) -> Result<(), Status> {
         if let Some(new) = self.metadata.namespaces().change_if(namespace.clone(), decide).await? {
             tracing::info!(namespace = new.name, config = new.config_version, "search attributes changed");
+            self.metadata.namespaces().await_peers(&new).await;
         }
         if let Some((confirm, known)) = self.confirm.as_ref().zip(self.metadata.namespaces().get(&namespace)) {
             confirm(known.id).await?;
@@ -163,6 +164,7 @@ impl OperatorService for Operator {
             let keep = duration(namespace_delete_delay.as_ref());
             let removed = namespaces.remove(found.name.clone(), keep).await?;
             tracing::info!(namespace = found.name, id = %found.id, now_called = removed.name, "namespace removed");
+            namespaces.await_peers(&found).await;
             Ok(Response::new(DeleteNamespaceResponse { deleted_namespace: removed.name.clone() }))
         })
     }

@@ -32,11 +32,18 @@ pub struct Evacuate {
     /// Target of all namespaces. By default, each goes to the first cluster that is ready, in the order of its policy.
     #[arg(long, value_name = "CLUSTER", conflicts_with_all = ["watch", "abort"])]
     to: Option<String>,
+    /// Also give the cluster's workers no more tasks, in all its namespaces. Attempts that are running finish.
+    #[arg(long, conflicts_with_all = ["watch", "abort"])]
+    workers: bool,
+    /// Recognise those workers by their identities, wherever they are connected; `*` stands for any text. May be repeated.
+    #[arg(long = "worker-identity", value_name = "PATTERN", requires = "workers")]
+    worker_identities: Vec<String>,
     #[command(flatten)]
     options: Options,
 }
 
-/// Bring back the namespaces that an evacuation, or a failover during an outage, has taken from a cluster.
+/// Bring back the namespaces that an evacuation, or a failover during an outage, has taken from a cluster, and give its workers
+/// tasks again.
 ///
 /// Any cluster can be asked. The servers carry it out, so Ctrl-C only stops watching. Exits with 1 if a namespace has not moved.
 #[derive(Debug, clap::Args)]
@@ -104,7 +111,12 @@ impl Evacuate {
     ///
     /// [`Failed`].
     pub async fn run(&self, output: Output) -> Result<ExitCode, Failed> {
-        let request = EvacuationRequest { to_cluster: self.to.clone().unwrap_or_default(), ..self.options.request() };
+        let request = EvacuationRequest {
+            to_cluster: self.to.clone().unwrap_or_default(),
+            excludes_workers: self.workers,
+            worker_identities: self.worker_identities.clone(),
+            ..self.options.request()
+        };
         self.options.run("evacuate", request, output).await
     }
 }
@@ -141,7 +153,8 @@ impl Options {
         if self.plan {
             let plan = client.plan_evacuation(request).await.map_err(failed)?.into_inner();
             Report::of(&plan).write(output)?;
-            return Ok(ExitCode::from(if plan.moves.iter().all(|it| it.reason.is_empty()) { 0 } else { EXIT_BLOCKED }));
+            let is_clear = plan.moves.iter().all(|it| it.reason.is_empty()) && plan.orphaned_queues.is_empty();
+            return Ok(ExitCode::from(if is_clear { 0 } else { EXIT_BLOCKED }));
         }
         if self.force && !self.yes {
             self.confirm_loss(&client.plan_evacuation(request.clone()).await.map_err(failed)?.into_inner(), output)?;

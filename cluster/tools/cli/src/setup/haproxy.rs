@@ -13,7 +13,7 @@ pub(super) struct ProxyOptions {
     /// The address that applications connect to.
     #[arg(long, value_name = "IP:PORT", default_value = "127.0.0.1:7200")]
     pub(super) listen: SocketAddr,
-    /// Have the proxy resolve host names only at its start. Use this for names that are in /etc/hosts or need a search domain.
+    /// Have the proxy resolve host names only at its start. Otherwise it follows changes, and keeps the last address of a name that DNS does not know.
     #[arg(long)]
     resolve_once: bool,
 }
@@ -23,27 +23,39 @@ pub(super) struct ProxyOptions {
 struct Configuration {
     listen: SocketAddr,
     follows_dns: bool,
-    /// The name and the health path of each.
-    backends: [(&'static str, String); 2],
-    servers: Vec<String>,
+    routable_path: String,
+    servers: Vec<Server>,
+}
+
+/// A cluster, in the words of a `server` line.
+struct Server {
+    name: String,
+    address: String,
+    /// The options for the health check, and `dns`.
+    check: String,
+    dns: &'static str,
 }
 
 impl ProxyOptions {
     /// `clusters` are in the order of preference. With a namespace, only its health decides.
     pub(super) fn render(&self, clusters: &[&Place], namespace: Option<&str>) -> String {
         let follows_dns = |place: &Place| place.ip().is_none() && !self.resolve_once;
-        let server = |(index, place): (usize, &&Place)| {
+        let server = |place: &&Place| {
             let name = place.name.replace(|it: char| !it.is_ascii_alphanumeric() && it != '-', "_");
             let address = place.ip().map_or_else(|| place.address(), |ip| SocketAddr::new(ip, place.port).to_string());
-            let dns = if follows_dns(place) { " resolvers system resolve-prefer ipv4 init-addr libc,none" } else { "" };
-            format!("{name} {address} port {}{dns}{}", place.http_port, if index == 0 { "" } else { " backup" })
+            let dns = if follows_dns(place) {
+                " resolvers system resolve-prefer ipv4 resolve-opts allow-dup-ip init-addr libc,none"
+            } else {
+                ""
+            };
+            Server { name, address, check: format!("port {}{dns}", place.http_port), dns }
         };
         let prefix = namespace.map(|name| format!("/namespaces/{}", utf8_percent_encode(name, NON_ALPHANUMERIC)));
         let configuration = Configuration {
             listen: self.listen,
             follows_dns: clusters.iter().any(|it| follows_dns(it)),
-            backends: [("routable", prefix.unwrap_or_default() + "/routable"), ("ready", "/readyz".into())],
-            servers: clusters.iter().enumerate().map(server).collect(),
+            routable_path: prefix.unwrap_or_default() + "/routable",
+            servers: clusters.iter().map(server).collect(),
         };
         configuration.render().expect("the template renders plain data")
     }

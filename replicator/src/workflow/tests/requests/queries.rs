@@ -146,7 +146,7 @@ fn a_query_may_be_rejected() {
     let mut ask = |query_reject_condition| {
         let query = Some(Default::default());
         let request = QueryWorkflowRequest { query, query_reject_condition, ..Default::default() }.into();
-        let call = Call::Query { query: request, deadline: Timestamp::MAX };
+        let call = Call::Query { query: request, deadline: Timestamp::MAX, consistency: crate::io::Consistency::Local };
         world.ask_run(CURRENT, call).unwrap()
     };
     assert!(matches!(ask(1), Ok(Response::QueryDirectly(_))));

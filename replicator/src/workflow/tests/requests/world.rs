@@ -220,7 +220,11 @@ impl World {
     pub(super) fn query_for(&mut self, seconds: u64) -> (u64, Option<Reply>) {
         let query = Some(WorkflowQuery { query_type: "state".to_string(), ..Default::default() });
         let request = QueryWorkflowRequest { query, ..Default::default() }.into();
-        let call = Call::Query { query: request, deadline: self.cluster.now + Duration::from_secs(seconds) };
+        let call = Call::Query {
+            query: request,
+            deadline: self.cluster.now + Duration::from_secs(seconds),
+            consistency: crate::io::Consistency::Local,
+        };
         let reply = self.ask_run(CURRENT, call);
         (self.requests, reply)
     }
