@@ -208,6 +208,7 @@ fn run_limits(dynamic: &Dynamic) -> limits::Limits {
             memo_size: count(Setting::MemoSize, defaults.memo_size),
             state_size: count(Setting::StateSize, defaults.state_size),
             state_size_warning: count(Setting::StateSizeWarning, defaults.state_size_warning),
+            failed_tasks_to_report: count(Setting::FailedTasksToReport, defaults.failed_tasks_to_report),
             eager_activities: configured(Setting::EagerActivities)
                 .map_or(defaults.eager_activities, |value| value != 0),
             cross_namespace_commands: configured(Setting::CrossNamespaceCommands)

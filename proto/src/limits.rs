@@ -112,6 +112,22 @@ impl Limits {
     }
 }
 
+/// Calls `visit` with the encoding of every message of type `Part` inside an encoded message, at any depth.
+pub fn for_each_part<Whole: Name, Part: Name>(encoded: &[u8], mut visit: impl FnMut(&[u8])) {
+    let (Some(whole), Some(part)) = (find(&Whole::full_name()), find(&Part::full_name())) else { return };
+    let mut open = Vec::from([(whole, encoded)]);
+    while let Some((shape, rest)) = open.last_mut() {
+        let Some((number, content)) = next_field(rest) else {
+            open.pop();
+            continue;
+        };
+        let field = shape.fields.iter().find(|field| field.number == number);
+        if let (Some(Content::Message(index)), Some(bytes)) = (field.map(|field| field.content), content) {
+            if core::ptr::eq(&SHAPES[index], part) { visit(bytes) } else { open.push((&SHAPES[index], bytes)) }
+        }
+    }
+}
+
 /// Why a message must not be decoded.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Violation {

@@ -5,6 +5,7 @@ from datetime import timedelta
 import nexusrpc
 from nexusrpc.handler import service_handler
 from temporalio import activity, nexus, workflow
+from temporalio.exceptions import ApplicationError
 
 
 @activity.defn
@@ -57,6 +58,25 @@ class BrokenOrder:
     @workflow.run
     async def run(self) -> str:
         raise RuntimeError("this region is misconfigured")
+
+
+@workflow.defn(name="Order", sandboxed=False)
+class FailingOrder:
+    """Completes its workflow task, and fails the workflow."""
+
+    @workflow.run
+    async def run(self) -> str:
+        raise ApplicationError("this region cannot reach its database")
+
+
+@workflow.defn(name="Order", sandboxed=False)
+class HangingOrder:
+    """Completes its workflow task, and waits until the workflow times out."""
+
+    @workflow.run
+    async def run(self) -> str:
+        await workflow.wait_condition(lambda: False)
+        return ""
 
 
 @workflow.defn(sandboxed=False)

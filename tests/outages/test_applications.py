@@ -117,7 +117,10 @@ class Applications(Deployment):
         await self.output("meridian failback a", "b")
 
         async def is_protected():
-            expect(json.loads(await self.output("meridian policy shop -o json", "a"))["policies"][0]["confirmed_by"], "none")
+            expect(
+                json.loads(await self.output("meridian policy shop -o json", "a"))["policies"][0]["confirmed_by"],
+                "none",
+            )
 
         await self.eventually("a synchronous replica", is_protected)
 

@@ -27,6 +27,7 @@ READERS = {
     "docs/reference/supported.md": ["config", "simulations"],
     "docs/guides/disaster-recovery.md": ["tests replication runbooks"],
     "docs/start/production.md": ["config", "outages setup"],
+    "tests/tests/api/request_fields.txt": ["tests"],
     "README.md": ["tests replication runbooks", "scenarios examples"],
     "docs/": ["config"],
     "deploy/cluster-": ["config", "cluster", "fuzz-targets", "tests", "compatibility"],

@@ -3,6 +3,7 @@
 import os
 import re
 import tempfile
+import tomllib
 from collections.abc import Iterable
 from dataclasses import replace
 from pathlib import Path
@@ -55,7 +56,17 @@ FUZZ_FLAGS = " ".join(["-Cpasses=sancov-module", *(f"-Cllvm-args=-sanitizer-cove
 
 
 def run(scheduler: Scheduler) -> None:
-    for part in (packaging, elasticsearch, oldest_postgres, upgrades, chaos, migrations, mutants, fuzzing):
+    for part in (
+        packaging,
+        two_clusters,
+        elasticsearch,
+        oldest_postgres,
+        upgrades,
+        chaos,
+        migrations,
+        mutants,
+        fuzzing,
+    ):
         part(scheduler)
 
 
@@ -79,6 +90,25 @@ def packaging(scheduler: Scheduler) -> None:
     if steps := selected(scheduler, steps):
         scheduler.report.require(Step("provision the tools of packaging", [folder / "provision.sh"]))
         scheduler.run(steps)
+
+
+def two_clusters(scheduler: Scheduler) -> None:
+    """The tests of one cluster's API, behind a relay that moves or splits their namespaces."""
+    settings = tomllib.loads((ROOT / "tests/two-clusters.toml").read_text())
+    for arrangement in ("failovers", "split"):
+        left_out: dict[str, str] = {**settings["left-out"], **settings[f"left-out-of-{arrangement}"]}
+        for module in settings["modules"]:
+            ordinary = rust_step(f"tests api {module}")
+            skipped = [(test, reason) for test, reason in left_out.items() if test.startswith(f"{module}::")]
+            step = replace(
+                ordinary,
+                name=f"two clusters {arrangement} {module}",
+                command=[*ordinary.command, *(f"--skip={test}" for test, _ in skipped)],
+                variables={**ordinary.variables, "TESTS_SERVER": arrangement},
+            )
+            if steps := selected(scheduler, [step]):
+                scheduler.run(steps)
+                scheduler.report.count(step.name, Outcome(skipped=skipped))
 
 
 def elasticsearch(scheduler: Scheduler) -> None:

@@ -32,7 +32,7 @@ use crate::{cli, raw, wait};
 /// What happens to the namespaces.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Arrangement {
-    /// A namespace fails over gracefully before each call, unless a worker has one of its workflow tasks.
+    /// A namespace fails over gracefully between calls, unless a worker has one of its workflow tasks or is retrying one.
     Failovers,
     /// Half of the workflow IDs of a namespace are active in `b`.
     Split,
@@ -59,7 +59,7 @@ impl Relay {
         let namespaces = Mutex::new(namespaces.collect());
         let serve = async move {
             let channel = Channel::from_shared(format!("http://{target}")).expect("an address").connect_lazy();
-            let state = Arc::new(State { arrangement, target, channel, namespaces });
+            let state = Arc::new(State { arrangement, target, channel, namespaces, turn: Default::default() });
             let listener = tokio::net::TcpListener::from_std(listener).expect("a listener");
             tokio::spawn(async move {
                 while let Ok((stream, _)) = listener.accept().await {
@@ -83,6 +83,8 @@ struct State {
     target: String,
     channel: Channel,
     namespaces: Mutex<BTreeMap<String, Namespace>>,
+    /// Held from before a failover until the call of a script has been counted.
+    turn: tokio::sync::Mutex<()>,
 }
 
 #[derive(Default)]
@@ -93,8 +95,8 @@ struct Namespace {
     busy_runs: BTreeSet<(String, String)>,
     /// The tokens of the queries and Nexus requests that workers have. No store knows of these.
     open_requests: BTreeSet<Bytes>,
-    /// Polls of scripts. The task of such a poll may be started already. An SDK always polls, and copes with a second start.
-    polls: usize,
+    /// The calls of scripts that are in flight. An SDK always has some, and copes with a failover during them.
+    calls: usize,
 }
 
 impl State {
@@ -116,12 +118,14 @@ impl State {
         let method = path.path().rsplit('/').next().unwrap_or_default().to_owned();
         let name = raw::namespace_of(&method, request.get_ref()).unwrap_or_default();
         let is_adopted = method == "RegisterNamespace" && replicate(request.get_mut());
+        let is_from_script = request.metadata().get("client-name").is_none();
+        let turn = if is_from_script { Some(self.turn.lock().await) } else { None };
         if self.arrangement == Arrangement::Failovers {
             // A caller that gives up must not leave the namespace marked as moving.
             tokio::spawn(self.clone().fail_over(name.clone())).await.expect("the failover succeeds");
         }
-        let is_from_script = request.metadata().get("client-name").is_none();
-        let _poll = (is_from_script && method == "PollWorkflowTaskQueue").then(|| Poll::count(&self, &name));
+        let _call = is_from_script.then(|| Call::count(&self, &name));
+        drop(turn);
         let sent = request.get_ref().clone();
         let mut grpc = tonic::client::Grpc::new(self.channel.clone()).max_decoding_message_size(usize::MAX);
         grpc.ready().await.map_err(|error| Status::unavailable(error.to_string()))?;
@@ -163,7 +167,8 @@ impl State {
         let request = api::DescribeWorkflowExecutionRequest { namespace: namespace.into(), execution };
         let described = WorkflowServiceClient::new(self.channel.clone()).describe_workflow_execution(request).await;
         let task = described.ok().and_then(|it| it.into_inner().pending_workflow_task);
-        task.is_some_and(|it| it.state() == PendingWorkflowTaskState::Started)
+        // Later attempts have no events, so another cluster would count them anew.
+        task.is_some_and(|it| it.state() == PendingWorkflowTaskState::Started || 1 < it.attempt)
     }
 
     fn namespaces(&self) -> MutexGuard<'_, BTreeMap<String, Namespace>> {
@@ -174,7 +179,7 @@ impl State {
 impl Namespace {
     /// The cluster to move to, if nothing is in the way.
     fn begin_failover(&mut self) -> Option<&'static str> {
-        if self.is_moving || 0 < self.polls || !self.busy_runs.is_empty() || !self.open_requests.is_empty() {
+        if self.is_moving || 0 < self.calls || !self.busy_runs.is_empty() || !self.open_requests.is_empty() {
             return None;
         }
         self.is_moving = true;
@@ -216,19 +221,19 @@ impl Namespace {
     }
 }
 
-/// Counts a poll until it is dropped.
-struct Poll<'a>(&'a State, String);
+/// Counts a call until it is dropped.
+struct Call<'a>(&'a State, String);
 
-impl<'a> Poll<'a> {
+impl<'a> Call<'a> {
     fn count(state: &'a State, namespace: &str) -> Self {
-        state.namespaces().entry(namespace.to_owned()).and_modify(|it| it.polls += 1);
+        state.namespaces().entry(namespace.to_owned()).and_modify(|it| it.calls += 1);
         Self(state, namespace.to_owned())
     }
 }
 
-impl Drop for Poll<'_> {
+impl Drop for Call<'_> {
     fn drop(&mut self) {
-        self.0.namespaces().entry(self.1.clone()).and_modify(|it| it.polls = it.polls.saturating_sub(1));
+        self.0.namespaces().entry(self.1.clone()).and_modify(|it| it.calls = it.calls.saturating_sub(1));
     }
 }
 

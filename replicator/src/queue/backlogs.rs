@@ -40,6 +40,8 @@ pub struct Backlogs {
     held: BTreeMap<TaskKey, HistoryTask>,
     /// Those that matching has yet to get.
     unoffered: BTreeSet<TaskKey>,
+    /// Tasks that matching has, and must give up.
+    withdrawn: Vec<Output>,
     /// Lanes whose number of stored tasks matching may not have.
     unreported: BTreeSet<LaneId>,
     /// Lanes with a window that may need a page, and lanes that have not been counted to their end.
@@ -54,9 +56,21 @@ pub struct Backlogs {
 
 impl Default for Backlogs {
     fn default() -> Self {
-        let (lanes, held, unoffered, unreported, draining, uncounted, routings, shares) = Default::default();
+        let (lanes, held, unoffered, withdrawn, unreported, draining, uncounted, routings, shares) = Default::default();
         let (discovered, last_read) = (LaneId::LOCAL.end(), LaneId::LOCAL);
-        Self { lanes, discovered, held, unoffered, unreported, draining, uncounted, last_read, routings, shares }
+        Self {
+            lanes,
+            discovered,
+            held,
+            unoffered,
+            withdrawn,
+            unreported,
+            draining,
+            uncounted,
+            last_read,
+            routings,
+            shares,
+        }
     }
 }
 
@@ -108,6 +122,15 @@ impl Backlogs {
             self.reset_lanes(|window, _| window.namespace == namespace);
         }
         self.shares.extend(share.map(|share| (namespace, share)));
+    }
+
+    /// Takes back from matching the tasks of these workflows, which the cluster has executed until now. Matching would go on counting
+    /// them in its backlogs, although another cluster does, or although they are counted as stored once their lanes are read again.
+    pub(super) fn withdraw(&mut self, namespace: NamespaceId, ids: &IdSet) {
+        let is_selected =
+            |task: &&HistoryTask| task.run.workflow.namespace == namespace && ids.contains(&task.run.workflow.workflow);
+        let offers = self.held.values().filter(is_selected).filter_map(Dispatch::of);
+        self.withdrawn.extend(offers.map(|offer| Output::Withdraw(offer.run, offer.scheduled)));
     }
 
     fn reset_lanes(&mut self, is_outdated: impl Fn(&Window, &Routings) -> bool) {
@@ -201,7 +224,7 @@ impl Backlogs {
 
     /// Whether [`Self::take_outputs`] may return anything.
     pub(super) fn has_outputs(&self) -> bool {
-        !self.unoffered.is_empty() || !self.unreported.is_empty()
+        !self.unoffered.is_empty() || !self.unreported.is_empty() || !self.withdrawn.is_empty()
     }
 
     /// Takes what matching has yet to get. Tasks that it may not get now wait for [`Self::offer_again`]. Those that a
@@ -214,7 +237,8 @@ impl Backlogs {
         let due = self.unoffered.extract_if(.., |key| !self.held.get(key).is_some_and(&is_being_deleted));
         let mut due: Vec<&HistoryTask> = due.filter_map(|key| self.held.get(&key)).filter(|it| may_offer(it)).collect();
         due.sort_by_key(|task| task.key.id);
-        let mut outputs: Vec<Output> = due.into_iter().filter_map(Dispatch::of).map(Output::Dispatch).collect();
+        let mut outputs = core::mem::take(&mut self.withdrawn);
+        outputs.extend(due.into_iter().filter_map(Dispatch::of).map(Output::Dispatch));
         let is_offered = |key: &TaskKey| !self.unoffered.contains(key) && self.held.get(key).is_some_and(&may_offer);
         self.unreported.retain(|id| {
             let mut is_pending = false;

@@ -86,8 +86,11 @@ impl Queues {
         self.backlogs.set_routings(routings);
     }
 
-    /// Sets this cluster's share of a namespace.
-    pub fn set_share(&mut self, namespace: NamespaceId, share: IdSet) {
+    /// Sets the workflows of a namespace that this cluster executes. Until now it has executed those `before`.
+    pub fn set_share(&mut self, namespace: NamespaceId, before: &IdSet, share: IdSet) {
+        if share != *before {
+            self.backlogs.withdraw(namespace, before);
+        }
         self.backlogs.set_share(namespace, share);
     }
 

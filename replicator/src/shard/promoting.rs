@@ -28,7 +28,8 @@ impl Shard {
         let share = namespace.share_of(&me);
         let moved =
             previous.map(|it| namespace.placement.versions().ahead_of(&it.placement.versions())).unwrap_or_default();
-        self.queues.set_share(id, namespace.executed_ids(&me));
+        let executed_before = previous.map_or(IdSet::NONE, |previous| previous.executed_ids(&me));
+        self.queues.set_share(id, &executed_before, namespace.executed_ids(&me));
         if !moved.is_empty() {
             self.lost_targets.schedule(now, id, &mut self.timers);
             self.earlier_writes.schedule(now, namespace, &mut self.timers);

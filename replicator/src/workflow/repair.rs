@@ -148,7 +148,7 @@ impl Repair {
         writes.current =
             is_current.then(|| CurrentWrite { workflow: run.workflow.clone(), expected: found.current, next });
         let (next_event_id, is_open) = (state.next_event_id(), state.is_open());
-        writes.notifications.push(Notification { run: run.clone(), next_event_id, is_open });
+        writes.notifications.push(Notification { run: run.clone(), next_event_id, is_open, closed_as: None });
         writes.runs.push(RunWrite { run, expected: found.record, change: state.put_whole(found.record, found.items) });
         Ok(writes)
     }
@@ -184,6 +184,7 @@ impl Content {
         }
         (state.reset_request_id, state.chain) = (copy.reset_request_id.clone(), copy.chain.clone());
         state.local.history_size = batches.iter().map(HistoryBatch::size).sum();
+        state.local.external_payloads = batches.iter().sum();
         (self.state, self.events) = (state, Some([batches].into()));
         Ok(())
     }

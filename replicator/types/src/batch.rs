@@ -3,6 +3,8 @@
 
 use alloc::{format, string::String};
 
+use proto::temporal::api::workflowservice::v1::{StartBatchOperationRequest, start_batch_operation_request::Operation};
+
 /// The workflow id prefix of batch jobs. The job id follows it.
 pub const PREFIX: &str = "temporal-sys-batcher:";
 
@@ -16,4 +18,25 @@ pub const QUEUE: &str = "/_sys/batcher";
 #[must_use]
 pub fn workflow_id(job: &str) -> String {
     format!("{PREFIX}{job}")
+}
+
+/// Who has started a job.
+#[must_use]
+pub fn identity(request: &StartBatchOperationRequest) -> &str {
+    match &request.operation {
+        Some(Operation::TerminationOperation(it)) => &it.identity,
+        Some(Operation::SignalOperation(it)) => &it.identity,
+        Some(Operation::CancellationOperation(it)) => &it.identity,
+        Some(Operation::DeletionOperation(it)) => &it.identity,
+        Some(Operation::ResetOperation(it)) => &it.identity,
+        Some(Operation::UpdateWorkflowOptionsOperation(it)) => &it.identity,
+        Some(Operation::UnpauseActivitiesOperation(it)) => &it.identity,
+        Some(Operation::ResetActivitiesOperation(it)) => &it.identity,
+        Some(Operation::UpdateActivityOptionsOperation(it)) => &it.identity,
+        Some(Operation::CancelActivitiesOperation(it)) => &it.identity,
+        Some(Operation::TerminateActivitiesOperation(it)) => &it.identity,
+        Some(Operation::CancelNexusOperationsOperation(it)) => &it.identity,
+        Some(Operation::TerminateNexusOperationsOperation(it)) => &it.identity,
+        Some(Operation::DeleteActivitiesOperation(_) | Operation::DeleteNexusOperationsOperation(_)) | None => "",
+    }
 }

@@ -260,6 +260,10 @@ defects! {
     RestoreRepeatsIdentity,
     /// A store that has gone back in time stays in the in-sync set.
     RollbackIsIgnored,
+    /// A deleted run is erased before it has notified its parent, or closed its children.
+    DeletionOvertakesCalls,
+    /// A closed parent forgets a child as soon as the child's cluster has answered that it has applied the parent close policy.
+    ClosePolicyIsLostWithShare,
     /// Packets of the quorum are not relayed around a broken link.
     PacketsAreNotRelayed,
 }

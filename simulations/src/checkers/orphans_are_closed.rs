@@ -1,5 +1,6 @@
 //! A child that only a losing branch or run initiated does not keep running against its parent close policy. The
-//! surviving parent may adopt it, and the policy then applies when that parent closes.
+//! surviving parent may adopt it, and the policy then applies when that parent closes. Nor does the child of a surviving parent that
+//! has closed.
 
 use std::time::Duration;
 
@@ -51,12 +52,14 @@ impl OrphansAreClosed {
         };
         let written = Vec::from_iter(parent.histories().filter(|history| policy_in(*history).is_some()));
         let is_abandoned = written.iter().any(|history| policy_in(*history) == Some(ParentClosePolicy::Abandon));
-        if is_abandoned || parent.surviving().any(|history| policy_in(history).is_some()) {
+        if is_abandoned {
             return Ok(());
         }
+        let initiators = Vec::from_iter(parent.surviving().filter(|history| policy_in(*history).is_some()));
+        if !initiators.is_empty() {
+            return self.check_policy(&initiators, (child, first));
+        }
         let adopters = Vec::from_iter(parent.surviving().filter(|history| has_started(*history, &child.key)));
-        // The children of a run that was reset keep running.
-        let is_reset = |history: &History<'_>| matches!(history.end(), Some(E::WorkflowExecutionTerminatedEventAttributes(it)) if it.identity == RESETTER);
         let due =
             adopters.iter().copied().map(end_time).fold(self.healed.max(first.state().execution.start.time), Ord::max);
         let unopposed = written.iter().filter(|history| parent.has_ended_unopposed(**history));
@@ -75,6 +78,21 @@ impl OrphansAreClosed {
             exemptions.excuse(Err(Finding::of(first.key(), text)), is_erased_early, Exemption::ErasedByTemporal);
         // Only the initiated event has the policy.
         exemptions.excuse(result, written.is_empty() && parent.has_lost_data(), Exemption::OnlyCopyLost)
+    }
+
+    /// `initiators`: the surviving histories that have the event which initiated the child.
+    fn check_policy(
+        &self,
+        initiators: &[History<'_>],
+        (child, first): (&Workflow<'_>, &Run<'_>),
+    ) -> Result<(), Finding> {
+        let closed = initiators.iter().copied().map(end_time).max().unwrap_or_default();
+        let due = closed.max(self.healed).max(first.state().execution.start.time);
+        let is_parent_closed = initiators.iter().all(|history| history.end().is_some() && !is_reset(history));
+        if !is_parent_closed || end_time(child.last_successor(first)) < due + GRACE {
+            return Ok(());
+        }
+        Err(Finding::of(first.key(), format!("it kept running, although its parent closed at {closed:?}")))
     }
 }
 
@@ -118,6 +136,11 @@ fn has_started(history: History<'_>, child: &WorkflowKey) -> bool {
         matches!(&event.attributes, Some(E::ChildWorkflowExecutionStartedEventAttributes(it))
         if it.workflow_execution.as_ref().is_some_and(|it| it.workflow_id == child.workflow.as_str()))
     })
+}
+
+/// The children of a run that was reset keep running.
+fn is_reset(history: &History<'_>) -> bool {
+    matches!(history.end(), Some(E::WorkflowExecutionTerminatedEventAttributes(it)) if it.identity == RESETTER)
 }
 
 fn end_time(history: History<'_>) -> Timestamp {

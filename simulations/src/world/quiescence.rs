@@ -205,7 +205,9 @@ impl World {
             let me = name(cluster).into();
             let is_pending = |task: &&HistoryTask| {
                 let record = here.records.get(&task.run.workflow.namespace);
+                let only_awaits_failovers = here.runs.get(&task.run).is_some_and(|run| run.only_awaits_failovers);
                 matches!(task.kind, TaskKind::Transfer(TransferTask::Reapply | TransferTask::Call))
+                    && !(task.kind == TaskKind::Transfer(TransferTask::Call) && only_awaits_failovers)
                     && record.is_some_and(|record| record.is_active_for(&task.run.workflow.workflow, &me))
             };
             if let Some(task) = here.store.tasks().map(|(_, task)| task).find(is_pending) {

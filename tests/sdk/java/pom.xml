@@ -8,7 +8,7 @@
     <dependency>
       <groupId>io.temporal</groupId>
       <artifactId>temporal-sdk</artifactId>
-      <version>1.38.0</version>
+      <version>1.42.0</version>
     </dependency>
   </dependencies>
 </project>

@@ -14,23 +14,28 @@ use tonic::Code;
 static SERVER: LazyLock<Server> = LazyLock::new(|| Server::meridian("server", 1, &[]));
 
 /// Unimplemented RPCs.
-const UNBUILT: &[&str] = &[
+pub(crate) const UNBUILT: &[&str] = &[
     "DescribeDeployment",
+    "DescribeNamespaceRestore",
     "FetchWorkerConfig",
     "GetCurrentDeployment",
     "GetDeploymentReachability",
     "ListDeployments",
     "PollWorkflowExecutionTimeSkipping",
+    "RestoreNamespace",
     "SetCurrentDeployment",
+    "SoftDeleteNamespace",
     "TriggerWorkflowRule",
     "UpdateWorkerConfig",
 ];
 
-/// Implemented fields of a start request.
+/// The fields of a start request that are not refused.
 const FIELDS: &[&str] = &[
     "completion_callbacks",
     "continued_failure",
     "cron_schedule",
+    "eager_worker_capabilities",
+    "eager_worker_control_task_queue",
     "eager_worker_deployment_options",
     "header",
     "identity",
@@ -41,6 +46,7 @@ const FIELDS: &[&str] = &[
     "namespace",
     "on_conflict_options",
     "priority",
+    "propagated_nexus_serialization_context",
     "request_eager_execution",
     "request_id",
     "retry_policy",
@@ -82,7 +88,7 @@ async fn client() -> Client {
 async fn rpcs() {
     let client = client().await;
     let mut unbuilt = Vec::new();
-    for method in raw::rpcs() {
+    for method in raw::every_rpc().filter(|it| it.parent_service().full_name().starts_with("temporal.api.")) {
         if let Some(refusal) =
             client.call(method.name(), json!({})).await.err().filter(|refusal| refusal.code == Code::Unimplemented)
         {

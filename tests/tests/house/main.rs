@@ -241,6 +241,7 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
             "config",
             "doctor",
             "documents",
+            "frontend",
             "health",
             "hosts",
             "matching",

@@ -82,7 +82,10 @@ fn the_runbook_leads_through_each_disaster() {
         let heading = section[0].0.as_str();
         headings.push(heading);
         match heading {
-            "Choose RPO and RTO" | "Be prepared" | "Leave a region that is still up" => until_status(0),
+            "Choose RPO and RTO"
+            | "Be prepared"
+            | "Leave a region that is still up"
+            | "A region is up, but its workers fail" => until_status(0),
             "A region is down" => {
                 until_status(0);
                 quorum.a.kill();
@@ -132,7 +135,7 @@ fn the_runbook_leads_through_each_disaster() {
             }
         }
     }
-    assert_eq!(headings.len(), 9, "{headings:?}");
+    assert_eq!(headings.len(), 10, "{headings:?}");
     let history = cli::temporal(&at_a, &["workflow", "show", "-n", "bank", "-w", "one"]).ok();
     assert_eq!(history.matches("WorkflowExecutionSignaled").count(), 2, "{history}");
 }

@@ -128,6 +128,8 @@ pub enum Setting {
     CancelPollsOnShutdown,
     /// Whether a worker may receive activities eagerly, in the response to the completion that schedules them.
     EagerActivities,
+    /// From how many failed workflow tasks in a row a run has the search attribute `TemporalReportedProblems`.
+    FailedTasksToReport,
     /// Whether the workflow rule APIs are enabled.
     WorkflowRules,
     /// Whether the build-id rule APIs are enabled.
@@ -188,7 +190,7 @@ impl Setting {
             Self::DrainageGrace | Self::CancelPollsOnShutdown | Self::EagerActivities | Self::WorkflowRules => true,
             Self::BuildIdRules | Self::BuildIdSets | Self::ReachabilityGrace => true,
             Self::BlobSize | Self::BlobWarning | Self::MemoSize | Self::MemoWarning => true,
-            Self::StateSize | Self::StateSizeWarning => true,
+            Self::StateSize | Self::StateSizeWarning | Self::FailedTasksToReport => true,
             Self::HistorySize | Self::HistorySizeWarning | Self::HistorySizeSuggestion => true,
             Self::HistoryCount | Self::HistoryCountWarning | Self::HistoryCountSuggestion => true,
             Self::PendingActivities | Self::PendingChildren | Self::PendingSignals | Self::PendingCancels => true,
@@ -205,7 +207,7 @@ impl Setting {
             }
             Self::ReadPartitions | Self::WritePartitions => 1..=100,
             Self::PendingOperations | Self::Callbacks => 0..=1_000_000_000,
-            Self::Signals | Self::InFlightUpdates | Self::Updates => 0..=1_000_000_000,
+            Self::Signals | Self::InFlightUpdates | Self::Updates | Self::FailedTasksToReport => 0..=1_000_000_000,
             Self::GlobalRps | Self::GlobalNamespaceRps => 0..=1_000_000_000,
             Self::HistoryQps | Self::FrontendQps | Self::MatchingQps => 0..=1_000_000_000,
             _ => 1..=1_000_000_000,
@@ -444,7 +446,7 @@ fn read_constraints(
 }
 
 /// The keys of the settings. They are case-insensitive.
-const SETTINGS: [(&str, Setting); 55] = [
+const SETTINGS: [(&str, Setting); 56] = [
     ("frontend.rps", Setting::Rps),
     ("frontend.namespaceRPS", Setting::NamespaceRps),
     ("frontend.namespaceRPS.visibility", Setting::VisibilityRps),
@@ -486,6 +488,7 @@ const SETTINGS: [(&str, Setting); 55] = [
     ("matching.numTaskqueueWritePartitions", Setting::WritePartitions),
     ("history.defaultWorkflowTaskTimeout", Setting::TaskTimeout),
     ("history.maximumSignalsPerExecution", Setting::Signals),
+    ("system.numConsecutiveWorkflowTaskProblemsToTriggerSearchAttribute", Setting::FailedTasksToReport),
     ("history.maxInFlightUpdates", Setting::InFlightUpdates),
     ("history.maxTotalUpdates", Setting::Updates),
     ("frontend.globalRPS", Setting::GlobalRps),

@@ -9,9 +9,9 @@ use proto::{
     temporal::{
         api::{
             common::v1::{Payload, Payloads, WorkflowExecution, WorkflowType},
-            enums::v1::EventType,
+            enums::v1::{EventType, ScheduleOverlapPolicy as Overlap},
             history::v1::{HistoryEvent, WorkflowExecutionStartedEventAttributes, history_event::Attributes},
-            schedule::v1::{ScheduleInfo, schedule_action::Action},
+            schedule::v1::{Schedule, ScheduleInfo, schedule_action::Action},
             taskqueue::v1::TaskQueue,
             workflowservice::v1::{
                 DescribeScheduleRequest, DescribeScheduleResponse, DescribeWorkflowExecutionRequest,
@@ -82,7 +82,7 @@ impl Pass<'_> {
             workflow.task_queue.iter().for_each(|queue| self.note_queue(&queue.name));
         }
         let info = described.info.clone().unwrap_or_default();
-        let state = self.internal_state(id, &info, now).await?;
+        let state = self.internal_state(id, &info, own_buffer_size(described.schedule.as_ref()), now).await?;
         self.store(ImportRunRequest::default(), vec![first_event(id, described, state, now)]).await?;
         let mut workflows =
             Vec::from_iter(info.recent_actions.into_iter().filter_map(|action| action.start_workflow_result));
@@ -90,8 +90,14 @@ impl Pass<'_> {
         Ok(Some([workflows, info.running_workflows].concat()))
     }
 
-    /// What a description does not show.
-    async fn internal_state(&self, id: &str, info: &ScheduleInfo, now: Timestamp) -> Result<InternalState, Status> {
+    /// What a description does not show. At most `own_buffer_size` of the buffered actions can be the schedule's own.
+    async fn internal_state(
+        &self,
+        id: &str,
+        info: &ScheduleInfo,
+        own_buffer_size: usize,
+        now: Timestamp,
+    ) -> Result<InternalState, Status> {
         let last = info.recent_actions.last();
         let last_time = last.and_then(|action| action.schedule_time).or(info.create_time).map_or(now, Timestamp::from);
         let mut state = InternalState {
@@ -108,7 +114,10 @@ impl Pass<'_> {
                 end_time: Some(system::wall_clock().into()),
             };
             let times = call!(self.temporal, workflows.list_schedule_matching_times(request))?.start_time.into_iter();
-            for time in times.filter(|time| last_time < Timestamp::from(*time)).take(info.buffer_size as usize) {
+            for time in times
+                .filter(|time| last_time < Timestamp::from(*time))
+                .take(own_buffer_size.min(info.buffer_size as usize))
+            {
                 state.buffered_starts.push(BufferedStart {
                     nominal_time: Some(time),
                     actual_time: Some(time),
@@ -117,7 +126,7 @@ impl Pass<'_> {
                 state.last_processed_time = Some(now.max(time.into()).into());
             }
             if let unknown @ 1.. = info.buffer_size - state.buffered_starts.len() as i64 {
-                self.refuse(format!("{unknown} buffered actions of schedule {id}, whose times Temporal does not tell"));
+                self.refuse(format!("{unknown} buffered actions of schedule {id}, from a backfill or a trigger: Temporal does not tell their times"));
             }
         }
         let Some(workflow) = last.and_then(|action| action.start_workflow_result.clone()) else { return Ok(state) };
@@ -147,6 +156,17 @@ impl Pass<'_> {
             };
         }
         Ok(state)
+    }
+}
+
+/// How many of its regular actions a schedule lets wait.
+fn own_buffer_size(schedule: Option<&Schedule>) -> usize {
+    let is_paused = schedule.and_then(|it| it.state.as_ref()).is_some_and(|state| state.paused);
+    match schedule.map(schedule::decide::overlap_policy) {
+        _ if is_paused => 0,
+        Some(Overlap::BufferAll) => usize::MAX,
+        Some(Overlap::BufferOne | Overlap::CancelOther | Overlap::TerminateOther) => 1,
+        _ => 0,
     }
 }
 

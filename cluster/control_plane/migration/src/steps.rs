@@ -204,7 +204,12 @@ impl Clusters {
         let copy = copy.ok_or_else(|| Failed("its runs have not been copied: run `meridian migrate copy`".into()))?;
         check_copied(&copy.failed, copy.failed_runs)?;
         settings::copy_all(&self.temporal, &self.meridian, name, &BTreeSet::new()).await?.check()?;
-        self.fail_over(name, [self.temporal_name(), self.name()], limits).await
+        let switched = self.fail_over(name, [self.temporal_name(), self.name()], limits).await?;
+        // Temporal replicates nothing of a run while the run has buffered events. The comparison makes Temporal flush them.
+        match self.verify(name, true).await {
+            Ok(_) => Ok(switched),
+            Err(failed) => Err(Failed(format!("{switched}, but {failed}; run `meridian migrate verify`"))),
+        }
     }
 
     /// Makes Temporal active again.

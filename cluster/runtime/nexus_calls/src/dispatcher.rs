@@ -152,7 +152,13 @@ impl Attempt<'_> {
                         is_down,
                     )
                 };
-                self.with_breaker(name, dispatched).await
+                // The new active cluster makes its own attempt. If this one were forwarded there, a worker might answer it in the place
+                // of that attempt, and a standby cannot record the answer.
+                tokio::select! {
+                    biased;
+                    () = self.until_failover() => Delivery::Blocked("The namespace has failed over.".into(), Duration::ZERO),
+                    delivery = self.with_breaker(name, dispatched) => delivery,
+                }
             }
             Some(Target::External(handler)) => {
                 let namespace = utf8_percent_encode(&self.from.name, NON_ALPHANUMERIC).to_string();
@@ -173,6 +179,19 @@ impl Attempt<'_> {
                 }
             }
         }
+    }
+
+    /// Waits until the caller's namespace has no share in this cluster any more.
+    async fn until_failover(&self) {
+        let metadata = &self.dispatcher.metadata;
+        let mut known = metadata.namespaces().get_by_id(self.from.id);
+        while let Some(namespace) = known {
+            if !namespace.has_share_in(&metadata.clusters().own().name) {
+                return;
+            }
+            known = metadata.namespaces().changed(&namespace).await;
+        }
+        std::future::pending().await
     }
 
     async fn call_back(&self, to: &callback::Nexus, completion: &Completion) -> Delivery {

@@ -3,11 +3,11 @@
 use proto::temporal::api::{
     batch::v1::BatchOperationReset,
     common::v1::{ResetOptions, WorkflowExecution, reset_options::Target},
-    enums::v1::{ExecutionType, ResetType},
+    enums::v1::{ExecutionType, ResetType, WorkflowExecutionStatus},
     workflowservice::v1::{StartBatchOperationRequest, start_batch_operation_request::Operation},
 };
 use replicator::search::Names;
-use store::visibility::filter::{self, Query};
+use store::visibility::filter::{self, Attribute, Column, Condition, Query, Value};
 
 use crate::errors::Error;
 
@@ -18,7 +18,21 @@ pub(crate) fn target_query(request: &StartBatchOperationRequest, names: Names<'_
         ExecutionType::Activity => filter::parse_activities(query, names),
         _ => filter::parse(query, names).map(filter::only_workflows),
     };
-    parsed.map_err(Error::invalid)
+    let mut parsed = parsed.map_err(Error::invalid)?;
+    if !applies_to_closed_runs(request) {
+        let open =
+            [WorkflowExecutionStatus::Running, WorkflowExecutionStatus::Paused].map(|it| Value::Number(it as i64));
+        let is_open = Condition::In(Attribute::Column(Column::ExecutionStatus), open.into());
+        parsed.condition = Some(Condition::All(parsed.condition.into_iter().chain([is_open]).collect()));
+    }
+    Ok(parsed)
+}
+
+fn applies_to_closed_runs(request: &StartBatchOperationRequest) -> bool {
+    matches!(
+        request.operation,
+        Some(Operation::ResetOperation(_) | Operation::DeletionOperation(_) | Operation::DeleteActivitiesOperation(_))
+    )
 }
 
 /// Whether a job targets workflows or standalone activities.

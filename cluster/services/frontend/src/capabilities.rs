@@ -59,8 +59,10 @@ pub fn namespace() -> OfNamespace {
         standalone_nexus_operation: implemented(&["StartNexusOperationExecution"]),
         // Set in each response from a dynamic setting.
         worker_poll_complete_on_shutdown: false,
+        reported_problems_search_attribute: implemented(&["RespondWorkflowTaskFailed"]),
         // These have no method of their own, and are not implemented.
-        reported_problems_search_attribute: false,
+        standalone_nexus_operation_batch_operations: false,
+        standalone_nexus_operation_nexus_handler_callbacks: false,
         worker_commands: false,
         poller_autoscaling_auto_enroll: false,
         workflow_task_completion_pagination: false,
@@ -79,11 +81,12 @@ mod tests {
         let expected = [
             "server_scaled_deployments",
             "server_scaled_provider_cloud_run",
-            "reported_problems_search_attribute",
             "worker_poll_complete_on_shutdown",
             "worker_commands",
             "poller_autoscaling_auto_enroll",
             "workflow_task_completion_pagination",
+            "standalone_nexus_operation_batch_operations",
+            "standalone_nexus_operation_nexus_handler_callbacks",
         ];
         assert_eq!(missing, expected);
     }

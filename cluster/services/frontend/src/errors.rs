@@ -68,6 +68,11 @@ pub enum Error {
 }
 
 impl Error {
+    /// The refusal of a field that asks for a behaviour which the server lacks.
+    pub(crate) fn unsupported(field: &str) -> Self {
+        Failure::Unimplemented(format!("{field} is not supported")).into()
+    }
+
     /// Whether a run, or a part of one, is missing.
     pub(crate) fn is_not_found(&self) -> bool {
         match self {
@@ -221,7 +226,7 @@ fn failure_status(failure: Failure) -> Status {
         }
         Failure::FailedPrecondition(message) => plain(Code::FailedPrecondition, message),
         Failure::QueryFailed { message, failure } => {
-            let detail = detail::QueryFailedFailure { failure: failure.map(|failure| *failure) };
+            let detail = detail::QueryFailedFailure { failure: failure.map(|failure| shortened(*failure)) };
             status(Code::InvalidArgument, message, &detail)
         }
         Failure::ResourceExhausted { message, cause } => {
@@ -288,6 +293,24 @@ fn exhausted(message: String, cause: i32, scope: ResourceExhaustedScope) -> Stat
     status
 }
 
+/// Cuts a query's failure to the size of a detail. SDKs tell a failed query from a bad request by that detail, so it must not be dropped.
+fn shortened(mut failure: failure::Failure) -> failure::Failure {
+    // The detail's own key and length.
+    const ROOM: usize = MAX_DETAIL - 4;
+    if failure.encoded_len() <= ROOM {
+        return failure;
+    }
+    let stack_trace = std::mem::take(&mut failure.stack_trace);
+    if ROOM / 2 < failure.encoded_len() {
+        failure.cause = None;
+    }
+    if ROOM / 2 < failure.encoded_len() {
+        failure = failure::Failure { message: truncated(failure.message, ROOM / 4), ..failure::Failure::default() };
+    }
+    failure.stack_trace = truncated(stack_trace, ROOM / 2 - TRUNCATED.len() - 4);
+    failure
+}
+
 /// A status without a detail.
 fn plain(code: Code, message: String) -> Status {
     Status::new(code, truncated(message, MAX_MESSAGE))
@@ -345,7 +368,7 @@ const MAX_MESSAGE: usize = 4000;
 /// smallest limit among clients.
 const MAX_MESSAGE_WITH_DETAIL: usize = 2000;
 
-/// Maximum size of a detail. Only a query failure can exceed it, and its message is still sent.
+/// Maximum size of a detail. A larger one is left out.
 const MAX_DETAIL: usize = 2000;
 
 const TRUNCATED: &str = "... <truncated>";

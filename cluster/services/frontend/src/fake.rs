@@ -208,12 +208,17 @@ pub(crate) fn view(workflow: &WorkflowKey, run: &FakeRun) -> RunView {
     let mut entropy = Entropy::new(7);
     let root = Branch::root(RUN, &mut entropy);
     let fork = root.fork(EventId(4), &mut entropy);
+    let mut forked = versions(last.min(3));
+    if 3 < last {
+        forked.append(VersionHistoryItem { event_id: EventId(last), version: FailoverVersion(2) });
+    }
     let history = |branch, versions| replicator::version::histories::BranchHistory { branch, versions };
     let histories = VersionHistories::from_parts(
-        vec![history(root, versions(last)), history(fork, versions(last))],
+        vec![history(root, versions(last)), history(fork, forked)],
         usize::try_from(run.branch).unwrap(),
     );
     RunView {
+        serialization_context: None,
         run: RunKey { workflow: workflow.clone(), run: RUN },
         first_run: RUN,
         start_request_id: String::new(),
@@ -315,7 +320,7 @@ impl Watch for FakeWatch {
     fn changed(&mut self) -> BoxFuture<'_, Result<Notification, Ended>> {
         async {
             self.0.changed().await.unwrap();
-            Ok(Notification { run: self.1.clone(), next_event_id: EventId(0), is_open: true })
+            Ok(Notification { run: self.1.clone(), next_event_id: EventId(0), is_open: true, closed_as: None })
         }
         .boxed()
     }

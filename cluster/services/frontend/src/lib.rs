@@ -74,6 +74,8 @@ mod scheduled_drills;
 mod middleware;
 pub mod service;
 
+pub use matching::Sharing;
+
 pub use crate::{
     access_control::{AccessControl, Audit, AuditEntry, Authorizer, Origin, OriginResolver, OwnCall},
     errors::Error,
@@ -89,6 +91,7 @@ pub use crate::{
     scheduled_drills::DRILL_HEADER,
     service::{InternalWorkflowService, WorkflowService},
     shards::Shards,
+    shares::name_of as queue_name,
     versions::{SERVER_VERSION, SUPPORTED_CLIENTS},
     visibility_reader::VisibilityReader,
 };

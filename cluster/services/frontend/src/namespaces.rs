@@ -5,7 +5,7 @@ use std::{future::Future, pin::Pin, sync::Arc};
 use futures_util::{FutureExt, future::BoxFuture};
 use metadata::{Metadata, Routings, routings::Decide, service::NamespaceCalls};
 use proto::temporal::api::workflowservice::v1 as api;
-use replicator::{ids::NamespaceId, namespace::Namespace, routing::Routing};
+use replicator::{ids::NamespaceId, namespace::Namespace, routing::Routing, version::ClusterName};
 use tonic::Status;
 
 /// The future result of a namespace call.
@@ -29,6 +29,16 @@ pub trait Namespaces: Send + Sync + 'static {
 
     /// The worker deployments of a namespace, and the settings of its task queues.
     fn routing(&self, id: NamespaceId) -> Arc<Routing>;
+
+    /// Whether another cluster is known to route a deployment's tasks as this one does.
+    fn is_routed_alike<'a>(
+        &'a self,
+        _id: NamespaceId,
+        _deployment: &'a str,
+        _peer: &'a ClusterName,
+    ) -> BoxFuture<'a, bool> {
+        Box::pin(async { false })
+    }
 
     /// Changes the routing record of a namespace.
     fn update_routing(&self, id: NamespaceId, decide: Decide) -> NamespaceFuture<'_, ()>;
@@ -115,6 +125,15 @@ impl Namespaces for Registry {
 
     fn routing(&self, id: NamespaceId) -> Arc<Routing> {
         self.routings.all().get(&id).cloned().unwrap_or_default()
+    }
+
+    fn is_routed_alike<'a>(
+        &'a self,
+        id: NamespaceId,
+        deployment: &'a str,
+        peer: &'a ClusterName,
+    ) -> BoxFuture<'a, bool> {
+        self.routings.is_routed_alike(id, deployment, peer).boxed()
     }
 
     fn update_routing(&self, id: NamespaceId, decide: Decide) -> NamespaceFuture<'_, ()> {

@@ -8,12 +8,10 @@ use std::{sync::Arc, time::Duration};
 use bytes::Bytes;
 use config::{Service, Setting};
 use hosts::poll_redirect_target;
-use prost::Message;
 use proto::temporal::api::enums::v1::NamespaceState as State;
 use replicator::{
     io::{Consistency, Failure},
     namespace::{Namespace, NamespaceState},
-    placement::IdSet,
     time::Timestamp,
     version::{ClusterName, FailoverVersion},
 };
@@ -26,7 +24,7 @@ use tonic::{Code, Status};
 use crate::{
     call_bytes,
     caller::{Caller, FORWARDED_VERSION},
-    claim::{Claim, undecodable},
+    claim::Claim,
     errors::{Error, reported_active_cluster},
     frontend::Frontend,
     handlers,
@@ -133,12 +131,6 @@ impl Frontend {
         if caller.rpc.cluster_routing == ClusterRouting::Both {
             return self.serve_locally(caller, namespace).await;
         }
-        if namespace.placement.is_split()
-            && caller.rpc.name == "DescribeTaskQueue"
-            && self.may_forward(caller, namespace)
-        {
-            return Box::pin(self.describe_in_all_shares(caller, namespace)).await;
-        }
         match self.forwarding_target(caller, namespace).and_then(|_| self.outlooks.of(namespace.id)) {
             Some(Outlook::Automatic | Outlook::FailingOver) => {
                 Box::pin(self.route_across_takeover(caller, namespace)).await
@@ -147,31 +139,21 @@ impl Frontend {
         }
     }
 
-    /// Adds up the descriptions of a task queue in the clusters that have a share.
-    async fn describe_in_all_shares(&self, caller: &Caller, namespace: &Arc<Namespace>) -> Result<Bytes, Error> {
-        let mut parts = Vec::new();
-        for cluster in namespace.placement.clusters_of(&IdSet::ALL) {
-            let part = match cluster == self.cluster_info.cluster {
-                true => self.serve_locally(caller, namespace).await?,
-                false => self.forward(caller, &cluster, namespace.id).await?,
-            };
-            parts.push(Message::decode(part).map_err(undecodable)?);
-        }
-        Ok(parts.into_iter().reduce(handlers::task_queue_partitions::merged).unwrap_or_default().encode_to_vec().into())
-    }
-
     /// Clusters may disagree about where a call belongs, so there are two attempts: the second goes to the cluster that
-    /// the first one named. If another cluster has newer information, this one waits briefly for it.
+    /// the first one named. If another cluster has newer information, this one waits briefly for it. Each failover during the
+    /// call allows one more attempt, so a long poll outlasts any number of them.
     pub(crate) async fn route_once(&self, caller: &Caller, namespace: &Arc<Namespace>) -> Result<Bytes, Error> {
-        let mut target = self.forwarding_target(caller, namespace);
+        let mut namespace = namespace.clone();
+        let mut target = self.forwarding_target(caller, &namespace);
         let mut is_named_active = false;
-        for attempt in 0..2 {
+        let (mut attempt, mut allowed_attempts) = (0, 2);
+        while attempt < allowed_attempts {
             let outcome = match &target {
-                Some(cluster) => Box::pin(self.forward_while_active(caller, cluster, namespace)).await,
-                None => self.serve_once_active(caller, namespace, is_named_active).await,
+                Some(cluster) => Box::pin(self.forward_while_active(caller, cluster, &namespace)).await,
+                None => self.serve_once_active(caller, &namespace, is_named_active).await,
             };
             match outcome.as_ref().err().and_then(reported_active_cluster) {
-                Some(active) if self.may_forward(caller, namespace) => {
+                Some(active) if self.may_forward(caller, &namespace) => {
                     is_named_active = target.is_some();
                     target = (active != self.cluster_info.cluster.as_str()).then(|| active.into());
                 }
@@ -184,8 +166,27 @@ impl Frontend {
                 }
                 _ => return outcome,
             }
+            attempt += 1;
+            if let Some(latest) = self.namespaces.by_id(namespace.id)
+                && caller.assignment(&namespace).version < caller.assignment(&latest).version
+            {
+                allowed_attempts += 1;
+                namespace = latest;
+            }
         }
         Err(failover_in_progress(&namespace.name))
+    }
+
+    /// Waits until this cluster is no longer active for a call.
+    pub(crate) async fn until_demoted(&self, caller: &Caller, namespace: &Arc<Namespace>) -> Error {
+        let mut known = namespace.clone();
+        while self.is_active_for(caller, &known) {
+            match self.namespaces.changed(&known).await {
+                Some(changed) => known = changed,
+                None => std::future::pending().await,
+            }
+        }
+        self.not_active(caller, &known)
     }
 
     /// Forwards a call, and abandons it shortly after the namespace fails over from that cluster. A read, such as a long poll, then goes
@@ -263,12 +264,9 @@ impl Frontend {
     pub(crate) async fn serve_locally(&self, caller: &Caller, namespace: &Arc<Namespace>) -> Result<Bytes, Error> {
         check_state(caller.rpc, namespace)?;
         let is_active = self.is_active_for(caller, namespace);
-        // Each cluster with a share describes its own part of a task queue.
-        let describes_own_part =
-            caller.rpc.name == "DescribeTaskQueue" && namespace.has_share_in(&self.cluster_info.cluster);
         let needs_latest = self.consistency_for(caller, namespace) == Consistency::Latest;
         // A shard refuses a write by itself, but as a standby it would answer a read.
-        if needs_latest && caller.rpc.is_read() && !is_active && !describes_own_part {
+        if needs_latest && caller.rpc.is_read() && !is_active {
             return Err(self.not_active(caller, namespace));
         }
         if !caller.rpc.needs_lease() || !is_active {

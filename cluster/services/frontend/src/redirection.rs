@@ -79,6 +79,31 @@ impl Frontend {
         (is_standby && self.may_forward(caller, namespace)).then(|| caller.assignment(namespace).cluster.clone())
     }
 
+    /// Calls another method of a cluster on behalf of a caller.
+    pub(crate) async fn call_for(
+        &self,
+        caller: &Caller,
+        (method, request): (&str, Bytes),
+        cluster: &ClusterName,
+        namespace: NamespaceId,
+    ) -> Result<Bytes, Error> {
+        let rpc = rpcs::WORKFLOW.find(method).ok_or_else(|| Error::Internal(format!("{method} is not implemented")))?;
+        Ok(self.forward(&Caller { rpc, request, ..caller.clone() }, cluster, namespace).await?)
+    }
+
+    /// Like [`Self::forward`]. Returns `None` if there is no connection, so that the call has had no effect.
+    pub(crate) async fn forward_if_connected(
+        &self,
+        caller: &Caller,
+        cluster: &ClusterName,
+        namespace: NamespaceId,
+    ) -> Result<Option<Bytes>, Status> {
+        match self.forward(caller, cluster, namespace).await {
+            Err(status) if Undelivered::of(&status) == Some(Undelivered::NotSent) => Ok(None),
+            outcome => outcome.map(Some),
+        }
+    }
+
     /// Forwards a call and waits for the response.
     pub(crate) async fn forward(
         &self,

@@ -90,6 +90,8 @@ pub(crate) struct HistoryPage {
     pub next_page_token: Bytes,
     /// Whether the events come from the archive.
     pub archived: bool,
+    /// The context in which the run's payloads are encoded.
+    pub serialization_context: replicator::io::SerializationContext,
 }
 
 impl EncodeResponse for HistoryPage {
@@ -97,6 +99,7 @@ impl EncodeResponse for HistoryPage {
         let rest = GetWorkflowExecutionHistoryResponse {
             next_page_token: self.next_page_token,
             archived: self.archived,
+            propagated_nexus_serialization_context: self.serialization_context.map(|context| *context),
             ..Default::default()
         };
         let len = self.history.encoded_len(PAGE_HISTORY) + rest.encoded_len();
@@ -207,7 +210,8 @@ mod tests {
 
     #[test]
     fn an_empty_page_has_an_empty_history() {
-        let page = HistoryPage { history: raw(), next_page_token: Bytes::from_static(b"next"), archived: false };
+        let page =
+            HistoryPage { history: raw(), next_page_token: Bytes::from_static(b"next"), ..HistoryPage::default() };
         let page = GetWorkflowExecutionHistoryResponse::decode(page.into_bytes()).unwrap();
         assert_eq!((page.history, page.next_page_token), (Some(history(1..=4)), Bytes::from_static(b"next")));
         let empty = GetWorkflowExecutionHistoryResponse::decode(HistoryPage::default().into_bytes()).unwrap();

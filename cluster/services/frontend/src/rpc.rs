@@ -9,6 +9,8 @@ pub(crate) struct Rpc {
     pub(crate) name: &'static str,
     /// Which cluster serves the method.
     pub(crate) cluster_routing: ClusterRouting,
+    /// Which share of a split namespace the method concerns.
+    pub(crate) shares: ShareScope,
     /// How the request names its namespace.
     pub(crate) scope: Scope,
     /// Which host of the cluster serves the method.
@@ -20,8 +22,6 @@ pub(crate) struct Rpc {
     pub(crate) is_poll: bool,
     /// Whether a call may wait on after it has taken effect, and then be told that its cluster is no longer active.
     pub(crate) waits_after_write: bool,
-    /// Whether the method reads only the visibility store, which has the runs of all shares.
-    pub(crate) reads_visibility: bool,
     /// How the task has ended, if a worker reports that with the method.
     pub(crate) task_result: Option<TaskResult>,
     /// Whether other clusters call the method too.
@@ -31,9 +31,9 @@ pub(crate) struct Rpc {
 }
 
 impl Rpc {
-    /// Whether any cluster that has a share of the namespace serves the method: each has tasks, and indexes all runs.
+    /// Whether any cluster that has a share of the namespace serves the method.
     pub(crate) fn is_for_any_share(&self) -> bool {
-        self.cluster_routing == ClusterRouting::Both || self.reads_visibility
+        matches!(self.shares, ShareScope::AnyShare | ShareScope::AllShares)
     }
 
     /// Whether the method changes nothing, so that a call of it can be repeated anywhere.
@@ -67,6 +67,21 @@ pub(crate) enum ClusterRouting {
     Always,
     /// Both this cluster and the active one, since either may have tasks. The handler does the forwarding.
     Both,
+}
+
+/// Which share of a split namespace a method concerns. One cluster's part must never stand for the whole.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum ShareScope {
+    /// That of the one ID which the request names.
+    OneId,
+    /// The home cluster, because the method reads or changes what the namespace has only once, such as its deployments.
+    Home,
+    /// Any share. Each has tasks and workers, and indexes all runs.
+    AnyShare,
+    /// All shares. The cluster that serves the call asks the others, or tells them.
+    AllShares,
+    /// None: the method concerns the cluster that is called.
+    CalledCluster,
 }
 
 /// How a request names its namespace.

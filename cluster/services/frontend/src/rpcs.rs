@@ -16,7 +16,7 @@ use crate::{
         update_options, visibility, worker, workflow_rule,
     },
     response::EncodeResponse,
-    rpc::{ClusterRouting, HostRouting, Rpc, Scope, TaskResult},
+    rpc::{ClusterRouting, HostRouting, Rpc, Scope, ShareScope, TaskResult},
 };
 
 /// A method with its handler.
@@ -88,6 +88,7 @@ const ANYBODY: Option<Role> = None;
 const fn rpc(
     name: &'static str,
     cluster_routing: ClusterRouting,
+    shares: ShareScope,
     scope: Scope,
     host_routing: HostRouting,
     role: Option<Role>,
@@ -95,12 +96,12 @@ const fn rpc(
     let rpc = Rpc {
         name,
         cluster_routing,
+        shares,
         scope,
         host_routing,
         role,
         is_poll: false,
         waits_after_write: false,
-        reads_visibility: false,
         task_result: None,
         is_for_peers: false,
         is_for_witnesses: false,
@@ -110,13 +111,12 @@ const fn rpc(
 
 /// A method that is served by the host that receives it.
 const fn local(name: &'static str, scope: Scope, role: Option<Role>) -> Row {
-    rpc(name, ClusterRouting::Local, scope, HostRouting::Any, role)
+    rpc(name, ClusterRouting::Local, ShareScope::CalledCluster, scope, HostRouting::Any, role)
 }
 
 /// A method that reads only the visibility store.
 const fn visibility(name: &'static str) -> Row {
-    let row = rpc(name, ClusterRouting::Active, Scope::Field(1), HostRouting::Any, READ);
-    Row { rpc: Rpc { reads_visibility: true, ..row.rpc }, ..row }
+    rpc(name, ClusterRouting::Active, ShareScope::AnyShare, Scope::Field(1), HostRouting::Any, READ)
 }
 
 /// The handler of a method on a namespace. Each handler boxes its own future. Otherwise every call would allocate and
@@ -156,6 +156,7 @@ pub(crate) static WORKFLOW: Service = Service {
             Workflow,
         };
         use Scope::{Cluster, Creates, Field, Name, Token};
+        use ShareScope::{AllShares, AnyShare, Home, OneId};
         const ID: HostRouting = Workflow(&[2]);
         const EXECUTION: HostRouting = Workflow(&[2, 1]);
         &[
@@ -167,152 +168,167 @@ pub(crate) static WORKFLOW: Service = Service {
             local("ListNamespaces", Cluster, READ).by(on_cluster!(namespace::list)),
             local("UpdateNamespace", Name(1), ADMIN).by(on_cluster!(namespace::update, caller)),
             local("DeprecateNamespace", Name(1), ADMIN).by(on_cluster!(namespace::deprecate)),
-            rpc("StartWorkflowExecution", Selected, Creates(1), ID, WRITE).by(handler!(start::start)),
-            rpc("SignalWithStartWorkflowExecution", Selected, Creates(1), ID, WRITE)
+            rpc("StartWorkflowExecution", Selected, OneId, Creates(1), ID, WRITE).by(handler!(start::start)),
+            rpc("SignalWithStartWorkflowExecution", Selected, OneId, Creates(1), ID, WRITE)
                 .by(handler!(start::signal_with_start)),
-            rpc("SignalWorkflowExecution", Selected, Field(1), EXECUTION, WRITE).by(handler!(signal::signal)),
-            rpc("UpdateWorkflowExecution", Selected, Field(1), EXECUTION, WRITE)
+            rpc("SignalWorkflowExecution", Selected, OneId, Field(1), EXECUTION, WRITE).by(handler!(signal::signal)),
+            rpc("UpdateWorkflowExecution", Selected, OneId, Field(1), EXECUTION, WRITE)
                 .waits_after_write()
                 .by(handler!(update::update)),
-            rpc("PollWorkflowExecutionUpdate", Selected, Field(1), Workflow(&[2, 1, 1]), READ)
+            rpc("PollWorkflowExecutionUpdate", Selected, OneId, Field(1), Workflow(&[2, 1, 1]), READ)
                 .by(handler!(update::poll)),
-            rpc("ExecuteMultiOperation", Selected, Creates(1), Workflow(&[2, 1, 2]), WRITE)
+            rpc("ExecuteMultiOperation", Selected, OneId, Creates(1), Workflow(&[2, 1, 2]), WRITE)
                 .waits_after_write()
                 .by(handler!(multi_operation::execute)),
-            rpc("RequestCancelWorkflowExecution", Selected, Field(1), EXECUTION, WRITE)
+            rpc("RequestCancelWorkflowExecution", Selected, OneId, Field(1), EXECUTION, WRITE)
                 .by(handler!(cancel::request_cancel)),
-            rpc("UpdateWorkflowExecutionOptions", Active, Field(1), EXECUTION, WRITE)
+            rpc("UpdateWorkflowExecutionOptions", Active, OneId, Field(1), EXECUTION, WRITE)
                 .by(handler!(update_options::update_options)),
-            rpc("PauseWorkflowExecution", Selected, Field(1), ID, WRITE).by(handler!(pause::pause)),
-            rpc("UnpauseWorkflowExecution", Selected, Field(1), ID, WRITE).by(handler!(pause::unpause)),
-            rpc("TerminateWorkflowExecution", Selected, Field(1), EXECUTION, WRITE).by(handler!(terminate::terminate)),
-            rpc("ResetWorkflowExecution", Selected, Field(1), EXECUTION, WRITE).by(handler!(reset::reset)),
-            rpc("DeleteWorkflowExecution", Selected, Field(1), EXECUTION, WRITE).by(handler!(delete::delete)),
-            rpc("QueryWorkflow", Selected, Field(1), EXECUTION, READ).by(handler!(query::query)),
-            rpc("DescribeWorkflowExecution", Active, Field(1), EXECUTION, READ).by(handler!(describe::describe)),
-            rpc("GetWorkflowExecutionHistory", Active, Field(1), EXECUTION, READ).by(handler!(archived::history)),
-            rpc("GetWorkflowExecutionHistoryReverse", Active, Field(1), EXECUTION, READ).by(handler!(history::reverse)),
-            rpc("PollWorkflowTaskQueue", Both, Field(1), Queue(2), WRITE)
+            rpc("PauseWorkflowExecution", Selected, OneId, Field(1), ID, WRITE).by(handler!(pause::pause)),
+            rpc("UnpauseWorkflowExecution", Selected, OneId, Field(1), ID, WRITE).by(handler!(pause::unpause)),
+            rpc("TerminateWorkflowExecution", Selected, OneId, Field(1), EXECUTION, WRITE)
+                .by(handler!(terminate::terminate)),
+            rpc("ResetWorkflowExecution", Selected, OneId, Field(1), EXECUTION, WRITE).by(handler!(reset::reset)),
+            rpc("DeleteWorkflowExecution", Selected, OneId, Field(1), EXECUTION, WRITE).by(handler!(delete::delete)),
+            rpc("QueryWorkflow", Selected, OneId, Field(1), EXECUTION, READ).by(handler!(query::query)),
+            rpc("DescribeWorkflowExecution", Active, OneId, Field(1), EXECUTION, READ).by(handler!(describe::describe)),
+            rpc("GetWorkflowExecutionHistory", Active, OneId, Field(1), EXECUTION, READ)
+                .by(handler!(archived::history)),
+            rpc("GetWorkflowExecutionHistoryReverse", Active, OneId, Field(1), EXECUTION, READ)
+                .by(handler!(history::reverse)),
+            rpc("PollWorkflowTaskQueue", Both, AnyShare, Field(1), Queue(2), WRITE)
                 .by(handler!(poll_workflow_task::poll))
                 .long_poll(),
-            rpc("RespondWorkflowTaskCompleted", Active, Token(9), Task, WRITE)
+            rpc("RespondWorkflowTaskCompleted", Active, OneId, Token(9), Task, WRITE)
                 .reports(TaskResult::Completed)
                 .by(handler!(respond_workflow_task::completed)),
-            rpc("RespondWorkflowTaskFailed", Active, Token(6), Task, WRITE)
+            rpc("RespondWorkflowTaskFailed", Active, OneId, Token(6), Task, WRITE)
                 .reports(TaskResult::Failed)
                 .by(handler!(respond_workflow_task::failed)),
-            rpc("RespondQueryTaskCompleted", Both, Token(6), QueryTask, WRITE).by(handler!(query::completed)),
-            rpc("PollActivityTaskQueue", Both, Field(1), Queue(2), WRITE).by(handler!(poll_activity::poll)).long_poll(),
-            rpc("RespondActivityTaskCompleted", Active, Token(4), Task, WRITE)
+            rpc("RespondQueryTaskCompleted", Both, AnyShare, Token(6), QueryTask, WRITE).by(handler!(query::completed)),
+            rpc("PollActivityTaskQueue", Both, AnyShare, Field(1), Queue(2), WRITE)
+                .by(handler!(poll_activity::poll))
+                .long_poll(),
+            rpc("RespondActivityTaskCompleted", Active, OneId, Token(4), Task, WRITE)
                 .reports(TaskResult::Completed)
                 .by(handler!(respond_activity::completed)),
-            rpc("RespondActivityTaskFailed", Active, Token(4), Task, WRITE)
+            rpc("RespondActivityTaskFailed", Active, OneId, Token(4), Task, WRITE)
                 .reports(TaskResult::Failed)
                 .by(handler!(respond_activity::failed)),
-            rpc("RespondActivityTaskCanceled", Active, Token(4), Task, WRITE).by(handler!(respond_activity::canceled)),
-            rpc("RecordActivityTaskHeartbeat", Active, Token(4), Task, WRITE).by(handler!(respond_activity::heartbeat)),
-            rpc("RespondActivityTaskCompletedById", Active, Field(1), ActivityOf(2, 4), WRITE)
+            rpc("RespondActivityTaskCanceled", Active, OneId, Token(4), Task, WRITE)
+                .by(handler!(respond_activity::canceled)),
+            rpc("RecordActivityTaskHeartbeat", Active, OneId, Token(4), Task, WRITE)
+                .by(handler!(respond_activity::heartbeat)),
+            rpc("RespondActivityTaskCompletedById", Active, OneId, Field(1), ActivityOf(2, 4), WRITE)
                 .reports(TaskResult::Completed)
                 .by(handler!(respond_activity::completed_by_id)),
-            rpc("RespondActivityTaskFailedById", Active, Field(1), ActivityOf(2, 4), WRITE)
+            rpc("RespondActivityTaskFailedById", Active, OneId, Field(1), ActivityOf(2, 4), WRITE)
                 .reports(TaskResult::Failed)
                 .by(handler!(respond_activity::failed_by_id)),
-            rpc("RespondActivityTaskCanceledById", Active, Field(1), ActivityOf(2, 4), WRITE)
+            rpc("RespondActivityTaskCanceledById", Active, OneId, Field(1), ActivityOf(2, 4), WRITE)
                 .by(handler!(respond_activity::canceled_by_id)),
-            rpc("RecordActivityTaskHeartbeatById", Active, Field(1), ActivityOf(2, 4), WRITE)
+            rpc("RecordActivityTaskHeartbeatById", Active, OneId, Field(1), ActivityOf(2, 4), WRITE)
                 .by(handler!(respond_activity::heartbeat_by_id)),
-            rpc("PauseActivity", Active, Field(1), EXECUTION, WRITE).by(handler!(operate_activity::pause)),
-            rpc("UnpauseActivity", Active, Field(1), EXECUTION, WRITE).by(handler!(operate_activity::unpause)),
-            rpc("ResetActivity", Active, Field(1), EXECUTION, WRITE).by(handler!(operate_activity::reset)),
-            rpc("UpdateActivityOptions", Active, Field(1), EXECUTION, WRITE)
+            rpc("PauseActivity", Active, OneId, Field(1), EXECUTION, WRITE).by(handler!(operate_activity::pause)),
+            rpc("UnpauseActivity", Active, OneId, Field(1), EXECUTION, WRITE).by(handler!(operate_activity::unpause)),
+            rpc("ResetActivity", Active, OneId, Field(1), EXECUTION, WRITE).by(handler!(operate_activity::reset)),
+            rpc("UpdateActivityOptions", Active, OneId, Field(1), EXECUTION, WRITE)
                 .by(handler!(operate_activity::update_options)),
-            rpc("PauseActivityExecution", Active, Field(1), ActivityOf(2, 3), WRITE)
+            rpc("PauseActivityExecution", Active, OneId, Field(1), ActivityOf(2, 3), WRITE)
                 .by(handler!(operate_activity::pause_execution)),
-            rpc("UnpauseActivityExecution", Active, Field(1), ActivityOf(2, 3), WRITE)
+            rpc("UnpauseActivityExecution", Active, OneId, Field(1), ActivityOf(2, 3), WRITE)
                 .by(handler!(operate_activity::unpause_execution)),
-            rpc("ResetActivityExecution", Active, Field(1), ActivityOf(2, 3), WRITE)
+            rpc("ResetActivityExecution", Active, OneId, Field(1), ActivityOf(2, 3), WRITE)
                 .by(handler!(operate_activity::reset_execution)),
-            rpc("UpdateActivityExecutionOptions", Active, Field(1), ActivityOf(2, 3), WRITE)
+            rpc("UpdateActivityExecutionOptions", Active, OneId, Field(1), ActivityOf(2, 3), WRITE)
                 .by(handler!(operate_activity::update_execution_options)),
-            rpc("StartActivityExecution", Active, Creates(1), Activity(4), WRITE)
+            rpc("StartActivityExecution", Active, OneId, Creates(1), Activity(4), WRITE)
                 .by(handler!(standalone_activity::start)),
-            rpc("DescribeActivityExecution", Active, Field(1), Activity(2), READ)
+            rpc("DescribeActivityExecution", Active, OneId, Field(1), Activity(2), READ)
                 .by(handler!(standalone_activity::describe)),
-            rpc("PollActivityExecution", Active, Field(1), Activity(2), READ).by(handler!(standalone_activity::poll)),
-            rpc("RequestCancelActivityExecution", Active, Field(1), Activity(2), WRITE)
+            rpc("PollActivityExecution", Active, OneId, Field(1), Activity(2), READ)
+                .by(handler!(standalone_activity::poll)),
+            rpc("RequestCancelActivityExecution", Active, OneId, Field(1), Activity(2), WRITE)
                 .by(handler!(standalone_activity::request_cancel)),
-            rpc("TerminateActivityExecution", Active, Field(1), Activity(2), WRITE)
+            rpc("TerminateActivityExecution", Active, OneId, Field(1), Activity(2), WRITE)
                 .by(handler!(standalone_activity::terminate)),
-            rpc("DeleteActivityExecution", Active, Field(1), Activity(2), WRITE)
+            rpc("DeleteActivityExecution", Active, OneId, Field(1), Activity(2), WRITE)
                 .by(handler!(standalone_activity::delete)),
             visibility("ListActivityExecutions").by(handler!(standalone_activity::list)),
             visibility("CountActivityExecutions").by(handler!(standalone_activity::count)),
-            rpc("PollNexusTaskQueue", Both, Field(1), Root(3), WRITE).by(handler!(nexus::poll)).long_poll(),
-            rpc("RespondNexusTaskCompleted", Both, Field(1), NexusTask(3), WRITE).by(handler!(nexus::completed)),
-            rpc("RespondNexusTaskFailed", Both, Field(1), NexusTask(3), WRITE).by(handler!(nexus::failed)),
-            rpc("StartNexusOperationExecution", Selected, Creates(1), Operation(4), WRITE)
+            rpc("PollNexusTaskQueue", Both, AnyShare, Field(1), Root(3), WRITE).by(handler!(nexus::poll)).long_poll(),
+            rpc("RespondNexusTaskCompleted", Both, AnyShare, Field(1), NexusTask(3), WRITE)
+                .by(handler!(nexus::completed)),
+            rpc("RespondNexusTaskFailed", Both, AnyShare, Field(1), NexusTask(3), WRITE).by(handler!(nexus::failed)),
+            rpc("StartNexusOperationExecution", Selected, OneId, Creates(1), Operation(4), WRITE)
                 .by(handler!(standalone_operation::start)),
-            rpc("DescribeNexusOperationExecution", Active, Field(1), Operation(2), READ)
+            rpc("DescribeNexusOperationExecution", Active, OneId, Field(1), Operation(2), READ)
                 .by(handler!(standalone_operation::describe)),
-            rpc("PollNexusOperationExecution", Active, Field(1), Operation(2), READ)
+            rpc("PollNexusOperationExecution", Active, OneId, Field(1), Operation(2), READ)
                 .by(handler!(standalone_operation::poll)),
-            rpc("RequestCancelNexusOperationExecution", Selected, Field(1), Operation(2), WRITE)
+            rpc("RequestCancelNexusOperationExecution", Selected, OneId, Field(1), Operation(2), WRITE)
                 .by(handler!(standalone_operation::request_cancel)),
-            rpc("TerminateNexusOperationExecution", Selected, Field(1), Operation(2), WRITE)
+            rpc("TerminateNexusOperationExecution", Selected, OneId, Field(1), Operation(2), WRITE)
                 .by(handler!(standalone_operation::terminate)),
-            rpc("DeleteNexusOperationExecution", Selected, Field(1), Operation(2), WRITE)
+            rpc("DeleteNexusOperationExecution", Selected, OneId, Field(1), Operation(2), WRITE)
                 .by(handler!(standalone_operation::delete)),
             visibility("ListNexusOperationExecutions").by(handler!(standalone_operation::list)),
             visibility("CountNexusOperationExecutions").by(handler!(standalone_operation::count)),
-            rpc("ResetStickyTaskQueue", Active, Field(1), EXECUTION, WRITE).by(handler!(task_queue::reset_sticky)),
-            rpc("ShutdownWorker", Both, Field(1), Any, WRITE).by(handler!(worker::shutdown)),
-            rpc("DescribeTaskQueue", Active, Field(1), Queue(2), READ).by(handler!(task_queue::describe)),
-            rpc("ListTaskQueuePartitions", Active, Field(1), Any, READ).by(handler!(task_queue_partitions::list)),
-            rpc("UpdateTaskQueueConfig", Active, Field(1), Any, WRITE).by(handler!(task_queue_config::update)),
-            rpc("RecordWorkerHeartbeat", Active, Field(1), Workers, WRITE).by(handler!(worker::heartbeat)),
-            rpc("DescribeWorker", Active, Field(1), Workers, READ).by(handler!(worker::describe)),
-            rpc("ListWorkers", Active, Field(1), Workers, READ).by(handler!(worker::list)),
-            rpc("CountWorkers", Active, Field(1), Workers, READ).by(handler!(worker::count)),
-            rpc("DescribeWorkerDeployment", Active, Field(1), Any, READ).by(handler!(describe_deployment::describe)),
-            rpc("DescribeWorkerDeploymentVersion", Active, Field(1), Any, READ)
+            rpc("ResetStickyTaskQueue", Active, OneId, Field(1), EXECUTION, WRITE)
+                .by(handler!(task_queue::reset_sticky)),
+            rpc("ShutdownWorker", Both, AllShares, Field(1), Any, WRITE).by(handler!(worker::shutdown)),
+            rpc("DescribeTaskQueue", Active, AllShares, Field(1), Queue(2), READ).by(handler!(task_queue::describe)),
+            rpc("ListTaskQueuePartitions", Active, Home, Field(1), Any, READ).by(handler!(task_queue_partitions::list)),
+            rpc("UpdateTaskQueueConfig", Active, Home, Field(1), Any, WRITE).by(handler!(task_queue_config::update)),
+            rpc("RecordWorkerHeartbeat", Active, Home, Field(1), Workers, WRITE).by(handler!(worker::heartbeat)),
+            rpc("DescribeWorker", Active, Home, Field(1), Workers, READ).by(handler!(worker::describe)),
+            rpc("ListWorkers", Active, Home, Field(1), Workers, READ).by(handler!(worker::list)),
+            rpc("CountWorkers", Active, Home, Field(1), Workers, READ).by(handler!(worker::count)),
+            rpc("DescribeWorkerDeployment", Active, Home, Field(1), Any, READ)
+                .by(handler!(describe_deployment::describe)),
+            rpc("DescribeWorkerDeploymentVersion", Active, Home, Field(1), Any, READ)
                 .by(handler!(describe_deployment::describe_version)),
-            rpc("ListWorkerDeployments", Active, Field(1), Any, READ).by(handler!(describe_deployment::list)),
-            rpc("CreateWorkerDeployment", Active, Field(1), Any, WRITE).by(handler!(deployment::create)),
-            rpc("CreateWorkerDeploymentVersion", Active, Field(1), Any, WRITE).by(handler!(deployment::create_version)),
-            rpc("DeleteWorkerDeployment", Active, Field(1), Any, WRITE).by(handler!(deployment::delete)),
-            rpc("DeleteWorkerDeploymentVersion", Active, Field(1), Any, WRITE).by(handler!(deployment::delete_version)),
-            rpc("SetWorkerDeploymentCurrentVersion", Active, Field(1), Any, WRITE)
+            rpc("ListWorkerDeployments", Active, Home, Field(1), Any, READ).by(handler!(describe_deployment::list)),
+            rpc("CreateWorkerDeployment", Active, Home, Field(1), Any, WRITE).by(handler!(deployment::create)),
+            rpc("CreateWorkerDeploymentVersion", Active, Home, Field(1), Any, WRITE)
+                .by(handler!(deployment::create_version)),
+            rpc("DeleteWorkerDeployment", Active, Home, Field(1), Any, WRITE).by(handler!(deployment::delete)),
+            rpc("DeleteWorkerDeploymentVersion", Active, Home, Field(1), Any, WRITE)
+                .by(handler!(deployment::delete_version)),
+            rpc("SetWorkerDeploymentCurrentVersion", Active, Home, Field(1), Any, WRITE)
                 .by(handler!(deployment::set_current)),
-            rpc("SetWorkerDeploymentRampingVersion", Active, Field(1), Any, WRITE)
+            rpc("SetWorkerDeploymentRampingVersion", Active, Home, Field(1), Any, WRITE)
                 .by(handler!(deployment::set_ramping)),
-            rpc("SetWorkerDeploymentManager", Active, Field(1), Any, WRITE).by(handler!(deployment::set_manager)),
-            rpc("UpdateWorkerDeploymentVersionMetadata", Active, Field(1), Any, WRITE)
+            rpc("SetWorkerDeploymentManager", Active, Home, Field(1), Any, WRITE).by(handler!(deployment::set_manager)),
+            rpc("UpdateWorkerDeploymentVersionMetadata", Active, Home, Field(1), Any, WRITE)
                 .by(handler!(deployment::update_metadata)),
-            rpc("UpdateWorkerDeploymentVersionComputeConfig", Active, Field(1), Any, WRITE).by(NO_COMPUTE),
-            rpc("ValidateWorkerDeploymentVersionComputeConfig", Active, Field(1), Any, READ).by(NO_COMPUTE),
-            rpc("GetWorkerBuildIdCompatibility", Active, Field(1), Any, READ).by(handler!(build_ids::sets)),
-            rpc("UpdateWorkerBuildIdCompatibility", Active, Field(1), Any, WRITE).by(handler!(build_ids::update_sets)),
-            rpc("GetWorkerVersioningRules", Active, Field(1), Any, READ).by(handler!(build_ids::rules)),
-            rpc("UpdateWorkerVersioningRules", Active, Field(1), Any, WRITE).by(handler!(build_ids::update_rules)),
-            rpc("GetWorkerTaskReachability", Active, Field(1), Any, READ).by(handler!(reachability::get)),
-            rpc("CreateWorkflowRule", Active, Field(1), Any, WRITE).by(handler!(workflow_rule::create)),
-            rpc("DescribeWorkflowRule", Active, Field(1), Any, READ).by(handler!(workflow_rule::describe)),
-            rpc("ListWorkflowRules", Active, Field(1), Any, READ).by(handler!(workflow_rule::list)),
-            rpc("DeleteWorkflowRule", Active, Field(1), Any, WRITE).by(handler!(workflow_rule::delete)),
+            rpc("UpdateWorkerDeploymentVersionComputeConfig", Active, Home, Field(1), Any, WRITE).by(NO_COMPUTE),
+            rpc("ValidateWorkerDeploymentVersionComputeConfig", Active, Home, Field(1), Any, READ).by(NO_COMPUTE),
+            rpc("GetWorkerBuildIdCompatibility", Active, Home, Field(1), Any, READ).by(handler!(build_ids::sets)),
+            rpc("UpdateWorkerBuildIdCompatibility", Active, Home, Field(1), Any, WRITE)
+                .by(handler!(build_ids::update_sets)),
+            rpc("GetWorkerVersioningRules", Active, Home, Field(1), Any, READ).by(handler!(build_ids::rules)),
+            rpc("UpdateWorkerVersioningRules", Active, Home, Field(1), Any, WRITE)
+                .by(handler!(build_ids::update_rules)),
+            rpc("GetWorkerTaskReachability", Active, Home, Field(1), Any, READ).by(handler!(reachability::get)),
+            rpc("CreateWorkflowRule", Active, Home, Field(1), Any, WRITE).by(handler!(workflow_rule::create)),
+            rpc("DescribeWorkflowRule", Active, Home, Field(1), Any, READ).by(handler!(workflow_rule::describe)),
+            rpc("ListWorkflowRules", Active, Home, Field(1), Any, READ).by(handler!(workflow_rule::list)),
+            rpc("DeleteWorkflowRule", Active, Home, Field(1), Any, WRITE).by(handler!(workflow_rule::delete)),
             visibility("ListArchivedWorkflowExecutions").by(handler!(archived::list)),
-            rpc("CreateSchedule", Active, Creates(1), Schedule(2), WRITE).by(handler!(schedule::create)),
-            rpc("DescribeSchedule", Active, Field(1), Schedule(2), READ).by(handler!(schedule::describe)),
-            rpc("UpdateSchedule", Active, Field(1), Schedule(2), WRITE).by(handler!(schedule::update)),
-            rpc("PatchSchedule", Active, Field(1), Schedule(2), WRITE).by(handler!(schedule::patch)),
-            rpc("ListScheduleMatchingTimes", Active, Field(1), Schedule(2), READ)
+            rpc("CreateSchedule", Active, OneId, Creates(1), Schedule(2), WRITE).by(handler!(schedule::create)),
+            rpc("DescribeSchedule", Active, OneId, Field(1), Schedule(2), READ).by(handler!(schedule::describe)),
+            rpc("UpdateSchedule", Active, OneId, Field(1), Schedule(2), WRITE).by(handler!(schedule::update)),
+            rpc("PatchSchedule", Active, OneId, Field(1), Schedule(2), WRITE).by(handler!(schedule::patch)),
+            rpc("ListScheduleMatchingTimes", Active, OneId, Field(1), Schedule(2), READ)
                 .by(handler!(schedule::matching_times)),
-            rpc("DeleteSchedule", Active, Field(1), Schedule(2), WRITE).by(handler!(schedule::delete)),
+            rpc("DeleteSchedule", Active, OneId, Field(1), Schedule(2), WRITE).by(handler!(schedule::delete)),
             visibility("ListSchedules").by(handler!(schedule::list)),
             visibility("CountSchedules").by(handler!(schedule::count)),
-            rpc("StartBatchOperation", Active, Creates(1), Batch(3), WRITE).by(handler!(batch::start)),
-            rpc("StopBatchOperation", Active, Field(1), Batch(2), WRITE).by(handler!(batch::stop)),
-            rpc("DescribeBatchOperation", Active, Field(1), Batch(2), READ).by(handler!(batch::describe)),
-            rpc("ListBatchOperations", Active, Field(1), Any, READ).by(handler!(batch::list)),
+            rpc("StartBatchOperation", Active, OneId, Creates(1), Batch(3), WRITE).by(handler!(batch::start)),
+            rpc("StopBatchOperation", Active, OneId, Field(1), Batch(2), WRITE).by(handler!(batch::stop)),
+            rpc("DescribeBatchOperation", Active, OneId, Field(1), Batch(2), READ).by(handler!(batch::describe)),
+            rpc("ListBatchOperations", Active, Home, Field(1), Any, READ).by(handler!(batch::list)),
             visibility("ListWorkflowExecutions").by(handler!(visibility::list)),
             visibility("ListOpenWorkflowExecutions").by(handler!(visibility::list_open)),
             visibility("ListClosedWorkflowExecutions").by(handler!(visibility::list_closed)),
@@ -326,7 +342,8 @@ pub(crate) static WORKFLOW: Service = Service {
 pub(crate) static OTHERS: [Service; 22] = {
     use Scope::{Cluster, Name};
     const fn shard_scoped(name: &'static str) -> Row {
-        rpc(name, ClusterRouting::Local, Scope::Cluster, HostRouting::Shard, ADMIN).and_peers()
+        rpc(name, ClusterRouting::Local, ShareScope::CalledCluster, Scope::Cluster, HostRouting::Shard, ADMIN)
+            .and_peers()
     }
     [
         Service {
@@ -349,12 +366,20 @@ pub(crate) static OTHERS: [Service; 22] = {
         Service {
             name: NEXUS,
             rows: &[
-                rpc("DispatchNexusTask", ClusterRouting::Always, Scope::Creates(1), HostRouting::Root(2), WRITE)
-                    .by(handler!(nexus::dispatch))
-                    .and_peers(),
+                rpc(
+                    "DispatchNexusTask",
+                    ClusterRouting::Always,
+                    ShareScope::AnyShare,
+                    Scope::Creates(1),
+                    HostRouting::Root(2),
+                    WRITE,
+                )
+                .by(handler!(nexus::dispatch))
+                .and_peers(),
                 rpc(
                     "CompleteNexusOperation",
                     ClusterRouting::Always,
+                    ShareScope::OneId,
                     Scope::Field(1),
                     HostRouting::Workflow(&[2, 2]),
                     WRITE,
@@ -608,6 +633,20 @@ mod tests {
                 "{}",
                 rpc.name
             );
+        }
+    }
+
+    #[test]
+    fn a_method_concerns_one_id_if_its_request_names_one() {
+        use HostRouting::{Activity, ActivityOf, Batch, Operation, Schedule, Task, Workflow};
+        for rpc in OTHERS.iter().chain([&WORKFLOW]).flat_map(Service::rpcs) {
+            let names_id = matches!(
+                rpc.host_routing,
+                Workflow(_) | Schedule(_) | Activity(_) | ActivityOf(..) | Operation(_) | Batch(_) | Task
+            );
+            assert_eq!(rpc.shares == ShareScope::OneId, names_id, "{}", rpc.name);
+            let is_local = rpc.cluster_routing == ClusterRouting::Local;
+            assert_eq!(rpc.shares == ShareScope::CalledCluster, is_local, "{}", rpc.name);
         }
     }
 

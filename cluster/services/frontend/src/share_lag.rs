@@ -14,11 +14,17 @@ use tokio::time::timeout;
 use crate::frontend::Frontend;
 
 impl Frontend {
+    /// The other clusters that have a share of a namespace, if it is split.
+    pub(crate) fn other_shares(&self, namespace: &Namespace) -> Vec<ClusterName> {
+        if !namespace.placement.is_split() {
+            return Vec::new();
+        }
+        namespace.active_clusters().filter(|cluster| **cluster != self.cluster_info.cluster).cloned().collect()
+    }
+
     /// Whether all that the other shares wrote before `time` is known to be here.
     pub(crate) async fn has_other_shares_until(&self, namespace: &Namespace, time: Timestamp) -> bool {
-        let is_other =
-            |cluster: &&ClusterName| namespace.placement.is_split() && **cluster != self.cluster_info.cluster;
-        for cluster in Vec::from_iter(namespace.active_clusters().filter(is_other)) {
+        for cluster in &self.other_shares(namespace) {
             let (mut known, asked_at) = (self.shares.watermark(cluster), self.now());
             if known.complete_until < time && known.valid_until <= asked_at {
                 known.complete_until =

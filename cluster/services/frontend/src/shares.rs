@@ -1,5 +1,6 @@
 //! What this process knows of the workers of split namespaces: which queues they poll here, what becomes of their tasks,
-//! which other clusters need them, and how far those have replicated. An ordinary namespace leaves nothing here.
+//! which other clusters need them, and how far those have replicated. Of an ordinary namespace, only the tasks are counted: a canary
+//! observes them after its last step.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -7,8 +8,9 @@ use std::{
     time::Duration,
 };
 
-use matching::{Matching, QueueKey};
-use proto::meridian::shares::v1::{QueueName, TaskCounts, Workload};
+use history::RunOutcomes;
+use matching::{Matching, QueueKey, QueueKind};
+use proto::meridian::shares::v1::{QueueName, RateDemand, RateDemands, TaskCounts, Workload};
 use replicator::{ids::NamespaceId, namespace::Namespace, time::Timestamp, version::ClusterName};
 use tokio::time::Instant;
 
@@ -29,6 +31,8 @@ type Demand = BTreeMap<(NamespaceId, ClusterName), Vec<QueueName>>;
 struct State {
     tasks: BTreeMap<NamespaceId, TaskCounts>,
     polled: BTreeMap<QueueKey, Polls>,
+    /// The namespaces for which this cluster may borrow polls.
+    borrowing: BTreeSet<NamespaceId>,
     watermarks: BTreeMap<ClusterName, Watermark>,
 }
 
@@ -60,7 +64,7 @@ pub(crate) struct OpenPoll<'a>(&'a ShareWorkers, &'a QueueKey);
 impl Drop for OpenPoll<'_> {
     fn drop(&mut self) {
         if let Some(polls) = self.0.lock().polled.get_mut(self.1) {
-            (polls.open, polls.last_end) = (polls.open - 1, Instant::now());
+            (polls.open, polls.last_end) = (polls.open.saturating_sub(1), Instant::now());
         }
     }
 }
@@ -70,18 +74,57 @@ impl ShareWorkers {
         Self { process, state: Arc::default(), demand: Arc::new(watch::Sender::new(Demand::new())) }
     }
 
-    /// This process's part of the cluster's workload.
+    /// This process's part of the cluster's workload. If more queues wait than it may name, it names those first that have one of
+    /// these [hashes](Self::polled_hashes).
     #[must_use]
-    pub fn workload(&self, namespace: NamespaceId, matching: &Matching) -> Workload {
-        let waiting = matching.awaiting_polls(namespace).iter().take(MAX_WAITING).map(name_of).collect();
+    pub fn workload(&self, namespace: NamespaceId, matching: &Matching, runs: RunOutcomes, wanted: &[u64]) -> Workload {
+        let mut waiting = matching.awaiting_polls(namespace);
+        let demands = matching.rate_demands(namespace).into_iter().filter(|(_, fraction)| 0.0 < *fraction);
+        let demands = demands.map(|(queue, fraction)| RateDemand { queue: Some(name_of(&queue)), fraction });
         let mut state = self.lock();
         state.polled.retain(|_, polls| polls.are_recent());
+        if MAX_WAITING < waiting.len() {
+            let wanted = BTreeSet::from_iter(wanted);
+            waiting.sort_by_cached_key(|queue| (state.polled.contains_key(queue), !wanted.contains(&hash_of(queue))));
+        }
+        let tasks = state.tasks.get(&namespace).copied().unwrap_or_default();
+        let counts = TaskCounts { completed_runs: runs.completed, failed_runs: runs.failed, ..tasks };
         Workload {
-            tasks: state.tasks.get(&namespace).map(|counts| (self.process.clone(), *counts)).into_iter().collect(),
-            waiting,
+            tasks: [(self.process.clone(), counts)].into(),
+            waiting: waiting.iter().take(MAX_WAITING).map(name_of).collect(),
             polled: state.polled.keys().filter(|queue| queue.namespace == namespace).map(name_of).collect(),
             unreachable_hosts: Vec::new(),
+            rate_demands: Some(RateDemands { queues: demands.take(MAX_POLLED).collect() }),
         }
+    }
+
+    /// The hashes of the queues whose polls this process could lend.
+    #[must_use]
+    pub fn polled_hashes(&self, namespace: NamespaceId) -> Vec<u64> {
+        self.lock().polled.keys().filter(|queue| queue.namespace == namespace).map(hash_of).collect()
+    }
+
+    /// Sets whether this cluster may borrow polls for a namespace.
+    pub fn set_may_borrow(&self, namespace: NamespaceId, may_borrow: bool) {
+        let borrowing = &mut self.lock().borrowing;
+        _ = if may_borrow { borrowing.insert(namespace) } else { borrowing.remove(&namespace) };
+    }
+
+    pub(crate) fn may_borrow(&self, namespace: NamespaceId) -> bool {
+        self.lock().borrowing.contains(&namespace)
+    }
+
+    /// Whether a worker that is connected to this cluster has lately polled a queue, which is given without a version.
+    pub(crate) fn is_polled_by_any_version(&self, queue: &QueueKey) -> bool {
+        let state = self.lock();
+        let mut versions = state.polled.range(queue..).take_while(|(key, _)| key.for_version(None) == *queue);
+        versions.any(|(_, polls)| polls.are_recent())
+    }
+
+    /// A worker has shut down, so no cluster can borrow the polls of its sticky queue.
+    pub(crate) fn forget_sticky_queue(&self, namespace: NamespaceId, name: &str) {
+        let sticky = QueueKey::new(namespace, QueueKind::Sticky, name);
+        self.lock().polled.retain(|queue, _| queue.for_version(None) != sticky);
     }
 
     /// Replaces the queues for which another cluster borrows polls.
@@ -147,11 +190,11 @@ impl ShareWorkers {
 
     /// Counts a call that this cluster has served, if it is the result of a task.
     pub(crate) fn on_response(&self, namespace: &Namespace, rpc: &Rpc) {
-        self.count(namespace, |counts| match rpc.task_result {
-            Some(TaskResult::Completed) => counts.completed += 1,
-            Some(TaskResult::Failed) => counts.failed += 1,
+        match rpc.task_result {
+            Some(TaskResult::Completed) => self.count(namespace, |counts| counts.completed += 1),
+            Some(TaskResult::Failed) => self.count(namespace, |counts| counts.failed += 1),
             None => {}
-        });
+        }
     }
 
     pub(crate) fn watermark(&self, peer: &ClusterName) -> Watermark {
@@ -163,7 +206,7 @@ impl ShareWorkers {
     }
 
     fn count(&self, namespace: &Namespace, add: impl FnOnce(&mut TaskCounts)) {
-        if namespace.placement.is_split() {
+        if namespace.is_replicated() {
             add(self.lock().tasks.entry(namespace.id).or_default());
         }
     }
@@ -173,9 +216,15 @@ impl ShareWorkers {
     }
 }
 
-fn name_of(queue: &QueueKey) -> QueueName {
+/// The name of a queue in a [`Workload`].
+#[must_use]
+pub fn name_of(queue: &QueueKey) -> QueueName {
     let version = queue.version.as_ref().map(ToString::to_string).unwrap_or_default();
     QueueName { name: queue.name.to_string(), kind: format!("{:?}", queue.kind), version }
+}
+
+fn hash_of(queue: &QueueKey) -> u64 {
+    replicator::workflow::comparison::digest::of_message(&name_of(queue))
 }
 
 /// A queue has no workers here once it has had no poll for this long.

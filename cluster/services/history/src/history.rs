@@ -208,6 +208,15 @@ impl History {
     /// immediately, in particular on a failover.
     pub fn put_namespace(&self, namespace: &Namespace) {
         self.shards.put_namespace(namespace);
+        if namespace.is_removed() {
+            self.watches.outcomes.forget(namespace.id);
+        }
+    }
+
+    /// How the runs of a namespace have ended that this process has closed.
+    #[must_use]
+    pub fn run_outcomes(&self, namespace: NamespaceId) -> crate::outcomes::RunOutcomes {
+        self.watches.outcomes.of(namespace)
     }
 
     /// Has every shard report through [`Ports::handover`] when `to` has caught up enough to take over a namespace.

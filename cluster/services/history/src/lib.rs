@@ -4,7 +4,7 @@
 //! [`History`] is the handle for the other parts of the process. Each shard in `shards` has a task that owns it
 //! (`driver`). `streams` dials peers and serves their streams, in the form of `stream_wire`. `peer_history` fetches
 //! missing events, and `temporal` translates them for Temporal peers. `recent` caches what was just written, so that it is not
-//! read again. `watches` wakes callers that wait for a run to change. `router` forwards external requests between
+//! read again. `watches` wakes callers that wait for a run to change, and `outcomes` counts closed runs. `router` forwards external requests between
 //! workflows. `budgets` divides a host's memory among its uses, `memory` among its shards, and `byte_budget` among
 //! the calls of namespaces. `quarantine` has the operators' requests about tasks that
 //! could not be applied. `ports` has what the shards need from the process, and `event` the messages that a shard's
@@ -19,6 +19,7 @@ mod event;
 mod health;
 mod history;
 mod memory;
+mod outcomes;
 mod page;
 mod peer_history;
 mod ports;
@@ -41,6 +42,7 @@ pub use endpoint::{Endpoint, ForTemporal};
 pub use health::{CheckedNamespace, ShardHealth};
 pub use history::History;
 pub use memory::Memory;
+pub use outcomes::RunOutcomes;
 pub use page::Events;
 pub use ports::{
     AcquireReason, Archiver, ByteCounter, Checkpoints, Claim, OutboundSender, Ports, RemoteCall, TaskSink,

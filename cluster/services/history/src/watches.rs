@@ -10,11 +10,15 @@ use replicator::{
     io::Notification,
 };
 
+use crate::outcomes::Outcomes;
+
 /// The waiting callers, by run. Runs without any take no memory. The order is fixed, so that simulations are
 /// deterministic.
 #[derive(Default)]
 pub(crate) struct Watches {
     runs: Mutex<BTreeMap<RunKey, (ShardId, Weak<Channel>)>>,
+    /// Sees every change too, whether or not a caller waits for it.
+    pub(crate) outcomes: Outcomes,
 }
 
 type Channel = watch::Sender<Update>;
@@ -50,6 +54,9 @@ impl Watches {
 
     /// Notifies the watchers of a durable change of a run.
     pub(crate) fn notify(&self, notification: Notification) {
+        if let Some(status) = notification.closed_as {
+            self.outcomes.count(notification.run.workflow.namespace, status);
+        }
         let channel = self.lock().get(&notification.run).and_then(|(_, channel)| channel.upgrade());
         if let Some(channel) = channel {
             channel.send_replace(Update::Changed(notification));

@@ -33,5 +33,5 @@ pub use crate::{
     matching::{Clock, Match, MatchedTask, Matching, QueryError, QueryTask, QueryTaskResponse, WorkerQuery},
     pollers::{Poller, SeenPoller},
     queue::{Description, Load},
-    task_queues::{DispatchedTask, MAX_POLLS, Matched, Output, PollRefused, TaskQueues},
+    task_queues::{DispatchedTask, MAX_POLLS, Matched, Output, PollRefused, Sharing, TaskQueues},
 };

@@ -34,7 +34,7 @@ use crate::{
     pollers::Poller,
     queue::Description,
     stripe::Stripe,
-    task_queues::{DispatchedTask, Matched, Output, PollRefused, TaskQueues},
+    task_queues::{DispatchedTask, Matched, Output, PollRefused, Sharing, TaskQueues},
 };
 
 /// Returns the current time.
@@ -133,7 +133,7 @@ pub enum QueryError {
     NoPoller,
     /// No response arrived in time.
     Timeout,
-    /// The queue is on another host.
+    /// The queue is on another host, or the caller has withdrawn the request before a worker got it.
     Moved,
 }
 
@@ -314,13 +314,13 @@ impl Matching {
         request: WorkerQuery,
         deadline: Timestamp,
     ) -> Result<QueryTaskResponse, QueryError> {
-        match self.send_to_worker(queue, request, deadline).await? {
+        match self.send_to_worker(queue, request, deadline, std::future::pending()).await? {
             WorkerResponse::Query(response) => Ok(response),
             WorkerResponse::Nexus(_) => Err(QueryError::Timeout),
         }
     }
 
-    /// Like [`Self::query`], for a request to a Nexus handler.
+    /// Like [`Self::query`], for a request to a Nexus handler. When `withdrawn` completes, the request ends unless a worker has it.
     ///
     /// # Errors
     ///
@@ -330,8 +330,9 @@ impl Matching {
         queue: QueueKey,
         request: NexusRequest,
         deadline: Timestamp,
+        withdrawn: impl Future<Output = ()>,
     ) -> Result<NexusAnswer, QueryError> {
-        match self.send_to_worker(queue, WorkerQuery::Nexus(Box::new(request), deadline), deadline).await? {
+        match self.send_to_worker(queue, WorkerQuery::Nexus(Box::new(request), deadline), deadline, withdrawn).await? {
             WorkerResponse::Nexus(response) => Ok(*response),
             WorkerResponse::Query(_) => Err(QueryError::Timeout),
         }
@@ -342,6 +343,7 @@ impl Matching {
         queue: QueueKey,
         question: WorkerQuery,
         deadline: Timestamp,
+        withdrawn: impl Future<Output = ()>,
     ) -> Result<WorkerResponse, QueryError> {
         let (response, mut receiver) = oneshot::channel();
         let (namespace, stripe) = (queue.namespace, Stripe::of(&queue));
@@ -354,9 +356,14 @@ impl Matching {
         let id = id.ok_or(QueryError::NoPoller)?;
         let _guard = QueryGuard { matching: self, stripe, id };
         let wait = deadline.since(self.now());
+        let withdrawal = async {
+            withdrawn.await;
+            self.change(stripe, |state, _| state.queues.withdraw_query(id))
+        };
         select! {
             biased;
             response = &mut receiver => return response.unwrap_or(Err(QueryError::NoPoller)),
+            true = withdrawal => return Err(QueryError::Moved),
             () = sleep(wait.saturating_sub(NO_POLLER_MARGIN)) => {}
         }
         if self.lock(stripe).queues.has_no_poller(self.now(), id) {
@@ -423,6 +430,20 @@ impl Matching {
         for stripe in Stripe::of_namespace(namespace) {
             self.change(stripe, |state, now| state.queues.route(now, namespace, routing.clone()));
         }
+    }
+
+    /// See [`TaskQueues::set_sharing`].
+    pub fn set_sharing(&self, namespace: NamespaceId, sharing: Option<&Sharing>) {
+        for stripe in Stripe::of_namespace(namespace) {
+            self.change(stripe, |state, now| state.queues.set_sharing(now, namespace, sharing.cloned()));
+        }
+    }
+
+    /// See [`TaskQueues::rate_demands`].
+    #[must_use]
+    pub fn rate_demands(&self, namespace: NamespaceId) -> Vec<(QueueKey, f64)> {
+        let of_stripe = |stripe| self.lock(stripe).queues.rate_demands(self.now(), namespace);
+        Stripe::of_namespace(namespace).into_iter().flat_map(of_stripe).collect()
     }
 
     /// The numbers of loaded queues, of waiting polls, and of waiting or dispatched tasks; for metrics.

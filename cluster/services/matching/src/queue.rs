@@ -51,6 +51,10 @@ pub(crate) struct Queue {
     rate_limit: Option<f64>,
     /// This host's share of rate limits, according to the last poll.
     pub(crate) share: Option<f64>,
+    /// This cluster's fraction of rate limits, of which `share` is a part.
+    cluster_fraction: f64,
+    /// When a rate limit last held a task back.
+    last_held_back: Option<Timestamp>,
 }
 
 /// The description of a queue, for operators.
@@ -104,7 +108,7 @@ pub(crate) enum Step {
 }
 
 impl Queue {
-    pub(crate) fn new(now: Timestamp) -> Self {
+    pub(crate) fn new(now: Timestamp, cluster_fraction: f64) -> Self {
         Self {
             waiting: BTreeMap::new(),
             backlog: Backlog::default(),
@@ -123,6 +127,8 @@ impl Queue {
             polls_to_spread: 0,
             rate_limit: None,
             share: None,
+            cluster_fraction,
+            last_held_back: None,
         }
     }
 
@@ -130,19 +136,44 @@ impl Queue {
     pub(crate) fn enter(&mut self, now: Timestamp, id: PollerId, poller: Poller) {
         self.last_polled = Some(now);
         self.last_used = now;
+        self.share = poller.share;
         // Invalid rates are ignored.
         if let Some(rate) = poller.max_tasks_per_second.filter(|rate| rate.is_finite() && 0.0 <= *rate) {
             self.rate_limit = Some(rate);
-            let part = rate * poller.share.filter(|share| (0.0..=1.0).contains(share)).unwrap_or(1.0);
-            match &mut self.limiter {
-                Some(limiter) => limiter.set(part, now),
-                None => self.limiter = Some(Limiter::new(part, now)),
-            }
+            self.update_limiter(now);
         }
-        self.share = poller.share;
         self.normal = poller.normal.clone().or(self.normal.take());
         self.pollers.record(now, poller);
         self.waiting.insert(id, now);
+    }
+
+    pub(crate) fn set_cluster_fraction(&mut self, now: Timestamp, fraction: f64) {
+        self.cluster_fraction = fraction;
+        self.update_limiter(now);
+    }
+
+    fn update_limiter(&mut self, now: Timestamp) {
+        let Some(rate) = self.rate_limit else { return };
+        let host_share = self.share.filter(|share| (0.0..=1.0).contains(share)).unwrap_or(1.0);
+        let part = rate * self.cluster_fraction * host_share;
+        self.limiter.get_or_insert_with(|| Limiter::new(part, now)).set(part, now);
+    }
+
+    /// The limit that pollers have asked for, if a host could reach it.
+    pub(crate) fn requested_rate_limit(&self) -> Option<f64> {
+        self.rate_limit.filter(|_| self.is_rate_limited())
+    }
+
+    /// Whether a rate limit keeps work from a poll, or did so a moment ago.
+    pub(crate) fn is_held_back(&self, now: Timestamp) -> bool {
+        let has_work = 0 < self.backlog.len() || !self.queries.is_empty();
+        has_work && !self.waiting.is_empty()
+            || self.last_held_back.is_some_and(|time| now.since(time) < SCALE_UP_COOLDOWN)
+    }
+
+    /// Recent tasks per second, of all priorities.
+    pub(crate) fn dispatch_rate(&mut self, now: Timestamp) -> f64 {
+        self.dispatched.values_mut().map(|rate| f64::from(rate.per_second(now))).sum()
     }
 
     /// Removes a poll that got no work.
@@ -261,6 +292,7 @@ impl Queue {
                     self.refund_token(throttle);
                 }
                 self.no_scale_up_until = now + SCALE_UP_COOLDOWN;
+                self.last_held_back = Some(now);
             }
             if let Some((arrived, id)) = query {
                 held = take(throttle.queue_limiter.as_mut());

@@ -26,10 +26,10 @@ pub(crate) struct Throttle {
 }
 
 impl Throttle {
-    /// Applies a configuration. Without a `share`, the previous one is kept.
-    pub(crate) fn set(&mut self, now: Timestamp, config: &TaskQueueConfig, share: Option<f64>) {
+    /// Applies a configuration. The host has a `share` of its cluster's fraction. Without a `share`, the previous one is kept.
+    pub(crate) fn set(&mut self, now: Timestamp, config: &TaskQueueConfig, share: Option<f64>, cluster_fraction: f64) {
         self.share = share.or(self.share);
-        let share = self.share.unwrap_or(1.0);
+        let share = self.share.unwrap_or(1.0) * cluster_fraction;
         let part = |limit: &Option<RateLimitConfig>| {
             let rate = f64::from(limit.as_ref()?.rate_limit?.requests_per_second) * share;
             (rate.is_finite() && 0.0 <= rate).then_some(rate)

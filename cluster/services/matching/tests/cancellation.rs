@@ -69,6 +69,7 @@ fn direct() -> DirectQuery {
     let item = VersionHistoryItem { event_id: EventId(4), version: FailoverVersion(1) };
     let history = VersionHistory::new(item);
     let view = RunView {
+        serialization_context: None,
         run: run("a"),
         first_run: RunId(Uuid::from_u128(2)),
         start_request_id: String::new(),

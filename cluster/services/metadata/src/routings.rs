@@ -23,9 +23,10 @@ use proto::{
 use replicator_types::{
     ids::NamespaceId,
     routing::{self, Overridden, Routing},
+    version::ClusterName,
 };
 use store::Unavailable;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 use tonic::{Request, Response, Status};
 
 use crate::{
@@ -58,6 +59,8 @@ struct Known {
     all: Arc<routing::Routings>,
     /// The version and the digest of each document. A peer of an earlier release has the same digest for the same values.
     documents: BTreeMap<NamespaceId, (Option<i64>, u64)>,
+    /// The newest routing of each namespace that a peer is known to have received.
+    delivered: BTreeMap<(NamespaceId, ClusterName), Arc<Routing>>,
     listener: Option<Listener>,
 }
 
@@ -134,6 +137,23 @@ impl Routings {
             )))
         };
         self.import(namespace, Box::new(checked)).await
+    }
+
+    /// Whether a peer is known to route a deployment's tasks as this cluster does. If that is not known yet, the peer is asked.
+    pub async fn is_routed_alike(&self, namespace: NamespaceId, deployment: &str, peer: &ClusterName) -> bool {
+        let is_known = || {
+            let known = self.known();
+            let config = |routing: &Arc<Routing>| routing.deployment(deployment).and_then(|it| it.routing.clone());
+            known.delivered.get(&(namespace, peer.clone())).and_then(config)
+                == known.all.get(&namespace).and_then(config)
+        };
+        if !is_known()
+            && let Some(peer) = self.0.clusters.view().peers.get(peer).cloned()
+        {
+            // A peer that does not respond may have any routing.
+            let _failed = timeout(PROPAGATION_TIMEOUT, self.sync_with(&peer, &[namespace])).await;
+        }
+        is_known()
     }
 
     /// Takes over the user data of a task queue from Temporal, if this cluster has its namespace.
@@ -239,6 +259,7 @@ impl Routings {
     async fn sync_with(&self, peer: &Peer, namespaces: &[NamespaceId]) -> Result<(), Status> {
         let is_on_peer =
             |id: &&NamespaceId| self.0.namespaces.get_by_id(**id).is_some_and(|known| known.is_on(&peer.name));
+        let sent = self.all();
         let digests: BTreeMap<_, _> =
             namespaces.iter().filter(is_on_peer).map(|id| (id.to_string(), self.digest(*id))).collect();
         if digests.is_empty() {
@@ -247,13 +268,21 @@ impl Routings {
         let mut client = RoutingServiceClient::new(peer.channel.clone()).max_decoding_message_size(8 * MAX_SIZE);
         let others =
             client.tell_routings(TellRoutingsRequest { digests: digests.clone(), ..Default::default() }).await?;
-        for (id, theirs) in others.into_inner().records {
+        let differing = others.into_inner().records;
+        // A response that has any record may have had no room for all.
+        let is_complete = differing.is_empty() || digests.len() == 1;
+        for (id, theirs) in differing {
             if digests.contains_key(&id)
                 && let Some(namespace) = self.merge(&id, theirs).await?
             {
                 let records = [(id, Routing::of(&self.all(), namespace).record().clone())].into();
                 client.tell_routings(TellRoutingsRequest { records, ..Default::default() }).await?;
             }
+        }
+        if is_complete {
+            let delivered = namespaces.iter().filter(is_on_peer).filter_map(|id| Some((*id, sent.get(id)?.clone())));
+            let delivered = Vec::from_iter(delivered.map(|(id, routing)| ((id, peer.name.clone()), routing)));
+            self.known().delivered.extend(delivered);
         }
         Ok(())
     }

@@ -160,6 +160,9 @@ struct Tasks {
     completed: u64,
     failed: u64,
     mean_wait_ms: u64,
+    completed_runs: u64,
+    /// Failed, or timed out.
+    failed_runs: u64,
 }
 
 impl From<&Assignment> for Owner {
@@ -171,8 +174,9 @@ impl From<&Assignment> for Owner {
 impl From<&wire::Canary> for Canary {
     fn from(canary: &wire::Canary) -> Self {
         let tasks = |counts: Option<TaskCounts>| {
-            let TaskCounts { started, completed, failed, wait_micros } = counts.unwrap_or_default();
-            Tasks { completed, failed, mean_wait_ms: wait_micros / started.max(1) / 1_000 }
+            let TaskCounts { started, completed, failed, wait_micros, completed_runs, failed_runs } =
+                counts.unwrap_or_default();
+            Tasks { completed, failed, mean_wait_ms: wait_micros / started.max(1) / 1_000, completed_runs, failed_runs }
         };
         Self {
             from: canary.from_cluster.as_str().into(),
@@ -239,8 +243,15 @@ impl fmt::Display for Canary {
 
 impl fmt::Display for Step {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let [source, target] = [&self.source, &self.target]
-            .map(|it| format!("{} completed, {} failed, waited {} ms", it.completed, it.failed, it.mean_wait_ms));
+        let [source, target] = [&self.source, &self.target].map(|it| {
+            let runs = it.completed_runs + it.failed_runs;
+            let tasks = format!("{} completed, {} failed, waited {} ms", it.completed, it.failed, it.mean_wait_ms);
+            if it.failed_runs == 0 {
+                tasks
+            } else {
+                format!("{tasks}, and {} of {runs} runs failed or timed out", it.failed_runs)
+            }
+        });
         write!(f, "tasks at {} %: target {target}; source {source}", self.percent)
     }
 }

@@ -472,6 +472,7 @@ impl ClusterStatus {
                 NamespaceState::Registered => "registered",
                 NamespaceState::Deprecated => "deprecated",
                 NamespaceState::Deleted => "deleted",
+                NamespaceState::SoftDeleted => "soft-deleted",
                 NamespaceState::Unspecified => "unknown",
             };
             self.namespaces.push(Namespace {

@@ -24,8 +24,8 @@ use crate::{
 #[derive(Debug, Default)]
 pub(super) struct Calls {
     /// By the calling run.
-    runs: BTreeMap<RunKey, BTreeMap<CallId, State>>,
-    dispatcher: Dispatcher<Option<ClusterId>, RunKey, MAX_IN_FLIGHT>,
+    runs: BTreeMap<RunKey, BTreeMap<CallId, Call>>,
+    dispatcher: Dispatcher<Lane, RunKey, MAX_IN_FLIGHT>,
 }
 
 impl Calls {
@@ -45,21 +45,30 @@ impl Calls {
         if state.execution.is_zombie() || state.newest_version() > version {
             return calls;
         }
+        let mut begun = BTreeMap::<Lane, usize>::new();
+        for known in self.runs.get(&state.run).into_iter().flat_map(BTreeMap::values) {
+            *begun.entry(known.lane).or_default() += 1;
+        }
+        let mut full_lanes = BTreeSet::new();
         for (event, external) in state.pending_externals.needing_call() {
-            let known = self.runs.get(&state.run);
             let id = CallId { run: state.run.clone(), event: *event, is_after_close: external.is_after_close };
-            let failures = match known.and_then(|known| known.get(&id)) {
-                Some(State::InFlight(..) | State::Backoff(..)) => continue,
-                Some(State::Ready(failures)) => *failures,
-                None if known.is_some_and(|known| known.len() >= MAX_PER_RUN) => break,
-                None => 0,
-            };
-            let request = external_request::build_request(state, current, namespace, *event, external);
-            let lane = meta.topology.owner(meta.version(&request.workflow));
-            if !self.dispatcher.try_acquire(now, lane, &state.run) {
-                break;
+            let known = self.runs.get(&state.run).and_then(|known| known.get(&id)).copied();
+            if known.is_some_and(|known| known.phase != Phase::Ready) {
+                continue;
             }
-            self.runs.entry(state.run.clone()).or_default().insert(id.clone(), State::InFlight(lane, failures));
+            let lane = meta.topology.owner(meta.version(&external_request::target(state, namespace, external)));
+            let begun = begun.entry(lane).or_default();
+            if known.is_none() && MAX_PER_RUN <= *begun || full_lanes.contains(&lane) {
+                continue;
+            }
+            if !self.dispatcher.try_acquire(now, lane, &state.run) {
+                full_lanes.insert(lane);
+                continue;
+            }
+            *begun += usize::from(known.is_none());
+            let call = Call { lane, failures: known.map_or(0, |known| known.failures), phase: Phase::InFlight };
+            self.runs.entry(state.run.clone()).or_default().insert(id.clone(), call);
+            let request = external_request::build_request(state, current, namespace, *event, external);
             calls.push(Output::Call(id, Box::new(request)));
         }
         calls
@@ -69,12 +78,14 @@ impl Calls {
     pub(super) fn end(&mut self, id: &CallId) {
         let Some(calls) = self.runs.get_mut(&id.run) else { return };
         match calls.remove(id) {
-            Some(State::InFlight(lane, _)) => self.dispatcher.release(&lane),
+            Some(Call { lane, phase: Phase::InFlight, .. }) => self.dispatcher.release(&lane),
             // Calls of a run that are retried at the same time share one wake-up.
-            Some(State::Backoff(until, _)) if !calls.values().any(|other| other.retry_time() == Some(until)) => {
+            Some(Call { phase: phase @ Phase::Backoff(until), .. })
+                if !calls.values().any(|other| other.phase == phase) =>
+            {
                 self.dispatcher.cancel_retry(until, id.run.clone());
             }
-            Some(State::Backoff(..) | State::Ready(_)) | None => {}
+            Some(_) | None => {}
         }
         if calls.is_empty() {
             self.runs.remove(&id.run);
@@ -84,11 +95,12 @@ impl Calls {
     /// A call got no final response: retry it with exponential backoff.
     pub(super) fn retry(&mut self, now: Timestamp, id: CallId) {
         // The call may be from before the shard was reacquired.
-        let Some(state) = self.runs.get_mut(&id.run).and_then(|calls| calls.get_mut(&id)) else { return };
-        let State::InFlight(lane, failures) = *state else { return };
-        let until = now + (INITIAL_BACKOFF * 2u32.pow(failures.min(10))).min(MAX_BACKOFF);
-        *state = State::Backoff(until, failures + 1);
-        self.dispatcher.release(&lane);
+        let call = self.runs.get_mut(&id.run).and_then(|calls| calls.get_mut(&id));
+        let Some(call) = call.filter(|call| call.phase == Phase::InFlight) else { return };
+        let until = now + (INITIAL_BACKOFF * 2u32.pow(call.failures.min(10))).min(MAX_BACKOFF);
+        call.phase = Phase::Backoff(until);
+        call.failures = call.failures.saturating_add(1);
+        self.dispatcher.release(&call.lane);
         self.dispatcher.retry_at(until, id.run);
     }
 
@@ -96,11 +108,9 @@ impl Calls {
     pub(super) fn take_due(&mut self, now: Timestamp) -> BTreeSet<RunKey> {
         let due: BTreeSet<RunKey> = self.dispatcher.take_due(now).into_iter().collect();
         for run in &due {
-            for state in self.runs.get_mut(run).into_iter().flat_map(BTreeMap::values_mut) {
-                if let State::Backoff(until, failures) = *state
-                    && until <= now
-                {
-                    *state = State::Ready(failures);
+            for call in self.runs.get_mut(run).into_iter().flat_map(BTreeMap::values_mut) {
+                if matches!(call.phase, Phase::Backoff(until) if until <= now) {
+                    call.phase = Phase::Ready;
                 }
             }
         }
@@ -118,24 +128,28 @@ impl Calls {
     }
 }
 
-/// The state of a call, with its number of failed attempts.
+/// The cluster in which the target is active; `None` if its namespace is not replicated.
+type Lane = Option<ClusterId>;
+
+/// A call that has begun.
+#[derive(Clone, Copy, Debug)]
+struct Call {
+    /// That of its last attempt.
+    lane: Lane,
+    failures: u32,
+    phase: Phase,
+}
+
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-enum State {
-    /// In this lane.
-    InFlight(Option<ClusterId>, u32),
+enum Phase {
+    InFlight,
     /// Until this time.
-    Backoff(Timestamp, u32),
+    Backoff(Timestamp),
     /// The backoff is over.
-    Ready(u32),
+    Ready,
 }
 
-impl State {
-    fn retry_time(self) -> Option<Timestamp> {
-        if let Self::Backoff(until, _) = self { Some(until) } else { None }
-    }
-}
-
-/// Calls of one run that are in flight or wait for a retry.
+/// Calls of one run to one cluster that are in flight or wait for a retry.
 const MAX_PER_RUN: usize = 20;
 /// Calls of a shard that are in flight to one cluster.
 const MAX_IN_FLIGHT: usize = 200;

@@ -51,6 +51,7 @@ pub fn apply(state: &mut MutableState, sync: &SyncActivityTaskAttributes, change
     activity.last_started_time = theirs.started.as_ref().map(|start| start.time).or(activity.last_started_time);
     activity.started = theirs.started;
     activity.heartbeat = theirs.heartbeat;
+    activity.heartbeats = activity.heartbeats.max(sync.meridian_heartbeats);
     activity.last_failure = theirs.last_failure;
     activity.last_worker_identity = sync.last_worker_identity.clone();
     activity.last_attempt_complete_time = sync.last_attempt_complete_time.as_ref().map(Timestamp::from);
@@ -94,6 +95,8 @@ pub fn message(state: &MutableState, scheduled: EventId) -> Option<SyncActivityT
         retry_maximum_attempts: retry.map_or(0, |retry| retry.maximum_attempts),
         retry_backoff_coefficient: retry.map_or(0.0, |retry| retry.backoff_coefficient),
         start_version: started.map_or(0, |start| start.version.0),
+        meridian_start_request_id: started.map(|start| start.request_id.clone()).unwrap_or_default(),
+        meridian_heartbeats: activity.heartbeats,
         stamp: activity.control.changes,
         paused: activity.control.pause.is_some() && !planted(Defect::PauseIsNotTold),
         meridian: activity.control_to_wire().filter(|_| !planted(Defect::PauseIsNotTold)),
@@ -121,13 +124,18 @@ impl Attempt {
         let attempt = sync.attempt.max(1);
         let started = (sync.started_event_id != 0).then(|| {
             let (time, version) = (time(&sync.started_time).unwrap_or(scheduled_time), FailoverVersion(start_version));
-            // Peers do not send the id of the request that started an attempt, so it is known only for an attempt that
-            // started here. A worker that retries the request of an earlier start must not get this attempt.
+            // Temporal and earlier releases do not send the id of the request that started an attempt. Then it is known only for
+            // an attempt that started here. A worker that retries the request of an earlier start must not get this attempt.
             let is_same =
                 |start: &&ActivityStart| (known.attempt, start.time, start.version) == (attempt, time, version);
             let request_id = known.started.as_ref().filter(is_same).map(|start| start.request_id.clone());
             let identity = sync.last_worker_identity.clone();
-            ActivityStart { time, request_id: request_id.unwrap_or_default(), identity, version }
+            ActivityStart {
+                time,
+                request_id: request_id.unwrap_or_else(|| sync.meridian_start_request_id.clone()),
+                identity,
+                version,
+            }
         });
         let heartbeat = time(&sync.last_heartbeat_time).map(|time| Heartbeat { time, details: sync.details.clone() });
         Self {

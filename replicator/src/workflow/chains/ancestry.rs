@@ -92,7 +92,9 @@ impl MutableState {
     pub(in crate::workflow) fn record_for_successor(&self, now: Timestamp) -> ChainRecord {
         let signals = self.signals.requests.iter().map(|(id, event)| (*event, InputId::signal(id)));
         let updates = self.updates.table.iter().map(|(id, update)| (update.event, InputId::update(id)));
-        let mut inputs: Vec<_> = signals.chain(updates).filter(|_| !planted(Defect::ChainForgetsInputs)).collect();
+        let pauses = self.execution.options.pause_requests.iter().map(|(event, id)| (*event, *id));
+        let mut inputs: Vec<_> =
+            signals.chain(updates).chain(pauses).filter(|_| !planted(Defect::ChainForgetsInputs)).collect();
         inputs.sort_by_key(|(event, _)| *event);
         let versions = &self.histories.current().versions;
         let version_of = |event| versions.version_of(event).unwrap_or(self.execution.start.version);

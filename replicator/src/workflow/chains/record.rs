@@ -23,9 +23,9 @@ pub type StartClock = (FailoverVersion, TaskId);
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ChainRecord(Option<Arc<wire::ChainRecord>>);
 
-/// Identifies a signal or an update by the id that its caller gave it.
+/// Identifies a signal, an update or a pause by the id that its caller gave it.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub struct InputId(u64);
+pub struct InputId(pub(in crate::workflow) u64);
 
 /// What one run adds to the record of its successor.
 #[derive(Clone, Debug)]
@@ -45,6 +45,18 @@ impl InputId {
     #[must_use]
     pub fn signal(request_id: &str) -> Self {
         Self(Digest::new("signal").text(request_id).finish())
+    }
+
+    /// The id of a pause.
+    #[must_use]
+    pub fn pause(request_id: &str) -> Self {
+        Self(Digest::new("pause").text(request_id).finish())
+    }
+
+    /// The id of an unpause.
+    #[must_use]
+    pub fn unpause(request_id: &str) -> Self {
+        Self(Digest::new("unpause").text(request_id).finish())
     }
 
     /// The id of an update.

@@ -126,6 +126,7 @@ pub fn fork(
     let mut state = rebuild::replay(key, forked, request_id, shared).map_err(|error| format!("{error}"))?;
     state.chain = base.chain.clone();
     state.local.history_size = shared.iter().map(HistoryBatch::size).sum();
+    state.local.external_payloads = shared.iter().sum();
     state.local.branch_checksums.recompute(0, shared);
     // Temporal's server counts the rebuild as one state transition.
     state.local.state_transitions = 1;

@@ -128,6 +128,7 @@ pub(in crate::workflow) fn inherited_attributes(
         parent_initiated_event_id: before.parent_initiated_event_id,
         parent_initiated_event_version: before.parent_initiated_event_version,
         root_workflow_execution: before.root_workflow_execution.clone(),
+        propagated_nexus_serialization_context: before.propagated_nexus_serialization_context.clone(),
         workflow_execution_timeout: before.workflow_execution_timeout,
         workflow_execution_expiration_time: state.execution_expiration().map(Into::into),
         continued_execution_run_id: state.run.run.to_string(),

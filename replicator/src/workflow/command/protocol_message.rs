@@ -47,12 +47,18 @@ impl Completion<'_, '_> {
     }
 
     fn receive(&mut self, message: &Message) -> Result<(), Refusal> {
-        // A command has closed the run, so nothing more is written to it.
-        if !self.transition.run.state.is_open() {
-            return Ok(());
-        }
         let id = &message.protocol_instance_id;
         let body = message.body.clone().unwrap_or_default();
+        // A command has closed the run, so nothing more is written to it. A rejection needs no event.
+        if !self.transition.run.state.is_open() {
+            let is_waiting = self.transition.run.updates.get(id).is_some();
+            return match body.to_msg::<Rejection>() {
+                Ok(rejected) if is_waiting && body.value.len() <= self.transition.limits.blob_size => {
+                    self.reject_update(id, rejected)
+                }
+                _ => Ok(()),
+            };
+        }
         check_size(BAD, "Update message", Some(&body), self.transition.limits.blob_size)?;
         if let Ok(accepted) = body.to_msg::<Acceptance>() {
             self.accept_update(id, accepted)
@@ -122,7 +128,7 @@ impl Completion<'_, '_> {
         }
         let Some(outcome) = message.outcome else { return Err(incomplete("Response", "outcome is not set")) };
         let accepted = match self.transition.run.state.updates.get(id) {
-            Some(Update { event, progress: Progress::Accepted }) => *event,
+            Some(Update { event, progress: Progress::Accepted, .. }) => *event,
             Some(_) => return Err(self.wrong_state(id, "Response")),
             None if self.transition.run.updates.get(id).is_some() => return Err(self.wrong_state(id, "Response")),
             None => return Err(unknown(id)),

@@ -24,6 +24,9 @@ impl Completion<'_, '_> {
         command: &ScheduleActivityTaskCommandAttributes,
         meta: EventMeta,
     ) -> Result<(), Refusal> {
+        if command.session_options.is_some() {
+            return Err(Refusal::new(BAD, "session_options is not supported"));
+        }
         let state = &self.transition.run.state;
         let mut attributes = scheduled(command, state.execution.start.run_timeout(), self.transition.limits)?;
         check_size(

@@ -23,6 +23,12 @@ use crate::{
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Digest(u64);
 
+/// A hash of a message that is the same in every cluster and release.
+#[must_use]
+pub fn of_message(message: &impl Message) -> u64 {
+    Digest::new("message").message(message).finish()
+}
+
 /// A UUID derived from two digests of the same value.
 pub(crate) fn uuid(high: u64, low: u64) -> uuid::Uuid {
     uuid::Builder::from_custom_bytes((u128::from(high) << 64 | u128::from(low)).to_be_bytes()).into_uuid()

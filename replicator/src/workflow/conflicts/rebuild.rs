@@ -58,6 +58,7 @@ impl Run {
         state.histories.switch(index);
         state.local = Local {
             history_size: events.iter().map(HistoryBatch::size).sum(),
+            external_payloads: events.iter().sum(),
             peer_events: peer_events.cloned().collect(),
             state_transitions: old.local.state_transitions,
             outstanding: old.local.outstanding.clone(),

@@ -84,14 +84,8 @@ pub fn build_request(
             return request_to(namespace_id, &to.unwrap_or_default(), message.unwrap_or_default());
         }
         ExternalKind::Child(child) if external.is_after_close => {
-            let asks = child.attributes.parent_close_policy() == ParentClosePolicy::RequestCancel;
-            let run = child.started.map_or_else(Default::default, |(_, run)| run.to_string());
-            let close = state
-                .execution
-                .close()
-                .filter(|_| state.last_write_version() < namespace.assignment(&state.run.workflow.workflow).version);
-            let request = CloseChild { asks, parent_close_time: close.map(|close| close.time.into()) };
-            (execution(&child.attributes.workflow_id, &run), errand::What::CloseChild(request))
+            let may_move_alone = namespace_id != namespace.id || namespace.was_split_since(external.version);
+            close_child(state, namespace, child, may_move_alone)
         }
         ExternalKind::Child(child @ Child { attributes, started: Some((_, run)), restart: None, .. }) => {
             let ask = AskChild { parent_history: history_for_adoption(state, child) };
@@ -188,6 +182,16 @@ fn request_to(namespace: NamespaceId, to: &WorkflowExecution, message: ExternalR
 /// The target workflow and the body of the request.
 type TargetAndBody = (WorkflowExecution, errand::What);
 
+/// `may_move_alone`: the child may fail over without its parent, which then repeats the request.
+fn close_child(state: &MutableState, namespace: &Namespace, child: &Child, may_move_alone: bool) -> TargetAndBody {
+    let asks = child.attributes.parent_close_policy() == ParentClosePolicy::RequestCancel;
+    let run = child.started.map_or_else(Default::default, |(_, run)| run.to_string());
+    let has_failed_over = state.last_write_version() < namespace.assignment(&state.run.workflow.workflow).version;
+    let close = state.execution.close().filter(|_| has_failed_over || may_move_alone);
+    let request = CloseChild { asks, parent_close_time: close.map(|close| close.time.into()) };
+    (execution(&child.attributes.workflow_id, &run), errand::What::CloseChild(request))
+}
+
 fn start_child(
     state: &MutableState,
     child: &Child,
@@ -217,6 +221,7 @@ fn start_child(
         parent_history: history_for_adoption(state, child),
         is_restart: lost.is_some(),
         ancestor_run_ids: ancestors(state),
+        deadline: schedules::start_deadline(state, &child.attributes.workflow_id),
     };
     (execution(&child.attributes.workflow_id, ""), errand::What::StartChild(start))
 }
@@ -272,6 +277,22 @@ fn notify_parent(
     };
     let parent = start.attributes.parent_workflow_execution.clone().unwrap_or_default();
     (parent, errand::What::ChildClosed(closed))
+}
+
+/// The workflow that [`build_request`] addresses.
+#[must_use]
+pub fn target(state: &MutableState, namespace: &Namespace, external: &PendingExternal) -> WorkflowKey {
+    let id_of = |execution: &Option<WorkflowExecution>| execution.as_ref().map_or("", |it| &it.workflow_id).into();
+    let parent = &state.execution.start.attributes.parent_workflow_execution;
+    let workflow = match &external.kind {
+        ExternalKind::Child(child) => child.attributes.workflow_id.as_str().into(),
+        ExternalKind::Signal(signal, _) => id_of(&signal.workflow_execution),
+        ExternalKind::Cancel(cancel) => id_of(&cancel.workflow_execution),
+        ExternalKind::NotifyParent(_) if parent.is_none() => state.scheduled_by().as_deref().unwrap_or_default().into(),
+        ExternalKind::NotifyParent(_) => id_of(parent),
+        ExternalKind::Compensation(compensation) => id_of(&compensation.target),
+    };
+    WorkflowKey { namespace: target_namespace(state, namespace, &external.kind).0, workflow }
 }
 
 /// The namespace of the target workflow.
@@ -347,9 +368,14 @@ pub fn handle_response(
     {
         return revocation::revoke_termination(draft, run, closed);
     }
+    let is_kept = matches!(&external.kind, ExternalKind::Child(child) if lost_children::may_lose_close(draft, child));
     let entry = draft.runs.get_mut(&run).expect("it was just read");
     if was_after_close {
-        entry.state.pending_externals.table.remove(&event);
+        if is_kept {
+            entry.state.pending_externals.set_policy_delivered(event, true);
+        } else {
+            entry.state.pending_externals.table.remove(&event);
+        }
         entry.note_bookkeeping();
         return Ok(());
     }

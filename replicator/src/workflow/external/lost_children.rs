@@ -3,14 +3,18 @@
 //!
 //! A promoted cluster that may lack writes asks for each child. One that does not exist is started again, as any other
 //! lost work is done again. If the first child returns with its cluster, it loses to the second.
+//!
+//! A failover can also lose the close of a child. So a closed parent keeps the children that another cluster has closed for it, and
+//! applies its parent close policy again if that cluster is lost.
 
 use alloc::{sync::Arc, vec::Vec};
 use core::time::Duration;
 
 use proto::temporal::api::history::v1::StartChildWorkflowExecutionInitiatedEventAttributes;
 
-use super::pending::{ExternalKind, PendingExternal};
+use super::pending::{Child, ExternalKind, PendingExternal};
 use crate::{
+    defects::{Defect, planted},
     history::event::{self, HistoryEvent},
     ids::{EventId, NamespaceId, RunId},
     namespace::Namespace,
@@ -22,8 +26,9 @@ use crate::{
     },
 };
 
-/// Ask for the children that a failover may have lost.
+/// Ask for the children that a failover may have lost, and close those again whose close it may have lost.
 pub fn recheck(draft: &mut Draft<'_>, id: RunId) {
+    repeat_close_policies(draft, id);
     let Some(state) = draft.runs.get(&id).map(|run| &run.state).filter(|state| state.execution.is_running()) else {
         return;
     };
@@ -34,6 +39,29 @@ pub fn recheck(draft: &mut Draft<'_>, id: RunId) {
     };
     for (initiated, _) in state.pending_externals.started_children().filter(may_be_lost).collect::<Vec<_>>() {
         draft.runs.get_mut(&id).expect("it was just read").recheck_child(initiated);
+    }
+}
+
+/// Whether the child's close could be lost while this cluster's record of the parent survives. That is so if the child is active in
+/// another cluster. Otherwise they are lost together, and the promoted cluster still has its own copy of the request.
+pub(super) fn may_lose_close(draft: &Draft<'_>, child: &Child) -> bool {
+    let (namespace, workflow) =
+        (target_of(draft, &child.attributes.namespace_id), child.attributes.workflow_id.as_str());
+    namespace.is_replicated()
+        && !namespace.is_active_for(&workflow.into(), draft.topology.current())
+        && !planted(Defect::ClosePolicyIsLostWithShare)
+}
+
+fn repeat_close_policies(draft: &mut Draft<'_>, id: RunId) {
+    let Some(externals) = draft.runs.get(&id).map(|run| &run.state.pending_externals) else { return };
+    let may_be_lost = |initiated: &EventId| {
+        let found = externals.table.get(initiated).zip(externals.child(*initiated));
+        found.is_some_and(|(external, child)| may_have_lost(draft, &child.attributes, external.version))
+    };
+    for initiated in Vec::from_iter(externals.delivered_policies().filter(may_be_lost)) {
+        let run = draft.runs.get_mut(&id).expect("it was just read");
+        run.state.pending_externals.set_policy_delivered(initiated, false);
+        run.note_bookkeeping();
     }
 }
 

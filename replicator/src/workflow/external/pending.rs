@@ -91,6 +91,8 @@ pub struct Child {
     /// Whether the child may have closed and reported that only to an earlier run, to a losing branch, or to a cluster
     /// that did not have this run yet.
     pub needs_recheck: bool,
+    /// Whether another cluster has applied the parent close policy. The request is kept, because a failover may lose its effect.
+    pub is_policy_delivered: bool,
     /// The initiated event, while a child that was lost is being started again. Only in memory.
     pub restart: Option<Arc<HistoryEvent>>,
 }
@@ -104,7 +106,14 @@ impl Child {
     /// A child that is initiated but not started.
     #[must_use]
     pub fn initiated(attributes: StartChildWorkflowExecutionInitiatedEventAttributes) -> Self {
-        Self { attributes: attributes.into(), user_metadata: None, started: None, needs_recheck: false, restart: None }
+        Self {
+            attributes: attributes.into(),
+            user_metadata: None,
+            started: None,
+            needs_recheck: false,
+            is_policy_delivered: false,
+            restart: None,
+        }
     }
 }
 
@@ -114,7 +123,14 @@ impl PendingExternal {
     pub fn needs_call(&self) -> bool {
         let is_running_child =
             matches!(&self.kind, ExternalKind::Child(child) if child.started.is_some() && !child.needs_recheck);
-        !self.is_response_buffered && !self.is_suspended() && (self.is_after_close || !is_running_child)
+        let is_answered = self.is_response_buffered || self.is_delivered_policy();
+        !is_answered && !self.is_suspended() && (self.is_after_close || !is_running_child)
+    }
+
+    /// See [`Child::is_policy_delivered`].
+    #[must_use]
+    pub fn is_delivered_policy(&self) -> bool {
+        matches!(&self.kind, ExternalKind::Child(child) if child.is_policy_delivered)
     }
 
     /// Whether it closes an orphan, which may yet become a child that the run waits for (`orphans.rs`).
@@ -127,6 +143,18 @@ impl PendingExternals {
     /// The entries that need a call to another workflow, in no particular order.
     pub fn needing_call(&self) -> impl Iterator<Item = (&EventId, &PendingExternal)> {
         self.table.with_deadline().filter_map(|key| Some((key, self.table.get(key)?)))
+    }
+
+    /// The events that initiated the children to which another cluster has applied the parent close policy.
+    pub(in crate::workflow) fn delivered_policies(&self) -> impl Iterator<Item = EventId> + '_ {
+        self.table.iter().filter(|(_, external)| external.is_delivered_policy()).map(|(initiated, _)| *initiated)
+    }
+
+    /// Sets [`Child::is_policy_delivered`].
+    pub(in crate::workflow) fn set_policy_delivered(&mut self, initiated: EventId, is_delivered: bool) {
+        if let Some(PendingExternal { kind: ExternalKind::Child(child), .. }) = self.table.get_mut(&initiated) {
+            child.is_policy_delivered = is_delivered;
+        }
     }
 
     /// The child that an event initiated.
@@ -326,6 +354,7 @@ impl ItemCollection for PendingExternals {
             request_id: if let ExternalKind::Signal(_, id) = &external.kind { id.clone() } else { None },
             user_metadata,
             is_unsure: matches!(&external.kind, ExternalKind::Child(child) if child.needs_recheck),
+            is_policy_delivered: external.is_delivered_policy(),
         };
         value.encode_to_vec().into()
     }
@@ -341,6 +370,7 @@ impl ItemCollection for PendingExternals {
                     user_metadata: external.user_metadata,
                     started: started.zip(run),
                     needs_recheck: external.is_unsure,
+                    is_policy_delivered: external.is_policy_delivered,
                     restart: None,
                 })
             }

@@ -21,7 +21,7 @@ use proto::{
 
 use crate::{
     ids::EventId,
-    io::ItemKind,
+    io::{ItemKind, SerializationContext},
     time::Timestamp,
     workflow::{
         comparison::digest::Digest,
@@ -50,6 +50,8 @@ pub struct Update {
     pub event: EventId,
     /// The update's stage.
     pub progress: Progress,
+    /// That of the update's request.
+    pub serialization_context: SerializationContext,
 }
 
 /// The stage of an update.
@@ -90,7 +92,8 @@ impl Updates {
         if self.table.get(&id).is_some() {
             return Err("an update of this id is known");
         }
-        self.put(id, at.event, Progress::Admitted { request: Box::new(request), is_rejected: false });
+        let context = serialization_context(&request);
+        self.put(id, at.event, Progress::Admitted { request: Box::new(request), is_rejected: false }, context);
         Ok(())
     }
 
@@ -103,7 +106,8 @@ impl Updates {
         if self.table.get(id).is_some_and(|update| !matches!(update.progress, Progress::Admitted { .. })) {
             return Err("the update was accepted before");
         }
-        self.put(id.clone(), at.event, Progress::Accepted);
+        let context = attributes.accepted_request.as_ref().and_then(serialization_context);
+        self.put(id.clone(), at.event, Progress::Accepted, context);
         Ok(())
     }
 
@@ -116,18 +120,20 @@ impl Updates {
         if self.get(id).is_none_or(|update| update.progress != Progress::Accepted) {
             return Err("no such update is accepted");
         }
-        self.put(id.into(), at.event, Progress::Completed { batch: at.batch });
+        self.put(id.into(), at.event, Progress::Completed { batch: at.batch }, None);
         Ok(())
     }
 
-    fn put(&mut self, id: String, event: EventId, progress: Progress) {
+    /// Without a `serialization_context`, the update keeps that of its earlier event.
+    fn put(&mut self, id: String, event: EventId, progress: Progress, mut serialization_context: SerializationContext) {
         if let Some(before) = self.table.get(&id) {
+            serialization_context = serialization_context.or_else(|| before.serialization_context.clone());
             self.open.remove(&before.event);
         }
         if !matches!(progress, Progress::Completed { .. }) {
             self.open.insert(event, id.clone());
         }
-        self.table.insert(id, Update { event, progress });
+        self.table.insert(id, Update { event, progress, serialization_context });
     }
 
     /// The update with this id, unless a worker rejected it: a rejected update frees its id.
@@ -151,6 +157,11 @@ impl Updates {
             *is_rejected = true;
         }
     }
+}
+
+/// The serialization context of an update's request.
+pub(in crate::workflow) fn serialization_context(request: &Request) -> SerializationContext {
+    request.propagated_nexus_serialization_context.clone().map(Box::new)
 }
 
 impl ItemCollection for Updates {
@@ -185,7 +196,8 @@ impl ItemCollection for Updates {
                 wire::Update { stage: COMPLETED, batch: batch.0, ..wire::Update::default() }
             }
         };
-        wire::Update { event: update.event.0, ..value }.encode_to_vec().into()
+        let serialization_context = update.serialization_context.as_deref().cloned();
+        wire::Update { event: update.event.0, serialization_context, ..value }.encode_to_vec().into()
     }
 
     fn decode(key: &[u8], value: Bytes) -> Result<(String, Update), MalformedRun> {
@@ -200,7 +212,14 @@ impl ItemCollection for Updates {
             (COMPLETED, None) => Progress::Completed { batch: EventId(value.batch) },
             _ => return Err(malformed),
         };
-        Ok((id, Update { event: EventId(value.event), progress }))
+        Ok((
+            id,
+            Update {
+                event: EventId(value.event),
+                progress,
+                serialization_context: value.serialization_context.map(Box::new),
+            },
+        ))
     }
 
     fn restore(&mut self, id: String, update: Update) {

@@ -190,7 +190,8 @@ fn repeat_close_policy(draft: &mut Draft<'_>, parent: RunId, from: &Sender) -> R
         // A run that a reset has ended passed its children on.
         next = run.state.local.reset_run.filter(|_| requests.peek().is_none());
         for event in requests {
-            if let (Some(request), None) = (at_close.table.get(&event), run.state.pending_externals.child(event)) {
+            let is_pending = run.state.pending_externals.child(event).is_some_and(|child| !child.is_policy_delivered);
+            if !is_pending && let Some(request) = at_close.table.get(&event) {
                 run.state.pending_externals.table.insert(event, request.clone());
                 run.note_bookkeeping();
             }

@@ -91,7 +91,10 @@ fn complete(
         record_transient(&mut transition, task);
         transition.record(Attributes::WorkflowTaskCompletedEventAttributes(completed(task, completion)))
     };
-    transition.run.state.local.sticky = sticky(completion);
+    // A worker that has seen only a discarded first task has nothing worth caching.
+    if reset_to != Some(EventId::NONE) {
+        transition.run.state.local.sticky = sticky(completion);
+    }
     transition.run.updates.is_closing = false;
     let mut work = Completion {
         transition: &mut transition,
@@ -110,7 +113,7 @@ fn complete(
     if !is_heartbeat(completion) && transition.run.state.is_open() {
         updates::reject_ignored(transition.run, transition.now, &mut replies);
     }
-    queries::deliver_results(transition.run, &completion.query_results, &mut replies);
+    queries::deliver_results(transition.run, &completion.query_results, transition.limits.blob_size, &mut replies);
     let activities = start_activity::start_eagerly(&mut transition, completion, worker(completion).as_ref());
     let next = schedule_next_task(&mut transition, completion);
     draft.replies.append(&mut replies);
@@ -175,9 +178,9 @@ fn refuse(
         };
         terminate::terminate(transition, termination);
     } else if task.attempt == 1 || refusal.cause == WorkflowTaskFailedCause::UnhandledCommand {
-        transition.run.updates.is_closing = refusal.cause == WorkflowTaskFailedCause::UnhandledCommand;
         updates::abort_sent(transition.run, replies);
         task_failure::fail(transition, refusal.cause, failure, identity);
+        transition.run.updates.is_closing = refusal.cause == WorkflowTaskFailedCause::UnhandledCommand;
     }
     Failure::InvalidArgument(message)
 }

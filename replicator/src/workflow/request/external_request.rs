@@ -97,6 +97,10 @@ fn start_child(
     {
         return Ok(start::started_response(draft, run, false));
     }
+    let is_late = body.deadline.is_some_and(|deadline| Timestamp::from(deadline) < draft.now);
+    if is_late && scheduled_run(draft, from).is_none() {
+        return Err(Failure::NotFound("the action has missed its catch-up window".into()));
+    }
     // A workflow started by a schedule is not a child.
     let parent = (!is_schedule(from)).then_some(start::Parent { run: from, child: body });
     let Some(orphan) = compensation::find_orphan(draft, from, &body.parent_history) else {

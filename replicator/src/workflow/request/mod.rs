@@ -51,6 +51,7 @@ pub(super) use history_limit::{enforce, guard};
 pub(crate) use pause::record as record_pause;
 pub(super) use start::Timeouts;
 pub use start::check as check_start;
+pub(super) use start_activity::start_one_eagerly as start_activity_eagerly;
 pub(super) use start_workflow_task::start as start_pending;
 pub(super) use terminate::prepare_to_close;
 pub(crate) use update_options::has_start_request;

@@ -29,19 +29,21 @@ pub(super) fn pause(
     let run = find::open_run(draft, request)?;
     draft.require_feature(Feature::WorkflowPause)?;
     let mut transition = draft.transition(run).expect("the run is loaded");
-    if let Some(pause) = transition.run.state.pause() {
-        // The request is a retry.
-        if !params.request_id.is_empty() && pause.request_id == params.request_id {
-            return Ok(Response::Done);
-        }
-        return Err(Failure::FailedPrecondition("workflow is already paused.".into()));
-    }
-    let attributes = WorkflowExecutionPausedEventAttributes {
+    let attributes = Attributes::WorkflowExecutionPausedEventAttributes(WorkflowExecutionPausedEventAttributes {
         identity: params.identity.clone(),
         reason: params.reason.clone(),
         request_id: params.request_id.clone(),
-    };
-    record(&mut transition, Attributes::WorkflowExecutionPausedEventAttributes(attributes), EventMeta::default());
+    });
+    let present = transition.run.state.pause();
+    // An earlier release has kept only the request id of the present pause.
+    let is_present = present.as_ref().is_some_and(|it| !it.request_id.is_empty() && it.request_id == params.request_id);
+    if is_present || transition.run.state.has_pause_request(&attributes) {
+        return Ok(Response::Done);
+    }
+    if present.is_some() {
+        return Err(Failure::FailedPrecondition("workflow is already paused.".into()));
+    }
+    record(&mut transition, attributes, EventMeta::default());
     Ok(Response::Done)
 }
 
@@ -52,15 +54,18 @@ pub(super) fn unpause(
 ) -> Result<Response, Failure> {
     let run = find::open_run(draft, request)?;
     let mut transition = draft.transition(run).expect("the run is loaded");
-    if transition.run.state.pause().is_none() {
-        return Err(Failure::FailedPrecondition("workflow is not paused.".into()));
-    }
-    let attributes = WorkflowExecutionUnpausedEventAttributes {
+    let attributes = Attributes::WorkflowExecutionUnpausedEventAttributes(WorkflowExecutionUnpausedEventAttributes {
         identity: params.identity.clone(),
         reason: params.reason.clone(),
         request_id: params.request_id.clone(),
-    };
-    record(&mut transition, Attributes::WorkflowExecutionUnpausedEventAttributes(attributes), EventMeta::default());
+    });
+    if transition.run.state.has_pause_request(&attributes) {
+        return Ok(Response::Done);
+    }
+    if transition.run.state.pause().is_none() {
+        return Err(Failure::FailedPrecondition("workflow is not paused.".into()));
+    }
+    record(&mut transition, attributes, EventMeta::default());
     Ok(Response::Done)
 }
 

@@ -50,12 +50,13 @@ pub(super) fn sent(run: &Run) -> BTreeMap<String, WorkflowQuery> {
 pub(super) fn deliver_results(
     run: &mut Run,
     results: &QueryResults,
+    size_limit: usize,
     replies: &mut alloc::vec::Vec<(RequestId, Reply)>,
 ) {
     for (id, result) in results {
         // A result may arrive after its caller has gone.
         if let Some(query) = run.queries.remove(id) {
-            replies.push((query.request, reply(result)));
+            replies.push((query.request, reply(result, size_limit)));
         }
     }
     for query in run.queries.values_mut() {
@@ -112,7 +113,12 @@ fn started_event(run: &Run) -> Option<EventId> {
     task.started.as_ref().map(|start| start.event)
 }
 
-fn reply(result: &WorkflowQueryResult) -> Reply {
+fn reply(result: &WorkflowQueryResult, size_limit: usize) -> Reply {
+    let size = result.answer.as_ref().map_or(0, prost::Message::encoded_len);
+    if size_limit < size {
+        let message = alloc::format!("query result size ({size}) exceeds limit ({size_limit})");
+        return Err(Failure::QueryFailed { message, failure: None });
+    }
     if result.result_type() == QueryResultType::Answered {
         let response =
             QueryWorkflowResponse { query_result: result.answer.clone(), ..QueryWorkflowResponse::default() };

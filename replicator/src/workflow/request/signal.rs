@@ -52,6 +52,7 @@ pub(super) fn signal(
         return Err(find::completed());
     }
     check_count(&transition)?;
+    super::updates::check_not_closing(transition.run)?;
     signal.receive(&mut transition);
     Ok(Response::Signaled { run })
 }

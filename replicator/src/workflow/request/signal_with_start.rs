@@ -44,6 +44,7 @@ pub(super) fn handle(
             let transition = draft.transition(run).expect("the run is loaded");
             if !as_signal(request).is_known(&transition) {
                 signal::check_count(&transition)?;
+                super::updates::check_not_closing(transition.run)?;
             }
             (run, false)
         }

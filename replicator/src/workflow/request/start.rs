@@ -333,6 +333,7 @@ fn started(
         workflow_execution_timeout: optional(timeouts.execution),
         workflow_run_timeout: optional(timeouts.run),
         workflow_task_timeout: Some(proto_duration(timeouts.task)),
+        propagated_nexus_serialization_context: request.propagated_nexus_serialization_context.clone(),
         continued_failure: request.continued_failure.clone(),
         last_completion_result: request.last_completion_result.clone(),
         original_execution_run_id: run.to_string(),

@@ -67,19 +67,32 @@ pub(super) fn start_eagerly(
         if let Some(Attributes::ScheduleActivityTaskCommandAttributes(requested)) = &command.attributes
             && requested.request_eager_execution
             && let Some(activity) = transition.run.state.activities.by_id(&requested.activity_id)
-            && may_skip_the_queue(transition, activity, worker)
-            && let scheduled = activity.scheduled
-            && !transition.apply_rules(scheduled)
         {
-            let request_id = transition.entropy.uuid().to_string();
-            transition.start_attempt(scheduled, &request_id, &completion.identity);
-            tasks.push(started(transition, scheduled));
-            if planted(Defect::EagerIsOffered) {
-                transition.touch_activity(scheduled, |activity| activity.started = None);
-            }
+            let scheduled = activity.scheduled;
+            tasks.extend(start_one_eagerly(transition, scheduled, &completion.identity, worker));
         }
     }
     tasks
+}
+
+/// Starts the first attempt of an activity for a worker that has not polled for it, if nothing would hold the attempt back.
+pub(in crate::workflow) fn start_one_eagerly(
+    transition: &mut Transition<'_>,
+    scheduled: EventId,
+    identity: &str,
+    worker: Option<&Version>,
+) -> Option<StartedActivity> {
+    let activity = transition.run.state.activities.table.get(&scheduled)?;
+    if !may_skip_the_queue(transition, activity, worker) || transition.apply_rules(scheduled) {
+        return None;
+    }
+    let request_id = transition.entropy.uuid().to_string();
+    transition.start_attempt(scheduled, &request_id, identity);
+    let task = started(transition, scheduled);
+    if planted(Defect::EagerIsOffered) {
+        transition.touch_activity(scheduled, |activity| activity.started = None);
+    }
+    Some(task)
 }
 
 /// Whether matching could dispatch the activity to that worker immediately. Only matching enforces the rate limits that
@@ -111,6 +124,7 @@ fn started(transition: &Transition<'_>, scheduled: EventId) -> StartedActivity {
         true => PollActivityTaskQueueResponse {
             workflow_execution: Some(WorkflowExecution::default()),
             activity_run_id: run_id,
+            propagated_nexus_serialization_context: start_of_run.propagated_nexus_serialization_context.clone(),
             header: start_of_run.header.clone(),
             input: start_of_run.input.clone(),
             ..PollActivityTaskQueueResponse::default()

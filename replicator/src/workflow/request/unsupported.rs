@@ -22,7 +22,7 @@ pub enum Handling {
 use Handling::{Ignored, Refused, Supported};
 
 /// Every field of `StartWorkflowExecutionRequest`.
-pub const START_FIELDS: [(&str, Handling); 29] = [
+pub const START_FIELDS: [(&str, Handling); 33] = [
     ("namespace", Supported),
     ("workflow_id", Supported),
     ("workflow_type", Supported),
@@ -51,7 +51,11 @@ pub const START_FIELDS: [(&str, Handling); 29] = [
     ("on_conflict_options", Supported),
     ("priority", Supported),
     ("eager_worker_deployment_options", Supported),
+    ("propagated_nexus_serialization_context", Supported),
+    ("eager_worker_control_task_queue", Ignored("the server sends no commands to workers")),
+    ("eager_worker_capabilities", Ignored("the server sends no commands to workers")),
     ("time_skipping_config", Refused),
+    ("time_skipping_state_propagation", Refused),
 ];
 
 /// Every field of `SignalWithStartWorkflowExecutionRequest`.
@@ -90,7 +94,10 @@ pub const SIGNAL_WITH_START_FIELDS: [(&str, Handling); 26] = [
 ///
 /// [`Failure::Unimplemented`], naming the first such field.
 pub fn check_start_fields(request: &StartWorkflowExecutionRequest) -> Result<(), Failure> {
-    refuse_filled(&[("time_skipping_config", request.time_skipping_config.is_some())])
+    refuse_filled(&[
+        ("time_skipping_config", request.time_skipping_config.is_some()),
+        ("time_skipping_state_propagation", request.time_skipping_state_propagation.is_some()),
+    ])
 }
 
 /// Reject a signal-with-start request that sets an unsupported field.
@@ -128,8 +135,10 @@ mod tests {
     #[test]
     fn each_refused_field_is_refused_by_its_name() {
         type Fill = fn(&mut StartWorkflowExecutionRequest);
-        let fills: [(&str, Fill); 1] =
-            [("time_skipping_config", |r| r.time_skipping_config = Some(TimeSkippingConfig::default()))];
+        let fills: [(&str, Fill); 2] = [
+            ("time_skipping_config", |r| r.time_skipping_config = Some(TimeSkippingConfig::default())),
+            ("time_skipping_state_propagation", |r| r.time_skipping_state_propagation = Some(Default::default())),
+        ];
         for (field, fill) in fills {
             let mut request = StartWorkflowExecutionRequest::default();
             fill(&mut request);
@@ -161,7 +170,7 @@ mod tests {
             let ignored = table.iter().filter(|(_, handling)| matches!(handling, Ignored(_)));
             ignored.map(|(name, _)| *name).collect::<Vec<_>>()
         };
-        assert_eq!(ignored(&START_FIELDS), [""; 0]);
+        assert_eq!(ignored(&START_FIELDS), ["eager_worker_control_task_queue", "eager_worker_capabilities"]);
         assert_eq!(ignored(&SIGNAL_WITH_START_FIELDS), ["control"]);
     }
 

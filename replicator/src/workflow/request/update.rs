@@ -136,9 +136,7 @@ pub(super) fn check(draft: &Draft<'_>, run: Option<RunId>, update: &UpdateReques
     }
     pause::check_update(&run.state)?;
     let task = run.state.workflow_task.pending.as_ref();
-    if run.updates.is_closing && task.is_some_and(|task| task.started.is_some()) {
-        return Err(updates::closing());
-    }
+    updates::check_not_closing(run)?;
     if task.is_some_and(|task| task.attempt >= FAILING_ATTEMPT) {
         return Err(Failure::WorkflowNotReady(
             "Unable to perform workflow execution update due to Workflow Task in failed state.".into(),
@@ -174,10 +172,6 @@ fn check_limits(run: &Run, update: &UpdateRequest, limits: &RunLimits) -> Result
 pub(super) fn admit(draft: &mut Draft<'_>, run: RunId, update: &UpdateRequest) {
     let mut transition = draft.transition(run).expect("the run is loaded");
     transition.run.updates.admitted.push(update.clone());
-    if transition.run.state.execution.backoff_pending {
-        // An update ends the delay of the first workflow task.
-        transition.schedule_workflow_task_ignoring_backoff();
-    }
     speculative::schedule(&mut transition);
 }
 

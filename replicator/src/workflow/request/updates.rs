@@ -18,11 +18,11 @@ use proto::temporal::api::{
 use super::view;
 use crate::{
     ids::{EventId, RunId},
-    io::{Failure, Reply, RequestId, Response, UpdateOutcome, UpdateStage, Updated},
+    io::{Failure, Reply, RequestId, Response, SerializationContext, UpdateOutcome, UpdateStage, Updated},
     time::Timestamp,
     workflow::{
         messages::{
-            update::Progress,
+            update::{self, Progress},
             updates_in_memory::{Caller, id_of},
         },
         transaction::draft::{Draft, Run},
@@ -105,7 +105,7 @@ pub(super) fn reply_or_wait(draft: &mut Draft<'_>, run: RunId, caller: Caller) -
     let entry = draft.runs.get_mut(&run)?;
     match status(entry, &caller.update) {
         None => Some(Err(Failure::NotFound(format!("update {:?} not found", caller.update)))),
-        Some((stage, outcome)) if caller.stage <= stage => Some(Ok(response(run, &caller, stage, outcome))),
+        Some((stage, outcome)) if caller.stage <= stage => Some(Ok(response(entry, &caller, stage, outcome))),
         Some(_) => {
             entry.updates.callers.push(caller);
             None
@@ -121,15 +121,28 @@ pub(in crate::workflow) fn notify_callers(
     outcome: Option<&Outcome>,
     replies: &mut Vec<(RequestId, Reply)>,
 ) {
-    let this = run.state.run.run;
     for caller in run.updates.take_callers(id, stage) {
         let outcome = outcome.cloned().map(Box::new).map(UpdateOutcome::Known);
-        replies.push((caller.request, Ok(response(this, &caller, stage, outcome))));
+        replies.push((caller.request, Ok(response(run, &caller, stage, outcome))));
     }
 }
 
-fn response(run: RunId, caller: &Caller, stage: UpdateStage, outcome: Option<UpdateOutcome>) -> Response {
-    Response::Updated(Box::new(Updated { run, stage, outcome, is_rejected: false, start: caller.start.clone() }))
+fn response(run: &Run, caller: &Caller, stage: UpdateStage, outcome: Option<UpdateOutcome>) -> Response {
+    Response::Updated(Box::new(Updated {
+        run: run.state.run.run,
+        stage,
+        outcome,
+        is_rejected: false,
+        serialization_context: serialization_context(run, &caller.update),
+        start: caller.start.clone(),
+    }))
+}
+
+fn serialization_context(run: &Run, id: &str) -> SerializationContext {
+    match run.state.updates.get(id) {
+        Some(recorded) => recorded.serialization_context.clone(),
+        None => run.updates.get(id).and_then(update::serialization_context),
+    }
 }
 
 /// The workflow rejected an update: reply to its callers and keep nothing of it.
@@ -139,6 +152,7 @@ pub(in crate::workflow) fn reject(
     (now, failure): (Timestamp, FailureMessage),
     replies: &mut Vec<(RequestId, Reply)>,
 ) {
+    let serialization_context = serialization_context(run, id);
     run.updates.take(id);
     // The update has callbacks if it was accepted in another branch or run.
     run.state.callbacks.fail_update(id, now, failure.clone());
@@ -150,6 +164,7 @@ pub(in crate::workflow) fn reject(
             stage: UpdateStage::Completed,
             outcome: Some(failed(failure.clone())),
             is_rejected: true,
+            serialization_context: serialization_context.clone(),
             start: caller.start,
         };
         replies.push((caller.request, Ok(Response::Updated(Box::new(updated)))));
@@ -188,7 +203,7 @@ pub(super) fn release_update_callers(draft: &mut Draft<'_>, run: RunId) {
         for caller in core::mem::take(&mut entry.updates.callers) {
             match status(entry, &caller.update) {
                 Some((stage, outcome)) if caller.stage <= stage => {
-                    draft.replies.push((caller.request, Ok(response(run, &caller, stage, outcome))));
+                    draft.replies.push((caller.request, Ok(response(entry, &caller, stage, outcome))));
                 }
                 _ => entry.updates.callers.push(caller),
             }
@@ -199,7 +214,7 @@ pub(super) fn release_update_callers(draft: &mut Draft<'_>, run: RunId) {
     let has_next_run = entry.state.execution.close().is_some_and(|close| close.next_run.is_some());
     for caller in &in_memory.callers {
         let reply = match status(entry, &caller.update) {
-            Some((UpdateStage::Completed, outcome)) => Ok(response(run, caller, UpdateStage::Completed, outcome)),
+            Some((UpdateStage::Completed, outcome)) => Ok(response(entry, caller, UpdateStage::Completed, outcome)),
             // A worker has accepted it on a branch or in a run that has lost, so it may be reapplied.
             None | Some((UpdateStage::Accepted, _)) if in_memory.get(&caller.update).is_none() => {
                 Err(Failure::Unavailable("the workflow failed over during the update; the outcome is unknown".into()))
@@ -218,6 +233,12 @@ fn update_error(caller: &Caller, failure: Failure) -> Failure {
         Some(_) => Failure::UpdateRejected(Box::new(failure)),
         None => failure,
     }
+}
+
+/// Refuses an input while a worker has the task that follows a refused close. The input would make the server refuse the close
+/// again, so a run with steady input could never close. Callers retry, and reach the next run if there is one.
+pub(super) fn check_not_closing(run: &Run) -> Result<(), Failure> {
+    if run.updates.is_closing && started_event(run).is_some() { Err(closing()) } else { Ok(()) }
 }
 
 /// The error for a run that is about to close and may be followed by another.

@@ -48,6 +48,13 @@ pub fn view(state: &MutableState) -> RunView {
         // The batch of a closing event that is not written yet starts here at the earliest.
         last_batch: state.execution.close().map_or(next_event_id, |close| close.batch),
         transient: transient_events(state),
+        serialization_context: state
+            .execution
+            .start
+            .attributes
+            .propagated_nexus_serialization_context
+            .clone()
+            .map(Box::new),
     }
 }
 

@@ -155,6 +155,7 @@ impl MutableState {
                 self.workflow_task.apply_started(at, a)
             }
             A::WorkflowTaskCompletedEventAttributes(a) => {
+                self.local.problems.clear();
                 self.record_build(at, a);
                 self.execution.record_version(at.event, a);
                 self.workflow_task.apply_completed(at, a)

@@ -6,6 +6,7 @@ pub mod checked;
 pub mod encoding;
 pub(in crate::workflow) mod event_context;
 pub mod execution;
+pub mod external_payloads;
 pub mod items;
 pub mod mutable_state;
 pub mod options;

@@ -81,6 +81,10 @@ pub struct Local {
     pub peer_events: Vec<HistoryEvent>,
     /// Bytes of history written so far on the current branch.
     pub history_size: i64,
+    /// The payloads of those events that are in external storage.
+    pub external_payloads: super::external_payloads::ExternalPayloads,
+    /// The workflow tasks that have failed here since the last one completed.
+    pub problems: crate::workflow::workflow_tasks::problems::Problems,
     /// Number of state transitions so far.
     pub state_transitions: i64,
     /// Tasks of this run in the shard's queues.

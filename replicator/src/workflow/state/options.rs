@@ -11,7 +11,7 @@ use proto::{
 use crate::{
     history::event::{Attributes::WorkflowExecutionOptionsUpdatedEventAttributes as Changed, HistoryEvent},
     ids::EventId,
-    workflow::{MutableState, activities::control_state::Pause},
+    workflow::{MutableState, activities::control_state::Pause, chains::record::InputId},
 };
 
 /// The options changed since the start.
@@ -24,6 +24,8 @@ pub struct Options {
     pub attached_requests: BTreeMap<String, EventId>,
     /// Set while the run is paused and none of its tasks are dispatched.
     pub pause: Option<Box<Pause>>,
+    /// The requests of the latest pauses and unpauses, by their events.
+    pub pause_requests: BTreeMap<EventId, InputId>,
     /// The failover versions under which this run's events set its settings (`conflicts/settings.rs`).
     pub versions: SettingVersions,
 }

@@ -11,7 +11,9 @@ use crate::{
     defects::{Defect, planted},
     history::event::{Attributes, HistoryEvent},
     time::Timestamp,
-    workflow::{MutableState, activities::control_state::Pause, state::event_context::EventContext},
+    workflow::{
+        MutableState, activities::control_state::Pause, chains::record::InputId, state::event_context::EventContext,
+    },
 };
 
 impl MutableState {
@@ -35,8 +37,21 @@ impl MutableState {
         if self.is_open() && self.pause().is_some() { WorkflowExecutionStatus::Paused } else { self.execution.status() }
     }
 
+    /// Whether this run, or an earlier one of its chain, has received the request for this pause or unpause event.
+    pub(in crate::workflow) fn has_pause_request(&self, attributes: &Attributes) -> bool {
+        let Some(request) = request_of(attributes) else { return false };
+        let buffered = self.local.buffered.iter().filter_map(|event| request_of(event.attributes.as_ref()?));
+        let mut own = self.execution.options.pause_requests.values().copied().chain(buffered);
+        own.any(|known| known == request) || self.chain.consumed_under(request).is_some()
+    }
+
     /// Apply a pause or unpause event.
     pub(in crate::workflow) fn apply_pause(&mut self, at: EventContext, attributes: &Attributes) {
+        let requests = &mut self.execution.options.pause_requests;
+        requests.extend(request_of(attributes).map(|request| (at.event, request)));
+        if MAX_PAUSE_REQUESTS < requests.len() {
+            requests.pop_first();
+        }
         self.execution.options.pause = pause_from_attributes(at.time, attributes).flatten().map(Box::new);
         if self.is_paused() {
             self.workflow_task.forget_transient();
@@ -63,3 +78,19 @@ fn pause_from_attributes(time: Timestamp, attributes: &Attributes) -> Option<Opt
         _ => None,
     }
 }
+
+/// The request of a pause or unpause event, if its caller gave it an id.
+fn request_of(attributes: &Attributes) -> Option<InputId> {
+    match attributes {
+        Attributes::WorkflowExecutionPausedEventAttributes(it) if !it.request_id.is_empty() => {
+            Some(InputId::pause(&it.request_id))
+        }
+        Attributes::WorkflowExecutionUnpausedEventAttributes(it) if !it.request_id.is_empty() => {
+            Some(InputId::unpause(&it.request_id))
+        }
+        _ => None,
+    }
+}
+
+/// A run recognizes the retries of this many of its latest pauses and unpauses.
+const MAX_PAUSE_REQUESTS: usize = 100;

@@ -30,7 +30,7 @@ use crate::{
         activities::{activity::Activities, control_state::Pause},
         chains::{
             lineage::{Lineage, Reset},
-            record::{self, ChainRecord},
+            record::{self, ChainRecord, InputId},
         },
         comparison::checksums::BranchChecksums,
         conflicts::{
@@ -40,13 +40,16 @@ use crate::{
         external::pending::PendingExternals,
         messages::{signal::Signals, update::Updates},
         nexus::{Callbacks, Operations},
-        state::mutable_state::Hidden,
+        state::{external_payloads::ExternalPayloads, mutable_state::Hidden},
         tasks::{
             outstanding::{OutstandingTasks, WorkflowTaskRef},
             timer::Timers,
         },
         versions::builds::Build,
-        workflow_tasks::workflow_task::{WorkflowTask, WorkflowTaskStart, WorkflowTasks},
+        workflow_tasks::{
+            problems::Problems,
+            workflow_task::{WorkflowTask, WorkflowTaskStart, WorkflowTasks},
+        },
     },
 };
 
@@ -88,6 +91,11 @@ impl MutableState {
             buffered: local.buffered.clone(),
             peer_signals: local.peer_events.clone(),
             history_size: local.history_size,
+            external_payload_count: local.external_payloads.count,
+            external_payload_bytes: local.external_payloads.bytes,
+            failed_workflow_tasks: local.problems.failed_tasks,
+            reported_problem: local.problems.reported,
+            pause_requests: execution.options.pause_requests.iter().map(|(event, id)| (event.0, id.0)).collect(),
             state_transitions: local.state_transitions,
             last_append: local.last_append.0,
             sticky: local.sticky.as_ref().map(|sticky| wire::Sticky {
@@ -167,31 +175,16 @@ impl MutableState {
         Self::from_record(wire::Run::decode(stored.state.clone()).map_err(|_| MalformedRun("record"))?, stored)
     }
 
-    pub(super) fn from_record(record: wire::Run, stored: StoredRun) -> Result<Self, MalformedRun> {
+    pub(super) fn from_record(mut record: wire::Run, stored: StoredRun) -> Result<Self, MalformedRun> {
         let replaced = record.replaced_branches.iter().map(|token| Branch::from_token(token));
         let replaced_branches = replaced.collect::<Result<_, _>>().map_err(|_| MalformedRun("replaced branch"))?;
         let start = stored.items.iter().find(|(key, _)| key.kind == ItemKind::Start);
         let (start, chain) = start_from_wire(start.ok_or(MalformedRun("start is missing"))?.1.clone())?;
-        let fields = |changed: Option<wire::Fields>, start: Payloads| changed.map_or(start, |now| now.fields);
+        let execution = take_execution(&mut record, start)?;
         let settled = record.settled.into_iter().map(EventId).collect();
         let mut state = Self {
             run: stored.run,
-            execution: Execution {
-                phase: phase_from_wire(record.phase, record.close.as_ref())?,
-                backoff_pending: record.backoff_pending,
-                cancel_requested: optional_event(record.cancel_requested),
-                memo: fields(record.memo, start.memo()),
-                search_attributes: fields(record.search_attributes, start.search_attributes()),
-                options: Options {
-                    priority: record.priority,
-                    attached_requests: record.attached.into_iter().map(|(id, event)| (id, EventId(event))).collect(),
-                    pause: record.pause.map(|pause| Pause::from_wire(pause).into()),
-                    versions: record.setting_versions.unwrap_or_default(),
-                },
-                builds: record.builds.into_iter().map(Build::from_wire).collect(),
-                versioning: record.versioning.filter(|_| !planted(Defect::PinIsForgotten)).map(Into::into),
-                start: Arc::new(start),
-            },
+            execution,
             workflow_task: workflow_tasks_from_wire(record.workflow_task.unwrap_or_default()),
             activities: Activities::default(),
             timers: Timers::default(),
@@ -211,6 +204,15 @@ impl MutableState {
                 buffered: record.buffered,
                 peer_events: record.peer_signals,
                 history_size: record.history_size,
+                external_payloads: ExternalPayloads {
+                    count: record.external_payload_count,
+                    bytes: record.external_payload_bytes,
+                },
+                problems: Problems {
+                    failed_tasks: record.failed_workflow_tasks,
+                    reported: record.reported_problem,
+                    has_changed: false,
+                },
                 state_transitions: record.state_transitions,
                 outstanding: outstanding_from_wire(record.outstanding.unwrap_or_default()),
                 record_version: stored.record,
@@ -266,6 +268,32 @@ impl MutableState {
 
 // ---------------------------------------------------------------------------------------------------------------------
 // Conversions to and from the stored messages
+
+/// Takes the fields of a record that say how the run was started and changed, and how it closed.
+fn take_execution(record: &mut wire::Run, start: Start) -> Result<Execution, MalformedRun> {
+    use core::mem::take;
+    let fields = |changed: Option<wire::Fields>, start: Payloads| changed.map_or(start, |now| now.fields);
+    Ok(Execution {
+        phase: phase_from_wire(record.phase, record.close.as_ref())?,
+        backoff_pending: record.backoff_pending,
+        cancel_requested: optional_event(record.cancel_requested),
+        memo: fields(record.memo.take(), start.memo()),
+        search_attributes: fields(record.search_attributes.take(), start.search_attributes()),
+        options: Options {
+            priority: record.priority.take(),
+            attached_requests: take(&mut record.attached).into_iter().map(|(id, event)| (id, EventId(event))).collect(),
+            pause: record.pause.take().map(|pause| Pause::from_wire(pause).into()),
+            pause_requests: take(&mut record.pause_requests)
+                .into_iter()
+                .map(|(event, id)| (EventId(event), InputId(id)))
+                .collect(),
+            versions: record.setting_versions.unwrap_or_default(),
+        },
+        builds: take(&mut record.builds).into_iter().map(Build::from_wire).collect(),
+        versioning: record.versioning.take().filter(|_| !planted(Defect::PinIsForgotten)).map(Into::into),
+        start: Arc::new(start),
+    })
+}
 
 fn start_from_wire(value: Bytes) -> Result<(Start, ChainRecord), MalformedRun> {
     let start = wire::Start::decode(value).map_err(|_| MalformedRun("start"))?;

@@ -27,7 +27,7 @@ use crate::{
         failure, request,
         retry::Decision,
         transaction::draft::{Draft, Transition},
-        workflow_tasks::{task_failure, workflow_task::WorkflowTask},
+        workflow_tasks::{speculative, task_failure, workflow_task::WorkflowTask},
     },
 };
 
@@ -98,6 +98,8 @@ pub fn fire(draft: &mut Draft<'_>, task: &HistoryTask) -> TimerOutcome {
         TimerTask::WorkflowBackoff => {
             let is_pending = transition.run.state.awaits_first_workflow_task();
             if is_pending {
+                // If an update has a speculative task, that becomes the first one.
+                speculative::record(&mut transition, "");
                 transition.schedule_workflow_task_ignoring_backoff();
             }
             is_pending

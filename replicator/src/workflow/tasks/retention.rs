@@ -46,7 +46,7 @@ pub(super) fn expire(draft: &mut Draft<'_>, id: RunId) -> bool {
 }
 
 /// Whether a closed run has yet to notify its parent, close a child, deliver a callback, have its losing inputs
-/// reapplied, or be archived. A deletion waits only until the active cluster has settled its losing branches.
+/// reapplied, or be archived. A deletion waits only for other workflows, and until the active cluster has settled the losing branches.
 fn has_pending_work(draft: &Draft<'_>, state: &MutableState) -> bool {
     let is_active = draft.require_active_for(state.run.run).is_ok();
     let close = state.execution.close().expect("only a closed run expires");
@@ -58,10 +58,19 @@ fn has_pending_work(draft: &Draft<'_>, state: &MutableState) -> bool {
     let is_unsettled = (has_lost_elsewhere || state.local.pending_reapplications.has_pending(&state.histories))
         && !planted(Defect::RetentionOvertakesReapplication);
     if state.is_deleted() {
-        return is_active && (is_unsettled || state.pending_externals.has_compensations());
+        return is_active && (is_unsettled || state.pending_externals.has_compensations()) || owes_calls(draft, state);
     }
     may_have_to_act(draft, state) && (has_pending_calls || is_unsettled)
         || state.local.outstanding.archive.is_some() && !planted(Defect::RetentionOvertakesArchival)
+}
+
+/// Whether another workflow may still need a call from a deleted run: a parent waits for its close, or a child must be closed with it.
+fn owes_calls(draft: &Draft<'_>, state: &MutableState) -> bool {
+    let externals = &state.pending_externals;
+    let is_recent = state.execution.close().is_some_and(|close| draft.now < close.time + STANDBY_GRACE_PERIOD);
+    let has_pending_call = externals.needing_call().next().is_some() && may_have_to_act(draft, state);
+    let may_repeat_call = externals.delivered_policies().next().is_some() && is_recent;
+    (has_pending_call || may_repeat_call) && !planted(Defect::DeletionOvertakesCalls)
 }
 
 /// When to check again, if this cluster closed a run after a failover and a rival from Temporal may still arrive.
@@ -84,14 +93,16 @@ fn may_hide(draft: &Draft<'_>) -> bool {
     !draft.topology.withheld().contains(&Feature::CausalStability)
 }
 
-/// Hides a deleted run without replicating the deletion, if a conflict with Temporal may need the run. Temporal would erase its
-/// branch on receipt, and nobody would close the children of that branch. Returns whether the deletion is deferred.
+/// Hides a deleted run without replicating the deletion, if the run still has to call other workflows, or if a conflict with Temporal
+/// may need it. Temporal would erase its branch on receipt, and nobody would close the children of that branch. Returns whether the
+/// deletion is deferred.
 pub(crate) fn defer_deletion(draft: &mut Draft<'_>, id: RunId) -> bool {
     let (state, topology) = (&draft.runs[&id].state, draft.topology);
     let has_temporal = may_hide(draft) && draft.namespace.peers(topology).any(|peer| topology.is_temporal(peer));
-    let is_needed = has_temporal
+    let is_needed_by_conflict = has_temporal
         && !state.is_open()
         && (has_pending_work(draft, state) || wait_for_temporal(draft, state).is_some());
+    let is_needed = is_needed_by_conflict || may_hide(draft) && !state.is_open() && owes_calls(draft, state);
     if is_needed {
         let run = draft.runs.get_mut(&id).expect("it was just read");
         run.hide(Hidden::DeletionDeferred);

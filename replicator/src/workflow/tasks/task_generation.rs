@@ -334,6 +334,7 @@ impl TaskGenerator<'_> {
         let waits_for_others = || {
             state.last_write_version() != FailoverVersion::EMPTY
                 && (state.pending_externals.started_children().next().is_some()
+                    || state.pending_externals.delivered_policies().next().is_some()
                     || nexus::lost_handlers::has_handlers(state))
         };
         let needs_call =

@@ -307,7 +307,9 @@ impl ClosedDraft {
         run.stored_rows.update(&change);
         self.runs.push(RunWrite { run: state.run.clone(), expected, change });
         self.write_visibility(state, &changes);
+        let has_closed_here = !changes.passive && !changes.batches.is_empty();
         self.notifications.push(Notification {
+            closed_as: state.execution.close().filter(|_| has_closed_here).map(|close| close.status),
             run: state.run.clone(),
             next_event_id: state.next_event_id(),
             is_open: state.is_open(),
@@ -316,11 +318,12 @@ impl ClosedDraft {
 
     fn write_visibility(&mut self, state: &mut MutableState, changes: &Changes) {
         let pauses_changed = core::mem::take(&mut state.activities.pauses_changed);
+        let problem_changed = core::mem::take(&mut state.local.problems.has_changed);
         let has_changes =
             changes.batches.first().is_some_and(|batch| state.has_visibility_changes_since(batch.first()));
         if state.local.hidden.is_some() {
             self.hidden.extend(changes.is_hidden.then(|| (state.run.clone(), state.local.history_size.unsigned_abs())));
-        } else if changes.created || changes.visibility_changed || pauses_changed || has_changes {
+        } else if changes.created || changes.visibility_changed || pauses_changed || problem_changed || has_changes {
             self.visibility.push(state.visibility());
         }
     }
@@ -408,6 +411,7 @@ fn append(state: &mut MutableState, batch: &HistoryBatch, transaction: TaskId) -
     let write = write(&state.histories.current().branch, batch, transaction, state.local.last_append);
     state.local.last_append = transaction;
     state.local.history_size += batch.size();
+    state.local.external_payloads.add(batch);
     let branch = state.histories.current_index();
     state.local.branch_checksums.add(branch, batch);
     write

@@ -37,6 +37,8 @@ pub struct RunLimits {
     pub cross_namespace_commands: bool,
     /// Whether activities may be dispatched eagerly, in response to the workflow task completion that schedules them.
     pub eager_activities: bool,
+    /// From this many workflow tasks that fail in a row, a run has the search attribute `TemporalReportedProblems`; 0 means never.
+    pub failed_tasks_to_report: usize,
     /// Maximum number of signals per run; 0 means unlimited.
     pub signals: usize,
     /// Maximum number of updates per run; 0 means unlimited.
@@ -117,6 +119,7 @@ impl Default for RunLimits {
             state_size_warning: 1 << 20,
             cross_namespace_commands: false,
             eager_activities: true,
+            failed_tasks_to_report: 5,
             signals: 10_000,
             updates: 2000,
             open_updates: 10,

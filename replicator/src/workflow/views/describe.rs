@@ -112,6 +112,8 @@ fn info(state: &MutableState, namespace: &Namespace) -> WorkflowExecutionInfo {
         task_queue: start.task_queue().into(),
         state_transition_count: state.local.state_transitions,
         history_size_bytes: state.local.history_size,
+        external_payload_count: state.local.external_payloads.count,
+        external_payload_size_bytes: state.local.external_payloads.bytes,
         execution_duration: close.map(|close| proto_duration(close.time.since(state.execution_time()))),
         root_execution: Some(state.root_execution()),
         first_run_id: start.first_run.to_string(),
@@ -176,6 +178,7 @@ fn extended_info(state: &MutableState) -> WorkflowExecutionExtendedInfo {
         last_reset_time: state.lineage.reset_that_created(state.run.run).map(|reset| reset.time.into()),
         reset_run_id: state.local.reset_run.map(|run| run.to_string()).unwrap_or_default(),
         original_start_time: Some(start.time.into()),
+        propagated_nexus_serialization_context: start.attributes.propagated_nexus_serialization_context.clone(),
         pause_info: state.pause().map(|pause| WorkflowExecutionPauseInfo {
             identity: pause.identity,
             paused_time: Some(pause.time.into()),

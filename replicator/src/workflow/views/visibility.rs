@@ -28,7 +28,7 @@ impl MutableState {
         })
     }
 
-    /// The run's search attributes for visibility: those set on it, plus its pause, build and version info.
+    /// The run's search attributes for visibility: those set on it, plus its pause, problem, build and version info.
     pub(in crate::workflow) fn search_attributes(&self) -> SearchAttributes {
         let mut fields = self.execution.search_attributes.clone();
         let paused = self.activities.table.iter().filter(|(_, activity)| activity.control.pause.is_some());
@@ -40,6 +40,9 @@ impl MutableState {
         let values: Vec<String> = workflow_pause.into_iter().flatten().chain(types).collect();
         if !values.is_empty() {
             fields.insert("TemporalPauseInfo".into(), keywords(values.iter().map(String::as_str)));
+        }
+        if let Some(problem) = self.local.problems.search_attribute().filter(|_| self.is_open()) {
+            fields.insert("TemporalReportedProblems".into(), problem);
         }
         for (name, values) in self.build_search_attributes().into_iter().filter(|(_, values)| !values.is_empty()) {
             fields.entry(name.into()).or_insert_with(|| keywords(values.iter().map(String::as_str)));
@@ -73,6 +76,10 @@ impl MutableState {
         let start = &execution.start;
         let close = execution.close();
         let once_closed = |number: i64| if close.is_some() { number } else { 0 };
+        let mut search_attributes = self.search_attributes();
+        if close.is_some() {
+            search_attributes.indexed_fields.extend(self.local.external_payloads.search_attributes());
+        }
         VisibilityWrite::Put(Box::new(VisibilityRecord {
             run: self.run.clone(),
             workflow_type: start.workflow_type().to_string(),
@@ -91,7 +98,7 @@ impl MutableState {
                     Memo { fields: execution.memo.clone() }.encode_to_vec().into()
                 }
             },
-            search_attributes: with_registered_types(self.search_attributes()).encode_to_vec().into(),
+            search_attributes: with_registered_types(search_attributes).encode_to_vec().into(),
             parent: start.attributes.parent_workflow_execution.clone(),
             root: Some(if self.is_operation() { self.endpoint_as_root() } else { self.root_execution() }),
         }))

@@ -49,12 +49,14 @@ pub(in crate::workflow) fn schedule(transition: &mut Transition<'_>) {
 
 fn add_task(transition: &mut Transition<'_>) {
     let state = &transition.run.state;
-    let can_progress = state.execution.is_running() && !state.is_paused() && !state.execution.backoff_pending;
+    let can_progress = state.execution.is_running() && !state.is_paused();
     if !can_progress || state.workflow_task.pending.is_some() {
         return;
     }
-    // Events of this turn get a normal task, which carries the updates. Peers would not know of a speculative one.
-    if transition.run.changes.needs_workflow_task && !transition.run.changes.passive {
+    // Events of this turn get a normal task, which carries the updates. Peers would not know of a speculative one. During the
+    // delay of the first workflow task, events get no task. An update does, and ends the delay unless it is rejected.
+    if transition.run.changes.needs_workflow_task && !transition.run.changes.passive && !state.execution.backoff_pending
+    {
         return;
     }
     let task = WorkflowTask {
@@ -139,10 +141,11 @@ pub(in crate::workflow) fn discard_point(
         && !completion.force_create_new_workflow_task
         && completion.messages.iter().all(is_rejection);
     let completed = run.state.workflow_task.last_completed;
-    let shown = task.scheduled.0 - completed.next().0;
+    let shown = task.scheduled.0 - completed.max(EventId::FIRST).next().0;
     let can_forget = completion.capabilities.is_some_and(|can| can.discard_speculative_workflow_task_with_events);
     let limit = if can_forget { MAX_DISCARDED_EVENTS } else { 0 };
-    let is_discardable = task.is_speculative() && only_rejects && completed > EventId::NONE && shown <= limit;
+    let has_position = completed > EventId::NONE || run.state.execution.backoff_pending;
+    let is_discardable = task.is_speculative() && only_rejects && has_position && shown <= limit;
     is_discardable.then_some(run.state.workflow_task.last_completed_started)
 }
 

@@ -2,13 +2,16 @@
 //!
 //! Only the first of consecutive failures is written. A transient attempt that fails is replaced by the next one.
 
-use proto::temporal::api::{
-    enums::v1::{TimeoutType, WorkflowTaskFailedCause},
-    failure::v1::Failure,
-    history::v1::{WorkflowTaskFailedEventAttributes, WorkflowTaskTimedOutEventAttributes},
+use proto::{
+    meridian::persistence::v1::run::ReportedProblem,
+    temporal::api::{
+        enums::v1::{TimeoutType, WorkflowTaskFailedCause},
+        failure::v1::Failure,
+        history::v1::{WorkflowTaskFailedEventAttributes, WorkflowTaskTimedOutEventAttributes},
+    },
 };
 
-use super::{speculative, workflow_task::WorkflowTask};
+use super::{problems, speculative, workflow_task::WorkflowTask};
 use crate::{history::event::Attributes, ids::EventId, workflow::transaction::draft::Transition};
 
 /// Record that the started workflow task failed, and schedule the next one.
@@ -19,6 +22,7 @@ pub(in crate::workflow) fn fail(
     identity: &str,
 ) {
     end_started(transition, cause, failure, identity);
+    problems::count(transition, ReportedProblem::WorkflowTaskFailedCause(cause.into()));
     schedule_next(transition);
 }
 
@@ -35,6 +39,10 @@ pub(in crate::workflow) fn time_out(transition: &mut Transition<'_>, kind: Timeo
             timeout_type: kind.into(),
         };
         transition.record(Attributes::WorkflowTaskTimedOutEventAttributes(attributes));
+    }
+    // A task that its sticky worker has not taken in time says nothing about the workflow.
+    if kind != TimeoutType::ScheduleToStart {
+        problems::count(transition, ReportedProblem::WorkflowTaskTimeoutType(kind.into()));
     }
     transition.clear_sticky();
     schedule_next(transition);
@@ -84,6 +92,8 @@ pub(in crate::workflow) fn schedule_next(transition: &mut Transition<'_>) {
         query.sent_with = None;
     }
     transition.run.updates.sent.clear();
+    // Inputs are refused for one task only. Otherwise a run whose tasks keep failing would take none.
+    transition.run.updates.is_closing = false;
     if transition.flush_buffered() {
         forget_transient(transition);
     }

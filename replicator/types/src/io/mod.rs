@@ -21,7 +21,7 @@ pub use output::{Dispatch, HandoverProgress, Lag, Limit, Notification, Output, Q
 pub use report::{Measure, Report};
 pub use request::{
     ActivityClaim, Call, Consistency, DirectQuery, Failure, QueryResults, Reply, Request, RequestId, Response, RunView,
-    StartedActivity, StartedWorkflowTask, TaskClaim, UpdateOutcome, UpdateStage, Updated,
+    SerializationContext, StartedActivity, StartedWorkflowTask, TaskClaim, UpdateOutcome, UpdateStage, Updated,
 };
 pub use storage::{
     BacklogTask, CommitOutcome, CurrentWrite, HistoryWrite, ItemKey, ItemKind, Load, LoadId, Loaded, RunChange,

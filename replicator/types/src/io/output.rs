@@ -167,6 +167,8 @@ pub struct Notification {
     pub next_event_id: EventId,
     /// Whether the run is still open.
     pub is_open: bool,
+    /// The run's status, if this cluster has closed the run with this change.
+    pub closed_as: Option<proto::temporal::api::enums::v1::WorkflowExecutionStatus>,
 }
 
 /// A shard's progress in the handover of a namespace.

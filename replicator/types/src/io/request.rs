@@ -267,6 +267,8 @@ pub enum Response {
     },
     /// To [`Call::Start`] with eager execution: includes the first workflow task, started for the caller.
     StartedEagerly(Box<api::StartWorkflowExecutionResponse>, Box<StartedWorkflowTask>),
+    /// To [`Call::StartActivityExecution`], if the caller executes the first attempt itself.
+    StartedActivityEagerly(RunId, Box<StartedActivity>),
     /// To [`Call::UpdateOptions`]: the options that the run has now.
     Options(Box<WorkflowExecutionOptions>),
     /// To [`Call::SignalWithStart`].
@@ -341,6 +343,8 @@ pub struct Updated {
     pub outcome: Option<UpdateOutcome>,
     /// Whether the workflow rejected the update, in which case no event records it.
     pub is_rejected: bool,
+    /// That of the request which admitted the update.
+    pub serialization_context: SerializationContext,
     /// The run that the same request started or found.
     pub start: Option<Box<api::StartWorkflowExecutionResponse>>,
 }
@@ -450,7 +454,12 @@ pub struct RunView {
     pub last_batch: EventId,
     /// Events that no batch holds yet because they belong to a transient workflow task.
     pub transient: Vec<HistoryEvent>,
+    /// The context in which the run's payloads are encoded, if a Nexus handler has started it.
+    pub serialization_context: SerializationContext,
 }
+
+/// The context that a Nexus handler passes on with a start or an update, so that its caller can decode the result.
+pub type SerializationContext = Option<Box<proto::temporal::api::nexus::v1::PropagatedSerializationContext>>;
 
 /// A failed reply, classified by what the caller should do next. None of these changed anything.
 #[derive(Clone, Debug, PartialEq)]

@@ -177,6 +177,11 @@ impl Decision<'_> {
         times.max().unwrap_or(self.now)
     }
 
+    fn catchup_window(&self) -> Duration {
+        let window = duration(self.schedule.policies.as_ref().and_then(|policies| policies.catchup_window.as_ref()));
+        if window.is_zero() { DEFAULT_CATCHUP_WINDOW } else { window }
+    }
+
     /// Buffers the actions that are due. Returns whether there may be more.
     fn buffer_due_actions(&mut self) -> bool {
         if self.is_paused() {
@@ -184,9 +189,7 @@ impl Decision<'_> {
             return false;
         }
         let left = self.actions_left().map_or(MAX_TIMES_PER_TURN, |left| left.min(MAX_TIMES_PER_TURN));
-        let policies = self.schedule.policies.as_ref();
-        let window = duration(policies.and_then(|policies| policies.catchup_window.as_ref()));
-        let window = if window.is_zero() { DEFAULT_CATCHUP_WINDOW } else { window };
+        let window = self.catchup_window();
         let due: Vec<_> = self.times().between(self.processed_until(), self.now).take(left).collect();
         let policy = overlap_policy(self.schedule);
         for time in &due {
@@ -244,7 +247,12 @@ impl Decision<'_> {
             }
             ScheduleInput::Started(workflow) => self.started(workflow),
             ScheduleInput::Refused(workflow) => {
-                if let Some(action) = self.no_longer_starting(&workflow) {
+                let Some(action) = self.no_longer_starting(&workflow) else { return };
+                if action.start_deadline.is_some_and(|deadline| Timestamp::from(deadline) < self.now) {
+                    self.info().missed_catchup_window += 1;
+                    let limits = self.limits();
+                    limits.remaining_actions += i64::from(limits.limited_actions);
+                } else {
                     self.state.refused += 1;
                     let nominal = action.nominal.map_or(Timestamp::ZERO, Timestamp::from);
                     let time = format_time(nominal);
@@ -477,6 +485,9 @@ impl Decision<'_> {
         if action.workflow_id.is_empty() {
             action.workflow_id = format!("{}-{}", self.workflow_id(), format_time(nominal));
         }
+        // The workflow's cluster may be down while the schedule's is up.
+        let has_deadline = !action.is_manual && self.catchup_window() < DEFAULT_CATCHUP_WINDOW;
+        action.start_deadline = has_deadline.then(|| (self.now + self.catchup_window()).into());
         self.state.starting.push(action.clone());
         plan.starts.push(action);
     }

@@ -3,12 +3,15 @@
 use alloc::{collections::BTreeMap, format, string::String};
 
 use super::{Type, builtin};
+use crate::time::Timestamp;
 
 /// The search attributes of a namespace: the registered ones and the built-in ones.
 #[derive(Clone, Copy, Debug)]
 pub struct Names<'a> {
     /// Registered names, by their fields.
     registered: &'a BTreeMap<String, String>,
+    /// What `NOW()` stands for in a query; `None` if the query is not evaluated at one time.
+    now: Option<Timestamp>,
 }
 
 impl<'a> Names<'a> {
@@ -18,7 +21,19 @@ impl<'a> Names<'a> {
     /// Wraps the aliases of a namespace record.
     #[must_use]
     pub fn new(registered: &'a BTreeMap<String, String>) -> Self {
-        Self { registered }
+        Self { registered, now: None }
+    }
+
+    /// The names for a query that is evaluated at this time.
+    #[must_use]
+    pub fn at(self, now: Timestamp) -> Self {
+        Self { now: Some(now), ..self }
+    }
+
+    /// What `NOW()` stands for.
+    #[must_use]
+    pub fn now(&self) -> Option<Timestamp> {
+        self.now
     }
 
     /// The type of an attribute, if the namespace has it.

@@ -31,7 +31,7 @@ impl Printer {
                 let more = back.into_iter().chain(next.as_ref().map(|task| self.task(task)));
                 words(["ok".into()].into_iter().chain(more).chain(activities.iter().map(|task| self.activity(task))))
             }
-            Response::ActivityTask(task) => self.activity(task),
+            Response::ActivityTask(task) | Response::StartedActivityEagerly(_, task) => self.activity(task),
             Response::Heartbeat { cancel_requested, is_paused, is_reset } => {
                 let flags = [(true, "ok"), (*cancel_requested, "cancel"), (*is_paused, "paused"), (*is_reset, "reset")];
                 words(flags.map(|(is_set, word)| only_if(is_set, word)))

@@ -47,7 +47,8 @@ impl Rule for TaskDispatch {
                 self.offered.retain(|(of, ..), _| *of != at)
             }
             ClusterEvent::Emitted(Output::Notify(notification)) => {
-                self.unnotified.retain(|(of, it)| (*of, it) != (at, notification))
+                let without_outcome = Notification { closed_as: None, ..notification.clone() };
+                self.unnotified.retain(|(of, it)| (*of, it) != (at, &without_outcome))
             }
             ClusterEvent::Committed(transaction, before) if context.is_healthy() => {
                 for (old, run) in context.written(transaction, before) {
@@ -65,6 +66,7 @@ impl Rule for TaskDispatch {
                         run: run.run.clone(),
                         next_event_id: run.next_event_id(),
                         is_open: run.is_open(),
+                        closed_as: None,
                     };
                     self.unnotified.push((at, notification));
                 }

@@ -13,7 +13,7 @@ use proto::{
 };
 use replicator::{
     io::{Call, Failure, Response, UpdateOutcome, UpdateStage, Updated},
-    workflow::MutableState,
+    workflow::{MutableState, chains::record::InputId},
 };
 
 use super::{Exchange, has_inherited_signal, is_running};
@@ -70,9 +70,12 @@ pub(super) fn check<'a>(exchange: &Exchange<'a>, before: &'a MutableState, after
         (Call::ResetSticky, Ok(_)) => {
             require(after.local.sticky.is_none() || !is_running(after), "it has no sticky queue")
         }
-        (Call::Pause(requested), _) => {
-            let is_repeated = |request: &String| *request == requested.request_id && !request.is_empty();
-            exchange.succeeds(is_running(before) && paused_by(exchange, before).is_none_or(is_repeated))?;
+        (Call::Pause(_) | Call::Unpause(_), _) if is_running(before) && repeats_pause_request(exchange, before) => {
+            exchange.succeeds(true)?;
+            same("the request that has paused it", paused_by(exchange, after), paused_by(exchange, before))
+        }
+        (Call::Pause(_), _) => {
+            exchange.succeeds(is_running(before) && !is_paused(exchange, before))?;
             if !is_running(before) {
                 return Ok(());
             }
@@ -303,6 +306,21 @@ fn is_cancelled<'a>(exchange: &Exchange<'a>, state: &'a MutableState) -> Verdict
 
 fn is_paused<'a>(exchange: &Exchange<'a>, state: &'a MutableState) -> bool {
     paused_by(exchange, state).is_some()
+}
+
+/// Whether the call is the retry of a pause or an unpause that the run, or an earlier run of its chain, has carried out.
+fn repeats_pause_request<'a>(exchange: &Exchange<'a>, state: &'a MutableState) -> bool {
+    let (request_id, input) = match exchange.call {
+        Call::Pause(it) => (&it.request_id, InputId::pause(&it.request_id)),
+        Call::Unpause(it) => (&it.request_id, InputId::unpause(&it.request_id)),
+        _ => return false,
+    };
+    let is_its_event = |event: &E| match (exchange.call, event) {
+        (Call::Pause(_), E::WorkflowExecutionPausedEventAttributes(it)) => it.request_id == *request_id,
+        (Call::Unpause(_), E::WorkflowExecutionUnpausedEventAttributes(it)) => it.request_id == *request_id,
+        _ => false,
+    };
+    !request_id.is_empty() && (exchange.events(state).any(is_its_event) || state.chain.consumed_under(input).is_some())
 }
 
 /// The id of the request that paused a run.

@@ -114,3 +114,23 @@ fn jobs_about_standalone_activities() {
         begin(side, "mixed", json!({"targetExecutions": workflow, "cancelActivitiesOperation": {}})).await;
     });
 }
+
+#[test]
+fn a_job_visits_closed_runs_only_if_it_can_change_them() {
+    compare("batch jobs and closed runs", async |side| {
+        side.start("open").await;
+        side.start_with("timed out", json!({"workflowRunTimeout": "1s"})).await;
+        let query = format!("TaskQueue = '{}'", side.script);
+        let closed = format!("{query} AND ExecutionStatus = 'TimedOut'");
+        for (query, count) in [(&closed, "1"), (&query, "2")] {
+            side.until("CountWorkflowExecutions", json!({"namespace": "default", "query": query}), |it| {
+                it["count"] == count
+            })
+            .await;
+        }
+        done(side, "end", json!({"visibilityQuery": query, "terminationOperation": {}})).await;
+        // No workflow task of the run has completed.
+        let reset = json!({"options": {"firstWorkflowTask": {}}});
+        done(side, "reset", json!({"visibilityQuery": closed, "resetOperation": reset})).await;
+    });
+}

@@ -173,3 +173,17 @@ fn a_run_goes_to_the_newest_build_of_its_set() {
         }
     });
 }
+
+#[test]
+fn the_last_ramped_rule_is_deleted_only_by_force() {
+    script("last ramped rule", async |side| {
+        for operation in [
+            json!({"insertAssignmentRule": assign(0, "1", 100)}),
+            json!({"replaceAssignmentRule": merged(assign(0, "2", 30), json!({"force": true}))}),
+            json!({"deleteAssignmentRule": {}}),
+            json!({"deleteAssignmentRule": {"force": true}}),
+        ] {
+            side.change_rules(operation).await;
+        }
+    });
+}

@@ -129,6 +129,8 @@ fn differences(script: &str, ours: &[Step], theirs: &[Step]) -> String {
             (false, None) => {
                 let _ = writeln!(text, "  {}:\n{}", ours.name, diff(&lines(&ours.outcome), &lines(&theirs.outcome)));
             }
+            // With two clusters, fewer fields are compared.
+            (true, Some(_)) if arrangement().is_some() => {}
             (true, Some(reason)) => {
                 let _ = writeln!(text, "  {}: is equal, so delete it from known.rs ({reason})", ours.name);
             }

@@ -2,8 +2,11 @@
 //!
 //! Identifiers are numbered in order of appearance, so that their equality is still compared.
 
-use serde_json::{Map, Value};
-use tests::raw::{self, Refusal};
+use serde_json::{Map, Value, json};
+use tests::{
+    raw::{self, Refusal},
+    server::arrangement,
+};
 
 use super::side::Step;
 
@@ -39,11 +42,30 @@ const IGNORED: &[&str] = &[
     "pollerGroupInfos",
     "pollerGroupsInfo",
     "pollerScalingDecision",
+    // Temporal has it from 1.33 on. newest_api.rs tests it.
+    "propagatedNexusSerializationContext",
     "version",
     "versioningInfo",
     // The real server uses this to distinguish activities from workflows.
     "TemporalNamespaceDivision",
 ];
+
+/// Fields that show how a namespace is replicated. They are not compared if the script has run against two clusters.
+const OF_REPLICATION: &[&str] = &[
+    // Of a search attribute's or an endpoint's namespace.
+    "global",
+    // A standby counts the writes of its own store.
+    "stateTransitionCount",
+    // A replicated change of options states every setting, so that the newest change wins a conflict.
+    "unsetVersioningOverride",
+    // An entry of a namespace's data.
+    "meridian.shares",
+];
+
+/// Whether a link is one of the marks by which clusters recognize an input that another cluster has recorded too.
+fn is_mark(link: &Value) -> bool {
+    link.to_string().contains("meridian.")
+}
 
 /// Normalizes the steps of one side.
 pub(crate) fn steps(steps: Vec<Step>) -> Vec<Step> {
@@ -71,7 +93,15 @@ fn value(seen: Value, ids: &mut Vec<String>) -> Value {
     }
 }
 
-fn object(fields: Map<String, Value>, ids: &mut Vec<String>) -> Map<String, Value> {
+fn object(mut fields: Map<String, Value>, ids: &mut Vec<String>) -> Map<String, Value> {
+    if arrangement().is_some() {
+        // The link names the signal's request ID, by which the target recognizes a signal that both sides of a conflict have sent.
+        let sends_signal = fields.contains_key("signalExternalWorkflowExecutionInitiatedEventAttributes");
+        if let Some(Value::Array(links)) = fields.get_mut("links") {
+            links.retain(|link| !is_mark(link) && !sends_signal);
+        }
+        fields.retain(|key, seen| !OF_REPLICATION.contains(&key.as_str()) && (key != "links" || *seen != json!([])));
+    }
     let is_ignored = |key: &String| IGNORED.contains(&key.as_str());
     let is_empty = |key: &String, seen: &Value| {
         key == "indexedFields" && seen.as_object().is_some_and(|fields| fields.keys().all(is_ignored))

@@ -46,7 +46,7 @@ fn a_workflow_is_paused_before_its_first_task() {
         let update = json!({"namespace": "default", "workflowExecution": execution, "request": update});
         side.call("UpdateWorkflowExecution", update).await;
         unpause(side, "run", "second").await;
-        unpause(side, "run", "second").await;
+        unpause(side, "run", "another").await;
         side.history("run").await;
         let task = side.workflow_task().await;
         side.complete(&task, json!([complete()])).await;

@@ -128,3 +128,25 @@ fn result_for_no_query() {
         }
     });
 }
+
+#[test]
+fn with_a_result_that_is_too_large_for_a_workflow_task() {
+    compare("large query result", async |side| {
+        side.start("busy").await;
+        let (request, asking) = (query(side, "busy"), side.clone_for_asking());
+        let asked = tokio::spawn(async move { asking.query(request).await });
+        let poll = json!({"namespace": "default", "taskQueue": {"name": side.script}});
+        let mut task = side.quietly("PollWorkflowTaskQueue", poll).await;
+        // The query comes with the first task that starts after it has arrived.
+        while task["queries"].is_null() {
+            let again = json!({"namespace": "default", "taskToken": task["taskToken"], "forceCreateNewWorkflowTask": true, "returnNewWorkflowTask": true});
+            task = side.quietly("RespondWorkflowTaskCompleted", again).await["workflowTask"].take();
+        }
+        let id = task["queries"].as_object().and_then(|queries| queries.keys().next()).expect("a query");
+        let result =
+            json!({"resultType": "QUERY_RESULT_TYPE_ANSWERED", "answer": payloads(&[json!("x".repeat(3_000_000))])});
+        side.complete_with(&task, json!([]), json!({"queryResults": {id: result}})).await;
+        let outcome = asked.await.expect("asking does not panic");
+        side.note("the code", json!(outcome.err().map(|refusal| refusal.code.to_string())));
+    });
+}

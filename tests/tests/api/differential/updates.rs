@@ -434,3 +434,33 @@ fn reset() {
         side.history("run").await;
     });
 }
+
+#[test]
+fn rejected_by_the_task_that_closes_the_run() {
+    compare("update rejected at the close", async |side| {
+        for (name, end) in [("completes", command::complete()), ("continues", command::continue_later(json!({})))] {
+            side.started_with(name, json!([])).await;
+            let asked = ask(side, "UpdateWorkflowExecution", update(side, name, "u", COMPLETED));
+            let task = side.workflow_task().await;
+            side.complete_with(&task, json!([end]), json!({"messages": [reject(&task, "u")]})).await;
+            record_outcome(side, name, asked).await;
+        }
+    });
+}
+
+#[test]
+fn only_an_accepted_update_ends_a_start_delay() {
+    compare("update during a start delay", async |side| {
+        side.start_with("run", json!({"workflowStartDelay": "600s"})).await;
+        let asked = ask(side, "UpdateWorkflowExecution", update(side, "run", "refused", COMPLETED));
+        let task = side.workflow_task().await;
+        side.complete_with(&task, json!([]), json!({"messages": [reject(&task, "refused")]})).await;
+        record_outcome(side, "rejected", asked).await;
+        side.history("run").await;
+        let asked = ask(side, "UpdateWorkflowExecution", update(side, "run", "u", COMPLETED));
+        let task = side.workflow_task().await;
+        complete_with_messages(side, &task, &[accept(&task, "u"), respond("u")]).await;
+        record_outcome(side, "accepted", asked).await;
+        side.history("run").await;
+    });
+}

@@ -191,3 +191,79 @@ fn what_the_worker_says_of_itself_is_kept() {
         side.history("told").await;
     });
 }
+
+#[test]
+fn signals_wait_for_one_task_after_a_refused_close() {
+    compare("close under signals", async |side| {
+        side.start("run").await;
+        let signal =
+            |id: &str, side: &Side| request::merged(request::signal(&side.id("run")), json!({"requestId": id}));
+        for attempt in ["first", "second"] {
+            let task = side.workflow_task().await;
+            side.step(attempt, "SignalWorkflowExecution", signal(attempt, side)).await;
+            if attempt == "second" {
+                side.call(
+                    "SignalWithStartWorkflowExecution",
+                    request::merged(
+                        request::signal_with_start(&side.id("run"), &side.script),
+                        json!({"requestId": "with start"}),
+                    ),
+                )
+                .await;
+            }
+            side.complete(&task, json!([command::complete()])).await;
+        }
+        side.history("run").await;
+    });
+}
+
+#[test]
+fn a_run_whose_tasks_keep_failing_reports_a_problem() {
+    compare("reported problems", async |side| {
+        side.start("run").await;
+        let poll = json!({"namespace": "default", "taskQueue": {"name": side.script}});
+        let execution = json!({"namespace": "default", "execution": {"workflowId": side.id("run")}});
+        for attempt in 1..=6 {
+            let task = json!({"namespace": "default", "taskToken": side.quietly("PollWorkflowTaskQueue", poll.clone()).await["taskToken"]});
+            if attempt < 6 {
+                let cause = json!({"cause": "WORKFLOW_TASK_FAILED_CAUSE_NON_DETERMINISTIC_ERROR"});
+                side.quietly("RespondWorkflowTaskFailed", request::merged(task, cause)).await;
+            } else {
+                side.quietly("RespondWorkflowTaskCompleted", task).await;
+            }
+            let described = side.quietly("DescribeWorkflowExecution", execution.clone()).await;
+            let attributes = &described["workflowExecutionInfo"]["searchAttributes"]["indexedFields"];
+            side.note(&format!("after attempt {attempt}"), attributes["TemporalReportedProblems"].clone());
+            if attempt == 5 {
+                let query = format!(
+                    "TaskQueue = '{}' AND TemporalReportedProblems = 'category=WorkflowTaskFailed'",
+                    side.script
+                );
+                side.until("CountWorkflowExecutions", json!({"namespace": "default", "query": query}), |it| {
+                    it["count"] == "1"
+                })
+                .await;
+            }
+        }
+    });
+}
+
+#[test]
+fn external_payloads_are_counted() {
+    compare("external payloads", async |side| {
+        let stored_elsewhere =
+            |size: &str| json!({"payloads": [{"data": "eA==", "externalPayloads": [{"sizeBytes": size}]}]});
+        side.start_with("run", json!({"input": stored_elsewhere("5000")})).await;
+        let task = side.workflow_task().await;
+        let attributes = json!({"result": stored_elsewhere("700")});
+        let end = json!({"commandType": command::complete()["commandType"], "completeWorkflowExecutionCommandAttributes": attributes});
+        side.complete(&task, json!([end])).await;
+        side.describe("run").await;
+        let query = format!(
+            "TaskQueue = '{}' AND TemporalExternalPayloadCount = 2 AND TemporalExternalPayloadSizeBytes = 5700",
+            side.script
+        );
+        side.until("CountWorkflowExecutions", json!({"namespace": "default", "query": query}), |it| it["count"] == "1")
+            .await;
+    });
+}

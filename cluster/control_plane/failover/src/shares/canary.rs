@@ -12,6 +12,7 @@ use proto::meridian::{
     placement::v1::Purpose,
     shares::v1::{
         Canaries, Canary, CanaryState, CanaryStep, MovedPart, StartCanaryRequest, TemporaryMove, TemporaryMoveState,
+        Workload,
     },
 };
 use quorum_driver::Author;
@@ -75,7 +76,12 @@ impl Shares {
         let running = self.canary(name).filter(is_running);
         let running = running
             .ok_or_else(|| Status::failed_precondition(format!("namespace {name} has no canary in progress")))?;
-        let aborted = with_state(&running, CanaryState::HandingBack, "an operator aborted it");
+        let mut aborted = with_state(&running, CanaryState::HandingBack, "an operator aborted it");
+        // The record must show that it was the canary which moved all IDs.
+        let next_step = running.request.as_ref().and_then(|request| request.steps.get(running.steps.len()));
+        if next_step == Some(&BUCKETS) && running.state() == CanaryState::Unspecified {
+            aborted.steps.push(CanaryStep { percent: BUCKETS, ..CanaryStep::default() });
+        }
         self.store(name, aborted.clone()).await.map(|()| aborted)
     }
 
@@ -171,10 +177,12 @@ impl Shares {
         let ids_of = |step: Option<&u32>| IdSet::select("", step.copied().unwrap_or(0));
         let passed = ids_of(canary.steps.last().map(|it| &it.percent));
         let next = ids_of(request.steps.get(canary.steps.len())).union(&passed);
-        // An operator who fails all of it over while the canary hands back has the last word.
         let is_returning = canary.state() == CanaryState::HandingBack;
-        let is_expected =
-            |moved: &IdSet| next.covers(moved) && if is_returning { !moved.is_all() } else { moved.covers(&passed) };
+        let is_expected = |moved: &IdSet| {
+            // An operator who fails all of it over while the canary hands back a part has the last word.
+            let is_overruled = is_returning && moved.is_all() && !passed.is_all();
+            next.covers(moved) && !is_overruled && (is_returning || moved.covers(&passed))
+        };
         let Some(moved) = self.moved_ids(canary).filter(is_expected) else { return Some(superseded(canary)) };
         if is_returning {
             if moved.is_empty() {
@@ -190,7 +198,7 @@ impl Shares {
             return Some(with_state(canary, CanaryState::HandingBack, &why));
         }
         match request.steps.get(canary.steps.len()) {
-            None | Some(&BUCKETS) => Some(with_state(canary, CanaryState::Passed, "")),
+            None => Some(with_state(canary, CanaryState::Passed, "")),
             Some(percent) => self.observe(canary, *percent).await,
         }
     }
@@ -206,24 +214,12 @@ impl Shares {
             if self.moved_ids(canary) != Some(IdSet::select("", percent)) {
                 return Some(superseded(canary));
             }
-            let (ours, theirs) = join(self.workload(name, &from), self.workload(name, &to)).await;
-            let verdict = ours.zip(theirs).map_or(Verdict::Unknown(format!("cluster {to} does not respond")), |now| {
-                if let Some(host) = now.0.unreachable_hosts.iter().chain(&now.1.unreachable_hosts).next() {
-                    return Verdict::Unknown(format!("the process at {host} does not report its tasks"));
-                }
-                let first = first.get_or_insert_with(|| now.clone());
-                let (source, target) = (verdict::between(&first.0, &now.0), verdict::between(&first.1, &now.1));
-                (step.source, step.target) = (Some(source), Some(target));
-                match (
-                    verdict::judge(&source, &target, request.min_tasks),
-                    without_workers(&now.1).find(|it| now.0.polled.contains(it)),
-                ) {
-                    (verdict @ Verdict::Worse(_), _) | (verdict, None) => verdict,
-                    (_, Some(queue)) => {
-                        Verdict::Unknown(format!("no worker of {to} polls task queue {:?}", queue.name))
-                    }
-                }
-            });
+            let verdict = match join(self.workload(name, &from), self.workload(name, &to)).await {
+                // An earlier release counts nothing once the namespace is no longer split.
+                (_, Some(theirs)) if percent == BUCKETS && theirs.rate_demands.is_none() => break canary.clone(),
+                (Some(ours), Some(theirs)) => judge_step(canary, &mut step, &mut first, [ours, theirs]),
+                _ => Verdict::Unknown(format!("cluster {to} does not respond")),
+            };
             let has_lasted = |time: Option<_>| duration(time.as_ref()) <= began.elapsed();
             match verdict {
                 Verdict::Pass if has_lasted(request.observe) => break canary.clone(),
@@ -258,8 +254,9 @@ impl Shares {
             without_clusters,
             ids: ids.to_wire(),
             purpose: match to == canary.from_cluster {
+                // The step to 100 % has made the target the place of all IDs, so the way back is a failover like any other.
+                _ if ids.is_all() => Purpose::Unspecified,
                 true => Purpose::Return,
-                false if ids.is_all() => Purpose::Unspecified,
                 false => Purpose::Temporary,
             }
             .into(),
@@ -269,6 +266,33 @@ impl Shares {
 
     async fn store(&self, name: &str, canary: Canary) -> Result<(), Status> {
         self.documents.canaries.merge(Canaries { by_namespace: [(name.into(), canary)].into() }).await
+    }
+}
+
+/// Judges the workloads of the source and the target, and notes in `step` what they have done since the `first` workloads of the step.
+fn judge_step(
+    canary: &Canary,
+    step: &mut CanaryStep,
+    first: &mut Option<[Workload; 2]>,
+    now: [Workload; 2],
+) -> Verdict {
+    if let Some(host) = now.iter().flat_map(|workload| &workload.unreachable_hosts).next() {
+        return Verdict::Unknown(format!("the process at {host} does not report its tasks"));
+    }
+    let request = canary.request.clone().unwrap_or_default();
+    let [first_of_source, first_of_target] = first.get_or_insert_with(|| now.clone());
+    let [of_source, of_target] = &now;
+    let is_last = step.percent == BUCKETS;
+    let source = if is_last { verdict::baseline(&canary.steps) } else { verdict::between(first_of_source, of_source) };
+    let target = verdict::between(first_of_target, of_target);
+    (step.source, step.target) = (Some(source), Some(target));
+    // Once the namespace is in one cluster, the source's workers poll there too.
+    let unpolled = without_workers(of_target).find(|queue| !is_last && of_source.polled.contains(queue));
+    match (verdict::judge(&source, &target, request.min_tasks), unpolled) {
+        (verdict @ Verdict::Worse(_), _) | (verdict, None) => verdict,
+        (_, Some(queue)) => {
+            Verdict::Unknown(format!("no worker of {} polls task queue {:?}", request.to_cluster, queue.name))
+        }
     }
 }
 

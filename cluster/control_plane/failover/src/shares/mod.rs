@@ -1,9 +1,10 @@
 //! `meridian.shares.v1.ShareService`: namespaces that are active in several clusters.
 //!
-//! Each cluster reports the `workload` of its share. From that, the others learn when it needs their workers, and a
-//! `canary` gets its `verdict`.
+//! Each cluster reports the `workload` of its share. From that, the others learn when it needs their workers and how
+//! to divide the `rates`, and a `canary` gets its `verdict`.
 
 mod canary;
+mod rates;
 mod temporary;
 mod verdict;
 mod workload;

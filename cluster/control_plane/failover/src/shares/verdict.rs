@@ -1,6 +1,6 @@
 //! Whether the target of a canary does worse than its source.
 
-use proto::meridian::shares::v1::{TaskCounts, Workload};
+use proto::meridian::shares::v1::{CanaryStep, TaskCounts, Workload};
 
 /// What a step's counts show so far.
 #[derive(Debug, Eq, PartialEq)]
@@ -27,12 +27,27 @@ pub(super) fn between(before: &Workload, after: &Workload) -> TaskCounts {
         completed: sum(|it| it.completed),
         failed: sum(|it| it.failed),
         wait_micros: sum(|it| it.wait_micros),
+        completed_runs: sum(|it| it.completed_runs),
+        failed_runs: sum(|it| it.failed_runs),
     }
+}
+
+/// What the source has done in all the steps that have passed. It does nothing in the step to 100 %, so this is the measure there.
+pub(super) fn baseline(steps: &[CanaryStep]) -> TaskCounts {
+    let by_step = steps.iter().map(|step| (step.percent.to_string(), step.source.unwrap_or_default()));
+    between(&Workload::default(), &Workload { tasks: by_step.collect(), ..Workload::default() })
 }
 
 /// Compares the two sides. A source without tasks counts as faultless.
 pub(super) fn judge(source: &TaskCounts, target: &TaskCounts, min_tasks: u32) -> Verdict {
     let finished = |it: &TaskCounts| it.completed.saturating_add(it.failed);
+    // This comes first, because runs can time out without any task that finishes.
+    let [source_runs, target_runs] = [source, target].map(|it| [it.completed_runs, it.failed_runs]);
+    if let Some([ours, theirs]) = health::fails_more(source_runs, target_runs) {
+        let why = format!("{theirs} % of the target's runs failed or timed out, and {ours} % of the source's");
+        let has_enough_runs = u64::from(min_tasks) <= target.completed_runs.saturating_add(target.failed_runs);
+        return if has_enough_runs { Verdict::Worse(why) } else { Verdict::Unknown(why) };
+    }
     if finished(target) < min_tasks.into() {
         return Verdict::Unknown(format!(
             "the target has finished {} of the {min_tasks} tasks that a verdict needs",
@@ -71,12 +86,29 @@ mod tests {
     use super::*;
 
     #[test]
+    fn runs_that_fail_count_although_their_tasks_complete() {
+        let counts = |tasks, completed_runs, failed_runs| TaskCounts {
+            started: tasks,
+            completed: tasks,
+            completed_runs,
+            failed_runs,
+            ..TaskCounts::default()
+        };
+        let verdict = |target| judge(&counts(1_000, 90, 10), &target, 20);
+        assert_eq!(verdict(counts(100, 85, 15)), Verdict::Pass);
+        assert!(matches!(verdict(counts(100, 84, 16)), Verdict::Worse(_)));
+        assert!(matches!(verdict(counts(0, 0, 20)), Verdict::Worse(_)), "they time out without a worker");
+        assert!(matches!(verdict(counts(100, 1, 1)), Verdict::Unknown(_)));
+    }
+
+    #[test]
     fn only_enough_good_tasks_pass() {
         let counts = |[started, completed, failed, wait]: [u64; 4]| TaskCounts {
             started,
             completed,
             failed,
             wait_micros: started * wait * 1_000,
+            ..TaskCounts::default()
         };
         let verdict = |target| judge(&counts([1_000, 900, 100, 100]), &counts(target), 20);
         assert_eq!(verdict([100, 85, 15, 450]), Verdict::Pass);

@@ -1,11 +1,13 @@
-//! Collects the workloads of shares, and has this process lend polls to the clusters that lack workers.
+//! Collects the workloads of shares. From them, this process learns which clusters lack workers, which sticky queues it can borrow
+//! polls for, and what part of each rate limit it may use.
 
 use std::{
-    collections::BTreeSet,
-    sync::{Arc, Mutex, PoisonError},
+    collections::BTreeMap,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
+use frontend::Sharing;
 use futures_util::future::join_all;
 use hosts::Hosts;
 use proto::meridian::shares::v1::{
@@ -19,16 +21,25 @@ use replicator::{
 use tokio::time::{sleep, timeout};
 use tonic::{Response, Status};
 
-use super::Shares;
+use super::{Shares, rates};
 
-/// The shares of other clusters whose demand a task is polling.
-type Watched = Mutex<BTreeSet<(NamespaceId, ClusterName)>>;
+/// The clusters that have a share of each split namespace, this one too. A task polls the workload of each.
+type Watched = Mutex<BTreeMap<(NamespaceId, ClusterName), Watch>>;
+
+struct Watch {
+    /// Tells the task whether the watch is still its own. A share may leave and return between two polls.
+    identity: Arc<()>,
+    /// The latest workload, if the cluster has responded.
+    workload: Option<Workload>,
+}
 
 impl Shares {
     /// The workload of this cluster's processes.
     pub(super) async fn own_workload(&self, request: GetWorkloadRequest) -> Result<Workload, Status> {
         let (frontend, request) = (&self.failovers.monitor.frontend, &request);
-        let mut all = frontend.shares.workload(self.failovers.resolve(&request.namespace)?.id, &frontend.matching);
+        let id = self.failovers.resolve(&request.namespace)?.id;
+        let runs = self.failovers.driver.shards.local.run_outcomes(id);
+        let mut all = frontend.shares.workload(id, &frontend.matching, runs, &request.polled_queues);
         let others = self.failovers.hosts.iter().flat_map(Hosts::all_others).map(|host| async move {
             let mut client = ShareServiceClient::new(host.channel());
             let response = timeout(CALL_TIMEOUT / 2, client.get_workload(request.clone())).await;
@@ -41,14 +52,17 @@ impl Shares {
             all.tasks.extend(theirs.tasks);
             all.waiting.extend(theirs.waiting);
             all.polled.extend(theirs.polled);
+            all.rate_demands.get_or_insert_default().queues.extend(theirs.rate_demands.unwrap_or_default().queues);
         }
         Ok(all)
     }
 
     /// The workload of any cluster, if it responds.
     pub(super) async fn workload(&self, namespace: &str, cluster: &ClusterName) -> Option<Workload> {
-        let (view, request) =
-            (self.failovers.driver.metadata.clusters().view(), GetWorkloadRequest { namespace: namespace.into() });
+        let view = self.failovers.driver.metadata.clusters().view();
+        let polled_queues =
+            self.failovers.monitor.frontend.shares.polled_hashes(self.failovers.resolve(namespace).ok()?.id);
+        let request = GetWorkloadRequest { namespace: namespace.into(), polled_queues };
         if cluster == view.current() {
             return self.own_workload(request).await.ok();
         }
@@ -56,41 +70,86 @@ impl Shares {
         timeout(CALL_TIMEOUT, client.get_workload(request)).await.ok()?.ok().map(Response::into_inner)
     }
 
-    /// Polls the demand of each share of another cluster, for as long as its namespace is split.
+    /// Polls the workload of each share, for as long as its namespace is split.
     pub(super) async fn start_lending(&self) {
         let (shares, watched) = (self.clone(), Arc::<Watched>::default());
         let listener = move |namespace: &Arc<Namespace>| {
-            let here = &shares.failovers.driver.metadata.clusters().own().name;
-            let is_lending = namespace.placement.is_split() && !namespace.is_removed() && namespace.is_on(here);
-            let others =
-                namespace.active_clusters().filter(|it| is_lending && *it != here).map(|it| (namespace.id, it.clone()));
-            let mut all = watched.lock().unwrap_or_else(PoisonError::into_inner);
-            let before = BTreeSet::from_iter(all.extract_if(.., |(id, _)| *id == namespace.id));
-            for share in others {
-                if !before.contains(&share) {
-                    (shares.failovers.driver.spawn)(Box::pin(
-                        shares.clone().poll_demand(share.clone(), watched.clone()),
-                    ));
-                }
-                all.insert(share);
+            let is_split = namespace.placement.is_split() && !namespace.is_removed() && namespace.is_on(&shares.here());
+            let clusters = if is_split { Vec::from_iter(namespace.active_clusters().cloned()) } else { Vec::new() };
+            let mut all = lock(&watched);
+            let mut before = BTreeMap::from_iter(all.extract_if(.., |(id, _), _| *id == namespace.id));
+            if clusters.is_empty() && before.is_empty() {
+                return;
             }
+            for share in clusters.into_iter().map(|cluster| (namespace.id, cluster)) {
+                let watch = before.remove(&share).unwrap_or_else(|| {
+                    let identity = Arc::new(());
+                    let polling = shares.clone().poll_workload(share.clone(), identity.clone(), watched.clone());
+                    (shares.failovers.driver.spawn)(Box::pin(polling));
+                    Watch { identity, workload: None }
+                });
+                all.insert(share, watch);
+            }
+            for (id, cluster) in before.keys() {
+                shares.failovers.monitor.frontend.shares.set_demand(*id, cluster, Vec::new());
+            }
+            shares.apply_workloads(namespace, &all);
         };
         self.failovers.driver.metadata.namespaces().listen(Box::new(listener)).await;
     }
 
-    async fn poll_demand(self, share: (NamespaceId, ClusterName), watched: Arc<Watched>) {
-        let ((id, cluster), workers) = (&share, &self.failovers.monitor.frontend.shares);
-        while watched.lock().unwrap_or_else(PoisonError::into_inner).contains(&share) {
-            let workload = match self.failovers.driver.metadata.namespaces().get_by_id(*id) {
-                Some(namespace) if self.may_borrow(&namespace, cluster) => {
-                    self.workload(&namespace.name, cluster).await
-                }
+    async fn poll_workload(self, share: (NamespaceId, ClusterName), identity: Arc<()>, watched: Arc<Watched>) {
+        let ((id, cluster), frontend) = (&share, &self.failovers.monitor.frontend);
+        let find_namespace = || self.failovers.driver.metadata.namespaces().get_by_id(*id);
+        loop {
+            // Only the division of rate limits needs this cluster's own workload.
+            let is_needed = *cluster != self.here() || !frontend.matching.rate_demands(*id).is_empty();
+            let workload = match find_namespace() {
+                Some(namespace) if is_needed => self.workload(&namespace.name, cluster).await,
                 _ => None,
             };
-            workers.set_demand(*id, cluster, workload.iter().flat_map(without_workers).cloned().collect());
+            {
+                let mut all = lock(&watched);
+                let Some(watch) = all.get_mut(&share).filter(|watch| Arc::ptr_eq(&watch.identity, &identity)) else {
+                    return;
+                };
+                watch.workload = workload;
+                if let Some(namespace) = find_namespace() {
+                    if *cluster != self.here() {
+                        let borrower = watch.workload.iter().filter(|_| self.may_borrow(&namespace, cluster));
+                        frontend.shares.set_demand(*id, cluster, borrower.flat_map(without_workers).cloned().collect());
+                    }
+                    self.apply_workloads(&namespace, &all);
+                }
+            }
             sleep(DEMAND_INTERVAL).await;
         }
-        workers.set_demand(*id, cluster, Vec::new());
+    }
+
+    /// Tells matching what follows from the latest workloads of a namespace.
+    fn apply_workloads(&self, namespace: &Namespace, all: &BTreeMap<(NamespaceId, ClusterName), Watch>) {
+        let (here, frontend) = (self.here(), &self.failovers.monitor.frontend);
+        let shares = all.iter().filter(|((id, _), _)| *id == namespace.id);
+        let (own, others): (Vec<_>, Vec<_>) = shares.partition(|((_, cluster), _)| *cluster == here);
+        let may_borrow = !others.is_empty() && self.may_borrow(namespace, &here);
+        frontend.shares.set_may_borrow(namespace.id, may_borrow);
+        let Some((_, own)) = own.first() else { return frontend.matching.set_sharing(namespace.id, None) };
+
+        let others = Vec::from_iter(others.iter().map(|(_, watch)| watch.workload.as_ref()));
+        let own_demands = own.workload.as_ref().and_then(|it| it.rate_demands.as_ref());
+        let other_demands = Vec::from_iter(others.iter().map(|workload| (*workload)?.rate_demands.as_ref()));
+        let limited = frontend.matching.rate_demands(namespace.id).into_iter().map(|(queue, _)| queue);
+        let fraction = |queue: &_| rates::own_fraction(&frontend::queue_name(queue), own_demands, &other_demands);
+        let lent = others.iter().flatten().filter(|_| may_borrow).flat_map(|workload| &workload.polled);
+        let sharing = Sharing {
+            rate_fractions: limited.map(|queue| (queue.clone(), fraction(&queue))).collect(),
+            default_rate_fraction: rates::equal_part(others.len()),
+            borrowed_sticky_queues: lent
+                .filter(|queue| queue.kind == STICKY)
+                .map(|queue| queue.name.as_str().into())
+                .collect(),
+        };
+        frontend.matching.set_sharing(namespace.id, Some(&sharing));
     }
 
     /// A canary is to prove the target's own workers.
@@ -107,5 +166,11 @@ pub(super) fn without_workers(workload: &Workload) -> impl Iterator<Item = &Queu
     workload.waiting.iter().filter(|queue| !workload.polled.contains(queue))
 }
 
+fn lock(watched: &Watched) -> MutexGuard<'_, BTreeMap<(NamespaceId, ClusterName), Watch>> {
+    watched.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// [`QueueName::kind`] of a sticky queue.
+const STICKY: &str = "Sticky";
 const DEMAND_INTERVAL: Duration = Duration::from_millis(200);
 const CALL_TIMEOUT: Duration = Duration::from_secs(2);

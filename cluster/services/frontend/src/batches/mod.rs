@@ -176,7 +176,7 @@ impl Frontend {
             let is_done = done + targets.len() == named.len();
             return Ok((targets, progress, is_done));
         }
-        let mut query = target_query(&job.request, Names::new(aliases))?;
+        let mut query = target_query(&job.request, Names::new(aliases).at(job.start_time))?;
         // Exclude runs that the job itself has started.
         let is_older =
             Condition::Compare(Attribute::Column(Column::StartTime), Comparison::Less, Value::Number(job.start_time.0));

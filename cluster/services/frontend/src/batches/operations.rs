@@ -176,6 +176,11 @@ impl Frontend {
                     };
                     ("TerminateActivityExecution", request.encode_to_vec())
                 }
+                Operation::CancelNexusOperationsOperation(_)
+                | Operation::TerminateNexusOperationsOperation(_)
+                | Operation::DeleteNexusOperationsOperation(_) => {
+                    return Err(Error::unsupported("a batch job on Nexus operations"));
+                }
                 Operation::DeleteActivitiesOperation(_) => {
                     let (activity_id, run_id) = (target.workflow_id.clone(), target.run_id.clone());
                     let request = api::DeleteActivityExecutionRequest { namespace: name(), activity_id, run_id };
@@ -208,6 +213,8 @@ impl Frontend {
             return Ok(event);
         }
         let (mut found, mut token) = (None, Bytes::new());
+        // Without a completed task, the reset point is where the first one would have ended.
+        let mut after_first_scheduled = None;
         loop {
             let request = api::GetWorkflowExecutionHistoryRequest {
                 namespace: namespace.name.clone(),
@@ -220,6 +227,8 @@ impl Frontend {
             let page = api::GetWorkflowExecutionHistoryResponse::decode(response)
                 .map_err(|error| Error::Internal(format!("cannot decode the history: {error}")))?;
             let events = page.history.unwrap_or_default().events;
+            let scheduled = events.iter().find(|event| event.event_type() == EventType::WorkflowTaskScheduled);
+            after_first_scheduled = after_first_scheduled.or(scheduled.map(|event| event.event_id + 1));
             let completed = events.iter().filter(|event| event.event_type() == EventType::WorkflowTaskCompleted);
             let completed = completed.map(|event: &HistoryEvent| event.event_id);
             match options.target {
@@ -229,8 +238,8 @@ impl Frontend {
             token = page.next_page_token;
             let is_found = found.is_some() && matches!(options.target, Some(Target::FirstWorkflowTask(())));
             if token.is_empty() || is_found {
-                return found
-                    .ok_or_else(|| Error::invalid("no workflow task has completed, so there is no reset point"));
+                let no_task = || Error::invalid("the run has had no workflow task, so there is no reset point");
+                return found.or(after_first_scheduled).ok_or_else(no_task);
             }
         }
     }

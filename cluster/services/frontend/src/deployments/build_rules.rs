@@ -19,7 +19,10 @@ use super::changes::failed_precondition;
 use crate::{errors::Error, validation};
 
 pub(crate) fn change(ids: &mut BuildIds, operation: Operation, now: Timestamp) -> Result<(), Error> {
-    let mut needs_full = assignments(ids).any(is_fully_ramped);
+    let had_full = assignments(ids).any(is_fully_ramped) || ids.has_lost_full_rule;
+    // As in Temporal, once a queue has had a fully ramped rule, every removal that leaves none needs force.
+    let is_removal = matches!(operation, Operation::ReplaceAssignmentRule(_) | Operation::DeleteAssignmentRule(_));
+    let mut needs_full = had_full && is_removal;
     match operation {
         Operation::InsertAssignmentRule(insert) => {
             let at = index(insert.rule_index, usize::MAX)?.min(ids.assignments.len());
@@ -50,7 +53,9 @@ pub(crate) fn change(ids: &mut BuildIds, operation: Operation, now: Timestamp) -
         }
         Operation::DeleteCompatibleRedirectRule(delete) => remove_redirect(ids, &delete.source_build_id)?,
     }
-    if needs_full && !assignments(ids).any(is_fully_ramped) {
+    let has_full = assignments(ids).any(is_fully_ramped);
+    ids.has_lost_full_rule = had_full && !has_full && !ids.assignments.is_empty();
+    if needs_full && !has_full {
         return Err(failed_precondition(
             "no fully ramped assignment rule would remain: set force if new runs should go to unversioned \
                  workers",

@@ -8,7 +8,7 @@ use proto::temporal::api::{
         ListArchivedWorkflowExecutionsResponse,
     },
 };
-use replicator::{ids::RunKey, io::Failure};
+use replicator::{history::event::Attributes, ids::RunKey, io::Failure};
 
 use super::{Call, close_event, history, visibility};
 use crate::{errors::Error, frontend::Frontend, response::HistoryPage, validation};
@@ -43,12 +43,23 @@ pub(crate) async fn history(
         Filter::CloseEvent => EventSelection::Last,
         _ => EventSelection::Page(validation::page_size(request.maximum_page_size), from),
     };
-    let found = Box::pin(archives.history(call.namespace, &RunKey { workflow, run }, selection)).await;
+    let key = RunKey { workflow, run };
+    let found = Box::pin(archives.history(call.namespace, &key, selection)).await;
     let found = found.map_err(|cause| Failure::Unavailable(cause.0))?.ok_or(missing)?;
     let next_page_token =
         found.next.map(|(version, byte)| format!("{TOKEN_PREFIX}{version} {byte}")).unwrap_or_default().into();
     let mut page = HistoryPage { next_page_token, archived: true, ..HistoryPage::default() };
     let is_result = request.history_event_filter_type() == Filter::CloseEvent;
+    let first_event = if is_result {
+        let start = Box::pin(archives.history(call.namespace, &key, EventSelection::Page(1, None))).await;
+        start.map_err(|cause| Failure::Unavailable(cause.0))?.and_then(|start| start.events.into_iter().next())
+    } else {
+        found.events.first().cloned()
+    };
+    if let Some(Attributes::WorkflowExecutionStartedEventAttributes(started)) = first_event.and_then(|it| it.attributes)
+    {
+        page.serialization_context = started.propagated_nexus_serialization_context.map(Box::new);
+    }
     let shown = |event| if is_result { close_event::for_caller(call.caller, event) } else { event };
     page.history.extend(&Vec::from_iter(found.events.into_iter().map(shown)));
     Ok(page)
@@ -63,7 +74,8 @@ pub(crate) async fn list(
         .archives
         .as_ref()
         .ok_or_else(|| Error::invalid("Cluster is not configured for visibility archival."))?;
-    let (query, size) = (visibility::parse(&request.query, call)?, usize::try_from(request.page_size).unwrap_or(0));
+    let (query, size) =
+        (visibility::parse(frontend, &request.query, call)?, usize::try_from(request.page_size).unwrap_or(0));
     let page = archives
         .list(call.namespace, &query, size, &request.next_page_token)
         .await

@@ -74,7 +74,7 @@ pub(crate) async fn start(
     let total = if targets.is_empty() {
         frontend
             .visibility
-            .count(call.id(), &target_query(&request, names(call))?)
+            .count(call.id(), &target_query(&request, names(call).at(frontend.now()))?)
             .await
             .map_err(visibility_error)?
             .total
@@ -96,6 +96,15 @@ pub(crate) async fn start(
 
 fn check(operation: Option<&Operation>) -> Result<(), Error> {
     match operation {
+        Some(Operation::CancelNexusOperationsOperation(_)) => {
+            Err(Error::unsupported("cancel_nexus_operations_operation"))
+        }
+        Some(Operation::TerminateNexusOperationsOperation(_)) => {
+            Err(Error::unsupported("terminate_nexus_operations_operation"))
+        }
+        Some(Operation::DeleteNexusOperationsOperation(_)) => {
+            Err(Error::unsupported("delete_nexus_operations_operation"))
+        }
         Some(Operation::SignalOperation(signal)) if signal.signal.is_empty() => {
             Err(Error::invalid("must provide signal name"))
         }
@@ -160,7 +169,7 @@ pub(crate) async fn describe(
         total_operation_count: progress.total,
         complete_operation_count: progress.complete,
         failure_operation_count: progress.failed,
-        identity: identity(&start_request).to_owned(),
+        identity: batch::identity(&start_request).to_owned(),
         executions: executions.collect(),
         reason: start_request.reason,
         query: start_request.visibility_query,
@@ -199,6 +208,9 @@ fn state(status: Status) -> State {
 fn kind(request: &StartBatchOperationRequest) -> Kind {
     match &request.operation {
         None => Kind::Unspecified,
+        Some(Operation::CancelNexusOperationsOperation(_)) => Kind::CancelNexusOperation,
+        Some(Operation::TerminateNexusOperationsOperation(_)) => Kind::TerminateNexusOperation,
+        Some(Operation::DeleteNexusOperationsOperation(_)) => Kind::DeleteNexusOperation,
         Some(Operation::TerminationOperation(_)) => Kind::TerminateWorkflow,
         Some(Operation::SignalOperation(_)) => Kind::SignalWorkflow,
         Some(Operation::CancellationOperation(_)) => Kind::CancelWorkflow,
@@ -211,23 +223,6 @@ fn kind(request: &StartBatchOperationRequest) -> Kind {
         Some(Operation::CancelActivitiesOperation(_)) => Kind::CancelActivity,
         Some(Operation::TerminateActivitiesOperation(_)) => Kind::TerminateActivity,
         Some(Operation::DeleteActivitiesOperation(_)) => Kind::DeleteActivity,
-    }
-}
-
-fn identity(request: &StartBatchOperationRequest) -> &str {
-    match &request.operation {
-        Some(Operation::TerminationOperation(it)) => &it.identity,
-        Some(Operation::SignalOperation(it)) => &it.identity,
-        Some(Operation::CancellationOperation(it)) => &it.identity,
-        Some(Operation::DeletionOperation(it)) => &it.identity,
-        Some(Operation::ResetOperation(it)) => &it.identity,
-        Some(Operation::UpdateWorkflowOptionsOperation(it)) => &it.identity,
-        Some(Operation::UnpauseActivitiesOperation(it)) => &it.identity,
-        Some(Operation::ResetActivitiesOperation(it)) => &it.identity,
-        Some(Operation::UpdateActivityOptionsOperation(it)) => &it.identity,
-        Some(Operation::CancelActivitiesOperation(it)) => &it.identity,
-        Some(Operation::TerminateActivitiesOperation(it)) => &it.identity,
-        Some(Operation::DeleteActivitiesOperation(_)) | None => "",
     }
 }
 

@@ -49,6 +49,12 @@ pub(crate) async fn describe(
     for version in views::versions(&name, deployment) {
         version_summaries.push(summary(frontend, call, deployment, &version).await?);
     }
+    let mut update_state = RoutingConfigUpdateState::Completed;
+    for cluster in frontend.other_shares(call.namespace) {
+        if !frontend.namespaces.is_routed_alike(call.id(), &name, &cluster).await {
+            update_state = RoutingConfigUpdateState::InProgress;
+        }
+    }
     let info = WorkerDeploymentInfo {
         name,
         version_summaries,
@@ -56,7 +62,7 @@ pub(crate) async fn describe(
         routing_config: Some(views::config(deployment)),
         last_modifier_identity: deployment.modifier.clone(),
         manager_identity: deployment.manager.clone(),
-        routing_config_update_state: RoutingConfigUpdateState::Completed.into(),
+        routing_config_update_state: update_state.into(),
     };
     Ok(api::DescribeWorkerDeploymentResponse {
         conflict_token: views::conflict_token(deployment),

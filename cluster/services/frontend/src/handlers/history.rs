@@ -153,7 +153,7 @@ impl Reader<'_> {
             }
             None => Bytes::new(),
         };
-        Ok(HistoryPage { history, next_page_token, archived: false })
+        Ok(HistoryPage { history, next_page_token, archived: false, serialization_context: view.serialization_context })
     }
 
     /// Returns the event that closed the run, or no events while the run is open.
@@ -166,7 +166,11 @@ impl Reader<'_> {
             let end = view.next_event_id;
             let token = HistoryToken { first: EventId::FIRST, end, ..base_token(&view) };
             let next_page_token = if self.waits { token.encode(Direction::Forward) } else { Bytes::new() };
-            return Ok(HistoryPage { next_page_token, ..Default::default() });
+            return Ok(HistoryPage {
+                next_page_token,
+                serialization_context: view.serialization_context,
+                ..Default::default()
+            });
         }
         let first = view.last_batch.min(view.next_event_id.previous()).max(EventId::FIRST);
         let (batches, _) = page(self.frontend, &view, first, view.next_event_id, usize::MAX).await?;
@@ -176,7 +180,7 @@ impl Reader<'_> {
         let last = decode(last)?.events.pop().map(|event| close_event::for_caller(self.call.caller, event));
         let mut history = RawHistory::default();
         history.extend(last.as_slice());
-        Ok(HistoryPage { history, ..Default::default() })
+        Ok(HistoryPage { history, serialization_context: view.serialization_context, ..Default::default() })
     }
 
     /// Waits until the run satisfies the predicate or the long poll times out. Returns the run's state at that point.

@@ -27,7 +27,7 @@ use super::{
     poll::{self, PollOutcome},
     poll_workflow_task::RawResponse,
 };
-use crate::{errors::Error, frontend::Frontend, tokens::QueryToken, validation};
+use crate::{claim::undecodable, errors::Error, frontend::Frontend, tokens::QueryToken, validation};
 
 pub(crate) async fn dispatch(
     frontend: &Frontend,
@@ -50,14 +50,16 @@ pub(crate) async fn dispatch(
         Some(request::Variant::CancelOperation(_)) => {}
     }
     if !frontend.is_active_for(call.caller, call.namespace) {
-        let (current, active) = (frontend.cluster_info.cluster.to_string(), call.namespace.home().cluster.to_string());
-        return Err(Failure::NotActive { namespace: call.namespace.name.clone(), current, active }.into());
+        return Err(frontend.not_active(call.caller, call.namespace));
+    }
+    let name = dispatch_request.task_queue.unwrap_or_default().name;
+    if let Some(response) = dispatch_at_home(frontend, call, &name).await? {
+        return Ok(response);
     }
     let _waiting = frontend.long_polls.enter(call.namespace, call.caller.rpc.name)?;
     let now = frontend.now();
     request.scheduled_time = Some(now.into());
     let timeout = call.caller.deadline.map_or(Duration::ZERO, |deadline| deadline.since(now));
-    let name = dispatch_request.task_queue.unwrap_or_default().name;
     // A fresh id gives each request its own percentile in a ramp.
     let version = frontend.namespaces.routing(call.id()).version_for(
         QueueKind::Nexus.into(),
@@ -67,13 +69,33 @@ pub(crate) async fn dispatch(
     );
     let queue = QueueKey::new(call.id(), QueueKind::Nexus, name.as_str()).for_version(version);
     // Reserve some time for returning the response.
-    let answer = match frontend.matching.dispatch(queue, request, now + timeout * 19 / 20).await {
+    let deadline = now + timeout * 19 / 20;
+    // After a failover, the polls of workers that are connected to other clusters no longer come here.
+    let mut demotion = None;
+    let demoted = async { demotion = Some(frontend.until_demoted(call.caller, call.namespace).await) };
+    let outcome = frontend.matching.dispatch(queue, request, deadline, demoted).await;
+    let answer = match outcome {
         Ok(answer) => answer,
         Err(QueryError::NoPoller) => Answer::Silence(format!("upstream timeout: no worker polls task queue {name}")),
         Err(QueryError::Timeout) => Answer::Silence("upstream timeout".into()),
-        Err(QueryError::Moved) => return Err(Failure::ShardMoved.into()),
+        Err(QueryError::Moved) => return Err(demotion.unwrap_or_else(|| Failure::ShardMoved.into())),
     };
     Ok(DispatchResponse { answer: Some(answer) })
+}
+
+/// In a split namespace, a request waits in the cluster that has received it, so that no share depends on another. But if that cluster
+/// has no worker for it and may borrow none, the request goes to the home cluster. Returns `None` if the request is to wait here.
+async fn dispatch_at_home(frontend: &Frontend, call: Call<'_>, queue: &str) -> Result<Option<DispatchResponse>, Error> {
+    let home = &call.namespace.home().cluster;
+    let has_workers = || frontend.shares.is_polled_by_any_version(&QueueKey::new(call.id(), QueueKind::Nexus, queue));
+    if *home == frontend.cluster_info.cluster || !frontend.may_forward(call.caller, call.namespace) || has_workers() {
+        return Ok(None);
+    }
+    if frontend.shares.may_borrow(call.id()) {
+        return Ok(None);
+    }
+    let response = frontend.forward_if_connected(call.caller, home, call.id()).await?;
+    response.map(DispatchResponse::decode).transpose().map_err(undecodable)
 }
 
 pub(crate) async fn poll(

@@ -191,6 +191,7 @@ async fn wait_locally(
             () = wait_for_forwarder_shutdown(frontend, call) => {}
             () = wait_for_worker_shutdown(frontend, call, instance) => {}
             () = frontend.outlooks.until_unavailable(call.id()) => {}
+            () = until_deleted(frontend, call) => {}
             () = loan, if call.caller.was_forwarded() => {}
         }
     };
@@ -253,6 +254,14 @@ async fn until_split_is(frontend: &Frontend, call: Call<'_>, is_split: bool) {
             Some(changed) => namespace = changed,
             None => std::future::pending().await,
         }
+    }
+}
+
+/// Waits until the namespace is deleted. The worker's next poll may find a new namespace of the same name.
+async fn until_deleted(frontend: &Frontend, call: Call<'_>) {
+    let mut namespace = Some(call.namespace.clone());
+    while let Some(known) = namespace.filter(|it| !it.is_removed()) {
+        namespace = frontend.namespaces.changed(&known).await;
     }
 }
 

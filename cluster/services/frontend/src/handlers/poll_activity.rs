@@ -33,6 +33,7 @@ pub(crate) async fn poll(
     request: PollActivityTaskQueueRequest,
 ) -> Result<RawResponse, Error> {
     let until = poll::deadline(frontend, call)?;
+    validation::unset("session_options", request.session_options.as_ref())?;
     #[allow(deprecated, reason = "workers still send it")]
     let version = request.worker_version_capabilities.as_ref();
     let deployment = request.deployment_options.as_ref();
@@ -44,7 +45,7 @@ pub(crate) async fn poll(
         deployment: deployment.cloned(),
         version: version.cloned(),
         normal: None,
-        share: Some(rate_share(frontend, call, name)),
+        share: frontend.hosts.as_ref().map(|hosts| hosts.rate_share(call.id(), name)),
     };
     loop {
         let key = QueueKey::new(call.id(), QueueKind::Activity, name);
@@ -68,12 +69,6 @@ pub(crate) async fn poll(
             }
         }
     }
-}
-
-/// This host's part of a task queue's rate limits. They protect other systems, so the active clusters divide them too.
-fn rate_share(frontend: &Frontend, call: Call<'_>, queue: &str) -> f64 {
-    frontend.hosts.as_ref().map_or(1.0, |hosts| hosts.rate_share(call.id(), queue))
-        / call.namespace.active_clusters().count() as f64
 }
 
 /// Starts an activity for the worker. Returns `None` if it can no longer be started.

@@ -41,6 +41,7 @@ pub(crate) async fn poll(
     request: PollWorkflowTaskQueueRequest,
 ) -> Result<RawResponse, Error> {
     let until = poll::deadline(frontend, call)?;
+    validation::unset("session_options", request.session_options.as_ref())?;
     #[allow(deprecated, reason = "workers still send it")]
     let version = request.worker_version_capabilities.as_ref();
     let deployment = request.deployment_options.as_ref();

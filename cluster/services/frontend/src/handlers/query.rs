@@ -20,10 +20,10 @@ use proto::{
     },
 };
 use replicator::{
-    io::{self, DirectQuery, Failure, Response},
+    io::{self, Consistency, DirectQuery, Failure, Response},
     time::{Timestamp, proto_duration},
 };
-use tokio::time::sleep;
+use tokio::{select, time::sleep};
 use tonic::transport::Channel;
 
 use super::{Call, poll_workflow_task::encode_query_task};
@@ -54,9 +54,21 @@ pub(crate) async fn query(
         .await?
     {
         Response::Queried(answer) => Ok(*answer),
-        Response::QueryDirectly(direct) => query_directly(frontend, call, query, *direct, deadline).await,
+        Response::QueryDirectly(direct) => select! {
+            biased;
+            answer = query_directly(frontend, call, query, *direct, deadline) => answer,
+            // After a failover, the polls of workers that are connected to other clusters no longer come here.
+            refusal = until_query_is_stranded(frontend, call), if consistency == Consistency::Latest => Err(refusal),
+        },
         other => Err(unexpected(&other)),
     }
+}
+
+/// Waits for a failover, and then for as long as a worker that has the query already should need.
+async fn until_query_is_stranded(frontend: &Frontend, call: Call<'_>) -> Error {
+    let refusal = frontend.until_demoted(call.caller, call.namespace).await;
+    sleep(WORKER_GRACE_PERIOD).await;
+    refusal
 }
 
 /// Sends the query to a worker: to the one that has the run cached if there is one, otherwise to any.
@@ -223,6 +235,8 @@ fn enforce_size_limit(mut request: RespondQueryTaskCompletedRequest, sizes: Size
     }
     Box::new(request)
 }
+
+const WORKER_GRACE_PERIOD: Duration = Duration::from_millis(500);
 
 /// Delay before a query is sent to its queue's new host.
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);

@@ -60,6 +60,8 @@ pub(crate) async fn create(
     validation::schedule_id(&request.schedule_id, call.sizes)?;
     validation::request_id(&request.request_id, call.sizes)?;
     check(call, request.schedule.get_or_insert_default())?;
+    let time_skipping = request.initial_patch.as_ref().and_then(|patch| patch.time_skipping_config.as_ref());
+    validation::unset("initial_patch.time_skipping_config", time_skipping)?;
     let (id, acts) = (request.schedule_id.clone(), request.initial_patch.as_ref().is_some_and(acts_now));
     frontend.execute(workflow(call, &id), None, io::Call::CreateSchedule(Box::new(request))).await?;
     if acts {
@@ -126,6 +128,7 @@ pub(crate) async fn patch(
     validation::schedule_id(&request.schedule_id, call.sizes)?;
     validation::request_id(&request.request_id, call.sizes)?;
     let Some(patch) = &request.patch else { return Err(Error::invalid("Patch is not set on request.")) };
+    validation::unset("patch.time_skipping_config", patch.time_skipping_config.as_ref())?;
     for notes in [&patch.pause, &patch.unpause] {
         if notes.len() > MAX_NOTES_LENGTH {
             return Err(Error::invalid(format!("pause or unpause notes exceed {MAX_NOTES_LENGTH} bytes")));
@@ -232,7 +235,7 @@ pub(crate) async fn list(
     request: ListSchedulesRequest,
 ) -> Result<ListSchedulesResponse, Error> {
     let size = usize::try_from(request.maximum_page_size).unwrap_or(0);
-    let query = filter::parse_schedules(&request.query, names(call)).map_err(Error::invalid)?;
+    let query = filter::parse_schedules(&request.query, names(call).at(frontend.now())).map_err(Error::invalid)?;
     let page =
         frontend.visibility.list(call.id(), &query, size, &request.next_page_token).await.map_err(visibility_error)?;
     let Page { records, next } = page;
@@ -245,7 +248,7 @@ pub(crate) async fn count(
     call: Call<'_>,
     request: CountSchedulesRequest,
 ) -> Result<CountSchedulesResponse, Error> {
-    let query = filter::parse_schedules(&request.query, names(call)).map_err(Error::invalid)?;
+    let query = filter::parse_schedules(&request.query, names(call).at(frontend.now())).map_err(Error::invalid)?;
     let counted = frontend.visibility.count(call.id(), &query).await.map_err(visibility_error)?;
     Ok(CountSchedulesResponse { count: counted.total, groups: Vec::new() })
 }

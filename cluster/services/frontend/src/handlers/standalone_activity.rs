@@ -16,7 +16,7 @@ use proto::temporal::api::{
 };
 use replicator::{
     activity,
-    ids::{RunId, WorkflowKey},
+    ids::{RunId, RunKey, WorkflowKey},
     io::{self, Response, VisibilityRecord},
     search::value::visible_attributes,
     time::proto_duration,
@@ -24,8 +24,11 @@ use replicator::{
 use store::visibility::{Page, filter};
 
 use super::{
-    Call, public_id,
+    Call,
+    poll_activity::activity_task,
+    public_id,
     standalone::{self, Described, read_changed, read_when, run_id},
+    start::may_execute_eagerly,
     visibility::names,
 };
 use crate::{
@@ -46,12 +49,19 @@ pub(crate) async fn start(
     }
     let activity_id = request.activity_id.clone();
     let workflow = workflow(call, &activity_id);
+    request.request_eager_execution &= may_execute_eagerly(frontend, call, &request.identity);
     let request = io::Call::StartActivityExecution(Box::new(request));
-    let started = standalone::start(frontend, workflow, request, Error::for_activity).await?;
-    let run_id = started.run_id;
+    let response = frontend.call_shard(workflow.clone(), None, request).await.map_err(Error::for_activity)?;
+    let (run_id, started, eager_activity_task) = match response {
+        Response::Started(response) => (response.run_id, response.started, None),
+        Response::StartedActivityEagerly(run, task) => {
+            (run.to_string(), true, Some(activity_task(frontend, &RunKey { workflow, run }, *task)))
+        }
+        other => return Err(unexpected(&other)),
+    };
     let named = link::Activity { namespace: call.namespace.name.clone(), activity_id, run_id: run_id.clone() };
     let link = Some(Link { variant: Some(link::Variant::Activity(named)) });
-    Ok(StartActivityExecutionResponse { run_id, started: started.started, link })
+    Ok(StartActivityExecutionResponse { run_id, started, link, eager_activity_task })
 }
 
 pub(crate) async fn describe(
@@ -94,6 +104,7 @@ pub(crate) async fn poll(
     Ok(ended.map_or_else(Default::default, |ended| PollActivityExecutionResponse {
         run_id: ended.run_id,
         outcome: ended.outcome,
+        propagated_nexus_serialization_context: ended.info.and_then(|info| info.propagated_nexus_serialization_context),
     }))
 }
 
@@ -134,7 +145,7 @@ pub(crate) async fn list(
     call: Call<'_>,
     request: ListActivityExecutionsRequest,
 ) -> Result<ListActivityExecutionsResponse, Error> {
-    let query = filter::parse_activities(&request.query, names(call)).map_err(Error::invalid)?;
+    let query = filter::parse_activities(&request.query, names(call).at(frontend.now())).map_err(Error::invalid)?;
     let page = standalone::list(frontend, call, &query, request.page_size, &request.next_page_token).await?;
     let Page { records, next } = page;
     let executions = records.into_iter().map(|record| entry(record, call)).collect();
@@ -146,7 +157,7 @@ pub(crate) async fn count(
     call: Call<'_>,
     request: CountActivityExecutionsRequest,
 ) -> Result<CountActivityExecutionsResponse, Error> {
-    let query = filter::parse_activities(&request.query, names(call)).map_err(Error::invalid)?;
+    let query = filter::parse_activities(&request.query, names(call).at(frontend.now())).map_err(Error::invalid)?;
     let counted = standalone::count(frontend, call, &query).await?;
     let group =
         |group: proto::temporal::api::workflowservice::v1::count_workflow_executions_response::AggregationGroup| {

@@ -7,6 +7,7 @@ use proto::{
         common::v1::SearchAttributes,
         enums::v1::{NexusOperationWaitStage as Stage, WorkflowExecutionStatus},
         nexus::v1::NexusOperationExecutionListInfo,
+        nexus::v1::PropagatedSerializationContext,
         workflowservice::v1::{
             self as api, DescribeNexusOperationExecutionResponse as Description,
             count_nexus_operation_executions_response::AggregationGroup,
@@ -79,10 +80,14 @@ pub(crate) async fn poll(
     let Some(described) = read_when(frontend, call, named, has_reached_stage).await? else {
         return Ok(Default::default());
     };
+    let info = described.info.unwrap_or_default();
+    let context =
+        PropagatedSerializationContext { endpoint: info.endpoint, service: info.service, operation: info.operation };
     Ok(api::PollNexusOperationExecutionResponse {
+        propagated_nexus_serialization_context: Some(context),
         run_id: described.run_id,
         wait_stage: if described.outcome.is_some() { Stage::Closed } else { Stage::Started }.into(),
-        operation_token: described.info.unwrap_or_default().operation_token,
+        operation_token: info.operation_token,
         outcome: described.outcome.map(|outcome| match outcome {
             Outcome::Result(result) => polled::Outcome::Result(result),
             Outcome::Failure(failure) => polled::Outcome::Failure(failure),
@@ -124,7 +129,7 @@ pub(crate) async fn list(
     call: Call<'_>,
     request: api::ListNexusOperationExecutionsRequest,
 ) -> Result<api::ListNexusOperationExecutionsResponse, Error> {
-    let query = filter::parse_operations(&request.query, names(call)).map_err(Error::invalid)?;
+    let query = filter::parse_operations(&request.query, names(call).at(frontend.now())).map_err(Error::invalid)?;
     let page = standalone::list(frontend, call, &query, request.page_size, &request.next_page_token).await?;
     let operations = page.records.into_iter().map(|record| entry(record, call)).collect();
     Ok(api::ListNexusOperationExecutionsResponse { operations, next_page_token: page.next })
@@ -135,7 +140,7 @@ pub(crate) async fn count(
     call: Call<'_>,
     request: api::CountNexusOperationExecutionsRequest,
 ) -> Result<api::CountNexusOperationExecutionsResponse, Error> {
-    let query = filter::parse_operations(&request.query, names(call)).map_err(Error::invalid)?;
+    let query = filter::parse_operations(&request.query, names(call).at(frontend.now())).map_err(Error::invalid)?;
     let counted = standalone::count(frontend, call, &query).await?;
     let groups = counted
         .groups

@@ -22,9 +22,8 @@ pub(crate) async fn start(
     mut request: StartWorkflowExecutionRequest,
 ) -> Result<StartResponse, Error> {
     validation::start(&mut request, call.sizes)?;
-    // A share's tasks are for its own workers first.
-    request.request_eager_execution &= !(call.namespace.placement.is_split() && call.caller.was_forwarded());
-    request.request_eager_execution = request.request_eager_execution && is_admitted(frontend, call, &request.identity);
+    request.request_eager_execution =
+        request.request_eager_execution && may_execute_eagerly(frontend, call, &request.identity);
     validation::callbacks(&mut request.completion_callbacks, &frontend.allowed_destinations, &call.namespace.name)?;
     // SDKs send a callback's links twice, for servers that read only one of the two fields.
     request.links.retain(|link| !request.completion_callbacks.iter().any(|callback| callback.links.contains(link)));
@@ -40,6 +39,12 @@ pub(crate) async fn start(
         }
         other => Err(unexpected(&other)),
     }
+}
+
+/// Whether the caller of a start may get its first task with the response. A share's tasks are for its own workers first.
+pub(super) fn may_execute_eagerly(frontend: &Frontend, call: Call<'_>, identity: &str) -> bool {
+    let is_from_other_share = call.namespace.placement.is_split() && call.caller.was_forwarded();
+    !is_from_other_share && is_admitted(frontend, call, identity)
 }
 
 pub(crate) async fn signal_with_start(

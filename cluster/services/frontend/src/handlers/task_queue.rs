@@ -4,6 +4,8 @@
 
 use std::collections::BTreeMap;
 
+use bytes::Bytes;
+use futures_util::future::try_join_all;
 use matching::{DEFAULT_PRIORITY, Description, Load, QueueKey, QueueKind, SeenPoller};
 use prost::Message;
 use proto::temporal::api::{
@@ -24,9 +26,40 @@ use replicator::{
 };
 
 use super::{Call, reachability, task_queue_partitions};
-use crate::{deployments::views, errors::Error, frontend::Frontend, validation};
+use crate::{claim::undecodable, deployments::views, errors::Error, frontend::Frontend, validation};
 
 pub(crate) async fn describe(
+    frontend: &Frontend,
+    call: Call<'_>,
+    request: DescribeTaskQueueRequest,
+) -> Result<DescribeTaskQueueResponse, Error> {
+    // Whoever has forwarded the call adds up the parts. A caller that forbids forwarding asks for this cluster's part.
+    let wants_all = frontend.may_forward(call.caller, call.namespace) && !task_queue_partitions::wants_one_host(call);
+    if wants_all {
+        describe_all_shares(frontend, call, request).await
+    } else {
+        describe_cluster(frontend, call, request).await
+    }
+}
+
+/// The backlogs and pollers of a queue in all shares of its namespace. Fails while a share is unreachable, because a backlog of zero
+/// or a lack of pollers would be taken as proof.
+async fn describe_all_shares(
+    frontend: &Frontend,
+    call: Call<'_>,
+    request: DescribeTaskQueueRequest,
+) -> Result<DescribeTaskQueueResponse, Error> {
+    let encoded = &Bytes::from(request.encode_to_vec());
+    let own = describe_cluster(frontend, call, request).await?;
+    let others = frontend.other_shares(call.namespace).into_iter().map(|cluster| async move {
+        let part = frontend.call_for(call.caller, ("DescribeTaskQueue", encoded.clone()), &cluster, call.id()).await?;
+        DescribeTaskQueueResponse::decode(part).map_err(undecodable)
+    });
+    Ok(try_join_all(others).await?.into_iter().fold(own, task_queue_partitions::merged))
+}
+
+/// The part of a queue that the hosts of this cluster have.
+async fn describe_cluster(
     frontend: &Frontend,
     call: Call<'_>,
     mut request: DescribeTaskQueueRequest,
@@ -55,7 +88,7 @@ pub(crate) async fn describe(
     Ok(whole)
 }
 
-/// Describes the pollers and the backlog of one worker version.
+/// Describes the pollers and the backlog of one worker version, in all shares.
 pub(super) async fn describe_version(
     frontend: &Frontend,
     call: Call<'_>,
@@ -71,7 +104,7 @@ pub(super) async fn describe_version(
         report_stats: true,
         ..Default::default()
     };
-    describe(frontend, call, request).await
+    describe_all_shares(frontend, call, request).await
 }
 
 /// The versions of a queue that a request selects, with the names that it uses for them. The default is all versions.

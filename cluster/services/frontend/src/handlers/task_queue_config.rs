@@ -53,6 +53,7 @@ pub(crate) async fn update(
 }
 
 fn check(call: Call<'_>, kind: TaskQueueType, request: &api::UpdateTaskQueueConfigRequest) -> Result<(), Error> {
+    validation::unset("update_queue_concurrency_limit", request.update_queue_concurrency_limit.as_ref())?;
     validation::task_queue(Some(&TaskQueue { name: request.task_queue.clone(), ..TaskQueue::default() }), call.sizes)?;
     validation::identity(&request.identity, call.sizes)?;
     for (field, update) in [

@@ -54,7 +54,7 @@ pub(super) async fn describe_remote(
     queue: &str,
     request: Bytes,
 ) -> Vec<DescribeTaskQueueResponse> {
-    if !call.caller.header(LOCAL_ONLY_HEADER).is_empty() {
+    if wants_one_host(call) {
         return Vec::new();
     }
     let others = frontend.hosts.iter().flat_map(|hosts| hosts.other_partition_owners(call.id(), queue));
@@ -77,6 +77,11 @@ pub(super) async fn describe_remote(
         }
     });
     join_all(calls).await.into_iter().flatten().collect()
+}
+
+/// Whether another host of the cluster asks only for this host's partitions.
+pub(super) fn wants_one_host(call: Call<'_>) -> bool {
+    !call.caller.header(LOCAL_ONLY_HEADER).is_empty()
 }
 
 /// Merges two hosts' descriptions of a queue.

@@ -64,6 +64,7 @@ pub(crate) async fn poll(
         outcome: response.outcome,
         stage: response.stage,
         update_ref: response.update_ref,
+        propagated_nexus_serialization_context: response.propagated_nexus_serialization_context,
     })
 }
 
@@ -177,6 +178,7 @@ pub(super) async fn to_response(
         outcome,
         stage: stage.into(),
         link,
+        propagated_nexus_serialization_context: updated.serialization_context.map(|context| *context),
     })
 }
 

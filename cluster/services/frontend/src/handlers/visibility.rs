@@ -78,7 +78,7 @@ pub(crate) async fn count(
     call: Call<'_>,
     request: CountWorkflowExecutionsRequest,
 ) -> Result<CountWorkflowExecutionsResponse, Error> {
-    let query = parse(&request.query, call)?;
+    let query = parse(frontend, &request.query, call)?;
     let counted = frontend.visibility.count(call.id(), &query).await.map_err(visibility_error)?;
     Ok(counts(counted))
 }
@@ -92,7 +92,7 @@ async fn page(
 ) -> Result<(Vec<WorkflowExecutionInfo>, Bytes), Error> {
     // For the store, zero means "as many as fit".
     let size = usize::try_from(size).unwrap_or(0);
-    let query = parse(query, call)?;
+    let query = parse(frontend, query, call)?;
     let Page { records, next } =
         frontend.visibility.list(call.id(), &query, size, token).await.map_err(visibility_error)?;
     let names = names(call);
@@ -104,8 +104,8 @@ pub(super) fn names(call: Call<'_>) -> Names<'_> {
     Names::new(&call.namespace.extra_config.search_attribute_aliases)
 }
 
-pub(super) fn parse(query: &str, call: Call<'_>) -> Result<Query, Error> {
-    filter::parse(query, names(call)).map(filter::only_workflows).map_err(Error::invalid)
+pub(super) fn parse(frontend: &Frontend, query: &str, call: Call<'_>) -> Result<Query, Error> {
+    filter::parse(query, names(call).at(frontend.now())).map(filter::only_workflows).map_err(Error::invalid)
 }
 
 pub(super) fn visibility_error(error: VisibilityError) -> Error {

@@ -1,8 +1,9 @@
 //! Worker heartbeats and shutdown, and the methods that list and describe workers.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use config::Setting;
+use futures_util::future::join_all;
 use hosts::Service;
 use prost::Message;
 use proto::temporal::api::{
@@ -11,6 +12,7 @@ use proto::temporal::api::{
 };
 use replicator::{search::Names, time::Timestamp};
 use store::visibility::filter::{self, Value};
+use tokio::time::timeout;
 
 use super::Call;
 use crate::{errors::Error, frontend::Frontend, validation};
@@ -40,7 +42,7 @@ pub(super) fn cancels_polls_on_shutdown(frontend: &Frontend, namespace: &str) ->
     frontend.is_enabled(Setting::CancelPollsOnShutdown, namespace)
 }
 
-/// Handles a worker's shutdown. The worker may have polled on any host, here and in the active cluster, so all are
+/// Handles a worker's shutdown. The worker may have polled on any host, here and in every cluster that has a share, so all are
 /// notified. Its polls of normal queues on this host are cancelled last, because a task may be in flight to them.
 pub(crate) async fn shutdown(
     frontend: &Frontend,
@@ -49,14 +51,11 @@ pub(crate) async fn shutdown(
 ) -> Result<api::ShutdownWorkerResponse, Error> {
     request.worker_heartbeat.iter().try_for_each(check)?;
     if !request.sticky_task_queue.is_empty() {
+        frontend.shares.forget_sticky_queue(call.id(), &request.sticky_task_queue);
         frontend.matching.shutdown_worker(call.id(), &request.sticky_task_queue);
     }
     if !call.caller.is_internal {
-        if let Some(cluster) = frontend.forwarding_target(call.caller, call.namespace)
-            && let Err(status) = frontend.forward(call.caller, &cluster, call.id()).await
-        {
-            tracing::debug!(%cluster, %status, "failed to notify the active cluster of a worker's shutdown");
-        }
+        notify_other_clusters(frontend, call).await;
         for host in frontend.hosts.iter().flat_map(|hosts| hosts.others(Service::Matching)) {
             if let Err(error) = frontend.forward_to_host(&host, call.caller).await {
                 tracing::debug!(
@@ -76,6 +75,20 @@ pub(crate) async fn shutdown(
         frontend.workers.record_shutdown((call.id(), request.worker_instance_key));
     }
     Ok(api::ShutdownWorkerResponse {})
+}
+
+/// A cluster that does not respond has no task for the worker either, so the shutdown does not wait for it.
+async fn notify_other_clusters(frontend: &Frontend, call: Call<'_>) {
+    if !frontend.may_forward(call.caller, call.namespace) {
+        return;
+    }
+    let others = call.namespace.active_clusters().filter(|cluster| **cluster != frontend.cluster_info.cluster);
+    let notifications = Vec::from_iter(others.cloned()).into_iter().map(|cluster| async move {
+        if !matches!(timeout(NOTIFY_TIMEOUT, frontend.forward(call.caller, &cluster, call.id())).await, Ok(Ok(_))) {
+            tracing::debug!(%cluster, "failed to notify an active cluster of a worker's shutdown");
+        }
+    });
+    join_all(notifications).await;
 }
 
 pub(crate) async fn describe(
@@ -132,7 +145,7 @@ fn find(
 ) -> Result<Vec<Arc<WorkerHeartbeat>>, Error> {
     let keywords = (1..).zip(KEYWORD_ATTRIBUTES).map(|(number, name)| (format!("Keyword{number:02}"), name.to_owned()));
     let names: BTreeMap<_, _> = keywords.chain([("Datetime01".into(), "HeartbeatTime".into())]).collect();
-    let query = filter::parse(query, Names::new(&names)).map_err(Error::invalid)?;
+    let query = filter::parse(query, Names::new(&names).at(frontend.now())).map_err(Error::invalid)?;
     if query.group_by.is_some() || !query.order_by.is_empty() {
         return Err(Error::invalid("query cannot group or order workers"));
     }
@@ -200,3 +213,5 @@ fn list_info(worker: WorkerHeartbeat) -> WorkerListInfo {
 
 /// Maximum size of one heartbeat, in bytes.
 const MAX_HEARTBEAT_SIZE: usize = 64 << 10;
+
+const NOTIFY_TIMEOUT: Duration = Duration::from_secs(2);

@@ -74,6 +74,7 @@ pub(crate) fn standalone_activity(request: &StartActivityExecutionRequest, sizes
     }
     priority(request.priority.as_ref())?;
     links(&request.links)?;
+    super::limits::serialization_context(request.propagated_nexus_serialization_context.as_ref(), sizes)?;
     blob(request.input.as_ref(), sizes)?;
     blob(request.header.as_ref(), sizes)
 }

@@ -3,6 +3,7 @@
 use config::Setting;
 use prost::Message;
 use proto::temporal::api::common::v1::{Link, Memo, link::Variant};
+use proto::temporal::api::nexus::v1::PropagatedSerializationContext;
 
 use super::{Check, refuse};
 use crate::rates::Limits;
@@ -55,6 +56,22 @@ const MAX_PAGE_SIZE: usize = 256;
 const MAX_LINKS: usize = 10;
 
 const MAX_LINK: usize = 4000;
+
+/// The context that a Nexus handler passes on with a start or an update.
+pub(super) fn serialization_context(context: Option<&PropagatedSerializationContext>, sizes: SizeLimits) -> Check {
+    let Some(context) = context else { return Ok(()) };
+    for (field, text) in
+        [("endpoint", &context.endpoint), ("service", &context.service), ("operation", &context.operation)]
+    {
+        if sizes.id < text.len() {
+            return refuse(format!(
+                "propagated_nexus_serialization_context.{field} exceeds the limit of {} bytes",
+                sizes.id
+            ));
+        }
+    }
+    Ok(())
+}
 
 /// The identity of the caller.
 pub(crate) fn identity(identity: &str, sizes: SizeLimits) -> Check {

@@ -45,6 +45,11 @@ use crate::errors::Error;
 /// The outcome of a check.
 pub(crate) type Check = Result<(), Error>;
 
+/// A field that asks for a behaviour which the server lacks.
+pub(crate) fn unset<T>(field: &str, value: Option<&T>) -> Check {
+    value.map_or(Ok(()), |_| Err(Error::unsupported(field)))
+}
+
 fn refuse(message: impl Into<String>) -> Check {
     Err(Error::invalid(message))
 }

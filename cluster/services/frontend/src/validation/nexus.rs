@@ -20,7 +20,7 @@ pub(crate) fn callbacks(callbacks: &mut [Callback], allowed: &AllowedDestination
     for callback in callbacks {
         links(&callback.links)?;
         let Some(Variant::Nexus(to)) = &mut callback.variant else {
-            return refuse("completion_callbacks: only the variant nexus is supported");
+            return refuse("completion_callbacks: only the variant nexus is supported, not internal or nexus_handler");
         };
         if MAX_URL_LENGTH < to.url.len() {
             return refuse(format!("invalid url: url length longer than max length allowed of {MAX_URL_LENGTH}"));

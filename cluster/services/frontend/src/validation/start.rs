@@ -9,7 +9,7 @@ use proto::temporal::api::{
 
 use super::{
     Check,
-    limits::{SizeLimits, blob, links, memo, request_id},
+    limits::{SizeLimits, blob, links, memo, request_id, serialization_context},
     priority::priority,
     queue::task_queue,
     refuse,
@@ -44,6 +44,7 @@ pub(crate) fn start(request: &mut StartWorkflowExecutionRequest, sizes: SizeLimi
     }
     priority(request.priority.as_ref())?;
     links(&request.links)?;
+    serialization_context(request.propagated_nexus_serialization_context.as_ref(), sizes)?;
     blob(request.input.as_ref(), sizes)?;
     memo(request.memo.as_ref(), sizes)?;
     fill_retry_defaults(request.retry_policy.as_mut());

@@ -7,7 +7,7 @@ use proto::temporal::api::{
 
 use super::{
     Check,
-    limits::{SizeLimits, blob, links},
+    limits::{SizeLimits, blob, links, serialization_context},
     refuse,
 };
 use crate::errors::Error;
@@ -28,6 +28,7 @@ pub(crate) fn update(request: &mut UpdateWorkflowExecutionRequest, sizes: SizeLi
         return refuse("invalid *update.Request: request_id is required when completion_callbacks are set");
     }
     links(&inner.links)?;
+    serialization_context(inner.propagated_nexus_serialization_context.as_ref(), sizes)?;
     blob(input.args.as_ref(), sizes)?;
     let policy = request.wait_policy.get_or_insert_default();
     match policy.lifecycle_stage() {

@@ -2,6 +2,7 @@
 
 mod locality;
 mod rerouting;
+mod shares;
 mod stored;
 
 #[cfg(test)]
@@ -19,6 +20,7 @@ use replicator_types::{
     time::Timestamp,
 };
 
+pub use self::shares::Sharing;
 use crate::{
     backlog::Rank,
     demand::{HostId, RemoteDemand},
@@ -65,6 +67,8 @@ pub struct TaskQueues {
     routings: Routings,
     /// Rate limits of queues that operators have configured, by unversioned key.
     throttles: BTreeMap<QueueKey, Throttle>,
+    /// The namespaces that are split.
+    sharings: BTreeMap<NamespaceId, Sharing>,
     /// The poller demand of other hosts.
     remote_demand: RemoteDemand,
     /// Whether other hosts own partitions of the queues.
@@ -289,8 +293,8 @@ impl TaskQueues {
         let key = self.load(now, key);
         let id = PollerId(self.next());
         self.polls.insert(id, key.clone());
-        self.configure(now, &key, poller.share);
         self.queue(&key).enter(now, id, poller);
+        self.configure(now, &key);
         self.pump(now, &key);
         Ok(id)
     }
@@ -316,6 +320,9 @@ impl TaskQueues {
 
     /// Handles the shutdown of a sticky queue's worker. Its backlog moves to the normal queues immediately.
     pub fn shutdown_worker(&mut self, now: Timestamp, namespace: NamespaceId, sticky: &str) {
+        if let Some(sharing) = self.sharings.get_mut(&namespace) {
+            sharing.borrowed_sticky_queues.remove(sticky);
+        }
         for key in self.versions(&QueueKey::new(namespace, QueueKind::Sticky, sticky)) {
             self.abandon_sticky_queue(now, &key);
         }
@@ -472,7 +479,17 @@ impl TaskQueues {
     }
 
     fn is_polled(&self, now: Timestamp, key: &QueueKey) -> bool {
-        self.queues.get(key).is_some_and(|queue| queue.is_polled(now, key.kind))
+        self.queues.get(key).is_some_and(|queue| queue.is_polled(now, key.kind)) || self.is_borrowed(key)
+    }
+
+    /// Removes a query that no worker has got. Returns whether it was still waiting.
+    pub fn withdraw_query(&mut self, id: QueryId) -> bool {
+        let waits = |query: &Query| self.queues.get(&query.queue).is_some_and(|it| it.holds_query(query.arrived, id));
+        let is_waiting = self.queries.get(&id).is_some_and(waits);
+        if is_waiting {
+            self.end_query(id);
+        }
+        is_waiting
     }
 
     /// Removes a query that got its response or whose caller has gone.
@@ -579,9 +596,8 @@ impl TaskQueues {
     /// Put a task into the queue where it belongs now, and return that queue.
     fn place(&mut self, now: Timestamp, name: TaskName) -> Arc<QueueKey> {
         let task = &self.tasks[&name];
-        let is_origin_polled = || self.queues.get(&task.origin).is_some_and(|q| q.is_polled(now, task.origin.kind));
         let key = match &task.normal {
-            Some(normal) if !is_origin_polled() => normal.clone(),
+            Some(normal) if !self.is_polled(now, &task.origin) => normal.clone(),
             _ => task.origin.clone(),
         };
         let (rank, age) = (task.rank.clone(), (task.scheduled_time, task.serial));
@@ -695,7 +711,7 @@ impl TaskQueues {
             return key.clone();
         }
         let key = Arc::new(key);
-        self.queues.insert(key.clone(), Queue::new(now));
+        self.queues.insert(key.clone(), Queue::new(now, self.rate_fraction(&key)));
         self.checks.insert((now + IDLE_TIMEOUT, key.clone()));
         key
     }

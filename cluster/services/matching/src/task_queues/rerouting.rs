@@ -47,8 +47,7 @@ impl TaskQueues {
         self.routings.insert(namespace, routing);
         let queues: Vec<_> = self.queues.keys().filter(|key| key.namespace == namespace).cloned().collect();
         for key in &queues {
-            let share = self.queue(key).share;
-            self.configure(now, key, share);
+            self.configure(now, key);
             self.queue(key).backlog.wake(Timestamp::MAX);
         }
         // Requeue in dispatch order, because waiting polls take whatever is placed first.
@@ -60,9 +59,10 @@ impl TaskQueues {
     }
 
     /// Applies the operator's configuration to a queue.
-    pub(super) fn configure(&mut self, now: Timestamp, key: &QueueKey, share: Option<f64>) {
+    pub(super) fn configure(&mut self, now: Timestamp, key: &QueueKey) {
+        let (host_share, cluster_fraction) = (self.queue(key).share, self.rate_fraction(key));
         if let Some(config) = Routing::of(&self.routings, key.namespace).config(key.kind.into(), &key.name) {
-            self.throttles.entry(key.for_version(None)).or_default().set(now, config, share);
+            self.throttles.entry(key.for_version(None)).or_default().set(now, config, host_share, cluster_fraction);
         }
     }
 

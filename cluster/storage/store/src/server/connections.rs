@@ -7,7 +7,11 @@ use std::{
 };
 
 use sqlx::{Connection as _, Database, Transaction, pool::PoolConnection};
-use tokio::{sync::Mutex, time::Instant};
+use tokio::{
+    select,
+    sync::Mutex,
+    time::{Instant, sleep},
+};
 
 use super::{Options, primary::Primary};
 
@@ -45,6 +49,8 @@ pub(crate) struct Connections<D: Database> {
     recent: std::sync::Mutex<Vec<CheckedOut<D>>>,
     /// Each caller holds a clone while it acquires a connection.
     acquiring: Arc<()>,
+    /// When the log last said that the database opens no further connection.
+    warned_of_limit: std::sync::Mutex<Option<Instant>>,
     /// Locked while the password is renewed.
     options: Mutex<Options<DriverOptions<D>>>,
 }
@@ -59,6 +65,7 @@ where
             primary,
             recent: Default::default(),
             acquiring: Arc::default(),
+            warned_of_limit: Default::default(),
             options: Mutex::new(options.clone()),
         })
     }
@@ -99,7 +106,7 @@ where
     /// If the server rejects the login, the password is renewed.
     async fn acquire_from_pool(&self) -> Result<PoolConnection<D>, sqlx::Error> {
         let used = self.pool.connect_options();
-        match self.pool.acquire().await {
+        match self.acquire_within_server_limit().await {
             // SQLSTATE class 28. PgBouncer reports a protocol violation instead.
             Err(sqlx::Error::Database(cause))
                 if cause.code().is_some_and(|code| code.starts_with("28") || code == "08P01") =>
@@ -113,9 +120,47 @@ where
                     self.pool.set_connect_options(renewed.map_err(|why| sqlx::Error::Configuration(why.into()))?);
                 }
                 drop(options);
-                self.pool.acquire().await
+                self.acquire_within_server_limit().await
             }
             acquired => acquired,
+        }
+    }
+
+    /// The database or its pooler may allow fewer connections than the pool. A caller for which the pool has begun to open one would then
+    /// fail, although the open ones become idle again and again. So such a caller starts over as soon as one of them is idle.
+    async fn acquire_within_server_limit(&self) -> Result<PoolConnection<D>, sqlx::Error> {
+        let deadline = Instant::now() + self.pool.options().get_acquire_timeout();
+        loop {
+            select! {
+                biased;
+                acquired = self.pool.acquire() => match acquired {
+                    Err(error) if is_connection_limit(&error) && 0 < self.pool.size() && Instant::now() < deadline => {
+                        self.warn_of_limit();
+                        sleep(IDLE_CHECK_INTERVAL).await;
+                    }
+                    acquired => return acquired,
+                },
+                () = self.until_idle_after(CONNECT_PATIENCE), if Instant::now() < deadline => self.warn_of_limit(),
+            }
+        }
+    }
+
+    async fn until_idle_after(&self, patience: Duration) {
+        sleep(patience).await;
+        while self.pool.num_idle() == 0 {
+            sleep(IDLE_CHECK_INTERVAL).await;
+        }
+    }
+
+    fn warn_of_limit(&self) {
+        let mut warned = self.warned_of_limit.lock().unwrap_or_else(PoisonError::into_inner);
+        if warned.is_none_or(|time| WARNING_INTERVAL <= time.elapsed()) {
+            *warned = Some(Instant::now());
+            tracing::warn!(
+                max_conns = self.pool.options().get_max_connections(),
+                "the database is slow to open a further connection, or refuses to, so calls wait for the open ones; \
+                 if it allows fewer than maxConns, lower maxConns"
+            );
         }
     }
 
@@ -155,6 +200,19 @@ impl<D: Database> Drop for Connections<D> {
         self.recent().drain(..).for_each(|it| drop(it.connection.detach()));
     }
 }
+
+/// Whether PgBouncer, MySQL or MariaDB has refused a connection because it has too many. After PostgreSQL's refusal, the pool itself tries again.
+fn is_connection_limit(error: &sqlx::Error) -> bool {
+    let Some(message) = error.as_database_error().map(|cause| cause.message()) else { return false };
+    ["no more connections allowed", "Too many connections", "max_user_connections"]
+        .iter()
+        .any(|text| message.contains(text))
+}
+
+/// A connection to a database in the same region opens well within this time.
+const CONNECT_PATIENCE: Duration = Duration::from_millis(250);
+const IDLE_CHECK_INTERVAL: Duration = Duration::from_millis(10);
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// After this time a connection passes through the pool, which enforces its lifetime.
 const MAX_CHECKOUT: Duration = Duration::from_secs(1);

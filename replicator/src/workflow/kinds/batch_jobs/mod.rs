@@ -7,7 +7,7 @@ use alloc::format;
 use proto::{
     meridian::batch::v1::Progress,
     temporal::api::{
-        common::v1::{Memo, WorkflowType},
+        common::v1::{Memo, SearchAttributes, WorkflowType},
         history::v1::WorkflowExecutionCompletedEventAttributes,
         workflowservice::v1::{StartBatchOperationRequest, StartWorkflowExecutionRequest},
     },
@@ -19,6 +19,7 @@ use crate::{
     defects::{Defect, planted},
     history::event::Attributes,
     io::{Failure, Request, Response},
+    search::value::keyword,
     workflow::{
         api_values::normal_queue,
         kinds::definition::KindState,
@@ -48,11 +49,18 @@ pub(in crate::workflow) fn begin(
         workflow_type: Some(WorkflowType { name: batch::TYPE.into() }),
         task_queue: Some(normal_queue(batch::QUEUE)),
         memo: Some(Memo { fields: job.encode() }),
+        search_attributes: Some(search_attributes(&draft.namespace.name, params)),
         ..StartWorkflowExecutionRequest::default()
     };
     let run = start::create(draft, &request, None);
     draft.transition(run).expect("it was just created").schedule_workflow_task();
     Ok(Response::Done)
+}
+
+/// The attributes by which a query on batch jobs finds who has started them.
+fn search_attributes(namespace: &str, params: &StartBatchOperationRequest) -> SearchAttributes {
+    let attributes = [("BatcherNamespace", namespace), ("BatcherUser", batch::identity(params))];
+    SearchAttributes { indexed_fields: attributes.map(|(name, value)| (name.into(), keyword(value))).into() }
 }
 
 /// Record a job's progress, and complete the job if it is done.

@@ -356,6 +356,12 @@ pub(in crate::workflow) fn fill_in_start_request(
     }
 }
 
+/// The time after which the workflow with this id must not be started, if the run is a schedule that is starting it.
+pub(in crate::workflow) fn start_deadline(state: &MutableState, workflow_id: &str) -> Option<prost_types::Timestamp> {
+    let starting = SchedulerState::decode(&state.execution.memo).filter(|_| state.is_schedule())?.state.starting;
+    starting.into_iter().find(|action| action.workflow_id == workflow_id)?.start_deadline
+}
+
 /// The signal payload that reports a closed workflow to its schedule.
 pub(in crate::workflow) fn close_report(state: &MutableState, closed: &HistoryEvent) -> Payloads {
     let (result, failure) = match &closed.attributes {

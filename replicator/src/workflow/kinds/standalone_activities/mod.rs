@@ -66,6 +66,9 @@ impl MutableState {
         info.state_size_bytes = self.local.history_size;
         info.search_attributes = Some(SearchAttributes { indexed_fields: self.execution.search_attributes.clone() });
         info.links = stored.links;
+        info.eager_execution_accepted = stored.is_eager;
+        info.propagated_nexus_serialization_context
+            .clone_from(&start.attributes.propagated_nexus_serialization_context);
         info.header.clone_from(&start.attributes.header);
         info.user_metadata.clone_from(&start.user_metadata);
         info.canceled_reason = stored.cancel.map(|cancel| cancel.reason).unwrap_or_default();

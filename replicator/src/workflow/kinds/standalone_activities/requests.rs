@@ -28,8 +28,8 @@ use crate::{
             standalone::{is_repeated, start_run},
             standalone_activities::state::ActivityState,
         },
-        request::find,
-        transaction::draft::Draft,
+        request::{find, start_activity_eagerly},
+        transaction::draft::{Draft, Transition},
     },
 };
 
@@ -75,6 +75,7 @@ pub(in crate::workflow) fn start(
         workflow_id_reuse_policy: reuse.into(),
         workflow_id_conflict_policy: conflict.into(),
         memo: Some(Memo { fields: ActivityState { links: params.links.clone(), ..ActivityState::default() }.encode() }),
+        propagated_nexus_serialization_context: params.propagated_nexus_serialization_context.clone(),
         search_attributes: params.search_attributes.clone(),
         header: params.header.clone(),
         workflow_start_delay: params.start_delay,
@@ -89,7 +90,16 @@ pub(in crate::workflow) fn start(
         priority: params.priority.clone(),
         ..StartWorkflowExecutionRequest::default()
     };
-    let response = start_run(draft, &request, |transition| transition.begin_standalone(attributes))?;
+    let mut eager = None;
+    let response = start_run(draft, &request, |transition| {
+        transition.begin_standalone(attributes);
+        if params.request_eager_execution {
+            eager = start_for_caller(transition, &params.identity);
+        }
+    })?;
+    if let Some(started) = eager {
+        return Ok(started);
+    }
     if params.on_conflict_options.is_some_and(|options| options.attach_links)
         && let Some(mut transition) = draft.resolve(None).and_then(|run| draft.transition(run))
         && transition.run.state.execution.is_running()
@@ -97,6 +107,18 @@ pub(in crate::workflow) fn start(
         transition.link_standalone(&params.links);
     }
     Ok(response)
+}
+
+/// Starts the first attempt of a new activity for its caller, unless the attempt has to wait.
+fn start_for_caller(transition: &mut Transition<'_>, identity: &str) -> Option<Response> {
+    let scheduled = transition.run.state.only_activity()?.scheduled;
+    if transition.now < transition.run.state.execution_time() {
+        return None;
+    }
+    let task = start_activity_eagerly(transition, scheduled, identity, None)?;
+    let stored = ActivityState { is_eager: true, ..transition.run.state.activity_state() };
+    transition.upsert_memo(stored.encode());
+    Some(Response::StartedActivityEagerly(transition.run.state.run.run, Box::new(task)))
 }
 
 pub(in crate::workflow) fn describe(draft: &Draft<'_>, request: &Request) -> Result<Response, Failure> {

@@ -85,7 +85,7 @@ fn digits(text: &str, count: usize) -> Option<i64> {
     (text.len() == count && text.bytes().all(|byte| byte.is_ascii_digit())).then(|| text.parse().ok())?
 }
 
-/// Nanoseconds of a duration in Go's notation or as `hh:mm:ss`.
+/// Nanoseconds of a duration in Go's notation with the further unit `d`, or as `hh:mm:ss`.
 pub(super) fn duration(text: &str) -> Option<i64> {
     if text.contains(':') {
         let mut parts = text.split(':').map(|part| digits(part, part.len().clamp(1, 9)));
@@ -116,6 +116,7 @@ pub(super) fn duration(text: &str) -> Option<i64> {
             "s" => 1_000_000_000,
             "m" => 60_000_000_000,
             "h" => 3_600_000_000_000,
+            "d" => 86_400_000_000_000,
             _ => return None,
         };
         let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
@@ -156,6 +157,7 @@ mod tests {
             ("1.5h", Some(5400 * SECOND)),
             ("-1.5s", Some(-3 * SECOND / 2)),
             ("10ns", Some(10)),
+            ("1d12h", Some(129_600 * SECOND)),
             ("2us3µs", Some(5000)),
             (".5ms", Some(500_000)),
             ("01:30:00", Some(5400 * SECOND)),

@@ -3,7 +3,10 @@
 //! The depth and number of conditions are bounded, so that neither this parser nor code that walks its result can
 //! overflow the stack.
 
-use replicator_types::search::{Names, Type};
+use replicator_types::{
+    search::{Names, Type},
+    time::Timestamp,
+};
 
 use super::{
     Comparison, Condition, Order, Query, Value,
@@ -265,6 +268,9 @@ impl Parser<'_> {
     }
 
     fn value(&mut self, attribute: &Attribute) -> Result<Value, String> {
+        if let Some(now) = self.names.now().filter(|_| self.is("NOW")) {
+            return self.relative_time(attribute, now);
+        }
         match self.peek() {
             TokenKind::Word(word) if self.tokens[self.next + 1].kind == TokenKind::Open => {
                 Err(format!("operation is not supported: function '{}'", Shortened(word)))
@@ -283,6 +289,42 @@ impl Parser<'_> {
             }
             _ => Err(self.unexpected()),
         }
+    }
+
+    /// `NOW()`, plus or minus a duration in quotes or a number of nanoseconds.
+    fn relative_time(&mut self, attribute: &Attribute, now: Timestamp) -> Result<Value, String> {
+        if attribute.public_type() != Type::Datetime {
+            return Err(format!("operation is not supported: NOW() for {}, which is not a Datetime", attribute.name()));
+        }
+        self.next += 1;
+        for parenthesis in [TokenKind::Open, TokenKind::Close] {
+            if *self.peek() != parenthesis {
+                return Err(self.unexpected());
+            }
+            self.next += 1;
+        }
+        let sign = match self.peek() {
+            TokenKind::Operator("+") => 1,
+            TokenKind::Operator("-") => -1,
+            // Without a space, the minus is a part of the number.
+            TokenKind::Number(text) if text.starts_with('-') => return self.offset(now, 1),
+            _ => return Ok(Value::Number(now.0)),
+        };
+        self.next += 1;
+        self.offset(now, sign)
+    }
+
+    fn offset(&mut self, now: Timestamp, sign: i64) -> Result<Value, String> {
+        let nanos = match self.peek() {
+            TokenKind::Text(text) => literal::duration(text),
+            TokenKind::Number(text) => text.parse().ok(),
+            _ => None,
+        };
+        let nanos: i64 = nanos.ok_or_else(|| {
+            format!("invalid expression: expected a duration after NOW(), as in NOW() - '5h', found {}", self.peek())
+        })?;
+        self.next += 1;
+        Ok(Value::Number(now.0.saturating_add(nanos.saturating_mul(sign))))
     }
 
     fn values(&mut self, attribute: &Attribute) -> Result<Vec<Value>, String> {
