@@ -36,7 +36,11 @@ impl WorkflowRoute<'_> {
     ///
     /// [`moved`], after too many attempts.
     pub(super) async fn next(&mut self) -> Result<Option<Host>, Status> {
-        let Some(hosts) = self.hosts else { return Ok(None) };
+        let Some(hosts) = self.hosts else {
+            // No other host can be asked, so the caller must try again.
+            self.tries += 1;
+            return if self.tries == 1 { Ok(None) } else { Err(moved()) };
+        };
         while self.tries < MAX_ATTEMPTS {
             if self.tries > 0 {
                 sleep(RETRY_INTERVAL).await;

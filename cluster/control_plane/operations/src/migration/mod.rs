@@ -79,7 +79,7 @@ impl Operations {
                 }
             };
             match response {
-                Err(status) if is_moved(&status) && self.shards.hosts.is_some() => {}
+                Err(status) if is_moved(&status) => {}
                 response => return response,
             }
         }

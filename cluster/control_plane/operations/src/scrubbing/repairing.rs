@@ -5,8 +5,9 @@
 //! | The record and the items | Their checksums prove the events, from whichever cluster. Tasks follow from the state. |
 //! | Less | A peer's copy that matches its own checksums, if that peer has every write of this cluster. |
 //!
-//! A run that was rolled back matches its checksums, and only its missing tasks give it away. So new tasks are generated only after
-//! the peers were asked: an activity that has completed since would otherwise run again.
+//! A run that was rolled back matches its checksums. Only the rows that follow from its state give it away: its tasks, its pointer and
+//! its visibility record. So those are written anew only after the peers were asked: otherwise the repair would erase the evidence,
+//! and an activity that has completed since would run again.
 
 use std::{collections::BTreeSet, sync::atomic::Ordering::Relaxed, time::Duration};
 
@@ -130,8 +131,7 @@ impl Case<'_> {
         }
         let store = &self.here.scrubbing.store;
         seen.current = store.current(self.shard, &self.run.workflow).await.map_err(unavailable)?.map(|it| it.run.run);
-        let needs_peers =
-            seen.faults != [Fault::Visibility] && !(self.remedy == Remedy::Discard && seen.state.is_none());
+        let needs_peers = !(self.remedy == Remedy::Discard && seen.state.is_none());
         let (copies, problems) = match needs_peers {
             true => {
                 self.here.copies(self.namespace, self.run, seen.state.as_ref().map(MutableState::start_clock)).await
@@ -149,6 +149,7 @@ impl Case<'_> {
     async fn plan_with_state(&self, seen: &Inspection, own: MutableState, peers: &Peers) -> Result<Plan, Status> {
         let outline = Outline::of(&own);
         let lacks_tasks = seen.faults.iter().any(|fault| matches!(fault, Fault::Tasks(_) | Fault::Pointer));
+        let may_be_rolled_back = lacks_tasks || seen.faults.contains(&Fault::Visibility);
         let is_active = self.is_active();
         let eraser = peers.copies.iter().find(|copy| copy.state.is_none() && copy.has_had_start);
         let eraser = eraser.filter(|_| own.is_open() && (lacks_tasks || self.compares && !is_active));
@@ -174,12 +175,13 @@ impl Case<'_> {
             let theirs = Outline::of(state);
             theirs.has_all_events_of(&outline) && !outline.has_all_events_of(&theirs)
         };
-        if let Some((copy, state)) = peers.states().find(|(_, state)| lacks_tasks && is_ahead(state)) {
+        if let Some((copy, state)) = peers.states().find(|(_, state)| may_be_rolled_back && is_ahead(state)) {
             found.tasks = [self.stored_tasks().await?, own.outstanding().collect()].concat();
             found.branches = own.local.replaced_branches;
             return self.take_copy(fault, found, copy, state, peers).await;
         }
-        let is_unconfirmed = lacks_tasks && own.is_open() && peers.copies.is_empty() && !peers.problems.is_empty();
+        let is_unconfirmed =
+            may_be_rolled_back && own.is_open() && peers.copies.is_empty() && !peers.problems.is_empty();
         if is_unconfirmed && self.remedy != Remedy::Accept {
             return Ok(Plan::Refuse(fault, format!("it may have been rolled back, and {}", peers.explain())));
         }
