@@ -19,10 +19,10 @@ impl Shard {
     pub fn namespace_status(&self, id: NamespaceId) -> Option<NamespaceStatus> {
         let namespace = self.meta.namespaces.get(&id).filter(|_| self.is_ready())?;
         let is_known = |name: &ClusterName| {
-            self.meta
-                .topology
+            let (topology, announced) = (&self.meta.topology, self.sender.peer_features());
+            topology
                 .id_of(name)
-                .is_some_and(|id| self.meta.topology.is_temporal(id) || self.sender.peer_features().contains(id))
+                .is_some_and(|id| topology.is_temporal(id) || topology.features_of(id, announced).is_some())
         };
         let unannounced = namespace.members().filter(|name| *name != self.meta.topology.current() && !is_known(name));
         Some(NamespaceStatus {

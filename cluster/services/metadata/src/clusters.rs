@@ -31,9 +31,9 @@ use crate::{
     documents,
     introduction::{Introduction, ShardCounts},
     peer::{Peer, PeerChannel, TemporalPeer, is_address},
+    peer_tags,
     ports::{Ports, add_api_key},
     status::{cluster_not_found, unavailable},
-    temporal_tags,
 };
 
 /// This cluster, as its configuration describes it.
@@ -238,7 +238,7 @@ impl Clusters {
         let view = self.view();
         self.check_remote(&view, &response).map_err(invalid_config)?;
         let name = ClusterName::from(response.cluster_name.as_str());
-        let tags = temporal_tags::of(&response);
+        let tags = peer_tags::of(&response);
         let record = ClusterMetadata {
             cluster_name: response.cluster_name,
             history_shard_count: response.history_shard_count,
@@ -283,7 +283,7 @@ impl Clusters {
         let _writing = self.writing.lock().await;
         let (view, shards) = (self.view(), response.history_shard_count);
         let known = view.records.get(name).filter(|known| known.cluster_id == response.cluster_id);
-        let tags = temporal_tags::of(&response);
+        let tags = peer_tags::of(&response);
         let is_outdated = |known: &&ClusterMetadata| known.history_shard_count != shards || known.tags != tags;
         let Some(known) = known.filter(is_outdated) else { return Ok(()) };
         self.check_remote(&view, &response).map_err(invalid_config)?;
@@ -299,7 +299,7 @@ impl Clusters {
         let view = self.view();
         self.check_remote(&view, &found).map_err(invalid_config)?;
         let known = view.records.get(&found.cluster_name.as_str().into()).ok_or_else(cluster_not_found)?;
-        let (tags, history_shard_count) = (temporal_tags::of(&found), found.history_shard_count);
+        let (tags, history_shard_count) = (peer_tags::of(&found), found.history_shard_count);
         let record = ClusterMetadata { cluster_id: found.cluster_id, history_shard_count, tags, ..known.clone() };
         if record.initial_failover_version != found.initial_failover_version {
             return Err(invalid_config("the new database of a peer has another initial failover version"));
@@ -649,8 +649,11 @@ fn build(
                 .map_err(|error| OpenError::Contradiction(format!("cluster {name}: {error}")))?;
             let shard_count = u32::try_from(record.history_shard_count).unwrap_or(0);
             view.federation.topology.set_shards(id, shard_count);
-            let server = temporal_tags::server(&record);
+            let server = peer_tags::server(&record);
             server.iter().for_each(|server| view.federation.topology.set_temporal(id, server.clone()));
+            if let Some(features) = peer_tags::features(&record) {
+                view.federation.topology.set_described_features(id, features);
+            }
             if record.is_connection_enabled {
                 let known = before.and_then(|view| view.peers.get(&name));
                 let known = known.filter(|peer| peer.address == record.cluster_address);

@@ -15,7 +15,7 @@ pub mod status;
 
 mod certificate;
 pub mod clusters;
-mod temporal_tags;
+mod peer_tags;
 
 mod documents;
 pub mod introduction;

@@ -366,12 +366,15 @@ fn cluster_lacking(
         let here = topology.current();
         return Some(format!("cluster {here} does not support {feature} until its upgrade is finalized"));
     }
-    let supports = |id| topology.temporal(id).map_or(peer_features.supports(id, feature), |it| it.supports(feature));
+    let supports = |id| match topology.temporal(id) {
+        Some(temporal) => temporal.supports(feature),
+        None => topology.features_of(id, peer_features).is_some_and(|features| features.contains(&feature)),
+    };
     let mut others = namespace.members().filter(|name| *name != topology.current());
     let cluster = others.find(|name| !topology.id_of(name).is_some_and(supports))?;
     Some(if let Some((_, server)) = topology.find_temporal([cluster]) {
         cannot_run(cluster, server, &feature)
-    } else if topology.id_of(cluster).is_some_and(|id| peer_features.contains(id)) {
+    } else if topology.id_of(cluster).is_some_and(|id| topology.features_of(id, peer_features).is_some()) {
         format!("cluster {cluster} of the namespace does not support {feature} yet: upgrade it")
     } else {
         format!(

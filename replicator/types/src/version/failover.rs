@@ -11,7 +11,10 @@ use alloc::{
 };
 use core::fmt;
 
-use super::{feature::Feature, temporal::TemporalServer};
+use super::{
+    feature::{AnnouncedFeatures, Feature},
+    temporal::TemporalServer,
+};
 use crate::{
     defects::{Defect, planted},
     ids::{ClusterId, FailoverVersion, ShardId, WorkflowKey, shard_of},
@@ -67,6 +70,8 @@ pub struct Topology {
     withheld: BTreeSet<Feature>,
     /// The peers that are Temporal clusters.
     temporal: BTreeMap<ClusterId, TemporalServer>,
+    /// The features that each peer had when it last described itself, as it does when it is connected.
+    described_features: BTreeMap<ClusterId, BTreeSet<Feature>>,
 }
 
 impl Topology {
@@ -88,6 +93,7 @@ impl Topology {
             retired: BTreeSet::new(),
             withheld: BTreeSet::new(),
             temporal: BTreeMap::new(),
+            described_features: BTreeMap::new(),
         };
         topology.add(current, id)?;
         Ok(topology)
@@ -118,8 +124,25 @@ impl Topology {
         {
             self.shards.remove(&id);
             self.temporal.remove(&id);
+            self.described_features.remove(&id);
             self.disconnected.remove(name);
         }
+    }
+
+    /// Records the features with which a peer has described itself.
+    pub fn set_described_features(&mut self, cluster: ClusterId, features: BTreeSet<Feature>) {
+        self.described_features.insert(cluster, features);
+    }
+
+    /// The features of a Meridian peer; `None` if they are unknown. What the peer has announced on a stream is newer than its
+    /// description. The description covers the time before the first stream: a new standby may be cut off as soon as it is added.
+    #[must_use]
+    pub fn features_of<'a>(
+        &'a self,
+        peer: ClusterId,
+        announced: &'a AnnouncedFeatures,
+    ) -> Option<&'a BTreeSet<Feature>> {
+        announced.of(peer).or_else(|| self.described_features.get(&peer))
     }
 
     /// Records that a peer is a Temporal cluster.

@@ -138,6 +138,12 @@ impl AnnouncedFeatures {
         self.0.remove(&peer);
     }
 
+    /// The features of a peer, if it has announced them.
+    #[must_use]
+    pub fn of(&self, peer: ClusterId) -> Option<&BTreeSet<Feature>> {
+        self.0.get(&peer)
+    }
+
     /// Whether the features of a peer are known.
     #[must_use]
     pub fn contains(&self, peer: ClusterId) -> bool {

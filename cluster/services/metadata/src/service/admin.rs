@@ -102,9 +102,12 @@ impl AdminService for Admin {
             let name = request.into_inner().cluster_name;
             let view = self.metadata.clusters().view();
             let name = if name.is_empty() { view.current().clone() } else { ClusterName::from(name) };
-            let Some(record) = view.records.get(&name).cloned() else {
+            let Some(mut record) = view.records.get(&name).cloned() else {
                 return Err(Status::not_found(format!("Cluster {name} is not found.")));
             };
+            if name == *view.current() {
+                record.tags.extend([crate::peer_tags::own_features(&view.federation.topology)]);
+            }
             let about = self.about.clone();
             Ok(Response::new(DescribeClusterResponse {
                 supported_clients: about.supported_clients,

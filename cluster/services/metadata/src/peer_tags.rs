@@ -1,9 +1,9 @@
-//! The tags of a peer's record that say that it is a Temporal cluster.
+//! The tags of a peer's record that say what the peer is: a Temporal cluster, or a Meridian cluster with certain features.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use proto::temporal::server::api::{adminservice::v1::DescribeClusterResponse, persistence::v1::ClusterMetadata};
-use replicator_types::version::TemporalServer;
+use replicator_types::version::{Feature, TemporalServer, Topology};
 
 /// The tags for the record of the cluster that gave this description.
 pub(crate) fn of(cluster: &DescribeClusterResponse) -> BTreeMap<String, String> {
@@ -21,5 +21,17 @@ pub(crate) fn server(record: &ClusterMetadata) -> Option<TemporalServer> {
     })
 }
 
+/// The tag with which this cluster describes its features.
+pub(crate) fn own_features(topology: &Topology) -> (String, String) {
+    (FEATURES.into(), Vec::from_iter(topology.announced_features().iter().map(i32::to_string)).join(","))
+}
+
+/// The features that a peer had when it last described itself. Releases before 0.5 do not say.
+pub(crate) fn features(record: &ClusterMetadata) -> Option<BTreeSet<Feature>> {
+    let numbers = record.tags.get(FEATURES)?.split(',').filter_map(|number| number.parse().ok());
+    Some(Feature::from_numbers(&Vec::from_iter(numbers)))
+}
+
+const FEATURES: &str = "meridian.features";
 const VERSION: &str = "meridian.temporal-version";
 const VISIBILITY_STORE: &str = "meridian.temporal-visibility-store";
