@@ -29,9 +29,9 @@ use crate::{
 /// A message that says why the namespace is not active in the target.
 pub(crate) async fn hand_over(
     sites: &Sites,
-    Route { namespace, ids, to: target, .. }: &Route,
-    from: &str,
-    to: &str,
+    Route { namespace, ids, .. }: &Route,
+    (from, to): (&str, &str),
+    purpose: Purpose,
     max_pause: Option<prost_types::Duration>,
 ) -> Result<FailoverRecord, String> {
     let request = HandOverRequest {
@@ -39,7 +39,7 @@ pub(crate) async fn hand_over(
         to_cluster: to.to_owned(),
         max_pause,
         ids: ids.to_wire(),
-        purpose: if to == target { Purpose::Temporary } else { Purpose::Return }.into(),
+        purpose: purpose.into(),
         ..HandOverRequest::default()
     };
     // Other clusters may not know yet that the namespace is active in `from`.
@@ -127,10 +127,12 @@ pub(crate) async fn fail_back(sites: &Sites, route: &Route) -> Result<Option<Fai
         let is_idle = aborted.as_ref().is_err_and(|status| status.code() == Code::FailedPrecondition);
         match whereabouts(sites, route).await {
             Ok((active, belongs)) if active == belongs && is_idle => return Ok(failover),
-            Ok((active, belongs)) if is_idle => match hand_over(sites, route, &active, &belongs, None).await {
-                Ok(moved) => failover = Some(moved),
-                Err(why) => last = why,
-            },
+            Ok((active, belongs)) if is_idle => {
+                match hand_over(sites, route, (&active, &belongs), Purpose::Return, None).await {
+                    Ok(moved) => failover = Some(moved),
+                    Err(why) => last = why,
+                }
+            }
             Ok(_) => aborted
                 .as_ref()
                 .map_or_else(Status::message, |_| "a handover is still in progress")

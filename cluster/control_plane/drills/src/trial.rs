@@ -10,6 +10,7 @@ use futures_util::{
 use proto::{
     meridian::{
         failover::v1::{PlanFailoverRequest, failover_service_client::FailoverServiceClient},
+        placement::v1::Purpose,
         verification::v1::{
             VerifyNamespaceRequest, verification_service_client::VerificationServiceClient,
             verify_namespace_response::Found,
@@ -161,8 +162,12 @@ impl ActiveDrill<'_> {
         let (route, pause) = (&self.route(index), self.plan.max_pause);
         match direction {
             Direction::There if self.plan.is_forced => failovers::force(self.sites, route).await,
-            Direction::There => failovers::hand_over(self.sites, route, &route.home, &route.to, pause).await,
-            Direction::Back => failovers::hand_over(self.sites, route, &route.to, &route.home, pause).await,
+            Direction::There => {
+                failovers::hand_over(self.sites, route, (&route.home, &route.to), Purpose::Temporary, pause).await
+            }
+            Direction::Back => {
+                failovers::hand_over(self.sites, route, (&route.to, &route.home), Purpose::Return, pause).await
+            }
         }
     }
 

@@ -133,6 +133,13 @@ fn with_failover(seen: &Observations, active: &[&Arc<Namespace>], finding: Findi
             ..finding
         };
     };
+    let unfenced = Vec::from_iter(movable.iter().filter(|it| seen.cannot_be_fenced(it)));
+    if let [first, more @ ..] = &unfenced[..] {
+        let only = if more.is_empty() { format!(" -n {}", shell_word(&first.name)) } else { String::new() };
+        let advice = "It has not taken a lease yet, so the quorum cannot make sure that it has stopped. If it is down, pause the \
+                      quorum, and then fail over by force.";
+        return Finding { command: format!("meridian quorum pause{only}"), advice: advice.into(), ..finding };
+    }
     let left = departed(target, &seen.evacuations, &seen.failovers);
     let is_temporal = |cluster: &str| seen.peers.get(cluster).is_some_and(|it| it.is_temporal);
     let (words, remedy) = if is_temporal(&finding.cluster) || is_temporal(target) {

@@ -223,14 +223,15 @@ fn quorum(seen: &Observations) -> Vec<Finding> {
     let paused = names(&|it, policy| policy.mode() == Mode::Automatic && (it.is_paused || decisions.is_paused));
     if let Some(first) = paused.first() {
         let only = if decisions.is_paused { String::new() } else { format!(" -n {}", shell_word(first)) };
-        let finding = warning(
-            "quorum",
-            "",
-            paused,
-            "Automatic failover is paused.".into(),
-            "Resume it when the maintenance is over.",
-        );
-        findings.push(Finding { command: format!("meridian quorum resume{only}"), ..finding });
+        // A cluster that is down takes no lease. After a resumption, the quorum could not fence it, and not even force would move it.
+        let stranded =
+            seen.names(|it| paused.contains(&it.name) && seen.state(it.home().cluster.as_str()) != ClusterState::Up);
+        let (advice, command) = match stranded.is_empty() {
+            true => ("Resume it when the maintenance is over.", format!("meridian quorum resume{only}")),
+            false => ("Keep it paused until every namespace is active in a cluster that is up.", String::new()),
+        };
+        findings
+            .push(Finding { command, ..warning("quorum", "", paused, "Automatic failover is paused.".into(), advice) });
     }
     if voters.len() < 3 && !automatic.is_empty() {
         let text = "Automatic failover takes effect once the quorum has three voters.".into();

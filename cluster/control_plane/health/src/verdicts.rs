@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use proto::meridian::{
     doctor::v1::{Availability, ClusterHealth, ClusterState, Heartbeat, NamespaceHealth},
-    quorum::v1::{Governed, Mode, Unprotected},
+    quorum::v1::{Governed, Mode, Tenancy, Unprotected},
 };
 use replicator_types::{
     namespace::Namespace,
@@ -183,6 +183,15 @@ impl Observations {
 
     pub(crate) fn is_evacuated(&self, cluster: &str, namespace: &str) -> bool {
         self.evacuations.by_cluster.get(cluster).is_some_and(|it| crate::is_evacuated(it, namespace))
+    }
+
+    /// Whether the active cluster of a namespace fell silent before it took its first lease. It may be serving without one, so the
+    /// quorum takes the namespace from it for nobody, not even for an operator.
+    pub(crate) fn cannot_be_fenced(&self, namespace: &Namespace) -> bool {
+        let mut governed = self.quorum.decisions.iter().flat_map(|it| &it.namespaces);
+        let Some(governed) = governed.find(|it| it.name == namespace.name) else { return false };
+        let is_heard = self.quorum.members.iter().any(|it| it.name == governed.holder && self.hears(it));
+        self.is_leased(namespace) && governed.tenancy() == Tenancy::Unspecified && !is_heard
     }
 
     /// Whether a namespace is served only under a lease from the quorum.

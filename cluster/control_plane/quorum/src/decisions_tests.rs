@@ -255,6 +255,9 @@ fn only_force_may_lose_writes() {
     let in_sync = ["a", "b"].map(|name| log.decisions.cluster(&name.into()).unwrap().id).into();
     let accepted = Share { in_sync, ..log.shop().clone() };
     assert_eq!(allowed(&accepted), [true, false, true, true]);
+    let is_complete = false;
+    let voided = Cause::Handover.check(&log.decisions, (log.governed(), &accepted), &"b".into(), is_complete);
+    assert_eq!(voided.unwrap_err(), "another decision about the namespace was made in the meantime");
     assert!(allows(Cause::TakeBack, &Share { ownership: Ownership::Vacant, ..accepted.clone() }));
 }
 

@@ -119,7 +119,7 @@ impl Evaluator<'_> {
     }
 
     /// Whether the active cluster fell silent between a change of policy and its first lease. It cannot be fenced.
-    fn is_stuck(&self, Judged { governed, share, .. }: Judged<'_>) -> bool {
+    pub(crate) fn is_stuck(&self, Judged { governed, share, .. }: Judged<'_>) -> bool {
         let is_silent =
             self.decisions.cluster(&share.cluster).is_some_and(|it| self.reports.fresh(it.id, self.now).is_none());
         governed.policy.mode == Mode::Automatic && share.ownership == Ownership::Unleased && is_silent

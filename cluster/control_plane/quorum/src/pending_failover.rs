@@ -13,6 +13,7 @@ use crate::{
     decisions::Decisions,
     governed::{Governed, Ownership, Share},
     timing::MonotonicTime,
+    transitions::STALE_REVISION,
 };
 
 /// A requested failover that is not decided yet.
@@ -50,6 +51,16 @@ pub(crate) enum Next {
     RequestStepDown,
 }
 
+/// What keeps the active cluster from serving after a failover, unless it steps down.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum Fence {
+    /// Nothing yet. The cluster can still step down, or its lease can still expire.
+    Pending,
+    LeaseExpired,
+    /// Nothing ever will: the cluster is silent, and needs no lease, because automatic failover is paused.
+    Impossible,
+}
+
 /// Why a namespace is to fail over. Only an operator's force may lose acknowledged writes.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(crate) enum Cause {
@@ -80,6 +91,9 @@ impl Cause {
     ) -> Result<(), String> {
         match self {
             Self::Force => Ok(()),
+            // Another decision has voided the step-down. The target may be in sync, but the old side would not become its replica.
+            // So the old side steps down again.
+            Self::Handover if !is_complete => Err(STALE_REVISION.into()),
             Self::TakeBack if matches!(share.ownership, Ownership::Held(_)) => {
                 Err(format!("cluster {} has accepted the namespace", share.cluster))
             }
@@ -95,12 +109,15 @@ impl PendingFailover {
         self.namespace == namespace && self.ids.overlaps(ids)
     }
 
-    /// `is_lease_expired`: the active cluster's lease has expired.
-    pub(crate) fn next(&self, share: &Share, is_lease_expired: bool) -> Next {
+    pub(crate) fn next(&self, share: &Share, fence: Fence) -> Next {
         match share.ownership {
             _ if self.stepped_down == Some(share.revision) => Next::Propose { is_forced_takeover: false },
             Ownership::Vacant => Next::Propose { is_forced_takeover: false },
-            Ownership::Held(_) if is_lease_expired => Next::Propose { is_forced_takeover: true },
+            Ownership::Held(_) if fence == Fence::LeaseExpired => Next::Propose { is_forced_takeover: true },
+            // As under the mode `manual`, the operator accepts that the old side may still be serving.
+            Ownership::Unleased if fence == Fence::Impossible && self.cause == Cause::Force => {
+                Next::Propose { is_forced_takeover: false }
+            }
             Ownership::Held(_) | Ownership::Unleased => Next::RequestStepDown,
         }
     }

@@ -133,13 +133,11 @@ pub(super) async fn of_host(
 
 /// The address of a host whose release serves calls without a lease, if there is one.
 pub(super) async fn outdated_host(hosts: &Hosts) -> Option<String> {
-    let is_outdated = async |host: Host| match ask(&host, &[]).await {
-        Err(HostCallError::Refused(status)) if status.code() == Code::Unimplemented => {
-            Some(host.member().address.clone())
-        }
-        _ => None,
-    };
-    join_all(hosts.all_others().into_iter().map(is_outdated)).await.into_iter().flatten().next()
+    let others = hosts.all_others();
+    let responses = join_all(others.iter().map(|host| ask(host, &[]))).await;
+    let is_outdated = |response: &Result<_, _>| matches!(response, Err(HostCallError::Refused(it)) if it.code() == Code::Unimplemented);
+    let outdated = others.iter().zip(&responses).find(|(_, response)| is_outdated(response));
+    outdated.map(|(host, _)| host.member().address.clone())
 }
 
 /// The health of the other hosts that respond.

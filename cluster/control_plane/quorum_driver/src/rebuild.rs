@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 use futures_util::future::join_all;
 use proto::meridian::quorum::v1::{GreetRequest, RebuildResponse};
 use quorum::{
-    Decisions, Durability, Kind, Ownership, Remains,
+    Decisions, Durability, Kind, Ownership, Peer, Remains,
     timing::{DRIFT, LEASE, TICK},
 };
 use replicator::version::ClusterName;
@@ -67,6 +67,18 @@ impl Service {
             sleep(TICK).await;
         }
         Ok(true)
+    }
+
+    /// Whether a member still belongs to the quorum that a rebuild has replaced with this one.
+    ///
+    /// Example: the witness is removed while it is down, so it never learns of that. The quorum is rebuilt without it. When an
+    /// operator adds the witness again, it names the old quorum, which has no leader and never will.
+    pub(crate) async fn is_left_behind(&self, peer: &Peer, own: &GroupView) -> bool {
+        let request = GreetRequest { needs_decisions: true, ..GreetRequest::default() };
+        let Some(greeting) = self.greet_at(&peer.name, &peer.address, request).await else { return false };
+        let theirs = greeting.response.decisions.as_ref().and_then(|it| Decisions::try_from(it).ok());
+        let knows_this_member = theirs.is_some_and(|it| it.named(&own.me.name).is_some());
+        greeting.group().generation < own.group.generation && !greeting.response.has_leader && knows_this_member
     }
 
     async fn survey(&self) -> Result<Survey, Status> {

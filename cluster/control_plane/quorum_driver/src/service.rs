@@ -233,7 +233,8 @@ impl QuorumService for Service {
             let group_view = self.group_view().await?;
             // A member of the quorum that this one has replaced joins as soon as the leader reaches it.
             let is_listed = |view: &GroupView| view.decisions.members.contains_key(&peer.id);
-            if greeting.group != 0 && greeting.group != group_view.group.id && !is_listed(&group_view) {
+            let is_in_another_group = greeting.group != 0 && greeting.group != group_view.group.id;
+            if is_in_another_group && !is_listed(&group_view) && !self.is_left_behind(&peer, &group_view).await {
                 return Err(Status::failed_precondition(format!("{} belongs to another quorum", peer.name)));
             }
             if peer.versions.is_some() && self.database_of(&peer, &greeting).await == Database::Another {

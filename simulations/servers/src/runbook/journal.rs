@@ -43,6 +43,10 @@ impl World {
             let clusters = Vec::from_iter(self.clusters());
             let Some((group, decisions)) = self.decisions_at(clusters[turn % clusters.len()]).await else { continue };
             let known = if group == checked.0 { checked.1 } else { 0 };
+            for entry in decisions.journal.iter().filter(|it| known < it.index && it.subject == NAMESPACE) {
+                self.ledger
+                    .note(format!("journal, entry {}: {}: {} ({})", entry.index, entry.ids, entry.kind, entry.reason));
+            }
             // The policy in force tells nothing about the entries before its last change.
             let changes_policy = |it: &&JournalEntry| matches!(it.kind, Kind::Policy | Kind::Paused | Kind::Resumed);
             let recent = decisions.journal.iter().rev().take_while(|it| known < it.index && !changes_policy(it));

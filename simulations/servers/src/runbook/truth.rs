@@ -83,7 +83,13 @@ impl World {
         verdicts.extend(policy.iter().flatten().flat_map(|policy| self.judge_replicas(policy, &placement, asked)));
         if status.says_served() {
             let takes_writes = self.takes_writes(cluster).await;
-            let why = || format!("{:?}, but a start fails there", status.headline.unwrap_or_default());
+            let why = || {
+                format!(
+                    "{:?}, but a start fails there: {}",
+                    status.headline.unwrap_or_default(),
+                    self.writes.last_error()
+                )
+            };
             verdicts.push((Claim::Served, takes_writes.then_some(()).ok_or_else(why)));
         }
         verdicts

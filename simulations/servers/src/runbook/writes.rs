@@ -29,6 +29,8 @@ pub(super) struct Writes {
 #[derive(Default)]
 struct State {
     sent: u64,
+    /// Why the last start that failed did so.
+    last_error: String,
     /// By workflow ID, without those that were deleted or written off.
     all: BTreeMap<String, Write>,
     /// When each member's database was last lost or restored.
@@ -58,7 +60,11 @@ impl Writes {
             state.all.insert(id.clone(), Write::default());
             id
         };
-        let is_acknowledged = api.start(&id, POLLED_QUEUE).await.is_ok();
+        let started = api.start(&id, POLLED_QUEUE).await;
+        if let Err(error) = &started {
+            self.lock().last_error = format!("{error:?}");
+        }
+        let is_acknowledged = started.is_ok();
         if let Some(write) = self.lock().all.get_mut(&id).filter(|_| is_acknowledged) {
             write.acknowledged_at = Some(Instant::now());
             self.ledger.count("client: start acknowledged");
@@ -67,6 +73,10 @@ impl Writes {
             }
         }
         is_acknowledged
+    }
+
+    pub(super) fn last_error(&self) -> String {
+        self.lock().last_error.clone()
     }
 
     pub(super) fn committed(&self, cluster: usize, transaction: &Transaction) {

@@ -9,7 +9,7 @@ use crate::{
     evaluation::Judged,
     governed::Share,
     lease_state::StepDown,
-    pending_failover::{Cause, Next, PendingFailover},
+    pending_failover::{Cause, Fence, Next, PendingFailover},
     timing::RETRY_INTERVAL,
     transitions::{STALE_REVISION, not_sync_replica},
 };
@@ -40,6 +40,13 @@ impl Member {
         let is_target_lost = has_happened && decisions.cluster(to).is_some() && evaluator.report_of(to).is_none();
         if let Some(ineligibility) = evaluator.ineligibility(governed, to).filter(|_| !is_target_lost) {
             return Err(format!("cluster {to}: {ineligibility}"));
+        }
+        let judged = Judged { namespace: *namespace, governed, share: &share };
+        if !request.is_complete && decisions.is_leased(governed) && evaluator.is_stuck(judged) {
+            return Err(format!(
+                "cluster {} has not taken a lease yet, and may still be serving: if it is down, run `meridian quorum pause -n {}` first",
+                share.cluster, governed.name
+            ));
         }
         // An operator may accept a loss, but not while a failover without one is possible.
         if let Some(replica) = share.complete_replica().filter(|it| !has_stepped_down && *it != to) {
@@ -126,8 +133,16 @@ impl Member {
             let is_lease_expired = !self.node.raft.has_pending_conf()
                 && !self.grants.blocks_takeover(&share.cluster, u64::MAX, now)
                 && self.reports.is_lease_expired(&share.cluster, &voters, now);
+            let is_silent = decisions.cluster(&share.cluster).is_none_or(|it| self.reports.fresh(it.id, now).is_none());
+            let fence = if is_silent && !decisions.is_leased(governed) {
+                Fence::Impossible
+            } else if is_lease_expired {
+                Fence::LeaseExpired
+            } else {
+                Fence::Pending
+            };
             pending.tried = Some(now);
-            next.push((pending.clone(), pending.next(&share, is_lease_expired), share));
+            next.push((pending.clone(), pending.next(&share, fence), share));
             true
         });
         for (pending, next, share) in next {
