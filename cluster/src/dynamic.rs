@@ -231,6 +231,7 @@ fn apply_limits(history: &History, dynamic: &Dynamic) {
     history.limit_tasks(dynamic.get(Setting::HistoryTasks, "").and_then(|tasks| tasks.try_into().ok()));
     history.limit_bandwidth(dynamic.get(Setting::ReplicationBandwidth, ""));
     history.limit_scrubbing(dynamic.get(Setting::ScrubRps, "").and_then(|runs| runs.try_into().ok()));
+    history.set_automatic_repair(dynamic.get(Setting::RepairDamage, "") != Some(0));
     history.limit_scans(dynamic.get(Setting::ScanRps, "").and_then(|runs| runs.try_into().ok()));
 }
 

@@ -258,6 +258,23 @@ impl Server {
         self.wait_until_ready();
     }
 
+    /// Overwrites the record of a workflow's only run in the SQLite database of a stopped standby, as a bad disk would. Turns the
+    /// automatic repair off, so that the run's next replication tasks stay in quarantine. `dynamic` has further dynamic settings.
+    ///
+    /// # Panics
+    ///
+    /// When the server has no such run, or no configuration file.
+    pub fn damage_for_good(&self, workflow: &str, dynamic: &str) {
+        let script = "import glob, sqlite3, sys; [file] = glob.glob('cluster-?.db'); c = sqlite3.connect(file); \
+                      c.execute(\"UPDATE run SET state = x'ff' WHERE row IN (SELECT row FROM name WHERE workflow = ? \
+                      AND length(run) = 16)\", sys.argv[1:]); assert c.total_changes == 1; c.commit()";
+        let damaged = Command::new("python3").args(["-c", script, workflow]).current_dir(&self.folder).status();
+        assert!(damaged.expect("run python3").success(), "the row is changed");
+        let settings = format!("history.repairDamagedRuns: [{{value: false}}]\n{dynamic}");
+        fs::write(self.folder.join("dynamic.yaml"), settings).expect("write the dynamic configuration");
+        self.configure(|text| format!("{text}dynamicConfigClient: {{filepath: dynamic.yaml}}\n"));
+    }
+
     /// Changes the configuration file for the next start.
     ///
     /// # Panics

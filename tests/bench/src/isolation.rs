@@ -9,7 +9,6 @@ use std::sync::{
 use clap::Args;
 use serde::Serialize;
 use serde_json::json;
-use sqlx::{Connection as _, Row as _, SqliteConnection, sqlite::SqliteConnectOptions};
 use tests::{
     pair::{self, Keep},
     raw::Client as Raw,
@@ -78,7 +77,7 @@ pub(crate) async fn measure(options: &Options) -> anyhow::Result<Figures> {
 
     let undisturbed = with_neighbour(&a, &b, "calm", options, 1).await?;
     b.kill();
-    damage(&b, POISON).await?;
+    b.damage_for_good(POISON, "");
     b.restart();
     c.kill();
     let signal = merged(request::signal(POISON), json!({"namespace": NOISY, "requestId": "poison"}));
@@ -139,21 +138,6 @@ async fn until_known(b: &Server, workflow: &str) {
         standby.call("DescribeWorkflowExecution", request.clone()).await
     })
     .await;
-}
-
-/// Corrupt a run in the database of a stopped cluster, as a bad disk would.
-async fn damage(cluster: &Server, workflow: &str) -> anyhow::Result<()> {
-    let file = std::fs::read_dir(cluster.folder())?
-        .filter_map(Result::ok)
-        .map(|entry| entry.path())
-        .find(|path| path.extension().is_some_and(|extension| extension == "db"));
-    let file = file.ok_or_else(|| anyhow::anyhow!("no database in {}", cluster.folder().display()))?;
-    let mut connection = SqliteConnection::connect_with(&SqliteConnectOptions::new().filename(file)).await?;
-    let row = sqlx::query("SELECT row FROM name WHERE workflow = ? AND length(run) = 16").bind(workflow);
-    let row: i64 = row.fetch_one(&mut connection).await?.try_get(0)?;
-    sqlx::query("UPDATE run SET state = x'ff' WHERE row = ?").bind(row).execute(&mut connection).await?;
-    connection.close().await?;
-    Ok(())
 }
 
 /// The first line of the cluster's metrics that starts with `name`.

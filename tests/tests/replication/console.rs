@@ -1,7 +1,7 @@
 //! The console in a headless browser: an operator fails a namespace over, is refused a failover, and handles a
 //! quarantined task.
 
-use std::{process::Command, thread};
+use std::thread;
 
 use serde_json::json;
 use tests::{
@@ -50,11 +50,7 @@ fn an_operator_fails_namespaces_over_and_handles_quarantine() {
     // Corrupt a row, as a bad disk would: replication tasks for that run are then quarantined.
     let _ = cli::meridian(&["failover", "shop", "--to", "a", "--address", a.address(0)]).ok();
     let _ = b.stop();
-    let script = "import sqlite3, sys; c = sqlite3.connect(sys.argv[1]); \
-                  c.execute(\"UPDATE run SET state = x'ff' WHERE row IN (SELECT row FROM name WHERE workflow = 'order-1' \
-                  AND length(run) = 16)\"); assert c.total_changes == 1; c.commit()";
-    let damaged = Command::new("python3").args(["-c", script]).arg(b.folder().join("cluster-b.db")).status();
-    assert!(damaged.expect("run python3").success(), "the row is changed");
+    b.damage_for_good("order-1", "");
     b.restart();
     let signal = ["workflow", "signal", "-n", "shop", "-w", "order-1", "--name", "s"];
     let _ = cli::temporal(a.address(0), &signal).ok();

@@ -79,15 +79,8 @@ fn each_fault_is_found_and_nothing_in_a_healthy_deployment() {
     let _ = meridian_at(&at_a, "replication verify shop").ok();
     let _ = quorum.b.stop();
     finds(&at_a, "peers", "Cluster b is unreachable");
-    fs::write(quorum.b.folder().join("dynamic.yaml"), "limit.blobSize.error: [{value: 1000000}]").expect("write");
-    quorum.b.configure(|text| {
-        text.replace("all-apis-forwarding", "noop") + "dynamicConfigClient: {filepath: dynamic.yaml}\n"
-    });
-    let script = "import sqlite3, sys; c = sqlite3.connect(sys.argv[1]); \
-                  c.execute(\"UPDATE run SET state = x'ff' WHERE row IN (SELECT row FROM name WHERE workflow = 'order' \
-                  AND length(run) = 16)\"); assert c.total_changes == 1; c.commit()";
-    let damaged = Command::new("python3").args(["-c", script]).arg(quorum.b.folder().join("cluster-b.db")).status();
-    assert!(damaged.expect("run python3").success());
+    quorum.b.configure(|text| text.replace("all-apis-forwarding", "noop"));
+    quorum.b.damage_for_good("order", "limit.blobSize.error: [{value: 1000000}]");
     quorum.b.restart_after(1);
     finds(&at_a, "forwarding", "Cluster b forwards no calls");
     finds(&at_a, "settings", "limit.blobSize.error: unset in a, 1000000 in b");
@@ -95,6 +88,7 @@ fn each_fault_is_found_and_nothing_in_a_healthy_deployment() {
     let _ = cli::temporal(&at_a, &["workflow", "signal", "-n", "shop", "-w", "order", "--name", "s"]).ok();
     finds(&at_a, "quarantine", "cluster b has 1 quarantined tasks");
     finds(&at_b, "quarantine", "Cluster b has 1 replication task in quarantine");
+    finds(&at_b, "damage", "It is not repaired, because history.repairDamagedRuns is false");
     let checks = BTreeSet::from_iter(findings(&at_a, " -n default").iter().map(|it| it["check"].to_string()));
     assert!(!checks.contains("\"quarantine\"") && checks.contains("\"clocks\""), "{checks:?}");
 

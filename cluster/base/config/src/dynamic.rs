@@ -88,6 +88,8 @@ pub enum Setting {
     ScanRps,
     /// Runs per second that the scrubber reads.
     ScrubRps,
+    /// Whether damaged runs are repaired without an operator's command.
+    RepairDamage,
     /// Bytes per second that the replication streams of a host send to each peer.
     ReplicationBandwidth,
     /// Bytes of history beyond which a run is terminated.
@@ -183,6 +185,7 @@ impl Setting {
             Self::Forwarding | Self::LongPollTimeout => true,
             Self::ConnectionAge | Self::DrainTime | Self::HistoryTasks | Self::ScanRps | Self::ScrubRps => false,
             Self::ReplicationBandwidth | Self::MinGlobalRetention | Self::MinLocalRetention => false,
+            Self::RepairDamage => false,
             Self::GlobalNamespaceRps => true,
             Self::GlobalRps | Self::HistoryRps | Self::HistoryQps | Self::FrontendQps | Self::MatchingQps => false,
             Self::TaskTimeout | Self::Signals | Self::InFlightUpdates | Self::Updates => true,
@@ -395,6 +398,7 @@ fn read_value(entry: Section<'_>, setting: Setting, report: &mut Report) -> Opti
         | Setting::CancelPollsOnShutdown
         | Setting::EagerActivities
         | Setting::WorkflowRules
+        | Setting::RepairDamage
         | Setting::BuildIdRules
         | Setting::BuildIdSets => entry.boolean("value", report).map(i64::from),
         Setting::DrainageGrace
@@ -446,7 +450,7 @@ fn read_constraints(
 }
 
 /// The keys of the settings. They are case-insensitive.
-const SETTINGS: [(&str, Setting); 56] = [
+const SETTINGS: [(&str, Setting); 57] = [
     ("frontend.rps", Setting::Rps),
     ("frontend.namespaceRPS", Setting::NamespaceRps),
     ("frontend.namespaceRPS.visibility", Setting::VisibilityRps),
@@ -462,6 +466,7 @@ const SETTINGS: [(&str, Setting); 56] = [
     ("history.hostLevelTaskWindowSize", Setting::HistoryTasks),
     ("history.scanRunsPerSecond", Setting::ScanRps),
     ("history.scrubRunsPerSecond", Setting::ScrubRps),
+    ("history.repairDamagedRuns", Setting::RepairDamage),
     ("history.replicationBytesPerSecond", Setting::ReplicationBandwidth),
     ("limit.historySize.error", Setting::HistorySize),
     ("limit.historySize.warn", Setting::HistorySizeWarning),

@@ -4,7 +4,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicU32, Ordering::Relaxed},
+        atomic::{AtomicBool, AtomicU32, Ordering::Relaxed},
     },
 };
 
@@ -44,6 +44,7 @@ pub struct History {
     watches: Arc<Watches>,
     pub(crate) bandwidth: Arc<Bandwidth>,
     scrub_rate: Arc<AtomicU32>,
+    repairs_automatically: Arc<AtomicBool>,
 }
 
 impl History {
@@ -57,6 +58,7 @@ impl History {
             watches,
             bandwidth: Arc::default(),
             scrub_rate: Arc::new(DEFAULT_SCRUB_RATE.into()),
+            repairs_automatically: Arc::new(true.into()),
         }
     }
 
@@ -373,6 +375,17 @@ impl History {
     #[must_use]
     pub fn scrub_rate(&self) -> u32 {
         self.scrub_rate.load(Relaxed)
+    }
+
+    /// Sets whether damaged runs are repaired without an operator's command.
+    pub fn set_automatic_repair(&self, is_enabled: bool) {
+        self.repairs_automatically.store(is_enabled, Relaxed);
+    }
+
+    /// Whether damaged runs are repaired without an operator's command.
+    #[must_use]
+    pub fn repairs_automatically(&self) -> bool {
+        self.repairs_automatically.load(Relaxed)
     }
 
     /// Has every shard read [`Ports::routings`] again.

@@ -82,6 +82,7 @@ enum Plan {
 impl Case<'_> {
     async fn repair_and_record(&self) -> Result<RepairRunResponse, Status> {
         let (mut repaired, mut was_stored) = (None::<String>, false);
+        let may_write = self.here.history.repairs_automatically() || self.remedy != Remedy::Unspecified;
         let mut outcome = None;
         for _ in 0..MAX_ATTEMPTS {
             let has_visibility = self.here.scrubbing.has_visibility;
@@ -93,6 +94,7 @@ impl Case<'_> {
                 Plan::Nothing => Some((repaired.clone(), String::new(), false)),
                 Plan::Refuse(fault, obstacle) => Some((Some(fault), obstacle, false)),
                 Plan::Over(fault) => Some((Some(fault), OVER.into(), true)),
+                Plan::Write(fault, _) if !may_write => Some((Some(fault), REPAIR_IS_OFF.into(), false)),
                 Plan::Write(fault, repair) => match self.here.history.repair(*repair).await {
                     Ok(()) => {
                         repaired.get_or_insert(fault);
@@ -424,6 +426,7 @@ fn not_damaged() -> Status {
     )
 }
 
+const REPAIR_IS_OFF: &str = "history.repairDamagedRuns is false";
 const OVER: &str = "it would run a second time";
 /// A repair fails if the run is written between its inspection and the repair's write.
 const MAX_ATTEMPTS: u32 = 20;
