@@ -51,11 +51,12 @@ NUMBERS = """
     limit.numPendingCancelRequests.error component.nexusoperations.limit.operation.concurrency
     system.maxCallbacksPerWorkflow frontend.globalRPS frontend.globalNamespaceRPS history.rps
     frontend.persistenceMaxQPS history.persistenceMaxQPS matching.persistenceMaxQPS history.hostLevelTaskWindowSize
-    history.scanRunsPerSecond history.maximumSignalsPerExecution history.maxInFlightUpdates history.maxTotalUpdates"""
+    history.scanRunsPerSecond history.maximumSignalsPerExecution history.maxInFlightUpdates history.maxTotalUpdates
+    history.scrubRunsPerSecond"""
 SWITCHES = """
     system.enableCrossNamespaceCommands system.enableActivityEagerExecution frontend.enableCancelWorkerPollsOnShutdown
     frontend.workflowRulesAPIsEnabled frontend.workerVersioningRuleAPIs frontend.workerVersioningDataAPIs
-    system.enableNamespaceNotActiveAutoForwarding"""
+    system.enableNamespaceNotActiveAutoForwarding history.repairDamagedRuns"""
 DURATIONS = """
     matching.wv.VersionDrainageStatusVisibilityGracePeriod matching.wv.ReachabilityBuildIdVisibilityGracePeriod
     matching.longPollExpirationInterval frontend.keepAliveMaxConnectionAge frontend.shutdownDrainDuration

@@ -58,10 +58,11 @@ class Deployment:
             default = {"state": "disabled", "URI": ARCHIVE}
             self.a.config["archival"] = {"history": archive, "visibility": archive}
             self.a.config["namespaceDefaults"] = {"archival": {"history": default, "visibility": default}}
+            dynamic = {"frontend.workflowRulesAPIsEnabled": True, "frontend.workerVersioningRuleAPIs": True}
+            # The tests damage a run to put its tasks in quarantine. A repair would release them.
+            dynamic["history.repairDamagedRuns"] = False
             for cluster in (self.a, self.b):
-                cluster.set_dynamic(
-                    {"frontend.workflowRulesAPIsEnabled": True, "frontend.workerVersioningRuleAPIs": True}
-                )
+                cluster.set_dynamic(dynamic)
         if self.since("0.4"):
             # A namespace can be split only with this policy.
             for cluster in (self.a, self.b):

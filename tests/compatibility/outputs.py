@@ -152,8 +152,14 @@ class Outputs:
         self.run("failover --plan", "damaged", "--to", "b", at=a, exit_code=3)
         self.scrape(a, b)
         self.run("replication quarantine skip", *tasks, at=b)
+
+        def is_acknowledged() -> bool:
+            """From release 0.5 on, the damaged run itself still blocks the failover."""
+            plan = command("failover", "damaged", "--to", "b", "--plan", "-o", "json", "--address", a.address)
+            return bool(plan.stdout) and all("damaged run" in it for it in json.loads(plan.stdout)["blockers"])
+
         # The sender must not repeat the skipped tasks after the restart.
-        eventually("acknowledgements", lambda: a.meridian("failover", "damaged", "--to", "b", "--plan"))
+        eventually("acknowledgements", is_acknowledged)
         b.stop()
         replace_state(store, damaged, sound)
         b.start()
@@ -163,6 +169,12 @@ class Outputs:
             return any(difference["aspects"] for difference in found["differences"])
 
         eventually("the skipped events to be missed", has_a_difference)
+
+        def is_intact() -> bool:
+            findings = a.meridian("status").get("findings", [])
+            return not any(it["check"] == "damage" and it["severity"] == "critical" for it in findings)
+
+        eventually("the run to be found intact", is_intact)
 
     def outage(self) -> None:
         a, b = self.a, self.b

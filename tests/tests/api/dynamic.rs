@@ -146,11 +146,15 @@ impl Limited {
         });
     }
 
-    /// The server's metrics, at the same offset from its gRPC port as in the example that it is started from.
     fn metrics(&self) -> Metrics {
-        let (host, port) = self.server.address(0).rsplit_once(':').expect("host:port");
-        Metrics::read(&format!("{host}:{}", port.parse::<u16>().expect("a port") + 20))
+        metrics_of(&self.server)
     }
+}
+
+/// A server's metrics, at the same offset from its gRPC port as in the example that it is started from.
+fn metrics_of(server: &Server) -> Metrics {
+    let (host, port) = server.address(0).rsplit_once(':').expect("host:port");
+    Metrics::read(&format!("{host}:{}", port.parse::<u16>().expect("a port") + 20))
 }
 
 async fn signal(client: &Client, namespace: &str, id: &str, number: usize) -> Result<Value, Refusal> {
@@ -250,9 +254,13 @@ async fn as_many_workflows_are_in_memory_as_the_file_says() {
 /// Queries wait for their runs' first workflow task, which no worker takes, until the host has no capacity for more.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_host_rejects_requests_when_too_many_bytes_wait() {
-    const MAX_WAITING_BYTES: usize = 64 << 20;
+    const MEMORY: usize = 512 << 20;
+    const MAX_WAITING_BYTES: usize = MEMORY / 8;
     const LARGE: usize = 1_900_000;
-    let (limited, client) = Limited::start("dynamic-waiting", "").await;
+    let server = pair::alone_with_global("dynamic-waiting", Keep::InMemory, &format!("memoryLimitBytes: {MEMORY}"));
+    let client = Client::connect(server.address(0)).await.expect("connect");
+    let namespace = json!({"namespace": "default", "workflowExecutionRetentionPeriod": "86400s"});
+    client.call("RegisterNamespace", namespace).await.expect("registered");
     let runs: Vec<String> = (0..MAX_WAITING_BYTES / LARGE + 5).map(|number| format!("w{number}")).collect();
     let mut waiting = JoinSet::new();
     for id in &runs {
@@ -268,7 +276,7 @@ async fn a_host_rejects_requests_when_too_many_bytes_wait() {
     let refusal = waiting.join_next().await.expect("they wait").expect("asking does not panic");
     assert_eq!(refusal.code, Code::ResourceExhausted, "{refusal}");
     assert_eq!(refusal.details[0]["cause"], "RESOURCE_EXHAUSTED_CAUSE_SYSTEM_OVERLOADED");
-    let metrics = limited.metrics();
+    let metrics = metrics_of(&server);
     assert!(metrics.sum("history_requests_refused", &[]) > 0.0, "{}", metrics.text());
     assert!(metrics.sum("history_requests_waiting_bytes", &[]) <= MAX_WAITING_BYTES as f64, "{}", metrics.text());
 
@@ -280,7 +288,7 @@ async fn a_host_rejects_requests_when_too_many_bytes_wait() {
     let refusals = waiting.join_all().await;
     let over = refusals.iter().filter(|refusal| refusal.code != Code::ResourceExhausted).count();
     assert!(over > 0, "those that waited are told that their runs are over");
-    wait::until("room again", || match limited.metrics().sum("history_requests_waiting_bytes", &[]) {
+    wait::until("room again", || match metrics_of(&server).sum("history_requests_waiting_bytes", &[]) {
         0.0 => Ok(()),
         bytes => Err(bytes),
     });

@@ -47,5 +47,9 @@ c.executemany('DELETE FROM node WHERE seq IN (SELECT seq FROM node_at WHERE tree
 c.executemany('DELETE FROM node_at WHERE tree = ?', rows)
 for table in 'item', 'start', 'run', 'name':
     c.executemany(f'DELETE FROM {table} WHERE row = ?', rows)
+# Nothing refers to the runs any more. So the scrubber cannot miss them, and only the comparison can.
+for workflow in 'open', 'closed':
+    c.execute('DELETE FROM visibility WHERE workflow = ?', [workflow])
+    c.execute('DELETE FROM task WHERE instr(body, CAST(? AS BLOB))', [workflow])
 c.commit()
 ";

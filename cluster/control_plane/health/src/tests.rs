@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use proto::meridian::{
     doctor::v1::{Facts, Heartbeat, TaskQueues},
     evacuation::v1::{Evacuation, Evacuations, Move},
-    quorum::v1::{Decisions, GetQuorumResponse, Governed, Member, MemberStatus, Mode, Policy},
+    quorum::v1::{Decisions, GetQuorumResponse, Governed, Member, MemberStatus, Mode, Policy, Tenancy},
     status::v1::{GetReplicationStatusResponse, PeerStatus},
     timeline::v1::{FailoverEntry, FailoverLog},
 };
@@ -92,6 +92,7 @@ fn apply(seen: &mut Observations, word: &str) {
         "no-lease" => _ = seen.new_refusals.insert("shop".into(), "no lease".into()),
         "quorum" => add_quorum(seen),
         "a-unheard" => seen.quorum.members[0].heard = Some(proto_duration(long)),
+        "never-leased" => seen.quorum.decisions.as_mut().unwrap().namespaces[0].set_tenancy(Tenancy::Unspecified),
         "w-unheard" => seen.quorum.members[2].heard = None,
         "moved" => Arc::make_mut(&mut seen.failovers)
             .entries
@@ -238,7 +239,13 @@ fn add_quorum(seen: &mut Observations) {
     let policy = Some(Policy { mode: Mode::Automatic.into(), ..Policy::default() });
     let decisions = Some(Decisions {
         members: vec![Member { name: "w".into(), is_witness: true, ..Member::default() }],
-        namespaces: vec![Governed { name: "shop".into(), policy, ..Governed::default() }],
+        namespaces: vec![Governed {
+            name: "shop".into(),
+            policy,
+            holder: "a".into(),
+            tenancy: Tenancy::Held.into(),
+            ..Governed::default()
+        }],
         ..Decisions::default()
     });
     let heard = Some(proto_duration(Duration::ZERO));

@@ -61,6 +61,16 @@ async fn until_archived(server: &Server, run: &Value) -> Value {
     .await
 }
 
+/// Moves both clocks past the retention period. A cluster erases nothing while its clock is ahead of its peer's.
+fn pass_retention(mut servers: [&mut Server; 2]) {
+    for server in &mut servers {
+        server.kill();
+    }
+    for server in servers {
+        server.restart_after(5);
+    }
+}
+
 fn until_attempted(server: &Server, outcome: &str) {
     wait::until_eq(&true, || metric(server, "archival_attempts", &[("outcome", outcome)]) > 0.0);
 }
@@ -146,8 +156,7 @@ async fn the_standby_archives_what_a_lost_cluster_could_not_and_retention_waits_
     a.restart();
     until_attempted(&a, "found");
     assert_eq!(listed(&b, ""), 1);
-    b.kill();
-    b.restart_after(5);
+    pass_retention([&mut a, &mut b]);
     assert_eq!(until_archived(&b, &run).await, history);
 }
 
@@ -172,7 +181,6 @@ async fn a_run_that_ended_on_both_sides_is_listed_once_with_the_end_that_won() {
     a.kill();
     a.restart_after(1);
     wait::until_eq(&1, || listed(&b, ""));
-    b.kill();
-    b.restart_after(5);
+    pass_retention([&mut a, &mut b]);
     assert_eq!(until_archived(&b, &run).await, history);
 }
