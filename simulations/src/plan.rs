@@ -331,6 +331,8 @@ pub enum ClientCall {
     Reset,
     /// Delete the workflow's current run.
     Delete,
+    /// Delete a running child of the workflow, if it has one.
+    DeleteChild,
     /// Pause the workflow's ordinary activities.
     Pause,
     /// Unpause the workflow's activities.
@@ -582,6 +584,7 @@ impl fmt::Display for ClientRequest {
                 write!(f, "client of {from} resets the sticky queue of {workflow} in {namespace}")
             }
             ClientCall::Delete => write!(f, "client of {from} deletes {workflow} in {namespace}"),
+            ClientCall::DeleteChild => write!(f, "client of {from} deletes a child of {workflow} in {namespace}"),
         }
     }
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use proto::temporal::api::{enums::v1::ParentClosePolicy, history::v1::history_event::Attributes as E};
 use replicator::{
     divergence::Origin,
+    history::event::{ExternalEvent, external_event},
     ids::{EventId, NamespaceId, RunId, WorkflowKey},
     time::Timestamp,
     version::FailoverVersion,
@@ -57,7 +58,11 @@ impl OrphansAreClosed {
         }
         let initiators = Vec::from_iter(parent.surviving().filter(|history| policy_in(*history).is_some()));
         if !initiators.is_empty() {
-            return self.check_policy(&initiators, (child, first));
+            // The policy does not apply to a child whose close the parent has seen, even if a restore has undone that close.
+            let is_close_lost =
+                child.has_lost_data() && initiators.iter().any(|it| has_seen_close(*it, initiated.event));
+            let result = self.check_policy(&initiators, (child, first));
+            return exemptions.excuse(result, is_close_lost, Exemption::OnlyCopyLost);
         }
         let adopters = Vec::from_iter(parent.surviving().filter(|history| has_started(*history, &child.key)));
         let due =
@@ -136,6 +141,12 @@ fn has_started(history: History<'_>, child: &WorkflowKey) -> bool {
         matches!(&event.attributes, Some(E::ChildWorkflowExecutionStartedEventAttributes(it))
         if it.workflow_execution.as_ref().is_some_and(|it| it.workflow_id == child.workflow.as_str()))
     })
+}
+
+/// Whether a history records the close of the child that an event initiated.
+fn has_seen_close(history: History<'_>, initiated: EventId) -> bool {
+    let mut attributes = history.events().filter_map(|event| event.attributes.as_ref());
+    attributes.any(|it| external_event(it) == Some((initiated, ExternalEvent::ChildClosed)))
 }
 
 /// The children of a run that was reset keep running.

@@ -4,6 +4,7 @@
 mod conflicts;
 mod damage;
 mod dense;
+mod families;
 mod faults;
 mod large;
 mod migrations;

@@ -2,13 +2,16 @@
 
 use std::time::Duration;
 
-use super::{dense, pick, small};
+use super::{dense, families, pick, small};
 use crate::{
     plan::{Plan, Selector, Step, StepKind},
     random::{Random, Range},
 };
 
 pub(super) fn plan(seed: u64) -> Plan {
+    if Random::of(seed, "families", 0).chance(125_000) {
+        return families::plan(seed);
+    }
     let mut random = Random::of(seed, "splits", 0);
     let mut plan = if random.chance(200_000) { small::plan(seed) } else { dense::plan(seed) };
     // The server refuses a split while a member is Temporal or an earlier release.

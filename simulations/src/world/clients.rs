@@ -48,6 +48,12 @@ impl World {
     pub(super) fn start_client(&mut self, planned: ClientRequest) {
         let namespace = self.namespaces[planned.namespace].id;
         let name = workflow_name(planned.workflow);
+        if planned.call == ClientCall::DeleteChild {
+            if let Some(child) = self.running_child(&WorkflowKey { namespace, workflow: name.as_str().into() }) {
+                self.start_client(ClientRequest { workflow: child, call: ClientCall::Delete, ..planned });
+            }
+            return;
+        }
         let name = match planned.call {
             ClientCall::Schedule | ClientCall::Unschedule => workflow_id(&name),
             ClientCall::Batch => batch::workflow_id(&name),
@@ -58,6 +64,16 @@ impl World {
         let workflow = WorkflowKey { namespace, workflow: name.as_str().into() };
         self.clients.push(Client { to: planned.from, planned, workflow, tries: 0, is_done: false, reset_point: None });
         self.on_client(self.clients.len() - 1);
+    }
+
+    /// The number of a child that any cluster's copy of the parent shows as running.
+    fn running_child(&self, parent: &WorkflowKey) -> Option<u32> {
+        let states = self.clusters.iter().flat_map(|cluster| &cluster.states);
+        states.filter(|(run, _)| run.workflow == *parent).find_map(|(_, state)| {
+            let (initiated, _) = state.pending_externals.started_children().next()?;
+            let child = state.pending_externals.child(initiated)?;
+            child.attributes.workflow_id.strip_prefix("order-")?.parse().ok()
+        })
     }
 
     pub(super) fn on_client(&mut self, number: usize) {

@@ -110,7 +110,7 @@ pub(super) fn request(
             request_id,
             ..Default::default()
         })),
-        ClientCall::Delete => Call::Delete,
+        ClientCall::Delete | ClientCall::DeleteChild => Call::Delete,
         ClientCall::Pause => Call::PauseActivity(Box::new(api::PauseActivityRequest {
             activity: Some(pause_activity_request::Activity::Type(program::PLAIN_ACTIVITY_TYPE.into())),
             identity,

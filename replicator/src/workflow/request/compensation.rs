@@ -229,9 +229,14 @@ pub(super) fn wait_for_writer(
 /// In a split namespace the sender has its own versions, and whoever was active for it may still start one.
 pub(super) fn wait_for_rival(draft: &Draft<'_>, message: &ExternalRequest, from: &Sender) -> Result<Response, Failure> {
     let current = draft.current.and_then(|current| draft.runs.get(&current));
-    let last = current.map_or(FailoverVersion(from.version), |run| run.state.last_write_version());
     let is_in_other_share = NamespaceId::parse(&from.namespace_id).ok() == Some(draft.key.namespace)
         && draft.namespace.was_split_since(FailoverVersion(from.version));
+    let last = match current {
+        Some(run) => run.state.last_write_version(),
+        // The child may have been started under any version of its own share, also one below the sender's.
+        None if is_in_other_share => FailoverVersion(0),
+        None => FailoverVersion(from.version),
+    };
     let sender = from.execution.as_ref().filter(|_| is_in_other_share).map(|it| it.workflow_id.as_str().into());
     let before_sender = FailoverVersion(from.version.saturating_sub(1));
     let has_rival_sender = sender.is_some_and(|it| draft.unquiesced_for(&it, before_sender).next().is_some());

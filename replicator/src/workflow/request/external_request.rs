@@ -33,7 +33,10 @@ use crate::{
         chains::reset,
         conflicts::failover,
         external::{
-            external_request::child_start_event, lost_children, pending::Child, revocation::PARENT_CLOSE_REASON,
+            external_request::child_start_event,
+            lost_children,
+            pending::{Child, ExternalKind},
+            revocation::PARENT_CLOSE_REASON,
         },
         identity::SERVER,
         kinds::schedules,
@@ -101,6 +104,9 @@ fn start_child(
     if is_late && scheduled_run(draft, from).is_none() {
         return Err(Failure::NotFound("the action has missed its catch-up window".into()));
     }
+    if !is_schedule(from) && is_close_of_earlier_child_under_way(draft, from, body) {
+        return Err(Failure::Unavailable("an earlier child with this workflow id is reporting its close".into()));
+    }
     // A workflow started by a schedule is not a child.
     let parent = (!is_schedule(from)).then_some(start::Parent { run: from, child: body });
     let Some(orphan) = compensation::find_orphan(draft, from, &body.parent_history) else {
@@ -123,6 +129,17 @@ fn start_child(
     }
     let workflow_id_reuse_policy = WorkflowIdReusePolicy::AllowDuplicate.into();
     start::start(draft, &StartWorkflowExecutionRequest { workflow_id_reuse_policy, ..request.clone() }, parent)
+}
+
+/// Whether the start would replace a closed run whose close the parent may yet take for the result of the child that it is starting.
+/// The new run would then go on without a parent. The replaced run is an orphan, or the same event has initiated it and it was deleted.
+fn is_close_of_earlier_child_under_way(draft: &Draft<'_>, from: &Sender, body: &StartChild) -> bool {
+    let Some(current) = draft.current.and_then(|current| draft.runs.get(&current)) else { return false };
+    let state = &current.state;
+    let is_deleted_child = !state.is_visible() && compensation::is_initiated_by(state, from);
+    let is_orphan = compensation::find_orphan(draft, from, &body.parent_history).is_some();
+    let mut calls = state.pending_externals.needing_call();
+    (is_deleted_child || is_orphan) && calls.any(|(_, call)| matches!(call.kind, ExternalKind::NotifyParent(_)))
 }
 
 /// Whether a child that its parent could not find may be started again, or is here and will report its close.
