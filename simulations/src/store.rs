@@ -107,7 +107,7 @@ impl Store {
         if self
             .shards
             .get(&transaction.shard)
-            .is_none_or(|shard_row| shard_row.range != transaction.range.0 && !planted(Defect::StaleRangeIsAccepted))
+            .is_none_or(|shard_row| shard_row.range != transaction.range.0 && !planted(Defect::FormerOwnerWrites))
         {
             return CommitOutcome::ShardOwnershipLost;
         }

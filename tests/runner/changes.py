@@ -33,6 +33,7 @@ READERS = {
     "deploy/cluster-": ["config", "cluster", "fuzz-targets", "tests", "compatibility"],
     "deploy/tls/": ["config", "cluster", "tests", "compatibility"],
     "simulations/corpus/": ["simulate", "worlds"],
+    "simulations/defects.txt": ["simulate"],
     "simulations/open-failures/": ["simulate", "worlds"],
     "deploy/scenarios/": ["scenarios"],
     "tests/scenarios/": ["scenarios"],

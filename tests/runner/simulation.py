@@ -7,7 +7,7 @@ from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
-from .cargo import SIMULATE
+from .cargo import LINTING, SIMULATE, WITHOUT_COMMIT, WORKSPACE_HACK
 from .steps import ROOT, Finished, Outcome, Step, TestSet, Word, by_exit_code
 
 SEEDS = 2_000
@@ -36,6 +36,22 @@ def fixed() -> Iterator[Step]:
         step = worlds("open failures", f"--corpus={OPEN_FAILURES}", "--seeds=0", "--keep-going", "--format=json")
         yield replace(step, read=partial(read_open_failures, plans), test_set=OPEN_FAILURES_SET)
     yield from runbook()
+    yield planted_defects()
+
+
+def planted_defects() -> Step:
+    """The defects need a build of their own. It keeps both cores busy, so the step runs alone."""
+    build = ["--locked", "--profile=test", "--package=simulate", f"--package={WORKSPACE_HACK}"]
+    script = f"cargo build {' '.join(build)} --bin=simulate --features=simulate/defects && exec \"$@\""
+    return Step(
+        "planted defects",
+        ["sh", "-c", script, "sh", SIMULATE, "power", "--recorded=simulations/defects.txt"],
+        subject=SIMULATE.package,
+        variables={**WITHOUT_COMMIT, **LINTING},
+        needs=["clippy"],
+        test_set=TestSet.INTEGRATION,
+        is_alone=True,
+    )
 
 
 def runbook() -> Iterator[Step]:

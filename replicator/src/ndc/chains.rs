@@ -166,7 +166,7 @@ pub(super) fn restore_ancestor(draft: &mut Draft<'_>, id: RunId) -> Result<(), N
 fn lose(draft: &mut Draft<'_>, id: RunId) -> Result<(), Need> {
     let (Some(winner), state) = (current(draft), &draft.runs[&id].state) else { return Ok(()) };
     let is_marked = state.local.pending_reapplications.lost_with_chain;
-    if is_marked || is_ancestor_of_current(draft, state)? != Some(false) || planted(Defect::DescendantDoesNotLose) {
+    if is_marked || is_ancestor_of_current(draft, state)? != Some(false) || planted(Defect::RunOutlivesLosingBranch) {
         return Ok(());
     }
     // The winner may be a run that both sides had, and that was started under an older version.
@@ -202,7 +202,7 @@ fn lose_current_branch(draft: &mut Draft<'_>, id: RunId) -> Result<(), Need> {
     let Some(fork) = forks.min_by_key(|fork| fork.event_id) else { return Ok(()) };
     if is_ancestor_of_current(draft, state)? != Some(true)
         || may_reset_have_seen(draft, state, fork.event_id.next())?
-        || planted(Defect::DescendantDoesNotLose)
+        || planted(Defect::RunOutlivesLosingBranch)
     {
         return Ok(());
     }

@@ -8,10 +8,9 @@ use proto::temporal::api::{
 };
 
 use crate::{
-    defects::{Defect, planted},
     history::{
-        EventRange,
-        event::{self, Attributes, HistoryEvent},
+        EventRange, event,
+        event::{Attributes, HistoryEvent},
     },
     ids::{EventId, RunId},
     workflow::{
@@ -148,7 +147,7 @@ pub(super) fn reapply_nexus(draft: &mut Draft<'_>, source: RunId, events: &[&His
     let callbacks = callbacks_of_lost_run(&draft.runs[&source].state);
     let Some(mut transition) = draft.transition(current) else { return false };
     let mut is_changed = transition.take_over_callbacks(callbacks);
-    for event in events.iter().filter(|_| !planted(Defect::CompletionIsLeftBehind)) {
+    for event in events {
         is_changed |= transition.reapply_operation_event(event);
     }
     is_changed

@@ -191,5 +191,5 @@ fn has_input(state: &MutableState, loser: &MutableState, event: &HistoryEvent, a
     let is_known = is_repeated
         || state.has_input(origin, loser, event)
         || buffered.any(|event| Origin::from_links(event) == Some(origin));
-    is_known && !planted(Defect::InputIsGivenTwice)
+    is_known && !planted(Defect::InputIsReappliedTwice)
 }

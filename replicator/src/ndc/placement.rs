@@ -426,7 +426,7 @@ fn update_lost_flag(draft: &mut Draft<'_>, id: RunId) {
         || is_repeated_start(state, other)
         || super::chains::is_reset_of_loser(draft, state))
         && other.descends_from(state) == Some(false)
-        && !planted(Defect::DescendantDoesNotLose);
+        && !planted(Defect::RunOutlivesLosingBranch);
     let lost = match &state.execution.phase {
         Phase::Running => false,
         Phase::Closed(close) => close.lost || with_chain,

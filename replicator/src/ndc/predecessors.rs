@@ -63,7 +63,7 @@ pub(super) fn find(draft: &Draft<'_>, source: RunId, current: Option<RunId>) -> 
 /// inputs: it either consumed them or excluded them in a reset of its own. Likewise a base run that had processed them.
 fn continued_base_runs(draft: &Draft<'_>, source: RunId) -> Result<Predecessors, Need> {
     let mut bases = Predecessors::new();
-    let Some(run) = draft.runs.get(&source).filter(|_| !planted(Defect::LosingResetOwesItsBase)) else {
+    let Some(run) = draft.runs.get(&source) else {
         return Ok(bases);
     };
     let (start_version, _) = run.state.start_clock();
@@ -131,7 +131,7 @@ fn was_consumed(
             }),
         }
     };
-    earlier.chain(*draft.current).any(has_consumed) && !planted(Defect::InputIsGivenTwice)
+    earlier.chain(*draft.current).any(has_consumed) && !planted(Defect::InputIsReappliedTwice)
 }
 
 /// Whether the event is the copy of an update that the surviving chain executed in a run that is removed or not loaded.
@@ -168,7 +168,7 @@ fn took_effect(
         ClosingBranch::Current => state.has_input(origin, loser, event),
         ClosingBranch::Other(version) => state.had_input_on_losing_branch(origin, *version),
     };
-    runs.any(has_input) && !planted(Defect::InputIsGivenTwice)
+    runs.any(has_input) && !planted(Defect::InputIsReappliedTwice)
 }
 
 /// Maximum number of predecessors that are loaded for one reapplication.

@@ -89,7 +89,7 @@ pub fn prepare(
     if next.first <= lca.event_id {
         return Err(PrepareError::Overlap);
     }
-    if next.first > lca.event_id.next() && !planted(Defect::GapIsPassedOver) {
+    if next.first > lca.event_id.next() && !planted(Defect::MissingEventsAreNotFetched) {
         let before = VersionHistoryItem { event_id: next.first, version: next.version };
         return Ok(Preparation::Gap { after: lca, before });
     }

@@ -72,7 +72,7 @@ struct PendingRange {
 
 /// Settle a run's pending events. `may_wait`: [`ReapplyOutcome::AwaitsWriter`] is allowed.
 pub fn reapply(draft: &mut Draft<'_>, source: RunId, may_wait: bool) -> ReapplyOutcome {
-    if planted(Defect::DebtIsForgotten) || pending_ranges(draft, source).is_empty() {
+    if planted(Defect::LosingInputIsNotReapplied) || pending_ranges(draft, source).is_empty() {
         return ReapplyOutcome::NothingPending;
     }
     let current = *draft.current;

@@ -86,7 +86,7 @@ pub fn resolve(run: &Run, versions: &VersionHistory, batches: &[HistoryBatch]) -
     let incoming_version = batches.last().map(HistoryBatch::version);
     let current_version = histories.current().versions.last().version;
     let wins = incoming_version
-        .is_some_and(|incoming_version| (incoming_version > current_version) != planted(Defect::LowerBranchWins));
+        .is_some_and(|incoming_version| (incoming_version > current_version) != planted(Defect::LowerVersionWins));
     Ok(if wins { Resolution::Switch(target) } else { Resolution::Backfill(target) })
 }
 

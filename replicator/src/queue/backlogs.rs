@@ -21,7 +21,6 @@ use super::{
     reader::Page,
 };
 use crate::{
-    defects::{Defect, planted},
     ids::{NamespaceId, WorkflowKey},
     io::{Dispatch, Output, StoredBacklog},
     placement::IdSet,
@@ -117,7 +116,7 @@ impl Backlogs {
 
     /// Sets this cluster's share of a namespace. If that divides its tasks differently, its lanes are read again.
     pub(super) fn set_share(&mut self, namespace: NamespaceId, share: IdSet) {
-        let share = Some(share).filter(|it| it.as_uniform().is_none() && !planted(Defect::StandbyTasksFillWindow));
+        let share = share.as_uniform().is_none().then_some(share);
         if self.shares.remove(&namespace) != share {
             self.reset_lanes(|window, _| window.namespace == namespace);
         }

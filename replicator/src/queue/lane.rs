@@ -9,7 +9,6 @@ use alloc::{collections::BTreeSet, vec::Vec};
 
 use super::fairness::Passes;
 use crate::{
-    defects::{Defect, planted},
     ids::{NamespaceId, WorkflowKey},
     placement::IdSet,
     routing::{Routing, Routings, fairness_weight, percentile},
@@ -151,7 +150,7 @@ impl Window {
         if self.horizon.is_none_or(|horizon| key <= horizon) && self.held.len() < capacity {
             return self.held.insert(key);
         }
-        let before = if planted(Defect::FirstStoredTaskIsSkipped) { key } else { key.previous() };
+        let before = key.previous();
         self.horizon = Some(self.horizon.map_or(before, |horizon| horizon.min(before)));
         self.stored += 1;
         false

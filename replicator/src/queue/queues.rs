@@ -15,7 +15,6 @@ use super::{
     timers::{TimerGroup, TimerQueue},
 };
 use crate::{
-    defects::{Defect, planted},
     ids::{NamespaceId, RunKey, WorkflowKey},
     io::{Load, Output},
     placement::IdSet,
@@ -292,10 +291,8 @@ impl Queues {
     /// Makes all pending tasks of a namespace due again. Returns its speculative offers, which only their runs can
     /// confirm.
     pub fn reprocess(&mut self, namespace: NamespaceId) -> Vec<HistoryTask> {
-        if !planted(Defect::MissedTimersAreForgotten) {
-            self.timers.requeue(namespace);
-            self.timers.unblock(namespace);
-        }
+        self.timers.requeue(namespace);
+        self.timers.unblock(namespace);
         self.backlogs.offer_again(namespace);
         self.sweep(Selection::Namespace(namespace));
         let first = WorkflowKey { namespace, workflow: "".into() };

@@ -9,7 +9,6 @@ use alloc::{
 };
 
 use crate::{
-    defects::{Defect, planted},
     io::Load,
     task::{Category, HistoryTask, TaskKey},
 };
@@ -96,11 +95,9 @@ impl<P> Reader<P> {
     pub fn finish(&mut self, mut tasks: Vec<HistoryTask>, uncommitted: &BTreeSet<TaskKey>) -> Option<(P, Page)> {
         let Read { purpose, after, limit, added, removed } = self.read.take()?;
         let through = tasks.last().filter(|_| limit <= tasks.len()).map_or(TaskKey::MAX, |task| task.key);
-        if !planted(Defect::PageMissesWrites) {
-            tasks.retain(|task| !removed.contains(&task.key) && !added.contains_key(&task.key));
-            tasks.extend(added.into_values().take_while(|task| task.key <= through));
-            tasks.sort_by_key(|task| task.key);
-        }
+        tasks.retain(|task| !removed.contains(&task.key) && !added.contains_key(&task.key));
+        tasks.extend(added.into_values().take_while(|task| task.key <= through));
+        tasks.sort_by_key(|task| task.key);
         tasks.retain(|task| !uncommitted.contains(&task.key));
         Some((purpose, Page { after, through, tasks }))
     }

@@ -152,7 +152,7 @@ impl TimerQueue {
         while limits.tasks < self.timers.len()
             && let Some((key, _)) = self.timers.pop_last()
         {
-            self.horizon = self.horizon.min(if planted(Defect::EvictedTimerIsSkipped) { key } else { key.previous() });
+            self.horizon = self.horizon.min(key.previous());
         }
     }
 
@@ -273,7 +273,7 @@ impl TimerQueue {
         }
         if page.continues(self.horizon) {
             for task in page.between(self.horizon, page.through) {
-                if !self.fired.contains_key(&task.key) && !planted(Defect::TimersAreNotReadBack) {
+                if !self.fired.contains_key(&task.key) && !planted(Defect::StoredTimerIsNotLoaded) {
                     self.timers.insert(task.key, task.clone());
                 }
             }

@@ -10,7 +10,6 @@ use super::{
     work::Work,
 };
 use crate::{
-    defects::{Defect, planted},
     io::{Failure, Output, Report, TransactionId},
     shard::sender::schedule_frontier,
     task::{Category, HistoryTask, TaskKind},
@@ -130,7 +129,7 @@ impl Shard {
         if let Some(key) = &key {
             self.workflows.invalidate(key);
         }
-        if let Some(key) = key.filter(|_| !planted(Defect::RetriesAreForgotten)) {
+        if let Some(key) = key {
             self.sync_speculative_tasks(&key);
             self.workflows.schedule_retry(now, &key);
         }
@@ -139,9 +138,7 @@ impl Shard {
     /// Handles a write that failed or whose outcome is unknown: fails its requests and requeues its other work.
     pub(super) fn on_write_failed(&mut self, now: Timestamp, id: TransactionId, mut in_flight: InFlightWrite) {
         for output in self.storage.on_write_failed(id) {
-            if planted(Defect::FailedWriteIsAcknowledged) {
-                self.storage.emit(output);
-            } else if let Output::Reply(request, _) = output {
+            if let Output::Reply(request, _) = output {
                 let failure = Failure::Unavailable("the outcome of the write is unknown; try again".into());
                 self.storage.fail_request(request, failure);
             } else if let Output::Call(call, _) = output {

@@ -79,8 +79,8 @@ impl Shard {
             record.peer_shard_counts.iter().any(|peer| retired.contains(&ClusterId(peer.cluster_id)));
         resharding::follow_topology(&mut record, self.meta.shard, &self.meta.topology);
         let written_in = store_incarnation_of(&record);
-        let is_restored =
-            written_in.is_some_and(|written| written != store_incarnation) && !planted(Defect::RestoredIsTrusted);
+        let is_restored = written_in.is_some_and(|written| written != store_incarnation)
+            && !planted(Defect::RestoredStoreReusesVersion);
         if is_restored && !skip_ahead {
             return self.acquire_range(true);
         }

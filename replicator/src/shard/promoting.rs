@@ -4,7 +4,6 @@ use alloc::collections::BTreeSet;
 
 use super::failover::InboundStreams;
 use crate::{
-    defects::{Defect, planted},
     ids::NamespaceId,
     io::{Failure, Output, StreamKey},
     namespace::Namespace,
@@ -186,9 +185,7 @@ impl Shard {
         let Some(report) = self.gates.open(id) else { return };
         self.storage.report(report);
         self.check_unquiesced_peers(id);
-        if !planted(Defect::PromotionOffersNothing) {
-            self.reprocess_tasks(now, [id]);
-        }
+        self.reprocess_tasks(now, [id]);
         self.advance_namespace(now, id);
     }
 
@@ -207,9 +204,6 @@ impl Shard {
     /// tasks, and then announces them to peers as quiesced. The failover may have happened while the shard had no owner,
     /// or while a run was not in memory. Such a run is found by the timeout timer of its workflow task.
     pub(super) fn begin_quiescing(&mut self, now: Timestamp, namespace: &Namespace, ids: &IdSet) {
-        if planted(Defect::ShareIsNeverQuiesced) && self.meta.has_share(namespace.id) {
-            return;
-        }
         self.gates.begin_quiescing(namespace.id, ids, self.meta.standby_versions(namespace));
         for active in namespace.placement.clusters_of(ids) {
             self.redirect_callers(namespace, &active);

@@ -347,8 +347,9 @@ impl Shard {
         // Writes that were in flight when the shard was lost have already been failed.
         let Some(in_flight) = self.storage.take_write(id) else { return };
         match outcome {
-            CommitOutcome::Unknown if planted(Defect::DoubtIsSuccess) => self.on_committed(now, id, in_flight),
-            CommitOutcome::Unknown if planted(Defect::DoubtIsNotFenced) => self.on_condition_failed(now, id, in_flight),
+            CommitOutcome::Unknown if planted(Defect::UnknownOutcomeKeepsRange) => {
+                self.on_condition_failed(now, id, in_flight)
+            }
             CommitOutcome::Committed => self.on_committed(now, id, in_flight),
             CommitOutcome::ConditionFailed => self.on_condition_failed(now, id, in_flight),
             CommitOutcome::Unavailable => self.on_store_unavailable(now, id, in_flight),

@@ -1,5 +1,7 @@
 //! Routes work, and the results of reads and fetches, to the slots of the workflow cache.
 
+use alloc::format;
+
 use super::{
     Shard,
     storage::ReadPurpose,
@@ -8,13 +10,11 @@ use super::{
     workflows::{BRANCH_UNREADABLE, RUN_DAMAGED, ReadOutcome, Slot},
 };
 use crate::{
-    defects::{Defect, planted},
     ids::{NamespaceId, RunId, WorkflowKey},
     io::{Failure, Load, LoadId, Loaded, Report},
     placement::IdSet,
     time::Timestamp,
 };
-use alloc::format;
 
 impl Shard {
     /// Parks `work` at its slot, and takes a turn if the slot is ready.
@@ -35,7 +35,7 @@ impl Shard {
     /// that is not in memory is found by the timeout timer of its workflow task. Also returns schedules to the form in
     /// which Temporal can take them over.
     pub(super) fn flush_buffers(&mut self, now: Timestamp, id: NamespaceId, ids: &IdSet) {
-        if ids.is_empty() || planted(Defect::KeptBackIsForgotten) {
+        if ids.is_empty() {
             return;
         }
         let runs = self.workflows.runs_to_flush(id, self.queues.runs_with_started_task(id));

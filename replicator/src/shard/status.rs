@@ -9,7 +9,6 @@ use core::{cmp::Reverse, time::Duration};
 use proto::meridian::divergence::v1::Caveat;
 
 use crate::{
-    defects::{Defect, planted},
     ids::{ClusterId, NamespaceId, TaskId, WorkflowKey},
     io::{BacklogTask, Limit},
     placement::VersionMap,
@@ -67,7 +66,7 @@ impl PeerReplicationStatus {
     /// Whether `unreplicated` counts every task that the peer lacks.
     #[must_use]
     pub fn is_fully_counted(&self) -> bool {
-        (self.has_range() || planted(Defect::LostShardKnowsAll)) && self.uncounted_through.is_none() && !self.has_gap
+        self.has_range() && self.uncounted_through.is_none() && !self.has_gap
     }
 
     /// Whether the shard has a range. Without one it is waiting for its store, and does not know what was written

@@ -9,9 +9,8 @@ use super::{
     workflows::{AdmissionContext, FollowUp, Step, Turn},
 };
 use crate::{
-    defects::{Defect, planted},
     ids::{RunKey, TaskId, WorkflowKey},
-    io::{BacklogTask, Dispatch, Output, Response, Transaction},
+    io::{BacklogTask, Dispatch, Output, Transaction},
     routing::Routing,
     shard::{
         Shard,
@@ -187,10 +186,7 @@ impl Shard {
                 };
                 let id = self.storage.begin_write(transaction, in_flight);
                 for output in after_commit.into_iter().chain(outputs) {
-                    match planted(Defect::UpdateIsAnsweredEarly) && is_update_reply(&output) {
-                        false => self.storage.emit_after_commit(id, output),
-                        true => self.storage.emit(output),
-                    }
+                    self.storage.emit_after_commit(id, output);
                 }
                 self.workflows.get_mut(key).expect("a slot is not evicted during its turn").begin_write(id);
             }
@@ -316,10 +312,6 @@ fn replication_tasks(transaction: &Transaction, resync_tasks: Vec<BacklogTask>) 
         written.filter(|task| !is_resync_task(task)).map(|task| tail::with_events(task.clone(), &transaction.history));
     let written: Vec<BacklogTask> = written.collect();
     written.into_iter().chain(resync_tasks).collect()
-}
-
-fn is_update_reply(output: &Output) -> bool {
-    matches!(output, Output::Reply(_, reply) if matches!(**reply, Ok(Response::Updated(_))))
 }
 
 /// The number of consecutive turns without progress after which the shard is considered livelocked.

@@ -6,7 +6,6 @@ use proto::meridian::replication::v1::{TaskGap, VectorEntry};
 
 use super::gaps::Gaps;
 use crate::{
-    defects::{Defect, planted},
     ids::{ClusterId, FailoverVersion, ShardId, StoreIncarnation, TaskId, WorkflowKey, shard_of},
     version::Topology,
 };
@@ -67,7 +66,7 @@ impl VersionVector {
         let is_within_bound = version <= writer.version && (TaskId(1)..writer.position.below).contains(&task);
         let responder = self.bound_of(backup.cluster, workflow).and_then(|bound| bound.position.incarnation);
         let backed_up_store_has_responded = responder.is_some() && responder == backup.incarnation;
-        let is_in_gap = writer.position.gaps.contains(task) && !planted(Defect::VectorCoversGaps);
+        let is_in_gap = writer.position.gaps.contains(task);
         is_within_bound && (!is_in_gap || backed_up_store_has_responded)
     }
 

@@ -11,7 +11,7 @@ use proto::{
             enums::v1::{ReplicationTaskType, TaskType},
             history::v1 as history,
             persistence::v1::ReplicationTaskInfo,
-            replication::v1::{self as wire, replication_task::Attributes},
+            replication::{v1 as wire, v1::replication_task::Attributes},
             workflow::v1::BaseExecutionInfo,
         },
     },
@@ -19,7 +19,6 @@ use proto::{
 
 use super::temporal::WORKFLOW_ARCHETYPE_ID;
 use crate::{
-    defects::{Defect, planted},
     ids::RunKey,
     io::BacklogTask,
     task::{HistoryReplicationTask, HistoryTask, Removal, ReplicationTask, TaskKind, WrittenBatch},
@@ -34,11 +33,6 @@ pub fn to_wire(row: &BacklogTask, removal: Option<&Removal>, max_inline: usize) 
     match &row.task.kind {
         // The peer asks for the events until a repair has restored them. A peer that takes no omitted events finds the gap later.
         _ if row.is_damaged => encode(&row.task, row, max_inline).filter(|_| max_inline < usize::MAX),
-        TaskKind::Replication(ReplicationTask::History(_))
-            if row.events.is_empty() && planted(Defect::GoneIsPassedOver) =>
-        {
-            None
-        }
         TaskKind::Replication(ReplicationTask::History(history_task)) if row.events.is_empty() => {
             let gone = || Removal::from_versions(history_task.batch.versions.clone());
             let known = Box::new(removal.cloned().unwrap_or_else(gone));

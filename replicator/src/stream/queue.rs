@@ -95,7 +95,7 @@ impl ReplicationQueue {
     /// tasks, if it must.
     pub fn delete_through(&mut self, last: Option<TaskId>) -> Option<TaskId> {
         let last = last.filter(|last| *last > self.floor);
-        if !planted(Defect::LetGoTooEarly) {
+        if !planted(Defect::UnacknowledgedTaskIsDeleted) {
             self.floor = self.floor.max(last.unwrap_or_default());
         }
         let last = last.or(self.must_retry_deletion.then_some(self.floor));

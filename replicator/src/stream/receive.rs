@@ -9,13 +9,9 @@ use super::{
     survivor,
 };
 use crate::{
-    defects::{Defect, planted},
     history::{Branch, EventRange, HistoryBatch},
     ids::{EventId, RunId, RunKey},
-    ndc::{
-        RunClock, chains, placement,
-        resolution::{self, Resolution},
-    },
+    ndc::{RunClock, chains, placement, resolution, resolution::Resolution},
     task::Removal,
     version::{Base, FailoverVersion, VersionHistory, VersionHistoryItem, histories::BranchHistory},
     workflow::{
@@ -97,7 +93,7 @@ pub fn receive(draft: &mut Draft<'_>, incoming: &Incoming) -> ReceiveOutcome {
         IncomingKind::History(history) => match receive_history(draft, id, history) {
             Ok(received) => {
                 let is_applied = matches!(received, ReceiveOutcome::Applied { .. });
-                if is_applied && history.has_removed_successor && !planted(Defect::PastRunIsCurrent) {
+                if is_applied && history.has_removed_successor {
                     draft.deleted_clock =
                         draft.deleted_clock.max(history.batches.last().map(|end| RunClock::after_batch(end).next()));
                 }

@@ -145,7 +145,7 @@ impl Source {
 
     /// Resume after the last acknowledged task, because unacknowledged tasks may never arrive.
     pub fn rewind(&mut self) {
-        if !planted(Defect::ReconnectGoesOn) {
+        if !planted(Defect::ReopenedStreamLeavesGap) {
             self.sent = self.acked;
         }
         self.lanes = Lanes::starting_after(self.sent);

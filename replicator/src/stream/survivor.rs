@@ -5,9 +5,8 @@
 
 use alloc::vec::Vec;
 
-use super::whole_run::{self, WholeRunTasks};
+use super::{whole_run, whole_run::WholeRunTasks};
 use crate::{
-    defects::{Defect, planted},
     history::{HistoryBatch, event},
     ids::{ClusterId, RunId},
     io::BacklogTask,
@@ -73,5 +72,5 @@ fn may_expire_first(draft: &Draft<'_>, state: &MutableState, batch: &HistoryBatc
 
 /// The other clusters of the namespace.
 fn peers(draft: &Draft<'_>) -> Vec<ClusterId> {
-    draft.namespace.peers(draft.topology).filter(|_| !planted(Defect::SurvivorIsNotSentBack)).collect()
+    draft.namespace.peers(draft.topology).collect()
 }

@@ -5,7 +5,6 @@ use alloc::{collections::BTreeMap, vec::Vec};
 use bytes::Bytes;
 
 use crate::{
-    defects::{Defect, planted},
     ids::TaskId,
     io::BacklogTask,
     task::{HistoryTask, ReplicationTask, TaskKind},
@@ -70,7 +69,7 @@ impl Tail {
     /// The tasks after `after` and below `end`, oldest first, or `None` if some of them are only in the store.
     #[must_use]
     pub fn range(&self, after: TaskId, end: TaskId) -> Option<impl Iterator<Item = &BacklogTask>> {
-        let is_cached = after >= self.floor || planted(Defect::StoreIsNotAsked);
+        let is_cached = after >= self.floor;
         (is_cached && after.0 < end.0).then(|| {
             self.rows.range((core::ops::Bound::Excluded(after), core::ops::Bound::Excluded(end))).map(|(_, row)| row)
         })

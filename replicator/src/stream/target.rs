@@ -333,7 +333,7 @@ impl Target {
     /// Every task below this id is durable here.
     #[must_use]
     pub fn low_watermark(&self) -> TaskId {
-        if planted(Defect::HeardIsAcknowledged) {
+        if planted(Defect::WatermarkPassesPendingTask) {
             return self.high_watermark;
         }
         self.pending.first_key_value().map_or(self.high_watermark, |(task, _)| (*task).min(self.high_watermark))
@@ -363,7 +363,7 @@ impl Target {
     #[must_use]
     pub fn needs_ack(&self) -> bool {
         let has_progress = self.low_watermark() > self.acknowledged || self.done_tasks > self.reported_done_tasks;
-        self.is_open && has_progress && !planted(Defect::NothingIsAcknowledged)
+        self.is_open && has_progress
     }
 
     /// Set the first quarantined task (zero if none) and the namespaces that have quarantined tasks. Returns whether

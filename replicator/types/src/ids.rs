@@ -5,8 +5,6 @@ use core::fmt;
 
 use uuid::Uuid;
 
-use crate::defects::{Defect, planted};
-
 /// Declares a UUID id: sixteen bytes internally, displayed as lower-case hyphenated text.
 macro_rules! uuid_id {
     ($(#[$doc:meta])* $name:ident) => {
@@ -209,7 +207,6 @@ impl StoreIncarnation {
     /// lower, so two restores of one backup differ. Earlier releases recorded only the sequence number.
     #[must_use]
     pub fn after_restore(self, random: u32) -> Self {
-        let random = if planted(Defect::RestoreRepeatsIdentity) { 0 } else { random };
         Self::from_number((self.sequence() + 1) << 32 | i64::from(random))
     }
 

@@ -50,7 +50,7 @@ pub(crate) enum Command {
     /// Mutation testing: mutate a copy of the core, one change at a time, and report what detects each mutant.
     #[cfg(feature = "mutants")]
     Mutants(Mutants),
-    /// Plant each known defect, or only the named one, and count the seeds needed to find it. Exits with 1 if one
+    /// Plant each known defect, or only the named one, and search for a world that reveals it. Exits with 1 if one
     /// survives.
     #[cfg(feature = "defects")]
     Power(Power),
@@ -270,6 +270,9 @@ pub(crate) struct Power {
     /// Maximum number of seeds before a defect counts as a survivor.
     #[arg(long, value_name = "N", default_value_t = 1_000)]
     pub(crate) most: u64,
+    /// Do not search: run each defect only in the world that this file records for it.
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["from", "most"])]
+    pub(crate) recorded: Option<PathBuf>,
     /// Number of worlds to run in parallel. Default: one per core.
     #[arg(long, value_name = "J")]
     pub(crate) jobs: Option<NonZeroUsize>,

@@ -110,8 +110,7 @@ impl Decisions {
     #[must_use]
     pub fn is_in_sync(&self, share: &Share, cluster: &ClusterName) -> bool {
         let Some(peer) = self.cluster(cluster).filter(|_| share.lost.is_empty()) else { return false };
-        let counts_for_all_ids =
-            *cluster == share.cluster || share.unconfirmed.is_empty() || planted(Defect::MovedIdsCountAsConfirmed);
+        let counts_for_all_ids = *cluster == share.cluster || share.unconfirmed.is_empty();
         let has_handed_all_over = share.old_sides.get(&peer.id).is_some_and(|ids| ids.includes(&share.ids));
         share.in_sync.contains(&peer.id) && counts_for_all_ids || has_handed_all_over
     }
@@ -122,7 +121,7 @@ impl Decisions {
         if self.has_in_sync_sets() {
             return !namespace.policy.is_lossless()
                 || self.is_in_sync(share, cluster)
-                || planted(Defect::DroppedReplicaIsPromoted);
+                || planted(Defect::OutOfSyncReplicaIsPromoted);
         }
         match &share.sync_replica {
             Some(sync_replica) => sync_replica == cluster,

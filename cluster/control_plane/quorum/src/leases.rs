@@ -26,7 +26,7 @@ pub(crate) struct LeaseGrants {
 impl LeaseGrants {
     /// The state of a starting member, which does not remember its earlier grants.
     pub(crate) fn new(now: MonotonicTime) -> Self {
-        let unknown_until = if planted(Defect::PromiseIsForgotten) { now } else { now + LEASE };
+        let unknown_until = if planted(Defect::RestartForgetsLeaseGrant) { now } else { now + LEASE };
         Self { given: BTreeMap::new(), unknown_until }
     }
 
@@ -75,7 +75,7 @@ impl Lease {
 
     pub(crate) fn handle_grant(&mut self, from: MemberId, number: u64, now: MonotonicTime) {
         let Some((_, asked)) = self.requests.iter().find(|(asked, _)| *asked == number) else { return };
-        let since = if planted(Defect::LeaseCountsFromTheAnswer) { now } else { *asked };
+        let since = if planted(Defect::LeaseOutlastsGrant) { now } else { *asked };
         let known = self.granted.entry(from).or_default();
         *known = since.max(*known);
     }
@@ -85,7 +85,7 @@ impl Lease {
         let mut since: Vec<MonotonicTime> =
             voters.iter().filter_map(|voter| self.granted.get(&MemberId(*voter)).copied()).collect();
         since.sort_unstable_by(|one, other| other.cmp(one));
-        let length = if planted(Defect::LeaseIgnoresDrift) { LEASE } else { LEASE - DRIFT };
+        let length = LEASE - DRIFT;
         // Of two voters, each is in every majority, so one grant blocks a takeover.
         let needed = if voters.len() == 2 { 1 } else { voters.len() / 2 + 1 };
         since.get(needed - 1).map(|since| *since + length)

@@ -4,11 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use prost::Message as _;
 use proto::meridian::quorum::v1 as wire;
-use replicator_types::{
-    defects::{Defect, planted},
-    ids::NamespaceId,
-    version::FailoverVersion,
-};
+use replicator_types::{ids::NamespaceId, version::FailoverVersion};
 
 use crate::{
     entry::{decisions, entries_out, entry_in, members, snapshot, snapshot_in, snapshot_out},
@@ -52,9 +48,6 @@ impl Stored {
         let applied = stored.applied.as_ref().ok_or(Malformed("applied"))?;
         let mut log = Log::default();
         (log.hard.term, log.hard.vote, log.hard.commit) = (stored.term, stored.vote, stored.commit);
-        if planted(Defect::VoteIsForgotten) {
-            log.hard.vote = 0;
-        }
         log.base = (stored.base_index, stored.base_term);
         log.entries = stored.entries.iter().map(entry_in).collect::<Result<_, _>>()?;
         log.applied = (applied.index, applied.term);

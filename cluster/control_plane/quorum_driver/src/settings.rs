@@ -11,10 +11,7 @@ use metadata::{Metadata, service::ConfirmSettings};
 use multi_host::AllShards;
 use quorum::{Governed, Share};
 use readiness::{Inspector, SettingsDigests};
-use replicator::{
-    defects::{Defect, planted},
-    ids::NamespaceId,
-};
+use replicator::ids::NamespaceId;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::Status;
 
@@ -51,7 +48,7 @@ struct State {
 impl Settings {
     async fn confirm(&self, id: NamespaceId) {
         let confirmed = || self.confirmed.lock().unwrap_or_else(PoisonError::into_inner);
-        let Some(state) = self.state(id).filter(|_| !planted(Defect::SettingsAreNotConfirmed)) else { return };
+        let Some(state) = self.state(id) else { return };
         if confirmed().get(&id) != Some(&state) {
             confirmed().remove(&id);
             self.await_in_sync_set(id).await;

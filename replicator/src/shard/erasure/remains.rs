@@ -112,7 +112,8 @@ pub(crate) fn tombstone_rows(
     // A cluster that has left the namespace expects no copy.
     let is_incomplete = is_from_peer && namespace.is_on(topology.current()) && !is_synced;
     let may_resurrect = !awaits.is_empty() || has_several_writers || has_late_tasks || is_incomplete;
-    if reason == RemovalReason::NamespaceRemoved || !is_required && (!may_resurrect || planted(Defect::EndIsForgotten))
+    if reason == RemovalReason::NamespaceRemoved
+        || !is_required && (!may_resurrect || planted(Defect::ErasedRunLeavesNoTombstone))
     {
         return Vec::new();
     }

@@ -145,10 +145,7 @@ impl Confirmations {
             return Disposition::TakenOver(output);
         }
         let is_read = matches!(output, Output::Reply(..)) && !dependency.is_acknowledgement();
-        if planted(Defect::PartnerIsNotWaitedFor)
-            || planted(Defect::ReadsAreNotConfirmed) && is_read
-            || planted(Defect::CallbacksAreNotConfirmed) && matches!(output, Output::Outbound(..))
-        {
+        if planted(Defect::ReplyPrecedesSyncReplica) || planted(Defect::ReadPrecedesSyncReplica) && is_read {
             return Disposition::Emit(output);
         }
         let held = Held { output, workflow, dependency, since: self.now };

@@ -8,23 +8,18 @@
 //!
 //! All of this concerns only the workflow IDs that have moved.
 
-use super::quiescence::InboundStreams;
-use crate::{
-    defects::{Defect, planted},
-    ids::WorkflowKey,
-    io::Report,
-    namespace::Namespace,
-    placement::{IdSet, VersionMap},
-};
 use alloc::{
     collections::{BTreeMap, BTreeSet},
     vec::Vec,
 };
 use core::time::Duration;
 
+use super::quiescence::InboundStreams;
 use crate::{
-    ids::{ClusterId, NamespaceId},
-    io::{StreamKey, TransactionId},
+    ids::{ClusterId, NamespaceId, WorkflowKey},
+    io::{Report, StreamKey, TransactionId},
+    namespace::Namespace,
+    placement::{IdSet, VersionMap},
     time::Timestamp,
 };
 
@@ -59,7 +54,7 @@ impl Gates {
         }
         let ids = ids.union(&self.closed_ids(namespace.id));
         awaited_streams.extend(self.closed.get(&namespace.id).into_iter().flat_map(|gate| &gate.awaited_streams));
-        let must_wait = !awaited_streams.is_empty() && !planted(Defect::NobodyIsWaitedFor);
+        let must_wait = !awaited_streams.is_empty();
         let gate = Gate {
             versions: namespace.placement.versions().only(&ids),
             ids,

@@ -17,7 +17,6 @@ use proto::meridian::persistence::v1::ShardRecord;
 
 use super::quiescence::InboundStreams;
 use crate::{
-    defects::{Defect, planted},
     ids::{ClusterId, NamespaceId},
     namespace::Namespace,
     placement::VersionMap,
@@ -101,7 +100,7 @@ impl EarlierWrites {
         topology: &Topology,
     ) -> Completeness {
         let (id, versions) = (namespace.id, namespace.placement.versions());
-        if namespace.clusters.len() < 3 || namespace.is_removed() || planted(Defect::ReplicaLacksEarlierWrites) {
+        if namespace.clusters.len() < 3 || namespace.is_removed() {
             self.complete.remove(&id);
             return Completeness::Unchanged(Some(versions));
         }

@@ -12,7 +12,6 @@ use core::time::Duration;
 
 use super::dispatcher::Dispatcher;
 use crate::{
-    defects::{Defect, planted},
     ids::{ClusterId, RunKey},
     io::{CallId, Output},
     shard::metadata::Metadata,
@@ -39,9 +38,6 @@ impl Calls {
     ) -> Vec<Output> {
         let mut calls = Vec::new();
         let (namespace, version) = (&meta.namespaces[&state.run.workflow.namespace], meta.version(&state.run.workflow));
-        if planted(Defect::CallsAreForgotten) && state.last_write_version() < version {
-            return calls;
-        }
         if state.execution.is_zombie() || state.newest_version() > version {
             return calls;
         }

@@ -7,7 +7,6 @@ use alloc::{boxed::Box, collections::BTreeMap, string::String, vec::Vec};
 
 use super::dispatcher::Dispatcher;
 use crate::{
-    defects::{Defect, planted},
     ids::{NamespaceId, RunKey},
     io::{OutboundId, Output},
     namespace::Namespace,
@@ -33,7 +32,7 @@ impl NexusRequests {
         for pending in nexus::pending_outbound(state) {
             let version = namespace.assignment(&state.run.workflow.workflow).version;
             let may_send = !state.execution.is_zombie() && state.newest_version() <= version;
-            if !may_send || planted(Defect::OutboundIsForgotten) && pending.version < version {
+            if !may_send {
                 break;
             }
             let id = OutboundId { run: state.run.clone(), purpose: pending.purpose, version: pending.version };

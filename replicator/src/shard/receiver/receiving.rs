@@ -17,7 +17,6 @@ use super::{
     unknown_namespaces::{DroppedTasks, UNKNOWN_NAMESPACE_TIMEOUT},
 };
 use crate::{
-    defects::{Defect, planted},
     ids::{NamespaceId, RunId, StoreIncarnation, TaskId, WorkflowId},
     io::{Frame, Output, Report, StreamKey},
     placement::VersionMap,
@@ -95,7 +94,7 @@ impl Receiver {
             let (ours, parse) = (messages.meridian.as_ref(), |life: &[u8]| life.try_into().ok());
             target.has_named_incarnation = true;
             target.store_incarnation = ours.and_then(|ours| parse(&ours.life)).map(StoreIncarnation::from_bytes);
-            target.backup = ours.filter(|_| !planted(Defect::BackupTasksAreNew)).and_then(|ours| {
+            target.backup = ours.and_then(|ours| {
                 Some((StoreIncarnation::from_bytes(parse(&ours.backup_life)?), TaskId(ours.backup_below_task_id)))
             });
         }

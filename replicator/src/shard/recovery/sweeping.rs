@@ -17,7 +17,6 @@ use super::{
     sweeps::{Check, Question, Sweep},
 };
 use crate::{
-    defects::{Defect, planted},
     ids::{NamespaceId, RunKey, TaskId, shard_of},
     io::{Load, LoadId, Loaded, StreamKey},
     namespace::Namespace,
@@ -77,9 +76,7 @@ impl Recoveries {
         if recovery.sweep.is_none() {
             // Half the period allows for clock skew.
             let is_recent = meta.namespaces.get(&id).is_none_or(|it| now.since(restore.backup_time) < it.retention / 2);
-            if (is_recent || recovery.intact_peers.is_empty()) && recovery.peer_vectors.is_empty()
-                || planted(Defect::BackupReopensRuns)
-            {
+            if (is_recent || recovery.intact_peers.is_empty()) && recovery.peer_vectors.is_empty() {
                 return (true, None);
             }
             if now < deadline && !recovery.intact_peers.iter().all(|peer| has_applied_backup(sender, meta, *peer, id)) {

@@ -13,7 +13,6 @@ use proto::{
 
 use super::Sender;
 use crate::{
-    defects::{Defect, planted},
     io::{Frame, Output, StreamKey},
     shard::{
         metadata::Metadata,
@@ -65,9 +64,6 @@ impl Sender {
         extension: Option<&StreamExtension>,
         timers: &mut Timers,
     ) -> bool {
-        if planted(Defect::FeaturesNeedAcknowledgement) {
-            return true;
-        }
         let before = self.features_of(key.cluster, key.shard).cloned();
         let in_release_0_2 = |all: BTreeSet<Feature>| all.into_iter().filter(|it| it.is_in_release_0_2()).collect();
         let (shown, is_conclusive) = match extension {

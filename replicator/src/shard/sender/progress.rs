@@ -104,7 +104,8 @@ impl Sender {
         };
         let peers: Vec<(TaskId, bool)> = known.map(|(_, id)| of_peer(id)).collect();
         let acked = peers.iter().map(|(min_acked, _)| *min_acked);
-        let acked_by_all = if planted(Defect::LetGoTooEarly) { acked.max() } else { acked.min() }.unwrap_or_default();
+        let acked_by_all =
+            if planted(Defect::UnacknowledgedTaskIsDeleted) { acked.max() } else { acked.min() }.unwrap_or_default();
         let end = TaskId(storage.readable_end().0 - 1);
         // Once the last peer is retired, nobody needs the tasks.
         let acked_by_all = if peers.is_empty() && !meta.topology.retired().is_empty() { end } else { acked_by_all };
@@ -222,7 +223,7 @@ impl Sender {
         let may_have = |(cluster, membership): &(ClusterId, Membership)| {
             let started = footprint.start_task_id_for(*cluster);
             let missed_close = |absence: Absence| started <= absence.left_at && absence.acked < ended;
-            let absence = membership.absence().filter(|_| !planted(Defect::LeaverIsForgotten));
+            let absence = membership.absence();
             absence.is_some_and(missed_close)
                 || self.may_lack_restored_close(*cluster, workflow, footprint, is_recovering, meta)
                 || self
@@ -269,7 +270,6 @@ impl Sender {
         let started = close.started.filter(|_| !was_resynced && since != TaskId(0));
         frontiers.may_have_open(writer, cluster, started, close.closed)
             && (meta.is_member(cluster, workflow.namespace) || absence.is_some_and(|absence| since <= absence.left_at))
-            && !planted(Defect::FrontierIsIgnored)
     }
 
     fn sources_to(&self, to: &ClusterName, meta: &Metadata) -> impl Iterator<Item = &Source> + use<'_> {

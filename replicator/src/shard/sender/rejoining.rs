@@ -7,7 +7,6 @@ use super::{
     memberships::{Absence, Membership},
 };
 use crate::{
-    defects::{Defect, planted},
     ids::{ClusterId, NamespaceId, TaskId},
     io::StreamKey,
     shard::{
@@ -90,9 +89,6 @@ impl Sender {
     /// Reminds clusters of the namespaces that they left and have rejoined, unless they have requested a resync since.
     /// A cluster that was disconnected throughout does not know that it had left.
     pub(in crate::shard) fn remind_rejoined_peers(&mut self, meta: &Metadata, storage: &mut Storage) {
-        if planted(Defect::ReturnIsNotTold) {
-            return;
-        }
         let open: Vec<StreamKey> = self.sources.values().filter(|source| source.is_open).map(|s| s.key).collect();
         for key in open {
             let left = self.memberships.unrequested_resyncs(key);

@@ -11,7 +11,6 @@ use super::{
     resyncs::{RemovalProgress, ResyncScan},
 };
 use crate::{
-    defects::{Defect, planted},
     ids::{NamespaceId, RunKey},
     io::{BacklogTask, Load, LoadId, Loaded, StreamKey, Transaction},
     shard::{
@@ -39,7 +38,6 @@ impl Sender {
     ) -> bool {
         let (first, last) = overflow_range(namespace);
         let after = match after {
-            _ if planted(Defect::RemovedIsNotTold) => return false,
             Some(RemovalCursor::Stored(after)) => after,
             held => {
                 let after = if let Some(RemovalCursor::Held(run)) = &held { Some(run) } else { None };

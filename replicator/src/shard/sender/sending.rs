@@ -9,7 +9,6 @@ use proto::{
 
 use super::Sender;
 use crate::{
-    defects::{Defect, planted},
     ids::{NamespaceId, TaskId},
     io::{BacklogTask, Frame, Load, LoadId, Loaded, Output, Report, StreamKey},
     placement::VersionMap,
@@ -414,7 +413,6 @@ impl Sender {
     ) -> bool {
         let Some(source) = self.sources.get_mut(&key) else { return false };
         let Some((end, refill)) = source.end_read(id) else { return false };
-        let end = if planted(Defect::BacklogIsTrustedTooFar) { storage.readable_end() } else { end };
         let Loaded::Backlog(mut rows) = loaded else {
             timers.set_if_unset(Timer::Send, now + RETRY_DELAY);
             return false;

@@ -149,7 +149,7 @@ impl Storage {
     /// The exclusive read limit of the replication queue: every lower id is durable or was never written.
     pub(crate) fn readable_end(&self) -> TaskId {
         let next = self.next_task_id();
-        if planted(Defect::InFlightIsPassedOver) {
+        if planted(Defect::StreamSkipsUncommittedTask) {
             return next;
         }
         // A write of only the shard record has no task ids. It neither lowers the limit nor raises it.

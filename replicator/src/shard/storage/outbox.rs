@@ -43,7 +43,7 @@ impl<O> Outbox<O> {
 
     /// Emits `output` once `id` has committed.
     pub(super) fn push_after(&mut self, id: TransactionId, output: O) {
-        if planted(Defect::AckBeforeDurable) {
+        if planted(Defect::OutputPrecedesDurableWrite) {
             return self.push(output);
         }
         self.held.get_mut(&id).expect("transaction in flight").push(output);

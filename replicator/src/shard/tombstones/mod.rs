@@ -30,7 +30,6 @@ use self::{
     overflow::Overflow,
 };
 use crate::{
-    defects::{Defect, planted},
     ids::{ClusterId, NamespaceId, RunId, RunKey, WorkflowId, WorkflowKey},
     ndc::RunClock,
     stream::{Incoming, resync::ResyncCursor},
@@ -86,7 +85,7 @@ impl Tombstones {
 
     /// Whether the answers about a workflow take all of its tombstones into account.
     pub(crate) fn has_all(&self, workflow: &WorkflowKey) -> bool {
-        self.overflow.has_all(workflow) || planted(Defect::StoredTombstonesAreIgnored)
+        self.overflow.has_all(workflow)
     }
 
     /// Whether a workflow waits for its tombstones.

@@ -11,7 +11,6 @@ use super::{
     slot::Fetch,
 };
 use crate::{
-    defects::{Defect, planted},
     ids::{EventId, RunId, RunKey, TaskId},
     io::{BacklogTask, CallId, CallOutcome, Report, Request, RequestId, Response, StreamKey},
     ndc::{RunClock, placement, reapplication, reapplication::ReapplyOutcome},
@@ -279,7 +278,7 @@ impl Turn {
             |(other, noted): &(RunId, ExpiredBranch)| *other == run.run && noted.remote.last().version == last.version;
         let is_known =
             tombstones.has_expired_branch(run, last.version) || self.decisions.expired_branches.iter().any(is_noted);
-        if !is_known && !planted(Defect::ExpiredBranchIsNotReported) {
+        if !is_known {
             self.decisions.expired_branches.push((run.run, branch));
         }
     }
@@ -526,9 +525,7 @@ impl Turn {
                 discarded: lost,
                 expired,
             } => {
-                self.decisions
-                    .expired_branches
-                    .extend(expired.into_iter().filter(|_| !planted(Defect::ExpiredBranchIsNotReported)));
+                self.decisions.expired_branches.extend(expired);
                 self.decisions.awaits_writer.get_or_insert(false);
                 let from = RunKey { workflow: draft.key.clone(), run: source };
                 self.decisions.reports.push(Report::Reapplied { from, into, given, known, lost });
@@ -541,7 +538,7 @@ impl Turn {
     }
 
     fn decide_incoming(&mut self, draft: &mut Draft<'_>, inbound: Box<InboundTask>) {
-        if draft.namespace.is_removed() && !planted(Defect::RemovedNamespaceTakesTasks) {
+        if draft.namespace.is_removed() {
             return self.finish_incoming(inbound);
         }
         let from = inbound.stream.cluster;

@@ -5,7 +5,6 @@ use core::time::Duration;
 
 use super::Workflows;
 use crate::{
-    defects::{Defect, planted},
     io::RequestId,
     shard::work::{InboundOrigin, InboundTask, Work},
     stream::incoming::IncomingKind,
@@ -44,7 +43,6 @@ impl Workflows {
             IncomingKind::Activity { .. } => {
                 topology.is_temporal(inbound.stream.cluster) || reason.starts_with(FETCH_FAILED)
             }
-            IncomingKind::History(_) if planted(Defect::RefusedIsDropped) => inbound.task_to_ack().is_none(),
             IncomingKind::History(_) | IncomingKind::Reference { .. } => true,
         };
         let is_orphaned = has_events

@@ -1,8 +1,5 @@
 //! The operations that other components of the shard perform on workflows' parked work and waiting callers.
 
-use crate::{
-    ids::RunKey, io::Call, placement::IdSet, shard::timers::RETRY_DELAY, workflow::kinds::schedules::temporal,
-};
 use alloc::{collections::BTreeSet, vec::Vec};
 
 use super::{
@@ -10,11 +7,12 @@ use super::{
     slot::{Phase, Slot},
 };
 use crate::{
-    defects::{Defect, planted},
-    ids::{NamespaceId, WorkflowKey},
-    io::{RequestId, TransactionId},
-    shard::work::Work,
+    ids::{NamespaceId, RunKey, WorkflowKey},
+    io::{Call, RequestId, TransactionId},
+    placement::IdSet,
+    shard::{timers::RETRY_DELAY, work::Work},
     time::Timestamp,
+    workflow::kinds::schedules::temporal,
 };
 
 impl Workflows {
@@ -38,8 +36,7 @@ impl Workflows {
     pub(crate) fn is_quiescent(&self, namespace: NamespaceId, ids: &IdSet) -> bool {
         let is_busy =
             |slot: &Slot| slot.is_writing() || slot.parked.iter().any(|work| matches!(work, Work::FlushBuffer(..)));
-        self.of_namespace(namespace)
-            .all(|(key, slot)| planted(Defect::SettledTooEarly) || !is_busy(slot) || !ids.contains(&key.workflow))
+        self.of_namespace(namespace).all(|(key, slot)| !is_busy(slot) || !ids.contains(&key.workflow))
     }
 
     /// The write of a workflow that is in flight.

@@ -14,12 +14,7 @@ use super::{
     activity::Activity,
     control_state::{Pause, Reset},
 };
-use crate::{
-    defects::{Defect, planted},
-    ids::EventId,
-    time::Timestamp,
-    workflow::transaction::draft::Transition,
-};
+use crate::{ids::EventId, time::Timestamp, workflow::transaction::draft::Transition};
 
 /// How an activity restarts after a reset or an unpause.
 #[derive(Clone, Copy, Debug, Default)]
@@ -40,7 +35,7 @@ impl Activity {
     /// Whether a worker may start an attempt.
     #[must_use]
     pub fn waits_for_worker(&self) -> bool {
-        let is_paused = self.control.pause.is_some() && !planted(Defect::PausedIsOffered);
+        let is_paused = self.control.pause.is_some();
         self.started.is_none() && !self.is_closing && !is_paused
     }
 

@@ -10,7 +10,6 @@ use proto::meridian::routing::v1::{
 
 use super::{activity::Activity, control_state::Pause};
 use crate::{
-    defects::{Defect, planted},
     ids::EventId,
     version::Feature,
     workflow::{MutableState, transaction::draft::Transition},
@@ -32,8 +31,7 @@ impl Transition<'_> {
         let mut rules = self.routing.rules(self.now);
         let rule =
             rules.find(|entry| entry.test.as_ref().is_some_and(|test| holds(test, state, activity)))?.rule.as_ref()?;
-        let is_exempt = state.is_activity() || 1 < activity.attempt && planted(Defect::RuleIsIgnored);
-        if is_exempt || activity.control.pause.is_some() {
+        if state.is_activity() || activity.control.pause.is_some() {
             return None;
         }
         Some(Pause {

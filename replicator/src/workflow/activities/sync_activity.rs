@@ -17,7 +17,6 @@ use super::{
     control_state::Pause,
 };
 use crate::{
-    defects::{Defect, planted},
     ids::EventId,
     time::Timestamp,
     version::{FailoverVersion, VersionHistoryItem},
@@ -98,8 +97,8 @@ pub fn message(state: &MutableState, scheduled: EventId) -> Option<SyncActivityT
         meridian_start_request_id: started.map(|start| start.request_id.clone()).unwrap_or_default(),
         meridian_heartbeats: activity.heartbeats,
         stamp: activity.control.changes,
-        paused: activity.control.pause.is_some() && !planted(Defect::PauseIsNotTold),
-        meridian: activity.control_to_wire().filter(|_| !planted(Defect::PauseIsNotTold)),
+        paused: activity.control.pause.is_some(),
+        meridian: activity.control_to_wire(),
         ..SyncActivityTaskAttributes::default()
     })
 }

@@ -4,7 +4,6 @@ use alloc::vec::Vec;
 
 use super::record::{ChainRecord, Contribution, InputId, StartClock};
 use crate::{
-    defects::{Defect, planted},
     ids::{EventId, TaskId},
     time::Timestamp,
     version::FailoverVersion,
@@ -93,8 +92,7 @@ impl MutableState {
         let signals = self.signals.requests.iter().map(|(id, event)| (*event, InputId::signal(id)));
         let updates = self.updates.table.iter().map(|(id, update)| (update.event, InputId::update(id)));
         let pauses = self.execution.options.pause_requests.iter().map(|(event, id)| (*event, *id));
-        let mut inputs: Vec<_> =
-            signals.chain(updates).chain(pauses).filter(|_| !planted(Defect::ChainForgetsInputs)).collect();
+        let mut inputs: Vec<_> = signals.chain(updates).chain(pauses).collect();
         inputs.sort_by_key(|(event, _)| *event);
         let versions = &self.histories.current().versions;
         let version_of = |event| versions.version_of(event).unwrap_or(self.execution.start.version);

@@ -12,7 +12,6 @@ use proto::temporal::api::{
 
 use super::cron::Cron;
 use crate::{
-    defects::{Defect, planted},
     ids::RunId,
     time::{Timestamp, proto_duration},
     workflow::{
@@ -60,7 +59,7 @@ pub(in crate::workflow) fn next_cron_run(
     outcome: Result<Option<&Payloads>, &Failure>,
 ) -> Option<Successor> {
     let start = &transition.run.state.execution.start.attributes;
-    if start.cron_schedule.is_empty() || outcome.is_ok() && planted(Defect::ScheduleEnds) {
+    if start.cron_schedule.is_empty() {
         return None;
     }
     let cron = Cron::parse(&start.cron_schedule).ok()?;
@@ -136,11 +135,7 @@ pub(in crate::workflow) fn inherited_attributes(
         first_execution_run_id: state.execution.start.first_run.to_string(),
         workflow_id: before.workflow_id.clone(),
         priority: state.priority().cloned(),
-        completion_callbacks: if planted(Defect::CallbacksAreNotCarried) {
-            Default::default()
-        } else {
-            state.waiting_callbacks()
-        },
+        completion_callbacks: state.waiting_callbacks(),
         prev_auto_reset_points: state.points_for_next_run(removal_time),
         ..WorkflowExecutionStartedEventAttributes::default()
     }

@@ -16,7 +16,6 @@ use proto::temporal::server::api::replication::v1::SyncActivityTaskAttributes;
 
 use super::failover;
 use crate::{
-    defects::{Defect, planted},
     history::event::{Attributes, HistoryEvent},
     ids::{ClusterId, EventId, RunId, TaskId},
     io::Report,
@@ -165,9 +164,6 @@ pub(crate) struct Delivery {
 
 /// In the active cluster, delivers the buffered events of peers to the current run. `None` if the draft is unchanged.
 pub(crate) fn deliver(draft: &mut Draft<'_>) -> Option<Delivery> {
-    if planted(Defect::PeerSignalsAreNotDelivered) {
-        return None;
-    }
     let holders = draft.runs.iter().filter(|(_, run)| !run.state.local.peer_events.is_empty());
     let holders: Vec<RunId> = holders.map(|(id, _)| *id).collect();
     let current = *draft.current;
@@ -191,7 +187,7 @@ pub(crate) fn deliver(draft: &mut Draft<'_>) -> Option<Delivery> {
         return Some(Delivery { discarded: salvage(draft, holders[0], events).map(|record| (holders[0], record)) });
     };
     let mut transition = draft.transition(current).expect("the current run is loaded");
-    for event in events.into_iter().filter(|_| !planted(Defect::PeerSignalsAreDropped)) {
+    for event in events {
         let (is_signal, is_lacking) = (request_id(&event).is_some(), transition.run.state.lacks(&event));
         let Some(attributes) = event.attributes.filter(|_| !is_signal || is_lacking) else { continue };
         let meta = EventMeta { user_metadata: event.user_metadata, links: event.links };

@@ -16,7 +16,6 @@ use proto::{
 };
 
 use crate::{
-    defects::{Defect, planted},
     divergence::Origin,
     history::event::HistoryEvent,
     ids::{EventId, RunId},
@@ -46,7 +45,6 @@ impl Draft<'_> {
         if policy == ParentClosePolicy::Abandon
             || schedules::is_initiated_by_schedule(child.workflow_task_completed_event_id)
             || winners.clone().any(|winner| winner.is_on_current_branch(at))
-            || planted(Defect::OrphanIsLeftRunning)
         {
             return;
         }

@@ -27,7 +27,7 @@ pub fn on_version_change(transition: &mut Transition<'_>) -> bool {
     // The run should already have all its tasks, even on a standby. Regenerating adds any that are missing for whatever
     // reason.
     transition.run.changes.regenerate_tasks |=
-        is_older(transition.run.state.last_write_version()) && !planted(Defect::StandbyKeepsNoTasks);
+        is_older(transition.run.state.last_write_version()) && !planted(Defect::StandbyLacksTasks);
     let task = transition.run.state.workflow_task.pending.as_ref();
     if !task.is_some_and(|task| task.started.is_some() && is_older(task.version)) {
         return false;

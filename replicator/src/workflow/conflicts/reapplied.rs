@@ -17,7 +17,6 @@ use proto::{
 };
 
 use crate::{
-    defects::{Defect, planted},
     divergence::Origin,
     history::event::{Attributes, HistoryEvent},
     ids::EventId,
@@ -217,9 +216,7 @@ pub fn is_input(attributes: &Attributes) -> bool {
         | Attributes::WorkflowExecutionUnpausedEventAttributes(_)
         | Attributes::WorkflowExecutionUpdateAdmittedEventAttributes(_) => true,
         // If the event has no request, the update's admitted event is the input.
-        Attributes::WorkflowExecutionUpdateAcceptedEventAttributes(a) => {
-            a.accepted_request.is_some() && !planted(Defect::AcceptedIsLeftBehind)
-        }
+        Attributes::WorkflowExecutionUpdateAcceptedEventAttributes(a) => a.accepted_request.is_some(),
         Attributes::WorkflowExecutionTerminatedEventAttributes(a) => a.identity != SERVER && a.identity != RESETTER,
         _ => false,
     }

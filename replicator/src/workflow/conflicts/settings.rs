@@ -7,7 +7,6 @@
 use proto::meridian::replication::v1::SettingVersions;
 
 use crate::{
-    defects::{Defect, planted},
     divergence::Origin,
     history::event::{Attributes, HistoryEvent},
     version::FailoverVersion,
@@ -33,7 +32,7 @@ impl MutableState {
     #[must_use]
     pub fn without_overridden(&self, mut change: Attributes, version: FailoverVersion) -> Option<Attributes> {
         let ours = self.setting_versions();
-        let is_overridden = |stamp: i64| version.0 < stamp && !planted(Defect::OlderSettingWins);
+        let is_overridden = |stamp: i64| version.0 < stamp;
         match &mut change {
             Attributes::WorkflowExecutionOptionsUpdatedEventAttributes(options) => {
                 options.priority.take_if(|_| is_overridden(ours.priority));

@@ -23,8 +23,10 @@ use proto::{
 };
 
 use crate::{
-    defects::{Defect, planted},
-    history::event::{self, Attributes, ExternalEvent, HistoryEvent},
+    history::{
+        event,
+        event::{Attributes, ExternalEvent, HistoryEvent},
+    },
     ids::{EventId, RunId},
     io::ItemKind,
     time::Timestamp,
@@ -33,7 +35,8 @@ use crate::{
         comparison::digest::Digest,
         kinds::schedules,
         state::{
-            encoding::{self, MalformedRun},
+            encoding,
+            encoding::MalformedRun,
             event_context::{EventContext, Reason},
             items::{DigestPolicy, ItemCollection},
             size,
@@ -203,9 +206,6 @@ impl PendingExternals {
     /// Schedule a recheck of whether a child has closed. Returns whether the child exists and had no recheck scheduled
     /// yet.
     pub fn recheck_child(&mut self, initiated: EventId) -> bool {
-        if planted(Defect::ResetForgetsChildren) {
-            return false;
-        }
         match self.table.get_mut(&initiated) {
             Some(PendingExternal { kind: ExternalKind::Child(child), .. }) if !child.needs_recheck => {
                 child.needs_recheck = true;

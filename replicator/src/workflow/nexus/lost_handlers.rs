@@ -13,7 +13,7 @@ use proto::{
         persistence::v1::Compensation,
     },
     temporal::api::{
-        common::v1::link::{self, workflow_event::Reference},
+        common::v1::{link, link::workflow_event::Reference},
         enums::v1::EventType,
         failure::v1::{ServerFailureInfo, failure::FailureInfo},
     },
@@ -21,8 +21,7 @@ use proto::{
 
 use super::{Operation, events::failure};
 use crate::{
-    defects::{Defect, planted},
-    history::event::{self, Attributes},
+    history::{event, event::Attributes},
     ids::{EventId, RunId},
     io::{CallOutcome, RefusalReason},
     workflow::{
@@ -57,9 +56,7 @@ pub fn recheck(draft: &mut Draft<'_>, id: RunId) {
     let ask = |(scheduled, operation): (EventId, &Operation)| {
         let handler = handler_of(operation).filter(|_| !operation.is_restarting)?;
         let target = draft.namespaces.values().find(|namespace| namespace.name == handler.namespace)?;
-        if !draft.may_have_lost(target, &handler.workflow_id, operation.version)
-            || planted(Defect::LostHandlerIsAwaited)
-        {
+        if !draft.may_have_lost(target, &handler.workflow_id, operation.version) {
             return None;
         }
         let attached_request_id = match &handler.reference {

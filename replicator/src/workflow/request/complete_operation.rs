@@ -6,7 +6,6 @@ use core::time::Duration;
 use proto::meridian::nexus::v1::{Completion, Reference};
 
 use crate::{
-    defects::{Defect, planted},
     ids::{EventId, RunId},
     io::{Failure, Request, Response},
     time::Timestamp,
@@ -55,7 +54,7 @@ fn may_still_arrive(draft: &Draft<'_>, request: &Request, reference: &Reference,
     let has_all_writes = scheduled.version < draft.assignment.version
         && draft.namespace.peers(draft.topology).all(|peer| draft.is_quiesced(peer))
         && draft.peers.are_former_members_quiesced(draft.namespace, &draft.key.workflow);
-    has_failed_over && !has_all_writes && !is_known && is_recent && !planted(Defect::EarlyCompletionIsRefused)
+    has_failed_over && !has_all_writes && !is_known && is_recent
 }
 
 /// How long after the operation's close the handler is still asked to retry.

@@ -8,7 +8,6 @@ use proto::temporal::api::{
 
 use super::find;
 use crate::{
-    defects::{Defect, planted},
     history::event::Attributes,
     ids::RunId,
     io::{Failure, Request, Response},
@@ -73,9 +72,7 @@ pub(in crate::workflow) struct Signal<'a> {
 impl Signal<'_> {
     /// Whether the run has received this signal before.
     pub(in crate::workflow) fn is_known(&self, transition: &Transition<'_>) -> bool {
-        !planted(Defect::SignalCountsTwice)
-            && !self.request_id.is_empty()
-            && transition.run.state.has_signal_request(self.request_id)
+        !self.request_id.is_empty() && transition.run.state.has_signal_request(self.request_id)
     }
 
     /// Record the signal in the run.

@@ -13,7 +13,6 @@ use proto::temporal::api::{
 };
 
 use crate::{
-    defects::{Defect, planted},
     ids::RunId,
     workflow::{
         failure,
@@ -27,7 +26,7 @@ use crate::{
 /// Whether a worker, named by sticky queue or identity, may have cached events that are not on the current branch.
 pub(super) fn is_suspect(draft: &Draft<'_>, run: RunId, worker: &str) -> bool {
     let (state, version) = (&draft.runs[&run].state, draft.assignment.version);
-    if version <= state.start_clock().0 || planted(Defect::StaleCacheIsTrusted) {
+    if version <= state.start_clock().0 {
         return false;
     }
     let last_completion = state.histories.current().versions.version_of(state.workflow_task.last_completed);

@@ -28,13 +28,12 @@ use super::{
     update_options::{attach, is_attached},
 };
 use crate::{
-    defects::{Defect, planted},
     ids::{EventId, RunId},
     io::{Failure, Response, StartedWorkflowTask},
     namespace::Namespace,
     routing::Version,
-    schedule,
-    search::{self, Names},
+    schedule, search,
+    search::Names,
     time::{Timestamp, duration, proto_duration},
     workflow::{
         EventMeta, ExecutionKind, MutableState,
@@ -114,17 +113,7 @@ pub(super) fn start(
         return Ok(attached_response(draft, run, &request.request_id));
     }
     let request = &*with_types(draft.namespace, request)?;
-    let plan = match plan(draft, request, WorkflowIdConflictPolicy::Fail)? {
-        Plan::Repeated(run)
-            if parent.is_some()
-                && planted(Defect::ChildIsStartedAgain)
-                && draft.runs[&run].state.execution.is_running() =>
-        {
-            Plan::Replace(run)
-        }
-        plan => plan,
-    };
-    match plan {
+    match plan(draft, request, WorkflowIdConflictPolicy::Fail)? {
         Plan::Repeated(run) => Ok(started_response(draft, run, true)),
         Plan::Use(run) => Ok(match attach(draft, run, request)? {
             true => attached_response(draft, run, &request.request_id),

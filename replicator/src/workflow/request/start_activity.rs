@@ -13,7 +13,6 @@ use proto::temporal::api::{
 
 use super::find;
 use crate::{
-    defects::{Defect, planted},
     ids::EventId,
     io::{Failure, Request, Response, StartedActivity},
     routing::{Version, inherit_priority},
@@ -89,9 +88,6 @@ pub(in crate::workflow) fn start_one_eagerly(
     let request_id = transition.entropy.uuid().to_string();
     transition.start_attempt(scheduled, &request_id, identity);
     let task = started(transition, scheduled);
-    if planted(Defect::EagerIsOffered) {
-        transition.touch_activity(scheduled, |activity| activity.started = None);
-    }
     Some(task)
 }
 

@@ -12,7 +12,6 @@ use proto::temporal::api::{
 
 use super::find;
 use crate::{
-    defects::{Defect, planted},
     history::event::Attributes,
     ids::RunId,
     io::{Failure, Request, Response},
@@ -140,8 +139,7 @@ pub(in crate::workflow) fn attach(
 
 /// Whether a start request with this id was attached to the run instead of starting its own.
 pub(in crate::workflow) fn is_attached(state: &MutableState, request_id: &str) -> bool {
-    !planted(Defect::JoinIsForgotten)
-        && !request_id.is_empty()
+    !request_id.is_empty()
         && (state.execution.options.attached_requests.contains_key(request_id)
             || state.buffered_request_ids().any(|attached| attached == request_id))
 }

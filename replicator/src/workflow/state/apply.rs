@@ -10,8 +10,10 @@ use super::{
     items::AnyItemCollection,
 };
 use crate::{
-    defects::{Defect, planted},
-    history::event::{self, Attributes, HistoryEvent, event_type},
+    history::{
+        event,
+        event::{Attributes, HistoryEvent, event_type},
+    },
     ids::{EventId, TaskId},
     version::VersionHistoryItem,
     workflow::{
@@ -276,7 +278,7 @@ impl MutableState {
         let is_child = self.execution.start.attributes.parent_workflow_execution.is_some();
         let has_lost = is_child && self.execution.close().is_some_and(|close| close.lost);
         let is_awaited = is_child || self.scheduled_by().is_some();
-        is_awaited && !planted(Defect::ParentIsNotTold) && (self.closes_chain(closed) || has_lost)
+        is_awaited && (self.closes_chain(closed) || has_lost)
     }
 
     /// Whether this event closed the run and no other run continues it.

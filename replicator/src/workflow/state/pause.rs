@@ -8,7 +8,6 @@ use alloc::boxed::Box;
 use proto::temporal::api::enums::v1::WorkflowExecutionStatus;
 
 use crate::{
-    defects::{Defect, planted},
     history::event::{Attributes, HistoryEvent},
     time::Timestamp,
     workflow::{
@@ -20,7 +19,7 @@ impl MutableState {
     /// Whether the run is paused, so that none of its tasks are dispatched.
     #[must_use]
     pub fn is_paused(&self) -> bool {
-        self.execution.options.pause.is_some() && !planted(Defect::PausedRunIsOffered)
+        self.execution.options.pause.is_some()
     }
 
     /// The run's pause, if it is paused or was paused when it closed. Includes a pause that is still buffered behind a

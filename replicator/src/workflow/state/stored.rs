@@ -18,7 +18,6 @@ use super::{
     table::Table,
 };
 use crate::{
-    defects::{Defect, planted},
     divergence::Suppression,
     history::Branch,
     ids::{EventId, TaskId},
@@ -30,7 +29,8 @@ use crate::{
         activities::{activity::Activities, control_state::Pause},
         chains::{
             lineage::{Lineage, Reset},
-            record::{self, ChainRecord, InputId},
+            record,
+            record::{ChainRecord, InputId},
         },
         comparison::checksums::BranchChecksums,
         conflicts::{
@@ -290,7 +290,7 @@ fn take_execution(record: &mut wire::Run, start: Start) -> Result<Execution, Mal
             versions: record.setting_versions.unwrap_or_default(),
         },
         builds: take(&mut record.builds).into_iter().map(Build::from_wire).collect(),
-        versioning: record.versioning.take().filter(|_| !planted(Defect::PinIsForgotten)).map(Into::into),
+        versioning: record.versioning.take().map(Into::into),
         start: Arc::new(start),
     })
 }

@@ -55,13 +55,11 @@ fn has_pending_work(draft: &Draft<'_>, state: &MutableState) -> bool {
     // cluster before the run, the inputs would be dropped there.
     let has_lost_elsewhere =
         draft.horizon == Horizon::Untracked && !is_active && close.lost && state.local.suppressed_by.is_none();
-    let is_unsettled = (has_lost_elsewhere || state.local.pending_reapplications.has_pending(&state.histories))
-        && !planted(Defect::RetentionOvertakesReapplication);
+    let is_unsettled = has_lost_elsewhere || state.local.pending_reapplications.has_pending(&state.histories);
     if state.is_deleted() {
         return is_active && (is_unsettled || state.pending_externals.has_compensations()) || owes_calls(draft, state);
     }
-    may_have_to_act(draft, state) && (has_pending_calls || is_unsettled)
-        || state.local.outstanding.archive.is_some() && !planted(Defect::RetentionOvertakesArchival)
+    may_have_to_act(draft, state) && (has_pending_calls || is_unsettled) || state.local.outstanding.archive.is_some()
 }
 
 /// Whether another workflow may still need a call from a deleted run: a parent waits for its close, or a child must be closed with it.
@@ -70,7 +68,7 @@ fn owes_calls(draft: &Draft<'_>, state: &MutableState) -> bool {
     let is_recent = state.execution.close().is_some_and(|close| draft.now < close.time + STANDBY_GRACE_PERIOD);
     let has_pending_call = externals.needing_call().next().is_some() && may_have_to_act(draft, state);
     let may_repeat_call = externals.delivered_policies().next().is_some() && is_recent;
-    (has_pending_call || may_repeat_call) && !planted(Defect::DeletionOvertakesCalls)
+    (has_pending_call || may_repeat_call) && !planted(Defect::DeletedRunDropsItsCalls)
 }
 
 /// When to check again, if this cluster closed a run after a failover and a rival from Temporal may still arrive.

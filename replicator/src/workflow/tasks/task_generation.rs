@@ -158,7 +158,7 @@ impl TaskGenerator<'_> {
     }
 
     fn complete(&mut self, category: Category, key: TaskKey) {
-        if !planted(Defect::TasksOutliveTheirReason) {
+        if !planted(Defect::ObsoleteTaskStays) {
             self.diff.completed.push((category, key));
         }
     }

@@ -7,7 +7,6 @@ use prost::Message;
 use proto::{meridian::persistence::v1 as wire, temporal::api::history::v1::TimerStartedEventAttributes};
 
 use crate::{
-    defects::{Defect, planted},
     history::event::Attributes,
     ids::EventId,
     io::ItemKind,
@@ -16,7 +15,8 @@ use crate::{
     workflow::{
         comparison::digest::Digest,
         state::{
-            encoding::{self, MalformedRun},
+            encoding,
+            encoding::MalformedRun,
             event_context::{EventContext, Reason},
             items::{DigestPolicy, ItemCollection},
             table::{Item, NAME_INDEX_OVERHEAD, Table},
@@ -59,7 +59,6 @@ impl Timers {
             return Err("a timer of this id is pending");
         }
         let time = duration(attributes.start_to_fire_timeout.as_ref());
-        let time = if planted(Defect::TimerIsEarly) { time / 2 } else { time };
         let timer = Timer {
             id: attributes.timer_id.clone(),
             version: at.version,

@@ -98,7 +98,7 @@ impl Draft<'_> {
             closed.write_run(run, self.now, self.task_ids, self.backlogs, replicates.then_some(&piggybacked));
             closed.reports.extend(before.into_iter().flat_map(|before| self.limits.warnings(run, before)));
         }
-        if *self.current != self.stored_current && !planted(Defect::PointerStays) {
+        if *self.current != self.stored_current && !planted(Defect::RunningRunIsNotCurrent) {
             closed.current =
                 Some(CurrentWrite { workflow: self.key.clone(), expected: self.stored_current, next: *self.current });
         }
@@ -108,7 +108,7 @@ impl Draft<'_> {
     /// A workflow whose current run was deleted has no current run. An older closed run neither stays nor becomes
     /// current, even in a cluster that never had the deleted run.
     fn clear_stale_current(&mut self) {
-        let Some(deleted) = self.deleted_clock.filter(|_| !planted(Defect::OlderRunStaysCurrent)) else { return };
+        let Some(deleted) = self.deleted_clock else { return };
         let precedes_deleted = |run: &Run| !run.state.is_open() && RunClock::from_state(&run.state) < deleted;
         self.current.take_if(|current| self.runs.get(current).is_some_and(|run| precedes_deleted(run)));
     }
@@ -452,7 +452,7 @@ fn reconcile_tasks(
     ids: &mut TaskIds,
     backlogs: &Backlogs,
 ) -> TaskDiff {
-    if changes.passive && planted(Defect::StandbyKeepsNoTasks) {
+    if changes.passive && planted(Defect::StandbyLacksTasks) {
         return TaskDiff::default();
     }
     // A zombie's reapplication task may have run while there was nothing to do. A new one runs at once.

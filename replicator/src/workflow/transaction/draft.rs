@@ -430,7 +430,7 @@ impl Draft<'_> {
     ///
     /// [`Failure::NotActive`], naming the active cluster.
     pub fn require_active(&self) -> Result<(), Failure> {
-        if self.is_active() || planted(Defect::StandbyDecides) {
+        if self.is_active() || planted(Defect::StandbyWrites) {
             return Ok(());
         }
         if self.namespace.is_importing() {
@@ -458,7 +458,7 @@ impl Draft<'_> {
         self.require_active()?;
         let last = self.runs.get(&run).map(|run| run.state.newest_version());
         let ours = self.assignment.version;
-        let is_newer = |last: &FailoverVersion| *last > ours && !planted(Defect::NewerRunIsWrittenTo);
+        let is_newer = |last: &FailoverVersion| *last > ours && !planted(Defect::WriteUnderOlderVersion);
         let Some(last) = last.filter(is_newer) else { return Ok(()) };
         let owner = self.topology.owner(last).and_then(|owner| self.topology.name_of(owner));
         Err(self.not_active(owner.map_or_else(String::new, |name| name.as_str().into())))
@@ -515,8 +515,7 @@ impl Draft<'_> {
     /// event of version `since`.
     #[must_use]
     pub fn may_have_lost(&self, target: &Namespace, workflow: &str, since: FailoverVersion) -> bool {
-        let may_have_moved_alone =
-            target.id != self.namespace.id || target.was_split_since(since) && !planted(Defect::ChildMovesWithParent);
+        let may_have_moved_alone = target.id != self.namespace.id || target.was_split_since(since);
         let has_failed_over = may_have_moved_alone && !target.failover_history.is_empty();
         since < self.assignment.version && self.may_lack_writes()
             || has_failed_over

@@ -28,7 +28,6 @@ use proto::{
 
 use super::overrides;
 use crate::{
-    defects::{Defect, planted},
     history::event::Attributes,
     ids::EventId,
     routing::{Affinity, Routing, Version},
@@ -67,8 +66,8 @@ pub(in crate::workflow) fn begin(start: &Started) -> Option<Box<Versioning>> {
 pub(in crate::workflow) fn affinity(versioning: Option<&Versioning>) -> Affinity {
     let Some(versioning) = versioning else { return Affinity::Target };
     let pinned = match &versioning.overridden {
-        Some(overridden) if !planted(Defect::OverrideIsIgnored) => overrides::version(overridden),
-        _ if !versioning.build_id.is_empty() && !planted(Defect::BuildIsForgotten) => {
+        Some(overridden) => overrides::version(overridden),
+        _ if !versioning.build_id.is_empty() => {
             return Affinity::Build(Version::from_build_id(&versioning.build_id));
         }
         _ if versioning.prefers_ramp => return Affinity::Ramp,
@@ -90,7 +89,7 @@ pub(in crate::workflow) fn inherit(
     let own = new_run.task_queue.as_ref().map_or("", |queue| &queue.name);
     let polls = |version: &Version| own == queue || routing.polls(version, Workflow, own);
     let (behavior, version) = effective(from);
-    let Some(version) = version.filter(polls).filter(|_| !planted(Defect::PinIsNotInherited)) else { return };
+    let Some(version) = version.filter(polls) else { return };
     if new_run.versioning_override.is_none() {
         new_run.versioning_override =
             from.overridden.clone().filter(|given| overrides::behavior(given) == Behavior::Pinned);

@@ -68,9 +68,7 @@ pub fn merge(
         ExistingNamespaces { by_id: None, .. } if !received.is_on(here) => Ok(None),
         ExistingNamespaces { by_id: None, by_name: None } => Ok(Some(received)),
         // A removed namespace has released its name, which another namespace may have taken.
-        ExistingNamespaces { by_id: Some(old), by_name }
-            if (old.is_removed() || received.is_removed()) && !planted(Defect::RemovalIsForgotten) =>
-        {
+        ExistingNamespaces { by_id: Some(old), by_name } if old.is_removed() || received.is_removed() => {
             let is_taken = |name: &str| by_name.is_some_and(|other| other.id != old.id && other.name == name);
             let new = removal::merge_removed(old, merge_parts(old, received, has_stamps), is_taken);
             Ok((new != *old).then_some(new))
@@ -113,7 +111,7 @@ fn merge_parts(old: &Namespace, received: Namespace, has_stamps: bool) -> Namesp
     new.min_next_version = old.min_next_version.max(received.min_next_version);
     new.split_version = old.split_version.max(received.split_version);
     let (ours, theirs) = (old.placement.versions(), received.placement.versions());
-    if !ours.covers(&theirs) && !planted(Defect::FailoverIsNotBelieved) {
+    if !ours.covers(&theirs) && !planted(Defect::GreaterVersionIsIgnored) {
         new.is_global = true;
         new.set_placement(old.placement.merge(&received.placement));
         new.failover_history = received.failover_history;

@@ -254,7 +254,7 @@ impl Namespace {
 
     /// Assigns those of the IDs that have a lower version, and records that as a failover.
     pub(super) fn assign(&mut self, ids: &IdSet, to: &Assignment, now: Timestamp) {
-        let is_moved = |old: &Assignment| old.version < to.version || planted(Defect::VersionGoesBack);
+        let is_moved = |old: &Assignment| old.version < to.version || planted(Defect::FailoverVersionDecreases);
         let moved = self.placement.map(is_moved).intersection(ids);
         if moved.is_empty() {
             return;

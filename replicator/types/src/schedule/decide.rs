@@ -18,10 +18,7 @@ use proto::{
 };
 
 use super::spec::{Next, Time, Times};
-use crate::{
-    defects::{Defect, planted},
-    time::{Timestamp, duration},
-};
+use crate::time::{Timestamp, duration};
 
 /// An input to a schedule's decision.
 #[derive(Clone, Debug, PartialEq)]
@@ -193,9 +190,6 @@ impl Decision<'_> {
         let due: Vec<_> = self.times().between(self.processed_until(), self.now).take(left).collect();
         let policy = overlap_policy(self.schedule);
         for time in &due {
-            if planted(Defect::ScheduleMissesTime) && time.nominal.seconds() % 7 == 0 {
-                continue;
-            }
             if self.now.since(time.due) > window {
                 self.info().missed_catchup_window += 1;
             } else {
@@ -206,7 +200,7 @@ impl Decision<'_> {
                 });
             }
         }
-        if let Some(last) = due.last().filter(|_| !planted(Defect::ScheduleActsTwice)) {
+        if let Some(last) = due.last() {
             self.state.looked = Some(last.nominal.into());
         }
         if let Next::After(excluded) = self.times().search(self.processed_until())

@@ -339,7 +339,7 @@ impl Topology {
 #[must_use]
 pub fn next_version(id: ClusterId, increment: i64, version: FailoverVersion) -> FailoverVersion {
     let same_round = version.0 / increment * increment + i64::from(id.0);
-    let is_behind = same_round < version.0 && !planted(Defect::VersionGoesBack);
+    let is_behind = same_round < version.0 && !planted(Defect::FailoverVersionDecreases);
     FailoverVersion(if is_behind { same_round + increment } else { same_round })
 }
 

@@ -4,12 +4,7 @@ use alloc::{vec, vec::Vec};
 use core::ops::Range;
 
 use super::{Gap, VersionHistory, VersionHistoryItem};
-use crate::{
-    defects::{Defect, planted},
-    entropy::Entropy,
-    history::branch::Branch,
-    ids::EventId,
-};
+use crate::{entropy::Entropy, history::branch::Branch, ids::EventId};
 
 /// One branch: where its events are stored, and under which versions they were written.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -98,8 +93,7 @@ impl VersionHistories {
         let shared = self.histories.iter().enumerate().filter_map(|(index, history)| {
             history.versions.lowest_common_ancestor(incoming).map(|item| (index, item, history.versions.items().len()))
         });
-        let counts = shared.take(if planted(Defect::AncestorIsTheFirst) { 1 } else { usize::MAX });
-        counts
+        shared
             .max_by(|a, b| a.1.event_id.cmp(&b.1.event_id).then(b.2.cmp(&a.2)).then(b.0.cmp(&a.0)))
             .map(|(index, item, _)| (index, item))
     }
@@ -132,7 +126,10 @@ impl VersionHistories {
 mod tests {
     use super::*;
     use crate::version::history::notation::{branch, item};
-    use std::{format, string::String, string::ToString};
+    use std::{
+        format,
+        string::{String, ToString},
+    };
 
     /// Branches as `3@1 5@2 | 3@1 6@3`.
     #[test]

@@ -9,10 +9,7 @@ use alloc::{vec, vec::Vec};
 use core::fmt;
 
 use super::FailoverVersion;
-use crate::{
-    defects::{Defect, planted},
-    ids::EventId,
-};
+use crate::ids::EventId;
 
 /// The last event written under `version`.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
@@ -114,8 +111,7 @@ impl VersionHistory {
         // share the shorter one.
         while let ([older_a @ .., last_a], [older_b @ .., last_b]) = (a, b) {
             if last_a.version == last_b.version {
-                let (a, b) = (last_a.event_id, last_b.event_id);
-                let event_id = if planted(Defect::AncestorIsTooHigh) { a.max(b) } else { a.min(b) };
+                let event_id = last_a.event_id.min(last_b.event_id);
                 return Some(VersionHistoryItem { event_id, ..*last_a });
             }
             if last_a.version < last_b.version {

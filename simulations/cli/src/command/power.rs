@@ -1,9 +1,15 @@
 //! `simulate power`: known defects, planted one at a time. One that is not found reveals a gap in the checkers or in
 //! the worlds.
 
-use std::{io::Write, sync::OnceLock};
+use std::{
+    collections::BTreeMap,
+    fmt, fs,
+    io::Write,
+    path::{Path, PathBuf},
+    sync::OnceLock,
+};
 
-use anyhow::ensure;
+use anyhow::{Context, bail, ensure};
 use simulations::defects::{self, Defect};
 
 use crate::{
@@ -14,37 +20,49 @@ use crate::{
     progress::{Goal, Progress},
 };
 
+/// A world in which a defect is looked for.
+#[derive(Clone, Debug)]
+enum World {
+    /// The world of a seed.
+    Seed(u64),
+    /// The plan in a file.
+    Plan(PathBuf),
+    /// The world of whole servers with a quorum that a seed draws.
+    Servers(u64),
+}
+
 /// How a defect was found.
 struct Found {
-    /// The number of seeds that it took.
-    seeds: u64,
+    world: World,
     invariant: String,
 }
 
-/// Plants each defect, searches for it, and reports how many seeds that took.
+/// Plants each defect, and reports the world and the invariant that reveal it.
 pub(crate) fn power(args: &Power, defect: Option<Defect>, out: &mut impl Write) -> anyhow::Result<Verdict> {
     let all: Vec<Defect> = defect.map_or_else(|| Defect::ALL.to_vec(), |defect| vec![defect]);
-    writeln!(out, "| Defect | Found after | By |\n| --- | ---: | --- |")?;
-    let (mut counts, mut survivors) = (Vec::new(), Vec::new());
-    for defect in all {
-        let description = defect.sentence();
-        match search(args, defect)? {
-            Some(Found { seeds, invariant }) => {
-                writeln!(out, "| `{defect:?}`: {description} | {seeds} | {invariant} |")?;
-                counts.push(seeds);
+    let recorded = args.recorded.as_deref().map(read_recorded_worlds).transpose()?;
+    writeln!(out, "| Defect | Found in | By |\n| --- | --- | --- |")?;
+    let mut survivors = Vec::new();
+    for defect in all.iter().copied() {
+        let name = format!("{defect:?}");
+        let found = match &recorded {
+            Some(worlds) => {
+                find_in(worlds.get(&name).with_context(|| format!("{name} has no recorded world"))?, defect)?
             }
+            None if OF_SERVERS.contains(&defect) => search_servers(args, defect)?,
+            None => search(args, defect)?,
+        };
+        let description = defect.sentence();
+        match found {
+            Some(Found { world, invariant }) => writeln!(out, "| `{name}`: {description} | {world} | {invariant} |")?,
             None => {
-                writeln!(out, "| `{defect:?}`: {description} | not in {} | |", args.most)?;
-                survivors.push(format!("{defect:?}"));
+                writeln!(out, "| `{name}`: {description} | not found | |")?;
+                survivors.push(name);
             }
         }
         out.flush()?;
     }
-    counts.sort_unstable();
-    let (all, found) = (counts.len() + survivors.len(), counts.len());
-    if let Some(median) = counts.get(counts.len() / 2) {
-        writeln!(out, "\n{all} defects, {found} found, the median after {median} seeds")?;
-    }
+    writeln!(out, "\n{} defects, {} found", all.len(), all.len() - survivors.len())?;
     if survivors.is_empty() {
         return Ok(Verdict::Passed);
     }
@@ -69,74 +87,110 @@ pub(crate) fn planted() -> &'static str {
 
 static PLANTED: OnceLock<String> = OnceLock::new();
 
-/// Runs seeds with a defect until one violates an invariant that it does not violate without the defect.
-fn search(args: &Power, defect: Defect) -> anyhow::Result<Option<Found>> {
-    #[cfg(feature = "servers")]
-    if OF_SERVERS.contains(&defect) || defect == Defect::PollWaitsInTwoShares {
-        return search_servers(args, defect);
+/// Reads lines such as `StandbyWrites seed 3`, by the name of the defect.
+fn read_recorded_worlds(file: &Path) -> anyhow::Result<BTreeMap<String, World>> {
+    let text = fs::read_to_string(file).with_context(|| format!("cannot read {}", file.display()))?;
+    let mut worlds = BTreeMap::new();
+    for line in text.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
+        let bad_seed = || format!("{}: `{line}` does not end with a seed", file.display());
+        let (defect, world) = match Vec::from_iter(line.split_whitespace())[..] {
+            [defect, "seed", seed] => (defect, World::Seed(seed.parse().with_context(bad_seed)?)),
+            [defect, "servers", seed] => (defect, World::Servers(seed.parse().with_context(bad_seed)?)),
+            [defect, "plan", plan] => (defect, World::Plan(plan.into())),
+            _ => bail!("{}: `{line}` is not a defect, then `seed N`, `servers N` or `plan FILE`", file.display()),
+        };
+        worlds.insert(defect.to_owned(), world);
     }
+    Ok(worlds)
+}
+
+/// A world reveals a defect if it violates an invariant with the defect, and none without.
+fn find_in(world: &World, defect: Defect) -> anyhow::Result<Option<Found>> {
+    let Some(invariant) = world.violated_invariant(Some(defect))? else { return Ok(None) };
+    let is_caused_by_defect = world.violated_invariant(None)?.is_none();
+    Ok(is_caused_by_defect.then(|| Found { world: world.clone(), invariant }))
+}
+
+/// Runs seeds until one reveals the defect.
+fn search(args: &Power, defect: Defect) -> anyhow::Result<Option<Found>> {
     let mut next = 0;
-    while let Some((index, invariant)) = first_violation(args, defect, next)? {
-        defects::plant(None);
-        let seed = args.from + index;
-        if Case::World(seed).run(false).violation.is_none() {
-            return Ok(Some(Found { seeds: index + 1, invariant: invariant.to_owned() }));
+    while let Some(index) = first_violation(args, defect, next)? {
+        if let Some(found) = find_in(&World::Seed(args.from + index), defect)? {
+            return Ok(Some(found));
         }
         next = index + 1;
     }
     Ok(None)
 }
 
-/// The first seed, from index `next` on, that violates an invariant. No world is running at the moment the defect is
-/// planted.
-fn first_violation(args: &Power, defect: Defect, next: u64) -> anyhow::Result<Option<(u64, &'static str)>> {
+/// The index of the first seed, from index `next` on, that violates an invariant. No world is running at the moment the
+/// defect is planted.
+fn first_violation(args: &Power, defect: Defect, next: u64) -> anyhow::Result<Option<u64>> {
     defects::plant(Some(defect));
     let from = args.from;
     // A conversation would hide a gap in the checkers.
     let cases = (next..args.most).map(move |number| Case::World(from + number));
-    let mut first: Option<(u64, &'static str)> = None;
+    let mut violating = Vec::new();
     let mut progress = Progress::new(Goal::Worlds(args.most));
     pool::run(args.jobs.unwrap_or_else(pool::cores), cases, |CaseResult { index, violation, .. }| {
         progress.advance();
-        let Some(violation) = violation else { return Ok(Stop::No) };
-        let index = next + index as u64;
-        if first.is_none_or(|(earlier, _)| index < earlier) {
-            first = Some((index, violation.invariant));
+        if violation.is_none() {
+            return Ok(Stop::No);
         }
+        violating.push(next + index as u64);
         Ok(Stop::Yes)
     })?;
     progress.clear();
-    Ok(first)
+    Ok(violating.into_iter().min())
 }
 
-/// Like [`search`], in worlds of whole servers. They have a quorum, unless the defect is one of polls.
-#[cfg(feature = "servers")]
+/// Like [`search`], in worlds of whole servers.
 fn search_servers(args: &Power, defect: Defect) -> anyhow::Result<Option<Found>> {
-    use servers::run::Kind;
-
-    use super::servers::result::{World, WorldResult};
-    let kind = if OF_SERVERS.contains(&defect) { Kind::Quorum } else { Kind::Workflows };
-    let run = |seed, options: &str| WorldResult::run_in_child(&World::Seed(kind, seed), options);
-    for (seeds, seed) in (1..=args.most).zip(args.from..) {
-        if let Some(violation) = run(seed, &format!("--defect {defect:?}"))?.broken
-            && run(seed, "")?.broken.is_none()
-        {
-            return Ok(Some(Found { seeds, invariant: violation.promise }));
+    for seed in args.from..args.from + args.most {
+        if let Some(found) = find_in(&World::Servers(seed), defect)? {
+            return Ok(Some(found));
         }
     }
     Ok(None)
 }
 
-/// The defects that the checkers of whole servers must find.
+impl World {
+    /// Runs the world, with a defect or without.
+    fn violated_invariant(&self, defect: Option<Defect>) -> anyhow::Result<Option<String>> {
+        let case = match self {
+            Self::Seed(seed) => Case::World(*seed),
+            Self::Plan(file) => super::replay::case_of_plan(file)?,
+            Self::Servers(seed) => return invariant_violated_by_servers(*seed, defect),
+        };
+        defects::plant(defect);
+        Ok(case.run(false).violation.map(|violation| violation.invariant.to_owned()))
+    }
+}
+
 #[cfg(feature = "servers")]
-const OF_SERVERS: [Defect; 9] = [
-    Defect::DroppedReplicaIsPromoted,
-    Defect::ReadsAreNotConfirmed,
-    Defect::CallbacksAreNotConfirmed,
-    Defect::SettingsAreNotConfirmed,
-    Defect::ReplicaLacksEarlierWrites,
-    Defect::RestoreRepeatsIdentity,
-    Defect::RollbackIsIgnored,
-    Defect::PacketsAreNotRelayed,
-    Defect::MovedIdsCountAsConfirmed,
-];
+fn invariant_violated_by_servers(seed: u64, defect: Option<Defect>) -> anyhow::Result<Option<String>> {
+    use super::servers::result::{self, WorldResult};
+
+    let options = defect.map(|defect| format!("--defect {defect:?}")).unwrap_or_default();
+    let world = result::World::Seed(servers::run::Kind::Quorum, seed);
+    Ok(WorldResult::run_in_child(&world, &options)?.broken.map(|violation| violation.promise))
+}
+
+#[cfg(not(feature = "servers"))]
+fn invariant_violated_by_servers(_: u64, _: Option<Defect>) -> anyhow::Result<Option<String>> {
+    bail!("this defect is found in worlds of whole servers: build with the feature `servers`")
+}
+
+impl fmt::Display for World {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Seed(seed) => write!(f, "seed {seed}"),
+            Self::Plan(file) => write!(f, "plan {}", file.display()),
+            Self::Servers(seed) => write!(f, "servers {seed}"),
+        }
+    }
+}
+
+/// The defects that the checkers of whole servers must find.
+const OF_SERVERS: [Defect; 3] =
+    [Defect::OutOfSyncReplicaIsPromoted, Defect::ReadPrecedesSyncReplica, Defect::RolledBackStoreStaysInSync];

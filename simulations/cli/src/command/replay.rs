@@ -7,8 +7,7 @@ use simulations::{plans::Plans, report::page, run, scenario};
 
 use crate::{
     Verdict,
-    args::Replay,
-    args::WorldSelector,
+    args::{Replay, WorldSelector},
     case::Case,
     report::{command, text},
 };
@@ -44,14 +43,19 @@ pub(crate) fn replay(args: &Replay, out: &mut impl Write) -> anyhow::Result<Verd
     Ok(Verdict::Failed)
 }
 
+/// The case of the plan in a file.
+pub(crate) fn case_of_plan(file: &Path) -> anyhow::Result<Case> {
+    let text = fs::read_to_string(file).with_context(|| format!("cannot read {}", file.display()))?;
+    match Plans::read(&text) {
+        Ok(plan) => Ok(Case::Plan(file.into(), Box::new(plan))),
+        Err(problem) => bail!("{} is not a valid plan: {problem}", file.display()),
+    }
+}
+
 /// The case that the arguments select.
 pub(crate) fn selected_case(which: &WorldSelector) -> anyhow::Result<Case> {
     if let Some(file) = &which.plan {
-        let text = fs::read_to_string(file).with_context(|| format!("cannot read {}", file.display()))?;
-        return match Plans::read(&text) {
-            Ok(plan) => Ok(Case::Plan(file.clone(), Box::new(plan))),
-            Err(problem) => bail!("{} is not a valid plan: {problem}", file.display()),
-        };
+        return case_of_plan(file);
     }
     if let Some(name) = &which.scenario {
         return named(name);

@@ -2,7 +2,6 @@
 
 use proto::meridian::placement::v1::Purpose;
 use replicator_types::{
-    defects::{Defect, planted},
     ids::NamespaceId,
     placement::{IdSet, Placement},
     version::ClusterName,
@@ -37,7 +36,7 @@ impl Member {
             // If no cluster takes over after this one stepped down, this one reclaims its share.
             let is_leaving =
                 self.stepped_down.get(id).is_some_and(|(_, since)| self.now.since(*since) < RECLAIM_TIMEOUT);
-            if (is_stored || planted(Defect::LeaseIsAcceptedEarly)) && !is_leaving {
+            if is_stored && !is_leaving {
                 self.claim(*id, governed, &record);
             }
         }

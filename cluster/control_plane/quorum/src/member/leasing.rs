@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use proto::meridian::quorum::{v1 as wire, v1::packet::Body};
 use replicator_types::{
-    defects::{Defect, planted},
     ids::NamespaceId,
     placement::{Assignment, Placement},
     version::ClusterName,
@@ -75,7 +74,7 @@ impl Member {
     /// lease expire instead, so that the quorum can take over its namespaces.
     fn should_request_lease(&self) -> bool {
         let is_dead = self.own_report.fault.as_ref().is_some_and(|trouble| trouble.is_down && LEASE <= trouble.lasted);
-        self.me.versions.is_some() && (!is_dead || planted(Defect::LeaseOutlivesTheStore))
+        self.me.versions.is_some() && !is_dead
     }
 
     pub(super) fn handle_renewal(&mut self, from: MemberId, renewal: &wire::Renewal) {
@@ -89,9 +88,6 @@ impl Member {
 
     /// Whether a cluster has applied enough of the log to know of all takeovers from it, and the current voters.
     pub(super) fn would_grant(&self, renewal: &wire::Renewal) -> bool {
-        if planted(Defect::StaleMemberIsBelieved) {
-            return true;
-        }
         let (log, cluster) = (self.node.store(), ClusterName::from(renewal.cluster.as_str()));
         let mut needed = log.decisions.last_takeover.get(&cluster).copied().unwrap_or(0);
         for (index, command) in log.pending_commands() {

@@ -1,7 +1,6 @@
 //! Sends packets to other members, around a broken link if necessary ([`crate::links`]).
 
 use proto::meridian::quorum::{v1 as wire, v1::packet::Body};
-use replicator_types::defects::{Defect, planted};
 
 use super::Member;
 use crate::{
@@ -22,7 +21,7 @@ impl Member {
 
     /// Passes on a packet for another member. A packet is relayed at most once.
     pub(super) fn relay(&mut self, packet: &wire::Packet) {
-        if packet.group != self.group.id || packet.is_relayed || planted(Defect::PacketsAreNotRelayed) {
+        if packet.group != self.group.id || packet.is_relayed {
             return;
         }
         if let Some(peer) = self.decisions().members.get(&MemberId(packet.to)).cloned() {

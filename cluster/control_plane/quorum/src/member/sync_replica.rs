@@ -2,11 +2,7 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use replicator_types::{
-    defects::{Defect, planted},
-    ids::NamespaceId,
-    version::ClusterName,
-};
+use replicator_types::{ids::NamespaceId, version::ClusterName};
 
 use super::Member;
 use crate::{
@@ -140,7 +136,7 @@ impl Member {
         // IDs may have moved in since the shards were checked. This cluster may have written to them in an earlier stay.
         let is_current = governed.placement.as_uniform().is_some() && share.unconfirmed.is_empty()
             || status.complete_versions.covers(&governed.placement.versions().only(&share.ids));
-        let is_complete = status.is_replica_complete && is_current || planted(Defect::PartnerIsNamedTooEarly);
+        let is_complete = status.is_replica_complete && is_current;
         let replicas = Replicas {
             logged,
             // A process of release 0.3 waits for one cluster only, so the old replica must leave first.

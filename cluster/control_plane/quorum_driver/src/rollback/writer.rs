@@ -124,7 +124,7 @@ impl Writer {
 
     /// Begins a new store incarnation, and ends the process. Everything in its memory belongs to the old one.
     async fn restart_as_restored(&mut self, evidence: &str) {
-        if planted(Defect::RollbackIsIgnored) || planted(Defect::RestoreRepeatsIdentity) {
+        if planted(Defect::RolledBackStoreStaysInSync) {
             return;
         }
         error!(evidence, "the database has gone back in time; restarting to recover it like a restored backup");

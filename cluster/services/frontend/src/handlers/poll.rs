@@ -12,14 +12,7 @@ use proto::{
     },
     temporal::api::taskqueue::v1::PollerScalingDecision,
 };
-use replicator::{
-    defects::{Defect, planted},
-    ids::RunKey,
-    io::Failure,
-    routing::Version,
-    time::Timestamp,
-    version::ClusterName,
-};
+use replicator::{ids::RunKey, io::Failure, routing::Version, time::Timestamp, version::ClusterName};
 use tokio::{
     select,
     time::{sleep, timeout},
@@ -109,17 +102,6 @@ pub(super) async fn wait(
     let wait_here = || wait_locally(frontend, call, queue.clone(), poller.clone(), instance, until);
     if !frontend.may_forward(call.caller, call.namespace) {
         return wait_here().await;
-    }
-    let other_share = || call.namespace.active_clusters().find(|it| **it != frontend.cluster_info.cluster);
-    if planted(Defect::PollWaitsInTwoShares)
-        && call.namespace.placement.is_split()
-        && let Some(cluster) = other_share()
-    {
-        return select! {
-            biased;
-            outcome = wait_here() => outcome,
-            Ok(response) = frontend.forward(call.caller, cluster, call.id()) => Ok(PollOutcome::Forwarded(response)),
-        };
     }
     if call.namespace.placement.is_split() {
         return Box::pin(wait_or_lend(frontend, call, &queue, until, wait_here)).await;

@@ -16,7 +16,6 @@ use proto::{
 use self::state::BatchJobState;
 use crate::{
     batch,
-    defects::{Defect, planted},
     history::event::Attributes,
     io::{Failure, Request, Response},
     search::value::keyword,
@@ -76,12 +75,6 @@ pub(in crate::workflow) fn record_progress(
     if progress.complete + progress.failed < before.complete + before.failed {
         return Ok(Response::Done);
     }
-    let progress =
-        if planted(Defect::BatchBeginsAnew) && draft.runs[&run].state.last_write_version() < draft.assignment.version {
-            &Progress { total: progress.total, ..Progress::default() }
-        } else {
-            progress
-        };
     let mut transition = draft.transition(run).expect("the run is loaded");
     transition.upsert_memo(BatchJobState::encode_progress(progress));
     if is_done {

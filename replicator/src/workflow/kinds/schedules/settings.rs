@@ -15,7 +15,6 @@ use proto::{
 
 use super::{signals::Signal, state::SchedulerState};
 use crate::{
-    defects::{Defect, planted},
     history::event::Attributes,
     io::Failure,
     search::value,
@@ -32,7 +31,7 @@ pub(super) fn next_stamp(transition: &Transition<'_>, state: &State) -> Stamp {
 /// Whether a setting has a newer change than the one with this stamp.
 pub(super) fn is_overridden(state: &State, setting: Setting, stamp: Stamp) -> bool {
     let newest = state.stamps.get(&i32::from(setting));
-    newest.is_some_and(|newest| order(&stamp) < order(newest)) && !planted(Defect::OlderSettingWins)
+    newest.is_some_and(|newest| order(&stamp) < order(newest))
 }
 
 /// Record that a change has set a setting.

@@ -21,7 +21,6 @@ use proto::temporal::api::{
 
 use self::state::ActivityState;
 use crate::{
-    defects::{Defect, planted},
     history::event::Attributes,
     ids::EventId,
     time::{Timestamp, proto_duration},
@@ -193,10 +192,7 @@ impl Transition<'_> {
             info.last_worker_identity = identity.into();
             info.last_started_time.get_or_insert_with(|| self.now.into());
         }
-        if info.attempt < 2 || !planted(Defect::OutcomeIsForgotten) {
-            let retry_state = retry_state(closing);
-            stored.outcome = Some(ActivityExecutionOutcome { value: Some(outcome), retry_state });
-        }
+        stored.outcome = Some(ActivityExecutionOutcome { value: Some(outcome), retry_state: retry_state(closing) });
         stored.info = Some(info);
         self.upsert_memo(stored.encode());
         self.record(closed);
