@@ -1,7 +1,14 @@
-//! A run loses with its chain: with the branch that started it, and with the run that it started.
+//! Carries a loss along a chain of runs (invariant 18).
 //!
-//! A run that closed by itself is not suppressed, but the state that it passed on is lost, and so are its inputs. Each run
-//! that is marked here gets its own reapplication task, which carries the loss one step further.
+//! **A closed run has lost if the current run does not descend from it, and it is linked to something that has lost.** The run
+//! closed by itself and was never suppressed. But the state that it passed on is lost, so its inputs must be reapplied:
+//!
+//! 1. `a` continues run 1 as run 2. Run 2 processes a signal, and continues as run 3.
+//! 2. `b`, which took over by force, still works on run 1, and wins.
+//! 3. Run 3 is terminated. Run 2 loses with it, and the signal is reapplied to run 1.
+//!
+//! A loss travels forwards ([`lose_successor`], [`lose_reset`]) and backwards ([`lose_predecessors`]). Each run that is marked
+//! gets its own reapplication task, which carries the loss one step further.
 
 use super::{
     RunClock,
@@ -15,22 +22,23 @@ use crate::{
     ids::{EventId, RunId},
     task::ExpiredBranch,
     time::Timestamp,
-    version::{FailoverVersion, VersionHistory, VersionHistoryItem},
+    version::{FailoverVersion, VersionHistories, VersionHistory, VersionHistoryItem},
     workflow::{
         MutableState,
-        transaction::draft::{Draft, Need},
+        transaction::{changes::TransactionPolicy, draft::Draft, postponed::Need},
     },
 };
 
-/// Mark the run that a losing branch of `source`, or all of `source`, started.
+/// Marks the run that a losing branch of `source`, or all of `source`, started.
 pub(super) fn lose_successor(draft: &mut Draft<'_>, source: RunId, successor: RunId) -> Result<(), Need> {
     let Some(state) = load(draft, successor)? else { return Ok(()) };
     if draft.current.is_some() {
-        return lose(draft, successor);
+        return lose_unless_ancestor(draft, successor);
     }
     // A caller has deleted the winner. Nothing can be reapplied, but the report must list the inputs.
-    let deleted = draft.deleted_clock.filter(|deleted| RunClock::from_state(state).version < deleted.version);
-    if let Some(deleted) = deleted.filter(|_| !state.local.pending_reapplications.lost_with_chain) {
+    let Some(deleted) = draft.erased.deleted_clock else { return Ok(()) };
+    let is_older_than_winner = RunClock::from_state(state).version < deleted.version;
+    if is_older_than_winner && !is_marked(state) {
         let winner = Suppression { run: source, version: deleted.version, time: draft.now, shared: None };
         mark_lost(draft, successor, winner);
     }
@@ -41,17 +49,18 @@ pub(super) fn lose_successor(draft: &mut Draft<'_>, source: RunId, successor: Ru
 /// belongs to the same losing side.
 pub(super) fn is_reset_of_loser(draft: &Draft<'_>, state: &MutableState) -> bool {
     let Some(reset) = state.lineage.reset_that_created(state.run.run) else { return false };
-    draft.runs.get(&reset.base).is_some_and(|base| {
-        base.state.local.pending_reapplications.lost_with_chain && base.state.last_write_version() == reset.version
-    })
+    let Some(base) = draft.runs.get(&reset.base) else { return false };
+    is_marked(&base.state) && base.state.last_write_version() == reset.version
 }
 
-/// Mark the reset of `source`, if it loses with it.
+/// Marks the reset of `source`, if the reset loses with it.
 pub(super) fn lose_reset(draft: &mut Draft<'_>, source: RunId) -> Result<(), Need> {
-    let local = &draft.runs[&source].state.local;
-    let Some(id) = local.reset_run.filter(|_| local.pending_reapplications.lost_with_chain) else { return Ok(()) };
-    if load(draft, id)?.is_some_and(|reset| is_reset_of_loser(draft, reset)) {
-        lose_successor(draft, source, id)?;
+    let state = &draft.runs[&source].state;
+    if let Some(reset) = state.local.reset_run
+        && is_marked(state)
+        && load(draft, reset)?.is_some_and(|reset| is_reset_of_loser(draft, reset))
+    {
+        lose_successor(draft, source, reset)?;
     }
     Ok(())
 }
@@ -63,97 +72,139 @@ pub(super) fn expired_successor(
     event: &HistoryEvent,
 ) -> Option<(RunId, ExpiredBranch)> {
     let Some(Effect::StartedRun(successor)) = effect(event) else { return None };
-    let (state, version) = (&draft.runs[&source].state, FailoverVersion(event.version));
+    let version = FailoverVersion(event.version);
     let has_expired = draft.absent.contains(&successor)
         && draft.topology.is_mine(version)
         && Timestamp::from(event.event_time?) + draft.namespace.retention <= draft.now;
+    if !has_expired {
+        return None;
+    }
+    let state = &draft.runs[&source].state;
     let winner = state.local.suppressed_by.map_or(state.last_write_version(), |winner| winner.version);
     let start = |version| VersionHistory::new(VersionHistoryItem { event_id: EventId::FIRST, version });
-    Some((successor, ExpiredBranch::between(&start(winner), &start(version)).filter(|_| has_expired)?))
+    Some((successor, ExpiredBranch::between(&start(winner), &start(version))?))
 }
 
-/// Mark the runs that led to `source`, if it has lost. Returns the oldest of them whose inputs are still pending, and
-/// come before those of `source`.
+/// Marks the runs that led to `source`, if `source` has lost. Returns the oldest of them whose inputs are still pending,
+/// because those inputs come before the inputs of `source`.
 pub(super) fn lose_predecessors(draft: &mut Draft<'_>, source: RunId) -> Result<Option<RunId>, Need> {
-    let (mut later, mut oldest) = (bypassed_successor(draft, source)?.unwrap_or(source), None);
-    let mut is_chain_unaffected = is_unaffected_by_removal(draft, &draft.runs[&source].state);
+    let mut loser = bypassed_successor(draft, source)?.unwrap_or(source);
+    let mut oldest_unsettled = None;
+    let mut may_chain_lead_to_erased_run = may_lead_to_erased_run(draft, &draft.runs[&source].state);
     for _ in 0..MAX_PREDECESSORS {
-        let state = &draft.runs[&later].state;
-        // A reset may target a chain that ended long before the conflict.
-        let has_lost = state.local.pending_reapplications.run_lost
-            && state.local.suppressed_by.is_none_or(|winner| winner.shared.is_none());
-        if !has_lost || state.lineage.reset_that_created(later).is_some() {
-            break;
+        let Some(link) = Link::before_loser(&draft.runs[&loser].state) else { break };
+        let Some(predecessor) = load(draft, link.predecessor)? else { break };
+        may_chain_lead_to_erased_run |= may_lead_to_erased_run(draft, predecessor);
+
+        let has_started_loser = predecessor.execution.close().is_some_and(|close| close.next_run == Some(link.started));
+        let is_judged = predecessor.local.suppressed_by.is_some();
+        let may_winner_have_seen = may_chain_lead_to_erased_run && may_erased_run_follow(draft, predecessor);
+        if has_started_loser && !is_judged && !may_winner_have_seen {
+            lose_unless_ancestor(draft, link.predecessor)?;
+            lose_current_branch(draft, link.predecessor)?;
         }
-        let Ok(before) = RunId::parse(&state.execution.start.attributes.continued_execution_run_id) else { break };
-        let (started, version) = (state.lineage.original_run(later, EventId::FIRST), state.execution.start.version);
-        let Some(state) = load(draft, before)? else { break };
-        // The winning side may have known the chain, and have closed or deleted it before it started another.
-        let is_removal_older = draft.deleted_clock.is_some_and(|deleted| deleted < RunClock::at_start(state));
-        is_chain_unaffected &= is_unaffected_by_removal(draft, state);
-        let was_removed = draft.tombstoned_version.is_some() && !is_removal_older && !is_chain_unaffected
-            || state.local.suppressed_by.is_some();
-        if state.execution.close().is_some_and(|close| close.next_run == Some(started)) && !was_removed {
-            lose(draft, before)?;
-            lose_current_branch(draft, before)?;
-        }
-        let run = draft.runs.get_mut(&before).expect("it was just loaded");
-        if run.state.local.pending_reapplications.lose_continued(&run.state.histories, version) {
+
+        let run = draft.runs.get_mut(&link.predecessor).expect("it was just loaded");
+        if run.state.local.pending_reapplications.lose_continued(&run.state.histories, link.version) {
             run.note_bookkeeping();
         }
-        let state = &run.state;
-        if state.local.pending_reapplications.has_pending(&state.histories) {
-            oldest = Some(before);
+        if run.state.local.pending_reapplications.has_pending(&run.state.histories) {
+            oldest_unsettled = Some(link.predecessor);
         }
-        later = before;
+        loser = link.predecessor;
     }
-    Ok(oldest)
+    Ok(oldest_unsettled)
 }
 
-/// A third cluster may deliver a run before the branch that started it. If that run has lost and is settled, its last
-/// batch becomes pending again, so that its task carries the loss back to the branch.
+/// The step of a chain in which one run continued as another.
+struct Link {
+    predecessor: RunId,
+    /// The run that the predecessor's close names. A reset of that run has another id.
+    started: RunId,
+    /// The version of both the close and the start.
+    version: FailoverVersion,
+}
+
+impl Link {
+    /// The link that led to a run, if the run's loss can travel along it. That needs a run that has lost from its first event
+    /// on. A reset stops the loss, because the reset's base may have ended long before the conflict.
+    fn before_loser(state: &MutableState) -> Option<Self> {
+        let id = state.run.run;
+        let has_lost_entirely = state.local.pending_reapplications.run_lost
+            && state.local.suppressed_by.is_none_or(|winner| winner.shared.is_none());
+        let is_reset = state.lineage.reset_that_created(id).is_some();
+        if !has_lost_entirely || is_reset {
+            return None;
+        }
+        let start = &state.execution.start;
+        Some(Self {
+            predecessor: RunId::parse(&start.attributes.continued_execution_run_id).ok()?,
+            started: state.lineage.original_run(id, EventId::FIRST),
+            version: start.version,
+        })
+    }
+}
+
+/// Whether the workflow has an erased run that may have come after this run. The winning side may then have processed this
+/// run's inputs, although the winner does not descend from it:
+///
+/// 1. Both clusters have run 1, which processed a signal and continued as run 2.
+/// 2. In `b`, a caller deletes run 2 and starts run 3. The partitioned `a` still writes to run 2.
+/// 3. Run 2 returns to `b`, and loses. The signal of run 1 must not be reapplied to run 3.
+fn may_erased_run_follow(draft: &Draft<'_>, state: &MutableState) -> bool {
+    let has_erased_run = draft.erased.highest_version.is_some();
+    let was_deleted_earlier = draft.erased.deleted_clock.is_some_and(|deleted| deleted < RunClock::at_start(state));
+    has_erased_run && !was_deleted_earlier
+}
+
+/// Whether an erased run may be this run, or may have continued it. A cluster that had continued the run would have left
+/// another branch or a reset here, unless those expired before they arrived.
+fn may_lead_to_erased_run(draft: &Draft<'_>, state: &MutableState) -> bool {
+    let was_deleted = draft.erased.deleted_run == Some(state.run.run);
+    let was_continued_elsewhere = state.has_had_conflict() || state.local.reset_run.is_some();
+    was_deleted || was_continued_elsewhere || draft.erased.has_expired_run
+}
+
+/// Lets the loss of a run's successor travel backwards once more, after a branch of the run has arrived late:
+///
+/// 1. `a` continues run 1 as run 2, and `c` passes run 2 on to `b` before the close of run 1 arrives there.
+/// 2. Run 2 loses in `b`, and is settled. Run 1 does not name run 2 yet, so the loss stops.
+/// 3. The close arrives. The last batch of run 2 becomes pending again, and its task carries the loss to that close.
 pub(crate) fn revisit_lost_successor(draft: &mut Draft<'_>, id: RunId) {
-    let forked = draft.runs.get(&id).map(|run| &run.state).filter(|state| state.histories.all().len() > 1);
-    let successor = forked.and_then(|state| state.execution.close()?.next_run);
-    let Some(run) = successor.and_then(|id| draft.runs.get_mut(&id)) else { return };
-    let (pending, histories) = (&mut run.state.local.pending_reapplications, &run.state.histories);
-    if let Some(close) = run.state.execution.close().filter(|_| pending.run_lost && !pending.has_pending(histories)) {
+    let Some(state) = draft.runs.get(&id).map(|run| &run.state) else { return };
+    let successor = state.execution.close().and_then(|close| close.next_run);
+    if !has_several_branches(state) {
+        return;
+    }
+    let Some(successor) = successor.and_then(|id| draft.runs.get_mut(&id)) else { return };
+    let histories = &successor.state.histories;
+    let pending = &mut successor.state.local.pending_reapplications;
+    let is_settled_loser = pending.run_lost && !pending.has_pending(histories);
+    if is_settled_loser && let Some(close) = successor.state.execution.close() {
         pending.set_reapplied_through(histories.current_index(), close.batch.previous());
-        run.changes.passive |= !run.changes.is_touched();
-        run.note_bookkeeping();
+        successor.changes.note_bookkeeping(TransactionPolicy::Passive);
     }
 }
 
-/// The run that the current branch of `source` started, if it has lost and the winner may descend from another branch.
-/// If that other branch arrived late, the loss has not been propagated to `source` yet.
+/// The run that the current branch of `source` started, if that run has lost and the winner may descend from another branch
+/// of `source`. If that other branch arrived late, the loss has not travelled to `source` yet.
 fn bypassed_successor(draft: &Draft<'_>, source: RunId) -> Result<Option<RunId>, Need> {
     let state = &draft.runs[&source].state;
-    let may_be_bypassed = !state.local.pending_reapplications.run_lost
-        && state.histories.all().len() > 1
-        && current(draft).is_some_and(|winner| winner.is_same_chain(state));
-    match state.execution.close().and_then(|close| close.next_run).filter(|_| may_be_bypassed) {
-        Some(successor) => {
-            Ok(load(draft, successor)?.filter(|it| it.local.pending_reapplications.run_lost).map(|_| successor))
-        }
-        None => Ok(None),
+    let Some(successor) = state.execution.close().and_then(|close| close.next_run) else { return Ok(None) };
+    let may_winner_descend_from_other_branch =
+        has_several_branches(state) && current(draft).is_some_and(|winner| winner.is_same_chain(state));
+    if state.local.pending_reapplications.run_lost || !may_winner_descend_from_other_branch {
+        return Ok(None);
     }
+    let has_lost = load(draft, successor)?.is_some_and(|it| it.local.pending_reapplications.run_lost);
+    Ok(has_lost.then_some(successor))
 }
 
-/// Whether the workflow's removed runs have nothing to do with this one. A cluster that had continued this run would have
-/// left another branch or a reset, unless they expired before they arrived.
-fn is_unaffected_by_removal(draft: &Draft<'_>, state: &MutableState) -> bool {
-    !draft.has_expired_tombstone
-        && draft.deleted_run != Some(state.run.run)
-        && !state.has_had_conflict()
-        && state.local.reset_run.is_none()
-}
-
-/// Clear the mark of a run whose chain has won after all.
+/// Clears the mark of a run whose chain has won after all.
 pub(super) fn restore_ancestor(draft: &mut Draft<'_>, id: RunId) -> Result<(), Need> {
     let Some(state) = draft.runs.get(&id).map(|run| &run.state) else { return Ok(()) };
-    let is_marked = state.local.pending_reapplications.lost_with_chain && !state.is_open();
-    let was_terminated = state.execution.close().is_some_and(|close| close.lost);
-    if is_marked && !was_terminated && is_ancestor_of_current(draft, state)? == Some(true) {
+    let has_closed_by_itself = state.execution.close().is_some_and(|close| !close.lost);
+    if is_marked(state) && has_closed_by_itself && is_ancestor_of_current(draft, state)? == Some(true) {
         let run = draft.runs.get_mut(&id).expect("it was just read");
         run.state.set_lost(false);
         run.state.local.suppressed_by = None;
@@ -162,21 +213,20 @@ pub(super) fn restore_ancestor(draft: &mut Draft<'_>, id: RunId) -> Result<(), N
     Ok(())
 }
 
-/// Mark a loaded run as lost, if the current run certainly does not descend from it.
-fn lose(draft: &mut Draft<'_>, id: RunId) -> Result<(), Need> {
-    let (Some(winner), state) = (current(draft), &draft.runs[&id].state) else { return Ok(()) };
-    let is_marked = state.local.pending_reapplications.lost_with_chain;
-    if is_marked || is_ancestor_of_current(draft, state)? != Some(false) || planted(Defect::RunOutlivesLosingBranch) {
+/// Marks a loaded run as lost, if the current run certainly does not descend from it.
+fn lose_unless_ancestor(draft: &mut Draft<'_>, id: RunId) -> Result<(), Need> {
+    let Some(winner) = current(draft) else { return Ok(()) };
+    let state = &draft.runs[&id].state;
+    if is_marked(state)
+        || is_ancestor_of_current(draft, state)? != Some(false)
+        || planted(Defect::RunOutlivesLosingBranch)
+    {
         return Ok(());
     }
     // The winner may be a run that both sides had, and that was started under an older version.
-    let version = if state.start_clock() < winner.start_clock() {
-        RunClock::at_start(winner)
-    } else {
-        RunClock::from_state(winner)
-    }
-    .version;
-    let winner = Suppression { run: winner.run.run, version, time: draft.now, shared: None };
+    let has_won_by_its_start = state.start_clock() < winner.start_clock();
+    let clock = if has_won_by_its_start { RunClock::at_start(winner) } else { RunClock::from_state(winner) };
+    let winner = Suppression { run: winner.run.run, version: clock.version, time: draft.now, shared: None };
     mark_lost(draft, id, winner);
     Ok(())
 }
@@ -191,41 +241,60 @@ fn mark_lost(draft: &mut Draft<'_>, id: RunId, winner: Suppression) {
     run.note_bookkeeping();
 }
 
-/// A run's current branch started a run that has lost. If the current run descends from another of its branches, the
-/// current branch has lost from the fork on, although it has the higher version.
+/// Marks the current branch of a run as lost from its fork on, if the current run descends from another branch. The current
+/// branch has the higher version, but the run that it started has lost:
+///
+/// 1. `a` continues run 1 as run 2. `b` takes over by force, and continues run 1 as run 3.
+/// 2. `a` takes over again before it has run 3, and writes to run 2. So run 2 wins.
+/// 3. In run 1 the branch of `b` stays current, but its inputs must be reapplied to run 2.
 fn lose_current_branch(draft: &mut Draft<'_>, id: RunId) -> Result<(), Need> {
-    let (Some(winner), state) = (current(draft), &draft.runs[&id].state) else { return Ok(()) };
-    let (histories, own) = (&state.histories, state.histories.current_index());
-    let others = histories.all().iter().enumerate().filter(|(index, _)| *index != own);
-    let forks = others.filter_map(|(_, other)| other.versions.lowest_common_ancestor(&histories.current().versions));
-    // If it is not known which branch survives, the winner skips the inputs that it has.
-    let Some(fork) = forks.min_by_key(|fork| fork.event_id) else { return Ok(()) };
-    if is_ancestor_of_current(draft, state)? != Some(true)
-        || may_reset_have_seen(draft, state, fork.event_id.next())?
-        || planted(Defect::RunOutlivesLosingBranch)
-    {
+    let Some(winner) = current(draft) else { return Ok(()) };
+    let state = &draft.runs[&id].state;
+    let Some(fork) = earliest_fork(&state.histories) else { return Ok(()) };
+    let has_lost = is_ancestor_of_current(draft, state)? == Some(true)
+        && !may_reset_have_seen(draft, state, fork.event_id.next())?;
+    if !has_lost || planted(Defect::RunOutlivesLosingBranch) {
         return Ok(());
     }
     let winner =
         Suppression { run: winner.run.run, version: winner.last_write_version(), time: draft.now, shared: Some(fork) };
     let run = draft.runs.get_mut(&id).expect("it was just read");
     run.state.set_lost(true);
-    run.state.local.pending_reapplications.set_reapplied_through(own, fork.event_id);
+    run.state.local.pending_reapplications.set_reapplied_through(run.state.histories.current_index(), fork.event_id);
     run.state.local.suppressed_by = Some(winner);
     run.note_bookkeeping();
     Ok(())
 }
 
+/// The last event that the current branch shares with every other branch. It is not known which branch the winner descends
+/// from. The earliest fork is safe, because the winner skips the inputs that it has.
+fn earliest_fork(histories: &VersionHistories) -> Option<VersionHistoryItem> {
+    let others = histories.all().iter().enumerate().filter(|(index, _)| *index != histories.current_index());
+    let forks = others.filter_map(|(_, other)| other.versions.lowest_common_ancestor(&histories.current().versions));
+    forks.min_by_key(|fork| fork.event_id)
+}
+
 /// Whether a reset of the run may have seen this event of its current branch, and so has reapplied or excluded its inputs.
-/// The surviving reset has not if it was made under a lower version, or here while another branch was current.
 fn may_reset_have_seen(draft: &Draft<'_>, state: &MutableState, event: EventId) -> Result<bool, Need> {
     let Some(id) = state.local.reset_run else { return Ok(false) };
     let Some(reset) = load(draft, id)? else { return Ok(true) };
-    let own = reset.lineage.reset_that_created(id).filter(|it| draft.topology.is_mine(it.version));
-    let is_earlier = Some(reset.start_clock().0) < state.histories.current().versions.version_of(event)
-        || own.is_some_and(|it| Some(it.time) < state.local.conflict_resolved_at);
+    let has_lower_version = Some(reset.start_clock().0) < state.histories.current().versions.version_of(event);
+    let was_made_here_on_other_branch = reset
+        .lineage
+        .reset_that_created(id)
+        .is_some_and(|it| draft.topology.is_mine(it.version) && Some(it.time) < state.local.conflict_resolved_at);
     let survives = *draft.current == Some(id) || is_ancestor_of_current(draft, reset)? == Some(true);
-    Ok(!(is_earlier && survives))
+    let has_certainly_missed_event = survives && (has_lower_version || was_made_here_on_other_branch);
+    Ok(!has_certainly_missed_event)
+}
+
+/// Whether the run is known to have lost with its chain.
+fn is_marked(state: &MutableState) -> bool {
+    state.local.pending_reapplications.lost_with_chain
+}
+
+fn has_several_branches(state: &MutableState) -> bool {
+    1 < state.histories.all().len()
 }
 
 /// Whether the current run descends from `state`; `None` if that is not known. Runs that an earlier release wrote or
@@ -244,7 +313,7 @@ fn is_ancestor_of_current(draft: &Draft<'_>, state: &MutableState) -> Result<Opt
 }
 
 fn current<'a>(draft: &'a Draft<'_>) -> Option<&'a MutableState> {
-    draft.current.and_then(|current| draft.runs.get(&current)).map(|run| &run.state)
+    draft.current_run().map(|run| &run.state)
 }
 
 /// The run, or `None` if this cluster does not have it.

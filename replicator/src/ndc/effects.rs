@@ -16,7 +16,7 @@ use crate::{
     workflow::{
         MutableState,
         conflicts::reapplied::is_input,
-        transaction::draft::{Draft, Need},
+        transaction::{draft::Draft, postponed::Need},
     },
 };
 
@@ -137,7 +137,7 @@ pub(super) fn compensate(draft: &mut Draft<'_>, source: RunId, events: &[&Histor
 /// Whether the chain of `source` has survived its losing close. A run that was terminated as a loser reported no close.
 fn is_close_replaced(draft: &Draft<'_>, source: RunId) -> bool {
     let state = &draft.runs[&source].state;
-    let current = draft.current.and_then(|current| draft.runs.get(&current));
+    let current = draft.current_run();
     current.is_some_and(|run| run.state.is_same_chain(state)) && state.execution.close().is_none_or(|close| !close.lost)
 }
 

@@ -7,13 +7,16 @@ use proto::temporal::api::enums::v1::WorkflowExecutionStatus as Status;
 use crate::{
     defects::{Defect, planted},
     divergence::Origin,
-    history::event::{self, Attributes, HistoryEvent},
+    history::{
+        event,
+        event::{Attributes, HistoryEvent},
+    },
     ids::{EventId, RunId},
     version::FailoverVersion,
     workflow::{
         MutableState,
         chains::record::InputId,
-        transaction::draft::{Draft, Need},
+        transaction::{draft::Draft, postponed::Need},
     },
 };
 
@@ -81,7 +84,7 @@ fn continued_base_runs(draft: &Draft<'_>, source: RunId) -> Result<Predecessors,
 
 /// Whether a worker ended the run's chain, and the current run belongs to another.
 fn has_ended_earlier_chain(draft: &Draft<'_>, state: &MutableState) -> bool {
-    let current = draft.current.and_then(|current| draft.runs.get(&current));
+    let current = draft.current_run();
     current.is_some_and(|current| !current.state.is_same_chain(state))
         && state.execution.close().is_some_and(|close| {
             close.next_run.is_none() && !matches!(close.status, Status::Terminated | Status::TimedOut)
@@ -139,7 +142,7 @@ fn was_consumed(
 fn is_update_of_removed_predecessor(draft: &Draft<'_>, event: &HistoryEvent) -> bool {
     let id = event.attributes.as_ref().and_then(event::delivered_update_id);
     let Some((id, origin)) = id.zip(Origin::from_links(event)) else { return false };
-    let current = draft.current.and_then(|current| draft.runs.get(&current));
+    let current = draft.current_run();
     !draft.runs.contains_key(&origin.run)
         && current.is_some_and(|run| run.state.chain.consumed_under(InputId::update(id)) == Some(origin.version))
 }
@@ -151,7 +154,7 @@ fn is_update_of_ancestor(draft: &Draft<'_>, source: &MutableState, event: &Histo
     let Some(id) = event.attributes.as_ref().and_then(event::delivered_update_id) else { return false };
     let has_id =
         |state: &MutableState| state.chain.consumed_under(InputId::update(id)) == Some(FailoverVersion(event.version));
-    let current = draft.current.and_then(|current| draft.runs.get(&current)).map(|run| &run.state);
+    let current = draft.current_run().map(|run| &run.state);
     let current = current.filter(|current| has_id(current) && !has_id(source));
     current.and_then(|current| current.descends_from_writer(source, EventId(event.event_id))) == Some(true)
 }

@@ -9,8 +9,8 @@
 use alloc::vec::Vec;
 
 use super::{
-    chains,
-    effects::{self, Effect},
+    chains, effects,
+    effects::Effect,
     inputs::{Loser, is_stop_request, unquiesced_since},
     predecessors,
 };
@@ -18,8 +18,8 @@ use crate::{
     defects::{Defect, planted},
     divergence::{InputOutcome, InputResolution},
     history::{
-        EventRange, HistoryBatch, LoadedRanges,
-        event::{self, Attributes, HistoryEvent},
+        EventRange, HistoryBatch, LoadedRanges, event,
+        event::{Attributes, HistoryEvent},
     },
     ids::{EventId, RunId},
     namespace::ClosedRuns,
@@ -30,7 +30,11 @@ use crate::{
         conflicts::{activity_outcomes, reapplied::is_input},
         request,
         state::{execution::Phase, mutable_state::Hidden},
-        transaction::draft::{Draft, Need},
+        transaction::{
+            changes::ChangeKind,
+            draft::Draft,
+            postponed::{Need, Postponed},
+        },
     },
 };
 
@@ -41,10 +45,6 @@ pub enum ReapplyOutcome {
     NothingPending,
     /// Another cluster is active; the task stays queued.
     NotActive,
-    /// A read is required first.
-    Needs(Need),
-    /// The draft's changes must be written first.
-    AfterWrite,
     /// The outcome depends on what the losing cluster wrote next, which may not have arrived.
     AwaitsWriter,
     /// All pending inputs of a run were processed.
@@ -71,29 +71,34 @@ struct PendingRange {
 }
 
 /// Settle a run's pending events. `may_wait`: [`ReapplyOutcome::AwaitsWriter`] is allowed.
-pub fn reapply(draft: &mut Draft<'_>, source: RunId, may_wait: bool) -> ReapplyOutcome {
+///
+/// # Errors
+///
+/// A read or a write must come first.
+pub fn reapply(draft: &mut Draft<'_>, source: RunId, may_wait: bool) -> Result<ReapplyOutcome, Postponed> {
     if planted(Defect::LosingInputIsNotReapplied) || pending_ranges(draft, source).is_empty() {
-        return ReapplyOutcome::NothingPending;
+        return Ok(ReapplyOutcome::NothingPending);
     }
-    let current = *draft.current;
-    if current.map_or_else(|| draft.require_active(), |current| draft.require_active_for(current)).is_ok() {
-        let first = chains::lose_predecessors(draft, source).map(|earlier| earlier.unwrap_or(source));
-        return first.and_then(|first| settle(draft, first, may_wait)).unwrap_or_else(ReapplyOutcome::Needs);
+    let is_active = match *draft.current {
+        Some(current) => draft.require_active_for(current).is_ok(),
+        None => draft.require_active().is_ok(),
+    };
+    if is_active {
+        let oldest_loser = chains::lose_predecessors(draft, source)?.unwrap_or(source);
+        return settle(draft, oldest_loser, may_wait);
     }
     // What a standby notes is written alone, so that nothing is decided or replicated with it.
-    if draft.runs.values().any(|run| run.changes.is_touched()) {
-        return ReapplyOutcome::AfterWrite;
-    }
+    draft.require_untouched(draft.runs.keys().copied())?;
     let read = chains::lose_predecessors(draft, source).and_then(|_| settle_on_standby(draft, source));
-    let mut outcome = read.map_or_else(ReapplyOutcome::Needs, |()| ReapplyOutcome::NotActive);
     for run in draft.runs.values_mut().filter(|run| run.changes.is_touched()) {
-        run.changes.passive = true;
-        outcome = ReapplyOutcome::AfterWrite;
+        run.changes.make_passive();
     }
-    outcome
+    draft.require_untouched(draft.runs.keys().copied())?;
+    read?;
+    Ok(ReapplyOutcome::NotActive)
 }
 
-fn settle(draft: &mut Draft<'_>, source: RunId, may_wait: bool) -> Result<ReapplyOutcome, Need> {
+fn settle(draft: &mut Draft<'_>, source: RunId, may_wait: bool) -> Result<ReapplyOutcome, Postponed> {
     let (pending, events) = read_losing_events(draft, source)?;
     let inputs = inputs(&events);
     let loser = loser(draft, source, &events, &inputs)?;
@@ -117,7 +122,7 @@ fn settle(draft: &mut Draft<'_>, source: RunId, may_wait: bool) -> Result<Reappl
         effects::final_close(draft, source)?;
     }
     if !reset_if_closed(draft, &loser, &inputs)? {
-        return Ok(ReapplyOutcome::AfterWrite);
+        return Err(Postponed::AfterWrite);
     }
     let current = *draft.current;
     let (mut reapplied, mut duplicates, mut discarded) = (0, 0, 0);
@@ -153,7 +158,10 @@ fn settle(draft: &mut Draft<'_>, source: RunId, may_wait: bool) -> Result<Reappl
     }
     clear_pending(draft, source, &pending);
     let run = draft.runs.get_mut(&source).expect("reapplication removes no run");
-    run.changes.is_bookkeeping |= reapplied == 0 && !has_outcomes || current != Some(source);
+    let has_gained_inputs = current == Some(source) && (reapplied > 0 || has_outcomes);
+    if !has_gained_inputs {
+        run.changes.kind = ChangeKind::Bookkeeping;
+    }
     let expired = events.iter().filter_map(|event| chains::expired_successor(draft, source, event)).collect();
     Ok(ReapplyOutcome::Done { source, target: current, reapplied, duplicates, discarded, expired })
 }
@@ -164,7 +172,7 @@ fn settle_on_standby(draft: &mut Draft<'_>, source: RunId) -> Result<(), Need> {
     let (pending, events) = read_losing_events(draft, source)?;
     let inputs = inputs(&events);
     let loser = loser(draft, source, &events, &inputs)?;
-    let Some(winner) = draft.current.and_then(|current| draft.runs.get(&current)).map(|run| &run.state) else {
+    let Some(winner) = draft.current_run().map(|run| &run.state) else {
         return Ok(());
     };
     // A closed workflow may be reset or started again, and a run that has lost may be revived.
@@ -187,7 +195,7 @@ fn settle_on_standby(draft: &mut Draft<'_>, source: RunId) -> Result<(), Need> {
     }
     effects::compensate(draft, source, &events);
     clear_pending(draft, source, &pending);
-    draft.runs.get_mut(&source).expect("reapplication removes no run").changes.is_bookkeeping = true;
+    draft.runs.get_mut(&source).expect("reapplication removes no run").changes.kind = ChangeKind::Bookkeeping;
     Ok(())
 }
 
@@ -280,7 +288,7 @@ fn clear_pending(draft: &mut Draft<'_>, source: RunId, pending: &[PendingRange])
     {
         close.delete_after = close.delete_after.max(draft.now + draft.namespace.retention);
     }
-    run.changes.changed = true;
+    run.changes.note_update();
 }
 
 /// Reset the current run if it is closed, the namespace is configured for that, and it lacks an input. Returns `false` if

@@ -17,7 +17,7 @@ use crate::{
     history::{EventRange, HistoryBatch, LoadedRanges, event},
     ids::EventId,
     version::{VersionHistory, VersionHistoryItem},
-    workflow::transaction::draft::Run,
+    workflow::transaction::{changes::CloseStep, draft::Run},
 };
 
 /// How to apply the batches of a replication task to an existing run.
@@ -130,11 +130,11 @@ pub fn backfill(
         }
         run.state.histories.append_to(index, item);
         run.changes.backfill.push((index, batch.clone()));
-        run.changes.has_lost_close |=
-            batch.events().iter().filter_map(|it| it.attributes.as_ref()).any(event::closes_run);
+        if batch.events().iter().filter_map(|it| it.attributes.as_ref()).any(event::closes_run) {
+            run.changes.request(CloseStep::Rearchive);
+        }
     }
-    run.changes.passive = true;
-    run.changes.changed = true;
+    run.changes.note_replicated();
 }
 
 /// The stored events that [`backfill`] needs: everything after the fork point on the forked branch.
@@ -171,6 +171,7 @@ pub fn switch_branch(
     let index = get_or_fork_branch(run, target, entropy);
     run.state.local.branch_checksums.recompute(index, base);
     run.rebuild_from_branch(index, base, is_followed)?;
+    run.changes.note_replicated();
     extend(run, batches.get(target.skip..).unwrap_or_default())
 }
 

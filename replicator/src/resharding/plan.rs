@@ -14,13 +14,16 @@ use super::{
     follow_topology, peer_shard_counts, record,
     streams::{Parent, Slice, gcd},
 };
-use crate::workflow::state::checked::ItemChecksums;
 use crate::{
     ids::{ClusterId, RangeId, ShardId, WorkflowKey, shard_of},
     io::StoredRun,
     task::{Category, HistoryTask, TaskKind},
     version::{ClusterName, Feature, Topology},
-    workflow::{MutableState, state::encoding::MalformedRun, transaction::draft::TaskIds},
+    workflow::{
+        MutableState,
+        state::{checked::ItemChecksums, encoding::MalformedRun},
+        transaction::task_ids::TaskIds,
+    },
 };
 
 /// A shard as the store has it: its range id and its record.

@@ -14,7 +14,7 @@ use crate::{
     task::{HistoryTask, Removal, ReplicationTask, TaskKey, TaskKind},
     time::Timestamp,
     version::{FailoverVersion, Feature, Topology, VersionHistory, VersionHistoryItem},
-    workflow::transaction::draft::TaskIds,
+    workflow::transaction::task_ids::TaskIds,
 };
 
 const PEERS: [ClusterId; 2] = [ClusterId(2), ClusterId(3)];

@@ -1,5 +1,12 @@
 //! What a turn works on, and the decisions that it returns to the shard.
 
+use alloc::{
+    boxed::Box,
+    collections::{BTreeMap, BTreeSet},
+    string::String,
+    vec::Vec,
+};
+
 use super::{
     erasure::RemovalReason,
     work::{InboundTask, Work},
@@ -10,13 +17,7 @@ use crate::{
     io::{BacklogTask, CallId, Dispatch, OutboundId, Output, Reply, Report, RequestId, StreamKey},
     task::{Category, ExpiredBranch, Removal, TaskKey},
     version::{Gap, VersionHistoryItem},
-    workflow::transaction::draft::{Need, Run},
-};
-use alloc::{
-    boxed::Box,
-    collections::{BTreeMap, BTreeSet},
-    string::String,
-    vec::Vec,
+    workflow::transaction::{draft::Run, postponed::Postponed},
 };
 
 /// The loaded state of a workflow, which its slot lends to a turn.
@@ -74,10 +75,8 @@ pub(super) struct Decisions {
 
 /// Why a turn stops early.
 pub(super) enum StopReason {
-    /// This turn must be written before the work can be decided.
-    NeedsWrite(Work),
-    /// The work needs data that must be read first.
-    NeedsRead(Work, Need),
+    /// The work is decided again after a read, or after the write of this turn.
+    Postponed(Work, Postponed),
     /// The missing events between the two ends of the gap must be fetched first.
     MissingEvents(Box<InboundTask>, Gap),
     /// Another run of the workflow must be fetched first, from the start or following this event.

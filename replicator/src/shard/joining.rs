@@ -10,7 +10,7 @@ use crate::{
     shard::{Shard, sender::MembershipChange, timers::Timer, work::Work},
     stream::{relay::Relay, resync::ResyncProgress},
     time::Timestamp,
-    workflow::transaction::draft::TaskIds,
+    workflow::transaction::task_ids::TaskIds,
 };
 
 impl Shard {

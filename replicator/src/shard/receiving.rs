@@ -15,7 +15,7 @@ use crate::{
     },
     stream::Incoming,
     time::Timestamp,
-    workflow::transaction::draft::TaskIds,
+    workflow::transaction::task_ids::TaskIds,
 };
 
 impl Shard {

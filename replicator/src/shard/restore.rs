@@ -9,7 +9,7 @@ use crate::{
     ids::{StoreIncarnation, TaskId},
     stability::Gaps,
     time::Timestamp,
-    workflow::transaction::draft::TaskIds,
+    workflow::transaction::task_ids::TaskIds,
 };
 
 /// A restore from a backup.

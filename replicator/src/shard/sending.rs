@@ -127,7 +127,7 @@ impl Shard {
                 self.timers.set(Timer::Record, now);
             }
         }
-        if self.sender.on_backlog_loaded(now, key, (id, loaded), &self.meta, &self.storage, &mut self.timers) {
+        if self.sender.on_backlog_loaded(now, key, (id, loaded), &self.meta, &mut self.timers) {
             self.send_to_peer(now, key);
             self.check_handovers();
         }

@@ -26,7 +26,11 @@ use crate::{
     time::Timestamp,
     workflow::{
         tasks::dispatch,
-        transaction::{close::ClosedDraft, draft::Draft},
+        transaction::{
+            close::ClosedDraft,
+            draft::Draft,
+            surroundings::{ErasedRuns, PendingWork},
+        },
     },
 };
 
@@ -71,12 +75,13 @@ impl Shard {
 
     /// Decides the work that is parked at a ready slot.
     fn take_turn(&mut self, now: Timestamp, key: &WorkflowKey, is_allowed: fn(&Work) -> bool) {
-        let (namespace, relay) = (&self.meta.namespaces[&key.namespace], self.relay(key));
-        let (horizon, version_floor) =
-            (self.horizon(now, namespace), self.recoveries.version_floor(namespace, &self.meta));
+        let namespace = &self.meta.namespaces[&key.namespace];
+        let relay = self.relay(key);
+        let horizon = self.horizon(now, namespace);
         let ids = self.storage.task_ids().expect("only an owner decides");
         let slot = self.workflows.get_mut(key).expect("work is parked at its slot");
-        let (min_task_id, mut set) = (ids.peek(), slot.begin_turn());
+        let min_task_id = ids.peek();
+        let mut set = slot.begin_turn();
         let turn = Turn::new(self.reapplications.may_wait_for_writer(now, key), relay);
         let peers =
             WorkflowStreams::new(&self.meta, &self.receiver, &self.sender, self.quarantine.contains_workflow(key));
@@ -95,16 +100,19 @@ impl Shard {
             backlogs: self.queues.backlogs(),
             loaded_ranges: &set.loaded_ranges,
             absent: &set.absent,
-            is_recovering: self.recoveries.may_lack_own_events(key.namespace),
-            version_floor,
+            version_floor: self.recoveries.version_floor(namespace, &self.meta),
             horizon,
-            unsettled_runs: &Vec::from_iter(self.queues.reapplications_of(key).map(|task| task.run.run)),
-            fetched_gaps: &set.fetched,
-            quarantined: &self.quarantine.recent_runs(key),
-            tombstoned_version: self.tombstones.highest_version(key),
-            has_expired_tombstone: self.tombstones.has_expired_run(key),
-            deleted_clock,
-            deleted_run,
+            erased: ErasedRuns {
+                highest_version: self.tombstones.highest_version(key),
+                has_expired_run: self.tombstones.has_expired_run(key),
+                deleted_clock,
+                deleted_run,
+            },
+            pending: PendingWork {
+                unsettled_runs: &Vec::from_iter(self.queues.reapplications_of(key).map(|task| task.run.run)),
+                fetched_gaps: &set.fetched,
+                quarantined: &self.quarantine.recent_runs(key),
+            },
             now,
             entropy: &mut self.entropy,
             task_ids: ids,

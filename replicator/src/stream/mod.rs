@@ -5,9 +5,11 @@
 //! so a broken stream causes redelivery, never a gap.
 
 pub mod backlog;
+pub(crate) mod erased_rivals;
 pub mod import;
 pub mod incoming;
 pub mod lanes;
+pub mod outcome;
 pub mod outgoing;
 pub mod pacing;
 mod positions;

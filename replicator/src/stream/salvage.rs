@@ -5,44 +5,56 @@ use crate::{
     history::EventRange,
     ids::EventId,
     task::{ExpiredBranch, Removal},
+    version::histories::BranchHistory,
     workflow::{
-        external::lost_children::Postponed,
-        transaction::draft::{Draft, Need},
+        MutableState,
+        transaction::{draft::Draft, postponed::Postponed},
     },
 };
 
-/// The record for the conflict report, or what must happen first. `None` if the removal loses nothing.
+/// The record for the conflict report. `None` if the removal loses nothing.
+///
+/// # Errors
+///
+/// The run's changes must be written first, or its events must be read.
 pub fn before_removal(
     draft: &Draft<'_>,
     incoming: &Incoming,
     removal: &Removal,
-) -> Option<Result<ExpiredBranch, Postponed>> {
-    let run = draft.runs.get(&incoming.run.run).filter(|run| !run.state.is_deleted())?;
-    let (histories, current) = (&run.state.histories, run.state.histories.current());
+) -> Result<Option<ExpiredBranch>, Postponed> {
+    let Some(run) = draft.runs.get(&incoming.run.run) else { return Ok(None) };
+    let Some(local) = branch_at_risk(draft, &run.state, incoming, removal) else { return Ok(None) };
+    let record =
+        ExpiredBranch { remote: removal.versions.clone(), local: local.versions.clone(), salvaged: Default::default() };
+    if ExpiredBranch::MAX_SALVAGED_BYTES < run.state.local.history_size {
+        return Ok(Some(record));
+    }
+    run.changes.require_untouched()?;
+    let end = local.versions.last().event_id.next();
+    let batches = draft.events(&EventRange { branch: local.branch.clone(), first: EventId::FIRST, end })?;
+    Ok(Some(record.with_events(batches)))
+}
+
+/// The branch whose inputs would vanish with the run.
+fn branch_at_risk<'a>(
+    draft: &Draft<'_>,
+    state: &'a MutableState,
+    incoming: &Incoming,
+    removal: &Removal,
+) -> Option<&'a BranchHistory> {
+    if state.is_deleted() {
+        return None;
+    }
+    let current = state.histories.current();
+    let peer_lacks_current = removal.is_expired && !removal.versions.contains(current.versions.last());
+    if incoming.is_inferred || peer_lacks_current {
+        return Some(current);
+    }
     // Temporal does not say why it has removed a run.
     let may_be_expired = removal.is_expired || draft.topology.is_of_temporal(removal.last().version);
-    let is_unmerged = incoming.is_inferred || removal.is_expired && !removal.versions.contains(current.versions.last());
-    let mut unsettled =
-        run.state.local.pending_reapplications.ranges(histories).map(|(index, ..)| &histories.all()[index]);
-    let losing = unsettled.find(|it| may_be_expired && it.branch != current.branch);
-    is_unmerged.then_some(current).or(losing).map(|local| {
-        let record = ExpiredBranch {
-            remote: removal.versions.clone(),
-            local: local.versions.clone(),
-            salvaged: Default::default(),
-        };
-        if ExpiredBranch::MAX_SALVAGED_BYTES < run.state.local.history_size {
-            return Ok(record);
-        }
-        if run.changes.is_touched() {
-            return Err(Postponed::AfterWrite);
-        }
-        let range = EventRange {
-            branch: local.branch.clone(),
-            first: EventId::FIRST,
-            end: local.versions.last().event_id.next(),
-        };
-        let batches = draft.loaded_ranges.get(&range).ok_or(Postponed::Needs(Need::Events(range)))?;
-        Ok(record.with_events(batches))
-    })
+    if !may_be_expired {
+        return None;
+    }
+    let unsettled = state.local.pending_reapplications.ranges(&state.histories);
+    unsettled.map(|(index, ..)| &state.histories.all()[index]).find(|it| it.branch != current.branch)
 }

@@ -71,8 +71,8 @@ pub struct Source {
     pub has_announced_gap: bool,
     /// The shard's next task id when it last resynced a run to the peer; zero if it has not.
     pub last_resync: TaskId,
-    /// The first task that the peer has quarantined; zero if there is none.
-    pub first_quarantined: TaskId,
+    /// The first task that the peer has quarantined.
+    pub first_quarantined: Option<TaskId>,
     /// The namespaces of all tasks that the peer has quarantined; `None` until it reports them.
     pub quarantined_namespaces: Option<BTreeSet<NamespaceId>>,
     /// The features in the peer's last acknowledgement; `None` until it sends one.
@@ -121,7 +121,7 @@ impl Source {
             needs_resync: false,
             has_announced_gap: false,
             last_resync: TaskId(0),
-            first_quarantined: TaskId(0),
+            first_quarantined: None,
             quarantined_namespaces: None,
             features: None,
             unannounced_quiesced: Vec::new(),
@@ -165,7 +165,7 @@ impl Source {
     pub fn skip_gap(&mut self, last: TaskId) {
         (self.needs_resync, self.has_announced_gap) = (true, true);
         self.next_task_at_close = self.next_task_at_close.max(self.lanes.scanned());
-        self.unacked.insert(last, 0);
+        self.unacked.entry(last).or_insert(0);
         self.sent = last;
         self.lanes = Lanes::starting_after(last);
     }
@@ -188,7 +188,9 @@ impl Source {
 
     /// Records a task that was taken from `lanes` and sent, with its size in bytes.
     pub fn on_task_sent(&mut self, namespace: NamespaceId, task: TaskId, bytes: usize) {
-        self.unacked.insert(task, bytes);
+        assert!(self.is_open, "task {task:?} is sent on a closed stream");
+        // A read that began before a gap may send a task again.
+        self.unacked_bytes -= self.unacked.insert(task, bytes).unwrap_or(0);
         self.unacked_bytes += bytes;
         self.unfinished.on_sent(namespace, task, bytes);
         self.sent_tasks += 1;
@@ -224,6 +226,7 @@ impl Source {
     pub fn advance_sent(&mut self) {
         self.sent = self.sent.max(self.lanes.sent());
         self.ack_if_idle();
+        self.check_positions();
     }
 
     /// Whether the peer accepts tasks out of order. Any peer that reports its number of finished tasks does.
@@ -254,15 +257,14 @@ impl Source {
         // While the stream is open, the peer may have every task that was scanned.
         let maybe_sent =
             if self.is_open { self.next_task_at_close.max(self.lanes.scanned()) } else { self.next_task_at_close };
-        let has_close =
-            closed <= self.acked && (self.first_quarantined == TaskId(0) || closed < self.first_quarantined);
+        let has_close = closed <= self.acked && self.first_quarantined.is_none_or(|first| closed < first);
         !has_close && created <= maybe_sent || self.needs_resync && created <= self.next_task_at_close
     }
 
     /// Whether the peer has applied every task below `end`.
     #[must_use]
     pub fn has_applied_below(&self, end: TaskId) -> bool {
-        let is_quarantined = self.first_quarantined != TaskId(0) && self.first_quarantined < end;
+        let is_quarantined = self.first_quarantined.is_some_and(|first| first < end);
         end <= self.acked.next() && !is_quarantined && !self.needs_resync
     }
 
@@ -271,7 +273,7 @@ impl Source {
     pub fn has_all(&self, namespace: NamespaceId, end: TaskId, proof: Proof) -> bool {
         let is_quarantined = match &self.quarantined_namespaces {
             Some(namespaces) => namespaces.contains(&namespace),
-            None => self.first_quarantined != TaskId(0),
+            None => self.first_quarantined.is_some(),
         };
         // A gap has no namespace.
         let is_lane_finished = || {
@@ -315,7 +317,14 @@ impl Source {
         }
         self.ack_if_idle();
         self.unfinished.on_watermark(self.acked.next());
+        self.check_positions();
         advanced
+    }
+
+    /// Invariant 15: whatever the peer claims, no task counts as acknowledged before it was sent.
+    fn check_positions(&self) {
+        assert!(self.acked <= self.sent, "invariant 15: acknowledged {:?}, but sent only {:?}", self.acked, self.sent);
+        assert!(!self.unacked.is_empty() || self.unacked_bytes == 0, "bytes are in flight without a task");
     }
 
     /// Record a store read of uncached tasks below `end`, either to refill one lane or to scan new tasks.

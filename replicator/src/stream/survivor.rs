@@ -5,14 +5,17 @@
 
 use alloc::vec::Vec;
 
-use super::{whole_run, whole_run::WholeRunTasks};
+use super::whole_run;
 use crate::{
     history::{HistoryBatch, event},
     ids::{ClusterId, RunId},
     io::BacklogTask,
     task::Removal,
     version::VersionHistoryItem,
-    workflow::{MutableState, transaction::draft::Draft},
+    workflow::{
+        MutableState,
+        transaction::{changes::TransactionPolicy, draft::Draft, postponed::Postponed},
+    },
 };
 
 /// Whether a deletion that the run survived covered this event.
@@ -23,20 +26,25 @@ pub fn was_removed(state: &MutableState, event: VersionHistoryItem) -> bool {
 
 /// Record that a run survived a deletion made after event `last`, and build the tasks that send the whole run to every
 /// peer.
-#[must_use]
-pub fn resend_to_peers(draft: &mut Draft<'_>, id: RunId, last: VersionHistoryItem) -> WholeRunTasks {
-    let mut all = Vec::new();
+///
+/// # Errors
+///
+/// The run's changes must be written first, or its events must be read.
+pub fn resend_to_peers(
+    draft: &mut Draft<'_>,
+    id: RunId,
+    last: VersionHistoryItem,
+) -> Result<Vec<BacklogTask>, Postponed> {
+    let mut tasks = Vec::new();
     for peer in peers(draft) {
-        match whole_run::build_tasks(draft, id, peer) {
-            WholeRunTasks::Tasks(tasks) => all.extend(tasks),
-            first => return first,
-        }
+        tasks.extend(whole_run::build_tasks(draft, id, peer)?);
     }
-    if let Some(run) = draft.runs.get_mut(&id).filter(|_| !all.is_empty()) {
+    if !tasks.is_empty() {
+        let run = draft.runs.get_mut(&id).expect("a run that has tasks is loaded");
         run.state.local.survived_deletion = Some(last);
-        (run.changes.changed, run.changes.passive, run.changes.is_bookkeeping) = (true, true, true);
+        run.changes.note_bookkeeping(TransactionPolicy::Passive);
     }
-    WholeRunTasks::Tasks(all)
+    Ok(tasks)
 }
 
 /// Tasks that forward the batches which the draft backfills to losing branches, if peers may have dropped them along

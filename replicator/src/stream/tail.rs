@@ -46,7 +46,8 @@ impl Tail {
             return;
         }
         self.size += estimated_size(&row);
-        self.rows.insert(row.task.key.id, row);
+        let earlier = self.rows.insert(row.task.key.id, row);
+        assert!(earlier.is_none(), "two replication tasks have one id");
         let limit = self.limit.unwrap_or(MAX_BYTES).min(MAX_BYTES);
         while self.size > limit || self.rows.len() > MAX_ROWS {
             let Some((id, row)) = self.rows.pop_first() else { break };
@@ -64,6 +65,7 @@ impl Tail {
             self.size -= estimated_size(&entry.remove());
         }
         self.floor = self.floor.max(id);
+        assert!(!self.rows.is_empty() || self.size == 0, "an empty cache has a size");
     }
 
     /// The tasks after `after` and below `end`, oldest first, or `None` if some of them are only in the store.

@@ -43,7 +43,7 @@ pub struct Target {
     /// The watermark that was last acknowledged.
     acknowledged: TaskId,
     /// The first quarantined task and the namespaces of all quarantined tasks, as last reported on the current stream.
-    reported_quarantine: Option<(TaskId, BTreeSet<NamespaceId>)>,
+    reported_quarantine: Option<(Option<TaskId>, BTreeSet<NamespaceId>)>,
     /// Namespaces that the peer announced as quiesced. Each takes effect once everything below its watermark is
     /// durable.
     pending_quiesced: BTreeMap<(TaskId, NamespaceId), VersionMap>,
@@ -341,10 +341,14 @@ impl Target {
 
     /// The watermark to acknowledge, if there is progress to report.
     pub fn take_ack(&mut self) -> Option<TaskId> {
-        self.needs_ack().then(|| {
-            (self.acknowledged, self.reported_done_tasks) = (self.low_watermark(), self.done_tasks);
-            self.acknowledged
-        })
+        if !self.needs_ack() {
+            return None;
+        }
+        self.acknowledged = self.low_watermark();
+        self.reported_done_tasks = self.done_tasks;
+        let is_durable = self.pending.first_key_value().is_none_or(|(first, _)| self.acknowledged <= *first);
+        assert!(is_durable, "invariant 15: the watermark {:?} passes a task that is not durable", self.acknowledged);
+        Some(self.acknowledged)
     }
 
     /// Records that the source waits for the acknowledgement of everything that it has sent so far.
@@ -366,9 +370,9 @@ impl Target {
         self.is_open && has_progress
     }
 
-    /// Set the first quarantined task (zero if none) and the namespaces that have quarantined tasks. Returns whether
+    /// Set the first quarantined task and the namespaces that have quarantined tasks. Returns whether
     /// this differs from what was last reported to the source.
-    pub fn update_quarantine(&mut self, first: TaskId, namespaces: &BTreeSet<NamespaceId>) -> bool {
+    pub fn update_quarantine(&mut self, first: Option<TaskId>, namespaces: &BTreeSet<NamespaceId>) -> bool {
         if self
             .reported_quarantine
             .as_ref()

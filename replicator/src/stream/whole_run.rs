@@ -17,27 +17,18 @@ use crate::{
         MutableState,
         activities::sync_activity,
         state::mutable_state::Hidden,
-        transaction::draft::{Draft, TaskIds},
+        transaction::{draft::Draft, postponed::Postponed, task_ids::TaskIds},
     },
 };
 
-/// The result of building the tasks for a whole run.
-pub enum WholeRunTasks {
-    /// The tasks, with their events.
-    Tasks(Vec<BacklogTask>),
-    /// The draft has changed the run and must be written first.
-    AfterWrite,
-    /// Events must be read first.
-    NeedsEvents(EventRange),
-}
-
 /// Build the tasks that replicate a whole run: every branch, and the activity attempts, which have no events.
-#[must_use]
-pub fn build_tasks(draft: &mut Draft<'_>, id: RunId, to: ClusterId) -> WholeRunTasks {
-    let Some(run) = draft.runs.get(&id) else { return WholeRunTasks::Tasks(Vec::new()) };
-    if run.changes.is_touched() {
-        return WholeRunTasks::AfterWrite;
-    }
+///
+/// # Errors
+///
+/// The run's changes must be written first, or its events must be read.
+pub fn build_tasks(draft: &mut Draft<'_>, id: RunId, to: ClusterId) -> Result<Vec<BacklogTask>, Postponed> {
+    let Some(run) = draft.runs.get(&id) else { return Ok(Vec::new()) };
+    run.changes.require_untouched()?;
     let state = &run.state;
     let mut tasks = Vec::new();
     let mut earlier: Vec<&BranchHistory> = Vec::new();
@@ -54,7 +45,7 @@ pub fn build_tasks(draft: &mut Draft<'_>, id: RunId, to: ClusterId) -> WholeRunT
         if range.first >= range.end {
             continue;
         }
-        let Some(batches) = draft.loaded_ranges.get(&range) else { return WholeRunTasks::NeedsEvents(range) };
+        let batches = draft.events(&range)?;
         let sends_digest = history.branch == current.branch && attempted.is_empty() && state.is_comparable();
         let digest = sends_digest.then(|| state.digest());
         tasks.extend(history_tasks(state, history, batches, digest, draft.now, to));
@@ -70,7 +61,7 @@ pub fn build_tasks(draft: &mut Draft<'_>, id: RunId, to: ClusterId) -> WholeRunT
     tasks.extend(signals.map(|task| (task, Vec::new())));
     let mut rows = assign_ids(state, tasks, draft.task_ids);
     rows.extend(deletion_task(draft, id, Some(to)));
-    WholeRunTasks::Tasks(rows)
+    Ok(rows)
 }
 
 /// The task that hides a run at one peer or at all, if it is hidden here because a caller has deleted it.

@@ -14,9 +14,10 @@ use super::{
     state::{
         checked::{ItemChecksums, Outline},
         execution::Phase,
+        mutable_state::FirstWrite,
     },
     tasks::{outstanding::OutstandingTasks, task_generation::Scope},
-    transaction::draft::TaskIds,
+    transaction::task_ids::TaskIds,
 };
 use crate::{
     entropy::Entropy,
@@ -230,7 +231,8 @@ impl MutableState {
         }
         let local = &mut self.local;
         (local.sticky, local.changed_below) = (None, next_task_id);
-        (local.first_write_task_id, local.close_replication_task_id) = (TaskId(0), TaskId(0));
+        local.first_write = FirstWrite::Unknown;
+        local.close_replication_task_id = TaskId(0);
         local.replaced_branches.clear();
     }
 

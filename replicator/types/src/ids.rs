@@ -234,6 +234,18 @@ impl StoreIncarnation {
 const RESTORE_SKIP: i64 = 1 << 20;
 
 impl TaskId {
+    /// Reads a field of a message or a record, in which zero means that there is no such task.
+    #[must_use]
+    pub fn from_wire(id: i64) -> Option<Self> {
+        (id != 0).then_some(Self(id))
+    }
+
+    /// The inverse of [`Self::from_wire`].
+    #[must_use]
+    pub fn to_wire(id: Option<Self>) -> i64 {
+        id.map_or(0, |id| id.0)
+    }
+
     /// The next id. Saturates, because ids may come from peers.
     #[must_use]
     pub fn next(self) -> Self {

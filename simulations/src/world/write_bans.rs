@@ -8,12 +8,11 @@ use replicator::{
     history::{HistoryBatch, event::Attributes},
     ids::NamespaceId,
     io::{Frame, Transaction},
-    ndc::placement::CLOSED_REMOTELY_REASON,
     placement::VersionMap,
     task::{ReplicationTask, TaskKind},
     time::Timestamp,
     version::FailoverVersion,
-    workflow::conflicts::reapplied,
+    workflow::conflicts::{reapplied, reapplied::CLOSED_REMOTELY_REASON},
 };
 
 use super::{World, shards::NodeId};

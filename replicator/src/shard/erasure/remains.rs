@@ -59,17 +59,19 @@ type Row = (Timestamp, FailoverVersion, TaskKind);
 /// The conflict that ends unresolved with an expired run that was terminated because it lost. Either the active cluster,
 /// which would reapply its inputs, has not received that termination, or it had removed the winner by then.
 pub(crate) fn unsettled_loss(state: &MutableState, meta: &Metadata, sender: &Sender) -> Option<ExpiredBranch> {
-    let (workflow, local) = (&state.run.workflow, &state.local);
+    let workflow = &state.run.workflow;
+    let local = &state.local;
     let assignment = meta.namespaces.get(&workflow.namespace)?.assignment(&workflow.workflow);
     let active = meta.topology.id_of(&assignment.cluster)?;
     let version = if active == meta.topology.current_id() {
         let lacks_winner = state.execution.close()?.lost && local.suppressed_by.is_none();
         lacks_winner.then_some(assignment.version)?
     } else {
+        let winner = local.suppressed_by?;
         let is_unreceived = local.pending_reapplications.has_pending(&state.histories)
             && meta.topology.is_mine(state.last_write_version())
             && !sender.has_received(active, workflow, local.close_replication_task_id, meta);
-        local.suppressed_by.filter(|_| is_unreceived)?.version
+        is_unreceived.then_some(winner.version)?
     };
     let start = VersionHistory::new(VersionHistoryItem { event_id: EventId::FIRST, version });
     ExpiredBranch::between(&start, &state.histories.current().versions)
@@ -100,49 +102,103 @@ pub(crate) fn tombstone_rows(
     reason: RemovalReason,
     exposure: Exposure,
 ) -> Vec<Row> {
-    let Exposure { awaits, has_late_tasks, is_synced, relay } = exposure;
-    let has_several_writers = footprint.is_some_and(RunFootprint::has_several_writers);
-    let was_open = footprint.is_some_and(RunFootprint::is_open);
-    let is_from_peer = footprint.is_some_and(RunFootprint::is_closed_by_peer);
-    let is_relayed = footprint.is_some() && !removal.is_expired && relay == Relay::All;
-    let has_expired_remotely = footprint.is_some_and(RunFootprint::has_expired_remotely);
-    let has_peers = namespace.has_members_other_than(topology.current());
-    let is_required = has_peers && !matches!(reason, RemovalReason::Retention(_));
-    // Before its first complete copy, this shard's lack of the run would prove nothing to its writer after a restore.
-    // A cluster that has left the namespace expects no copy.
-    let is_incomplete = is_from_peer && namespace.is_on(topology.current()) && !is_synced;
-    let may_resurrect = !awaits.is_empty() || has_several_writers || has_late_tasks || is_incomplete;
-    if reason == RemovalReason::NamespaceRemoved
-        || !is_required && (!may_resurrect || planted(Defect::ErasedRunLeavesNoTombstone))
-    {
+    let erasure = Erasure { topology, namespace, footprint, reason, exposure };
+    if !erasure.needs_tombstone() {
         return Vec::new();
     }
-    // If every cluster knows that the run closed, any cluster that continues it has a winning branch, unless that
-    // branch has expired already.
-    let may_continue = awaits.is_empty() && matches!(reason, RemovalReason::Retention(_)) && !has_expired_remotely;
-    let is_expired = removal.is_expired && !may_continue;
-    let removal = Removal { is_expired, ..removal };
-    let members = awaits.iter().filter(|cluster| namespace.peers(topology).any(|peer| peer == **cluster));
-    let recipients: Vec<Option<ClusterId>> = match reason {
-        // A peer that sent a stale copy here may have sent it to every cluster.
-        RemovalReason::Deleted | RemovalReason::StaleCopy if has_peers => [None].into(),
-        // Other clusters may have received the run from this one. A resync may have sent an open copy to any of them.
-        RemovalReason::Peer(from) if removal.is_expired && was_open || is_relayed => {
-            namespace.peers(topology).filter(|to| *to != from).map(Some).collect()
+    let removal = Removal { is_expired: removal.is_expired && !erasure.lets_later_branch_win(), ..removal };
+    let deletions = Vec::from_iter(erasure.recipients(&removal).into_iter().map(|to| deletion(now, &removal, to)));
+    let version = removal.last().version;
+    let tombstone = TaskKind::Tombstone(Box::new(Tombstone { removal, awaits: erasure.exposure.awaits }));
+    [(expiry(now, namespace), version, tombstone)].into_iter().chain(deletions).collect()
+}
+
+/// The circumstances in which a run is erased.
+struct Erasure<'a> {
+    topology: &'a Topology,
+    namespace: &'a Namespace,
+    /// `None` if the run was not stored here.
+    footprint: Option<&'a RunFootprint>,
+    reason: RemovalReason,
+    exposure: Exposure,
+}
+
+impl Erasure<'_> {
+    /// Every cluster erases an expired run by itself, so an expiry needs a tombstone only if a copy could come back. Peers learn
+    /// of any other removal from a task, which their own tasks for the run may cross.
+    fn needs_tombstone(&self) -> bool {
+        match self.reason {
+            RemovalReason::NamespaceRemoved => false,
+            RemovalReason::Retention(_) => self.may_come_back(),
+            RemovalReason::Deleted
+            | RemovalReason::DeletedEverywhere
+            | RemovalReason::Peer(_)
+            | RemovalReason::StaleCopy => self.has_peers() || self.may_come_back(),
         }
-        RemovalReason::Peer(from) if removal.is_expired => {
-            members.filter(|to| **to != from).map(|to| Some(*to)).collect()
+    }
+
+    fn may_come_back(&self) -> bool {
+        let may_be_open_elsewhere = !self.exposure.awaits.is_empty();
+        // A writer that misses an acknowledgement resends its part of the run, without the close.
+        let may_be_resent_in_part = self.footprint.is_some_and(RunFootprint::has_several_writers);
+        let has_reason = may_be_open_elsewhere
+            || may_be_resent_in_part
+            || self.exposure.has_late_tasks
+            || self.is_absence_no_proof();
+        has_reason && !planted(Defect::ErasedRunLeavesNoTombstone)
+    }
+
+    /// A restored writer asks its peers whether they still have its runs. Before this shard's first complete copy of the
+    /// namespace, its lack of the run would prove nothing. A cluster that has left the namespace expects no copy.
+    fn is_absence_no_proof(&self) -> bool {
+        let is_closed_by_peer = self.footprint.is_some_and(RunFootprint::is_closed_by_peer);
+        is_closed_by_peer && self.namespace.is_on(self.topology.current()) && !self.exposure.is_synced
+    }
+
+    /// If every cluster knows that the run has closed, then a cluster that continues the run has a winning branch, and the
+    /// tombstone must not stop that branch. The exception is a winning branch that has expired already.
+    fn lets_later_branch_win(&self) -> bool {
+        let has_expired_here = matches!(self.reason, RemovalReason::Retention(_));
+        let is_close_known_everywhere = self.exposure.awaits.is_empty();
+        has_expired_here && is_close_known_everywhere && !self.footprint.is_some_and(RunFootprint::has_expired_remotely)
+    }
+
+    /// The peers to which the removal is replicated. `None` stands for all peers.
+    fn recipients(&self, removal: &Removal) -> Vec<Option<ClusterId>> {
+        let peers = || self.namespace.peers(self.topology);
+        let awaited_peers = self.exposure.awaits.iter().copied().filter(|cluster| peers().any(|peer| peer == *cluster));
+        match self.reason {
+            // A peer that sent a stale copy here may have sent it to every cluster.
+            RemovalReason::Deleted | RemovalReason::StaleCopy if self.has_peers() => [None].into(),
+            RemovalReason::Retention(_) => awaited_peers.map(Some).collect(),
+            RemovalReason::Peer(from) if self.may_have_spread_run(removal) => {
+                peers().filter(|to| *to != from).map(Some).collect()
+            }
+            RemovalReason::Peer(from) if removal.is_expired => {
+                awaited_peers.filter(|to| *to != from).map(Some).collect()
+            }
+            RemovalReason::Deleted
+            | RemovalReason::StaleCopy
+            | RemovalReason::Peer(_)
+            | RemovalReason::DeletedEverywhere
+            | RemovalReason::NamespaceRemoved => Vec::new(),
         }
-        RemovalReason::Retention(_) => members.map(|cluster| Some(*cluster)).collect(),
-        RemovalReason::Deleted
-        | RemovalReason::StaleCopy
-        | RemovalReason::Peer(_)
-        | RemovalReason::DeletedEverywhere
-        | RemovalReason::NamespaceRemoved => Vec::new(),
-    };
-    let tombstone = TaskKind::Tombstone(Box::new(Tombstone { removal: removal.clone(), awaits }));
-    let deletions = recipients.into_iter().map(|to| deletion(now, &removal, to));
-    [(expiry(now, namespace), removal.last().version, tombstone)].into_iter().chain(deletions).collect()
+    }
+
+    /// Whether a third cluster may have its copy from this one, and so may not hear of the removal from its origin.
+    fn may_have_spread_run(&self, removal: &Removal) -> bool {
+        let Some(footprint) = self.footprint else { return false };
+        if removal.is_expired {
+            // A resync may have sent the open copy to any peer.
+            footprint.is_open()
+        } else {
+            self.exposure.relay == Relay::All
+        }
+    }
+
+    fn has_peers(&self) -> bool {
+        self.namespace.has_members_other_than(self.topology.current())
+    }
 }
 
 /// Whether nothing can resurrect the run of a tombstone: no quarantined task can, and every cluster that may have a copy

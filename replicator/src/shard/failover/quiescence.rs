@@ -7,7 +7,7 @@ use crate::{
     placement::VersionMap,
     shard::{metadata::Metadata, receiver::Receiver, sender::Sender},
     version::{ClusterName, Topology},
-    workflow::{MutableState, transaction::draft::Quiescence},
+    workflow::{MutableState, transaction::surroundings::Quiescence},
 };
 use alloc::collections::BTreeSet;
 

@@ -24,7 +24,7 @@ use crate::{
     shard::work::{InboundOrigin, RejectedTask},
     task::{HistoryTask, Quarantined, TaskKey, TaskKind},
     time::Timestamp,
-    workflow::transaction::draft::TaskIds,
+    workflow::transaction::task_ids::TaskIds,
 };
 
 /// The quarantined tasks that are in memory, by run.
@@ -152,8 +152,8 @@ impl Quarantine {
         }
     }
 
-    /// The lowest source id among the stream's quarantined tasks, or a lower one; zero if there are none.
-    pub(crate) fn first_task_id(&self, stream: StreamKey) -> TaskId {
+    /// The lowest source id among the stream's quarantined tasks, or a lower one.
+    pub(crate) fn first_task_id(&self, stream: StreamKey) -> Option<TaskId> {
         let first = (stream.cluster, stream.shard, TaskId(0), TaskKey { fire_time: Timestamp::ZERO, id: TaskId(0) });
         let next = self.stream_positions.range(first..).next();
         let next = next.filter(|next| (next.0, next.1) == (stream.cluster, stream.shard));
@@ -161,7 +161,7 @@ impl Quarantine {
             .into_iter()
             .chain(self.stored_of(stream).map(|(_, first)| first))
             .min()
-            .unwrap_or_default()
+            .and_then(|first| TaskId::from_wire(first.0))
     }
 
     /// Whether a cluster's task of a run must wait, because an earlier one of the same store is quarantined. The tasks of

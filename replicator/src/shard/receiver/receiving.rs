@@ -278,7 +278,7 @@ impl Receiver {
                     meridian: Some(AckExtension {
                         wanted: resync_requests,
                         done_tasks: target.done_tasks(),
-                        held_task_id: first_quarantined.0,
+                        held_task_id: TaskId::to_wire(first_quarantined),
                         held_namespace_ids: quarantined_namespaces.iter().map(ToString::to_string).collect(),
                         features: meta.topology.announced_features(),
                         failover_versions: failover_versions.collect(),

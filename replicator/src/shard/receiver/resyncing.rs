@@ -15,7 +15,7 @@ use crate::{
     },
     stream::{resync::ResyncProgress, target::Target},
     time::Timestamp,
-    workflow::transaction::draft::TaskIds,
+    workflow::transaction::task_ids::TaskIds,
 };
 
 impl Receiver {

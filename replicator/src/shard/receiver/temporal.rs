@@ -53,8 +53,8 @@ impl Receiver {
             if target.take_ack().is_none() && !has_changed {
                 continue;
             }
-            let is_held = first_quarantined != TaskId(0);
-            let low = target.low_watermark().min(if is_held { first_quarantined } else { TaskId(i64::MAX) });
+            let is_held = first_quarantined.is_some();
+            let low = target.low_watermark().min(first_quarantined.unwrap_or(TaskId(i64::MAX)));
             // Temporal's handover derives the lag from it.
             let time = target.newest_task_time.filter(|_| !is_held).map(Into::into);
             let lane = target.has_lanes().then(|| wire::ReplicationState {

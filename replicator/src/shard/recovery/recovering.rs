@@ -25,7 +25,7 @@ use core::time::Duration;
 
 use super::{Recoveries, Recovery};
 use crate::{
-    ids::{ClusterId, FailoverVersion, NamespaceId},
+    ids::{ClusterId, NamespaceId},
     io::{Report, StreamKey, StreamRole},
     namespace::{Namespace, recovery},
     shard::{
@@ -37,6 +37,7 @@ use crate::{
     },
     stability::VersionVector,
     time::Timestamp,
+    workflow::transaction::surroundings::VersionFloor,
 };
 
 impl Recoveries {
@@ -135,9 +136,12 @@ impl Recoveries {
     }
 
     /// The lowest version under which this store may write, if that is known.
-    pub(in crate::shard) fn version_floor(&self, namespace: &Namespace, meta: &Metadata) -> Option<FailoverVersion> {
+    pub(in crate::shard) fn version_floor(&self, namespace: &Namespace, meta: &Metadata) -> VersionFloor {
+        if self.may_lack_own_events(namespace.id) {
+            return VersionFloor::Recovering;
+        }
         let is_resumed = !meta.store_incarnation.is_some_and(|it| recovery::needs_shard_recovery(namespace, it));
-        (is_resumed && !self.may_lack_own_events(namespace.id)).then_some(namespace.version_floor)
+        if is_resumed { VersionFloor::At(namespace.version_floor) } else { VersionFloor::Undecided }
     }
 
     /// Requests resyncs from the clusters whose shard count was not known earlier.

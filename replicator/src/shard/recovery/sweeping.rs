@@ -32,7 +32,7 @@ use crate::{
     stream::{Incoming, incoming::IncomingKind, resync::ResyncProgress},
     task::Removal,
     time::Timestamp,
-    workflow::MutableState,
+    workflow::{MutableState, state::mutable_state::FirstWrite},
 };
 
 impl Recoveries {
@@ -188,13 +188,13 @@ impl Recoveries {
             return Some(peer);
         }
         // A run that this cluster started later came back from one peer, and the others may never have had it.
-        let is_in_backup = match state.local.first_write_task_id {
+        let is_in_backup = match state.local.first_write {
             // A run that has won over another no longer records its first write.
-            TaskId(0) => {
+            FirstWrite::Unknown => {
                 state.lineage.reset_that_created(state.run.run).map_or(state.execution.start.time, |reset| reset.time)
                     < meta.restore?.backup_time
             }
-            first_write => first_write < meta.restore?.backup_end,
+            FirstWrite::At(first_write) => first_write < meta.restore?.backup_end,
         };
         let is_own = starter == meta.topology.current_id() && is_in_backup;
         let last_writer = meta.topology.owner(state.last_write_version())?;

@@ -18,12 +18,12 @@ use alloc::{
 };
 
 use bytes::Bytes;
-use proto::meridian::persistence::v1::{self as stored, ShardRecord};
+use proto::meridian::persistence::{v1 as stored, v1::ShardRecord};
 
 use crate::{
     ids::{ClusterId, NamespaceId, TaskId},
     io::StreamKey,
-    ndc::{RunClock, placement},
+    ndc::RunClock,
     tables::Table,
     version::Topology,
     workflow::MutableState,
@@ -215,7 +215,7 @@ impl RunFootprint {
             closed: end.task,
         });
         // A run that a peer has sent back after a restore was replicated long before its first write here.
-        let first_write = state.local.first_write_task_id;
+        let first_write = state.local.first_write.earliest();
         let came_back =
             topology.is_mine(start.version) && backup_end.is_some_and(|end| start.task < end && end <= first_write);
         Self {
@@ -225,7 +225,7 @@ impl RunFootprint {
             own_close: (topology.is_mine(end.version) && !state.is_open()).then_some(end.task),
             remote_close,
             is_open: state.is_open(),
-            has_expired_remotely: placement::is_closed_remotely(state),
+            has_expired_remotely: state.is_closed_remotely(),
         }
     }
 

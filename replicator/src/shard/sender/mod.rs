@@ -162,7 +162,7 @@ impl Sender {
             source.needs_resync |= reader.lacks_some;
             source.has_announced_gap |= reader.lacks_some && !record.recovering.is_empty();
             source.is_recorded_as_closed = reader.left != 0;
-            source.first_quarantined = source.first_quarantined.max(TaskId(reader.held_task_id));
+            source.first_quarantined = source.first_quarantined.max(TaskId::from_wire(reader.held_task_id));
             if !reader.never_acknowledged {
                 source.features.get_or_insert_with(|| Feature::from_numbers(&reader.features));
             }
@@ -296,7 +296,7 @@ fn shard_record_reader(source: &Source) -> proto::meridian::persistence::v1::Rea
         acked_task_id: source.acked.0,
         left: if source.is_open { 0 } else { source.next_task_at_close.0 },
         lacks_some: source.needs_resync,
-        held_task_id: source.first_quarantined.0,
+        held_task_id: TaskId::to_wire(source.first_quarantined),
         features: Feature::numbers(source.features.iter().flatten()),
         never_acknowledged: source.features.is_none(),
     }

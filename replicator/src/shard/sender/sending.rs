@@ -293,7 +293,7 @@ impl Sender {
         let source = self.sources.get_mut(&key)?;
         let extension = state.meridian;
         let done = extension.as_ref().map(|ours| ours.done_tasks);
-        let first_quarantined = TaskId(extension.as_ref().map_or(0, |ours| ours.held_task_id));
+        let first_quarantined = extension.as_ref().and_then(|ours| TaskId::from_wire(ours.held_task_id));
         if core::mem::replace(&mut source.first_quarantined, first_quarantined) != first_quarantined {
             timers.set(Timer::Record, now);
         }
@@ -408,7 +408,6 @@ impl Sender {
         key: StreamKey,
         (id, loaded): (LoadId, Loaded),
         meta: &Metadata,
-        storage: &Storage,
         timers: &mut Timers,
     ) -> bool {
         let Some(source) = self.sources.get_mut(&key) else { return false };

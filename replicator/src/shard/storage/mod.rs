@@ -12,7 +12,7 @@ use crate::{
     io::{Failure, Load, LoadId, Output, Report, RequestId, StreamKey, Transaction, TransactionId},
     shard::in_flight::InFlightWrite,
     task::Category,
-    workflow::transaction::draft::TaskIds,
+    workflow::transaction::task_ids::TaskIds,
 };
 
 /// A shard's view of its store.

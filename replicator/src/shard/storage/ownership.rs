@@ -1,6 +1,6 @@
 //! Ownership of the shard, and the task id sequence that comes with it.
 
-use crate::{ids::RangeId, io::LoadId, workflow::transaction::draft::TaskIds};
+use crate::{ids::RangeId, io::LoadId, workflow::transaction::task_ids::TaskIds};
 
 /// Whether this host owns the shard.
 #[derive(Debug)]

@@ -1,8 +1,13 @@
-//! Fetches from a peer the events that are missing before its task.
+//! Fetches from a peer the events that must precede its task.
+//!
+//! A task waits for one of two things. Events of **its own run** fill a gap, and the task cannot be applied without them. Events
+//! of **another run** only show whether that run has closed, and the task can do without them. A peer's NotFound alone deletes
+//! nothing (invariant 16), because the peer may have removed the run while it served the fetch.
 
 use alloc::{
     boxed::Box,
     collections::VecDeque,
+    format,
     string::{String, ToString},
     vec::Vec,
 };
@@ -40,11 +45,13 @@ impl Slot {
     /// Returns the read that fetches events of `run` from the sender of a task. Later tasks of the run wait meanwhile, and the
     /// workflow's other work proceeds.
     pub(super) fn begin_fetch(&mut self, inbound: InboundTask, run: RunId, gap: Gap) -> Load {
-        let (from, workflow, (after, before)) = (inbound.stream.cluster, inbound.incoming.run.workflow.clone(), gap);
+        let from = inbound.stream.cluster;
+        let workflow = inbound.incoming.run.workflow.clone();
+        let (after, before) = gap;
         let earlier = self.fetching.insert(run, Fetch { gap, waiting: [inbound].into(), reapplications: Vec::new() });
         assert!(earlier.is_none(), "the tasks of a run wait behind its fetch");
         // For a run that does not exist here, the winning branch must come first. The task may belong to another branch.
-        Load::PeerHistory { from, run: RunKey { workflow, run }, after, before: before.filter(|_| after.is_some()) }
+        Load::PeerHistory { from, run: RunKey { workflow, run }, after, before: after.and(before) }
     }
 
     /// The sender of the first task that waits for a fetch.
@@ -95,71 +102,155 @@ impl Workflows {
         let Fetch { gap, mut waiting, reapplications } = slot.fetching.remove(&run)?;
         slot.forget_unapplied_fetches();
         slot.fetched.insert(run, gap);
-        let first = waiting.front()?;
-        let is_other_run = first.incoming.run.run != run;
-        let can_wait = slot.can_wait(workflow, &waiting, quarantine) && !peers.is_source_recovering;
-        // The successor that Temporal's state names must be fetched: it may have no task of its own.
-        let is_required = first.incoming.peer_state().is_some_and(|state| state.successor == Some(run));
-        let may_lack_close =
-            peers.has_unquiesced_third && slot.may_have_expired(now, run, meta.namespaces.get(&workflow.namespace));
-        let is_obsolete = !is_other_run && gap.0.is_some() && is_on_dropped_branch(&first.incoming, gap, &loaded);
-        let has_arrived = gap.0.is_none() && slot.runs.contains_key(&run);
-        let is_gone = !has_arrived && !is_other_run && matches!(loaded, Loaded::PeerNotFound);
-        let removal = is_gone.then(|| implied_removal(now, first, gap.0.is_none(), peers.has_restored, meta)).flatten();
-        let missing = match loaded {
-            _ if is_obsolete => Err(String::new()),
-            _ if removal.is_some() => Ok(None),
-            // The close of its predecessor has created the run meanwhile.
-            Loaded::PeerNotFound if has_arrived => Ok(None),
-            // The peer has no later events of the run, or has been unreachable for a while.
-            Loaded::PeerHistory(history) if is_other_run && history.history_batches.is_empty() => Ok(None),
-            // If the peer has removed the run, it has written that removal, which follows on its stream.
-            Loaded::PeerNotFound if is_other_run && can_wait && may_lack_close => Err(CLOSE_AWAITED.to_string()),
-            Loaded::PeerNotFound if is_other_run => Ok(None),
-            Loaded::Failed(_) if is_other_run && !can_wait && !is_required => Ok(None),
-            // Never delete anything because the peer does not have it. It may have removed the run while serving the
-            // fetch.
-            Loaded::PeerNotFound => Err(RUN_REMOVED_AT_PEER.to_string()),
-            Loaded::PeerHistory(history) if history.history_batches.is_empty() => Err(RUN_REMOVED_AT_PEER.to_string()),
-            Loaded::PeerHistory(history) => {
-                parse_fetched_history(&history).map(Some).map_err(|malformed| malformed.0.to_string())
-            }
-            Loaded::Failed(problem) => Err(alloc::format!("{FETCH_FAILED}: {problem}")),
-            _ => Err("an answer to another question".to_string()),
+        let fetch = CompletedFetch { now, run, gap, task: waiting.front()?, slot, peers, meta };
+        let is_of_other_run = fetch.task.incoming.run.run != run;
+        let verdict = if is_of_other_run {
+            let can_wait = slot.can_wait(workflow, &waiting, quarantine) && !peers.is_source_recovering;
+            fetch.judge_other_run(loaded, can_wait)
+        } else {
+            fetch.judge_own_run(loaded)
         };
         let mut rejected = None;
-        match missing {
-            Ok(None) => {}
-            Ok(Some(history)) => {
-                let fetched = fetched_task(first, run, history);
+        match verdict {
+            Verdict::Proceed => {}
+            Verdict::Apply(history) => {
+                let fetched = fetched_task(&waiting[0], run, *history);
                 // Fetched events do not include activity attempts, so the states may legitimately differ.
                 waiting.iter_mut().for_each(|inbound| inbound.incoming.clear_digests());
                 waiting.push_front(fetched);
             }
-            Err(reason) => {
+            Verdict::Remove(removal) => waiting.push_front(*removal),
+            Verdict::GiveUp(failure) => {
                 slot.fetched.remove(&run);
-                rejected = waiting.pop_front().map(|inbound| (inbound, reason));
+                rejected = waiting.pop_front().map(|inbound| (inbound, failure));
             }
         }
-        for inbound in removal.into_iter().chain(waiting).rev() {
+        for inbound in waiting.into_iter().rev() {
             slot.parked.push_front(Work::Incoming(Box::new(inbound)));
         }
         // A failed write may have put the older run's close back behind the task that asked for it.
-        if is_other_run && gap.0.is_some() {
+        let has_asked_for_close = is_of_other_run && gap.0.is_some();
+        if has_asked_for_close {
             prioritize(slot.parked.make_contiguous(), run);
         }
-        let rejection = rejected.and_then(|(inbound, reason)| match is_obsolete {
-            true => Some(Rejection::Skip(inbound)),
-            false => self.reject(now, inbound, reason, &meta.topology),
+        let rejection = rejected.and_then(|(inbound, failure)| match failure {
+            FetchFailure::BranchDropped => Some(Rejection::Skip(inbound)),
+            FetchFailure::Rejected(reason) => self.reject(now, inbound, reason, &meta.topology),
         });
         Some((rejection, reapplications))
+    }
+}
+
+/// What the result of a fetch means for the task that has asked for it.
+enum Verdict {
+    /// The task is decided again, without further events.
+    Proceed,
+    /// These events are applied before the task.
+    Apply(Box<IncomingHistory>),
+    /// This removal of the run is applied before the task.
+    Remove(Box<InboundTask>),
+    /// The task cannot be applied now.
+    GiveUp(FetchFailure),
+}
+
+enum FetchFailure {
+    /// The task belongs to a branch that no cluster has any more, and that holds nothing of interest.
+    BranchDropped,
+    /// The task is retried or quarantined, for this reason.
+    Rejected(String),
+}
+
+impl Verdict {
+    fn reject(reason: impl Into<String>) -> Self {
+        Self::GiveUp(FetchFailure::Rejected(reason.into()))
+    }
+
+    /// The verdict for a task that needs the events.
+    fn of_required_events(loaded: Loaded) -> Self {
+        match loaded {
+            Loaded::PeerHistory(history) if !history.history_batches.is_empty() => {
+                match parse_fetched_history(&history) {
+                    Ok(history) => Self::Apply(Box::new(history)),
+                    Err(malformed) => Self::reject(malformed.0.to_string()),
+                }
+            }
+            Loaded::PeerHistory(_) | Loaded::PeerNotFound => Self::reject(RUN_REMOVED_AT_PEER),
+            Loaded::Failed(problem) => Self::reject(format!("{FETCH_FAILED}: {problem}")),
+            _ => Self::reject("an answer to another question"),
+        }
+    }
+}
+
+/// A fetch that has ended.
+struct CompletedFetch<'a> {
+    now: Timestamp,
+    /// The run that was fetched.
+    run: RunId,
+    gap: Gap,
+    /// The task that has asked for the fetch.
+    task: &'a InboundTask,
+    slot: &'a Slot,
+    peers: FetchPeers,
+    meta: &'a Metadata,
+}
+
+impl CompletedFetch<'_> {
+    fn judge_own_run(&self, loaded: Loaded) -> Verdict {
+        match loaded {
+            Loaded::PeerNotFound if self.has_run_arrived() => Verdict::Proceed,
+            Loaded::PeerNotFound => {
+                match implied_removal(self.now, self.task, self.was_run_unknown(), self.peers.has_restored, self.meta) {
+                    Some(removal) => Verdict::Remove(Box::new(removal)),
+                    None => Verdict::reject(RUN_REMOVED_AT_PEER),
+                }
+            }
+            _ if !self.was_run_unknown() && is_on_dropped_branch(&self.task.incoming, self.gap, &loaded) => {
+                Verdict::GiveUp(FetchFailure::BranchDropped)
+            }
+            _ => Verdict::of_required_events(loaded),
+        }
+    }
+
+    /// `can_wait`: the task can be quarantined and retried, instead of going on without the other run's events.
+    fn judge_other_run(&self, loaded: Loaded, can_wait: bool) -> Verdict {
+        // The successor that Temporal's state names may have no task of its own.
+        let is_required = self.task.incoming.peer_state().is_some_and(|state| state.successor == Some(self.run));
+        match loaded {
+            Loaded::PeerNotFound if !self.has_run_arrived() && can_wait && self.may_close_still_arrive() => {
+                Verdict::reject(CLOSE_AWAITED)
+            }
+            // If the peer has removed the run, it has written that removal, which follows on its stream.
+            Loaded::PeerNotFound => Verdict::Proceed,
+            Loaded::PeerHistory(history) if history.history_batches.is_empty() => Verdict::Proceed,
+            Loaded::Failed(_) if !can_wait && !is_required => Verdict::Proceed,
+            _ => Verdict::of_required_events(loaded),
+        }
+    }
+
+    /// Whether this cluster had no event of the run when it asked.
+    fn was_run_unknown(&self) -> bool {
+        let (last_stored_event, _) = self.gap;
+        last_stored_event.is_none()
+    }
+
+    /// Whether the close of its predecessor has created the run during the fetch.
+    fn has_run_arrived(&self) -> bool {
+        self.was_run_unknown() && self.slot.runs.contains_key(&self.run)
+    }
+
+    /// Whether a third cluster may have closed the run, and the peer has removed the run since.
+    fn may_close_still_arrive(&self) -> bool {
+        let namespace = self.meta.namespaces.get(&self.task.incoming.run.workflow.namespace);
+        self.peers.has_unquiesced_third && self.slot.may_have_expired(self.now, self.run, namespace)
     }
 }
 
 /// The task that applies the events of `run` which were fetched for a waiting task.
 fn fetched_task(waiting: &InboundTask, run: RunId, mut history: IncomingHistory) -> InboundTask {
     let RunKey { workflow, run: waiting_run } = waiting.incoming.run.clone();
-    if let Some(state) = waiting.incoming.peer_state().filter(|_| waiting_run == run) {
+    if waiting_run == run
+        && let Some(state) = waiting.incoming.peer_state()
+    {
         history.start_request_id.clone_from(&state.start_request_id);
     }
     let kind = IncomingKind::History(Box::new(history));
@@ -167,10 +258,14 @@ fn fetched_task(waiting: &InboundTask, run: RunId, mut history: IncomingHistory)
     InboundTask { stream: waiting.stream, incoming, origin: InboundOrigin::Fetched(waiting_run) }
 }
 
-/// The removal that a task implies if its source lacks the run. That is so if the run `is_unknown` here, too, and the task
-/// is older than the retention period; or if the source is an active Temporal, which does not replicate every removal.
+/// The removal that a task implies if its source lacks the run. There is one in three cases:
+///
+/// - The task is itself the deletion of the run.
+/// - The run `is_unknown` here too, and the task is older than the retention period.
+/// - The source is an active Temporal, which does not replicate every removal.
+///
 /// Dropping the task is not enough: without a tombstone, an earlier task that is retried later would create the run.
-/// `None` while a peer is restored from a backup, because it may still get the run back.
+/// In the last two cases there is no removal while a peer is restored from a backup, because that peer may still get the run back.
 fn implied_removal(
     now: Timestamp,
     task: &InboundTask,
@@ -186,7 +281,8 @@ fn implied_removal(
             incoming.version(),
         );
     let is_expired = is_unknown && namespace.retention <= now.since(incoming.written_at);
-    if !incoming.hides_run && (!is_of_temporal && !is_expired || has_restored_peer) {
+    let is_gone_for_good = (is_of_temporal || is_expired) && !has_restored_peer;
+    if !incoming.hides_run && !is_gone_for_good {
         return None;
     }
     let versions = match &incoming.kind {

@@ -20,7 +20,7 @@ use crate::{
         MutableState,
         messages::updates_in_memory::UpdatesInMemory,
         state::{execution::Phase as RunPhase, size::StoredRows},
-        transaction::draft::{Changes, Run},
+        transaction::{changes::Changes, draft::Run},
     },
 };
 

@@ -22,7 +22,11 @@ use crate::{
     workflow::{
         MutableState,
         tasks::dispatch,
-        transaction::draft::{Draft, Need, Run},
+        transaction::{
+            changes::CloseStep,
+            draft::{Draft, Run},
+            postponed::{Need, Postponed},
+        },
     },
 };
 
@@ -87,7 +91,7 @@ impl Slot {
         is_allowed: fn(&Work) -> bool,
     ) -> Decisions {
         turn.decide_parked(draft, &mut self.parked, &mut self.fetching, context, is_allowed);
-        let mut decisions = turn.decisions;
+        let mut decisions = turn.into_decisions();
         if !matches!(decisions.stop, Some(StopReason::Rejected(..))) {
             decisions.replies.extend(decisions.requested.drain(..).map(|(id, _)| (id, Ok(Response::Done))));
             decisions.resync_tasks.extend(survivor::forward_backfills(draft));
@@ -108,10 +112,10 @@ impl Slot {
     /// Takes back the working set, with as much of what was read as the stopped work will need again.
     pub(crate) fn end_turn(&mut self, set: WorkingSet, stop: Option<&StopReason>) {
         (self.runs, self.current, self.fetched) = (set.runs, set.current, set.fetched);
-        if matches!(stop, Some(StopReason::NeedsRead(..))) {
+        if matches!(stop, Some(StopReason::Postponed(_, Postponed::Needs(_)))) {
             self.absent = set.absent;
         }
-        if matches!(stop, Some(StopReason::NeedsRead(..) | StopReason::NeedsWrite(_))) {
+        if matches!(stop, Some(StopReason::Postponed(..))) {
             self.loaded_ranges = set.loaded_ranges;
         }
     }
@@ -125,8 +129,8 @@ impl Slot {
     pub(crate) fn on_stop(&mut self, key: &WorkflowKey, stop: StopReason) -> Option<FollowUp> {
         match stop {
             StopReason::Rejected(inbound, reason) => return Some(FollowUp::Reject(inbound, reason)),
-            StopReason::NeedsWrite(work) => self.parked.push_front(work),
-            StopReason::NeedsRead(work, need) => {
+            StopReason::Postponed(work, Postponed::AfterWrite) => self.parked.push_front(work),
+            StopReason::Postponed(work, Postponed::Needs(need)) => {
                 self.parked.push_front(work);
                 match need {
                     // The work is decided again after the write in flight, and repeats its request.
@@ -163,7 +167,7 @@ impl Slot {
     /// after a failed write, nothing else shows that its request has been answered.
     pub(crate) fn senders(&self, stop: Option<&StopReason>) -> impl Iterator<Item = &MutableState> + Clone {
         let stopped = match stop {
-            Some(StopReason::NeedsRead(work, _) | StopReason::NeedsWrite(work)) => Some(work),
+            Some(StopReason::Postponed(work, _)) => Some(work),
             _ => None,
         };
         let undecided: BTreeSet<RunId> =
@@ -174,6 +178,6 @@ impl Slot {
 
 /// The offers that matching has dropped, because it gave them to a worker of the wrong version.
 fn misdirected_offers(runs: &BTreeMap<RunId, Box<Run>>) -> impl Iterator<Item = Dispatch> {
-    let misdirected = runs.values().filter(|run| run.changes.needs_redispatch);
+    let misdirected = runs.values().filter(|run| run.changes.needs(CloseStep::Redispatch));
     misdirected.filter_map(|run| Some(Dispatch::new(run.state.run.clone(), dispatch::workflow_task_offer(&run.state)?)))
 }

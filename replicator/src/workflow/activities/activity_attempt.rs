@@ -105,7 +105,7 @@ impl Transition<'_> {
         change(activity);
         activity.version = self.version;
         self.run.changes.synced_activities.insert(scheduled);
-        self.run.changes.changed = true;
+        self.run.changes.note_update();
     }
 
     /// A cancellation request gives an activity this cluster's version. If that version is newer, replicate the attempt

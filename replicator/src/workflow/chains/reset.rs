@@ -20,8 +20,8 @@ use proto::temporal::api::{
 use crate::{
     divergence::Origin,
     history::{
-        EventRange, HistoryBatch,
-        event::{self, Attributes, ExternalEvent, HistoryEvent, event_type},
+        EventRange, HistoryBatch, event,
+        event::{Attributes, ExternalEvent, HistoryEvent, event_type},
     },
     ids::{EventId, RunId, RunKey},
     io::Failure,
@@ -32,9 +32,13 @@ use crate::{
         external::pending::ExternalKind,
         identity::{RESETTER, SERVER},
         messages::updates_in_memory::UpdatesInMemory,
-        request::{self, start_pending, terminate},
+        request,
+        request::{start_pending, terminate},
         state::size::StoredRows,
-        transaction::draft::{Changes, Draft, Run, Transition},
+        transaction::{
+            changes::{Changes, CloseStep, TransactionPolicy},
+            draft::{Draft, Run, Transition},
+        },
         workflow_tasks::transient::record_transient,
     },
 };
@@ -80,7 +84,7 @@ pub fn reset(draft: &mut Draft<'_>, params: ResetParams<'_>, id: RunId) -> Resul
         )));
     }
     run.state.reapplied.carry_over(&base.state.reapplied, false);
-    let current = draft.current.and_then(|current| draft.runs.get(&current)).map(|run| &run.state);
+    let current = draft.current_run().map(|run| &run.state);
     let current = current.filter(|current| current.is_same_chain(&base.state));
     run.state.chain.set_replaced(current.and_then(MutableState::runs_replaced_by_reset));
     if base.state.execution.start.attributes.parent_workflow_execution.is_some() {
@@ -93,7 +97,7 @@ pub fn reset(draft: &mut Draft<'_>, params: ResetParams<'_>, id: RunId) -> Resul
     draft.runs.insert(id, Box::new(run));
     draft.carry_over_reapplied(*draft.current, id, false);
     *draft.current = Some(id);
-    record_reset_run(draft, params.base, id, false);
+    record_reset_run(draft, params.base, id, TransactionPolicy::Active);
     fail_workflow_task(&mut draft.transition(id).expect("it was just created"), params, version);
     Ok(())
 }
@@ -133,13 +137,8 @@ pub fn fork(
     // Inputs reapplied to the base run after the fork point, or on another branch, do not count: the new run may or may
     // not receive them.
     state.reapplied.carry_over(&base.reapplied, true);
-    let changes = Changes {
-        created: true,
-        changed: true,
-        visibility_changed: true,
-        regenerate_tasks: true,
-        ..Changes::default()
-    };
+    let mut changes = Changes::of_new_run();
+    changes.request(CloseStep::RegenerateTasks);
     Ok(Run {
         state,
         changes,
@@ -150,15 +149,11 @@ pub fn fork(
     })
 }
 
-/// Record on the base run that a reset created run `id`. `passive`: the reset was replicated from a peer.
-pub fn record_reset_run(draft: &mut Draft<'_>, base: RunId, id: RunId, passive: bool) {
+/// Record on the base run that a reset created run `id`.
+pub fn record_reset_run(draft: &mut Draft<'_>, base: RunId, id: RunId, policy: TransactionPolicy) {
     if let Some(base) = draft.runs.get_mut(&base) {
         base.state.local.reset_run = Some(id);
-        if !base.changes.is_touched() {
-            base.changes.is_bookkeeping = true;
-            base.changes.passive = passive;
-        }
-        base.changes.changed = true;
+        base.changes.note_bookkeeping(policy);
     }
 }
 

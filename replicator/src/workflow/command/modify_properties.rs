@@ -7,7 +7,10 @@ use proto::temporal::api::{
 };
 
 use super::{Completion, Refusal, check_bytes};
-use crate::{history::event::Attributes, workflow::EventMeta};
+use crate::{
+    history::event::Attributes,
+    workflow::{EventMeta, transaction::changes::CloseStep},
+};
 
 const BAD: Cause = Cause::BadModifyWorkflowPropertiesAttributes;
 
@@ -35,7 +38,7 @@ impl Completion<'_, '_> {
             upserted_memo: Some(memo.clone()),
         };
         self.transition.record_with(Attributes::WorkflowPropertiesModifiedEventAttributes(attributes), meta);
-        self.transition.run.changes.visibility_changed = true;
+        self.transition.run.changes.request(CloseStep::WriteVisibility);
         Ok(())
     }
 }

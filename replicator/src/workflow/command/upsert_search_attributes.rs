@@ -7,7 +7,11 @@ use proto::temporal::api::{
 };
 
 use super::{Completion, Refusal, bad_search_attributes, check_search_attributes};
-use crate::{history::event::Attributes, search::check::check_total, workflow::EventMeta};
+use crate::{
+    history::event::Attributes,
+    search::check::check_total,
+    workflow::{EventMeta, transaction::changes::CloseStep},
+};
 
 const BAD: Cause = Cause::BadSearchAttributes;
 
@@ -37,7 +41,7 @@ impl Completion<'_, '_> {
             search_attributes: Some(changes),
         };
         self.transition.record_with(Attributes::UpsertWorkflowSearchAttributesEventAttributes(attributes), meta);
-        self.transition.run.changes.visibility_changed = true;
+        self.transition.run.changes.request(CloseStep::WriteVisibility);
         Ok(())
     }
 }

@@ -122,7 +122,8 @@ impl Draft<'_> {
         if !events.iter().all(|event| self.must_keep(run, event)) {
             let kept = events.iter().filter(|event| self.must_keep(run, event)).cloned().collect();
             let run = self.runs.get_mut(&id).expect("it was just read");
-            (run.state.local.peer_events, run.changes.changed) = (kept, true);
+            run.state.local.peer_events = kept;
+            run.changes.note_update();
         }
     }
 
@@ -142,7 +143,7 @@ impl Draft<'_> {
             // the run has closed: it may have a successor.
             true if self.topology.is_mine(version) && !self.may_write_under(version) => {
                 run.state.is_open()
-                    || self.is_recovering
+                    || self.is_recovering()
                     || self.namespace.resumed_at.is_some_and(|at| self.now.since(at) < RESYNC_PERIOD)
             }
             // Until the writer learns of the failover, it takes an acknowledgement for a confirmation. It then flushes the
@@ -181,7 +182,7 @@ pub(crate) fn deliver(draft: &mut Draft<'_>) -> Option<Delivery> {
         };
         let is_due = |it: &HistoryEvent| request_id(it).is_some() || Some(it.event_id) == end && !is_buffered(it);
         events.extend(local.peer_events.drain(..).filter(is_due));
-        run.changes.changed = true;
+        run.changes.note_update();
     }
     let Some(current) = current.filter(|run| draft.runs[run].state.execution.is_running()) else {
         return Some(Delivery { discarded: salvage(draft, holders[0], events).map(|record| (holders[0], record)) });

@@ -22,7 +22,10 @@ use crate::{
     version::{FailoverVersion, Feature},
     workflow::{
         api_values::execution,
-        external::{external_request::sender, pending::MAX_WAIT_FOR_TARGET},
+        external::{
+            external_request::sender,
+            pending::{ExternalKey, MAX_WAIT_FOR_TARGET},
+        },
         kinds::schedules,
         transaction::draft::Draft,
     },
@@ -118,7 +121,8 @@ impl Draft<'_> {
 
     fn add_compensation(&mut self, holder: RunId, cause: &HistoryEvent, request: Compensation) {
         let run = self.runs.get_mut(&holder).expect("the run is loaded");
-        run.state.put_compensation(EventId(-self.task_ids.next().0), FailoverVersion(cause.version), request);
+        let key = ExternalKey::Compensation(self.task_ids.next().0);
+        run.state.put_compensation(key.to_stored(), FailoverVersion(cause.version), request);
     }
 }
 

@@ -8,7 +8,7 @@ use crate::{
     workflow::{
         MutableState,
         identity::SERVER,
-        transaction::draft::Transition,
+        transaction::{changes::CloseStep, draft::Transition},
         workflow_tasks::{speculative, task_failure},
     },
 };
@@ -26,8 +26,9 @@ pub fn on_version_change(transition: &mut Transition<'_>) -> bool {
     let is_older = |version| version < transition.version;
     // The run should already have all its tasks, even on a standby. Regenerating adds any that are missing for whatever
     // reason.
-    transition.run.changes.regenerate_tasks |=
-        is_older(transition.run.state.last_write_version()) && !planted(Defect::StandbyLacksTasks);
+    if is_older(transition.run.state.last_write_version()) && !planted(Defect::StandbyLacksTasks) {
+        transition.run.changes.request(CloseStep::RegenerateTasks);
+    }
     let task = transition.run.state.workflow_task.pending.as_ref();
     if !task.is_some_and(|task| task.started.is_some() && is_older(task.version)) {
         return false;

@@ -262,3 +262,7 @@ pub const LOST_REASON: &str = "lost to another run of the workflow: its namespac
 /// Termination reason for a run that another cluster has continued as another run, and removed since. Its chain goes on.
 pub const CONTINUED_REMOTELY_REASON: &str =
     "another run has continued it in another cluster, which has removed it since; this cluster was away";
+
+/// Termination reason for a run that a reconnecting cluster still has open, but that was closed and removed elsewhere.
+pub const CLOSED_REMOTELY_REASON: &str =
+    "it had ended in another cluster, which has removed it since; this cluster was away";

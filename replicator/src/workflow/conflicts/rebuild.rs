@@ -18,7 +18,7 @@ use crate::{
             execution::{Close, Phase},
             mutable_state::Local,
         },
-        transaction::draft::Run,
+        transaction::{changes::CloseStep, draft::Run},
     },
 };
 
@@ -72,7 +72,7 @@ impl Run {
             reset_run: old.local.reset_run,
             zombie_check: old.local.zombie_check,
             survived_deletion: old.local.survived_deletion,
-            first_write_task_id: old.local.first_write_task_id,
+            first_write: old.local.first_write,
             abandoned_activities: core::mem::take(&mut state.local.abandoned_activities),
             // The cluster that wrote the winning branch did not know of the deletion.
             is_deleted: false,
@@ -108,12 +108,13 @@ impl Run {
     }
 
     fn replace_state(&mut self, state: MutableState) {
-        self.changes.has_lost_close |= !self.state.is_open();
+        if !self.state.is_open() {
+            self.changes.request(CloseStep::Rearchive);
+        }
         self.state = state;
-        self.changes.changed = true;
-        self.changes.passive = true;
-        self.changes.regenerate_tasks = true;
-        self.changes.visibility_changed = true;
+        self.changes.note_update();
+        self.changes.request(CloseStep::RegenerateTasks);
+        self.changes.request(CloseStep::WriteVisibility);
         // The workflow task that carried the queries and updates no longer exists. They are sent with the next one.
         for query in self.queries.values_mut() {
             query.sent_with = None;

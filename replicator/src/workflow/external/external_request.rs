@@ -39,7 +39,7 @@ use proto::{
 };
 
 use super::{
-    lost_children::{self, Postponed},
+    lost_children,
     pending::{Child, ExternalKind, MAX_WAIT_FOR_TARGET, PendingExternal},
     revocation,
 };
@@ -61,7 +61,10 @@ use crate::{
         identity::SERVER,
         kinds::schedules,
         request,
-        transaction::draft::{Draft, Run},
+        transaction::{
+            draft::{Draft, Run},
+            postponed::Postponed,
+        },
     },
 };
 

@@ -15,14 +15,14 @@ use proto::temporal::api::history::v1::StartChildWorkflowExecutionInitiatedEvent
 use super::pending::{Child, ExternalKind, PendingExternal};
 use crate::{
     defects::{Defect, planted},
-    history::event::{self, HistoryEvent},
+    history::{event, event::HistoryEvent},
     ids::{EventId, NamespaceId, RunId},
     namespace::Namespace,
     time::Timestamp,
     version::FailoverVersion,
     workflow::{
         chains::reset,
-        transaction::draft::{Draft, Need},
+        transaction::{draft::Draft, postponed::Postponed},
     },
 };
 
@@ -83,15 +83,6 @@ pub(in crate::workflow) fn wait_until(namespace: &Namespace) -> Option<Timestamp
     namespace.failover_history.last().map(|(time, _)| *time + MAX_WAIT)
 }
 
-/// What must happen before a response can be handled.
-#[derive(Clone, Debug, PartialEq)]
-pub enum Postponed {
-    /// This must be read.
-    Needs(Need),
-    /// The draft must be written.
-    AfterWrite,
-}
-
 /// A child does not exist. Start it again, unless it may have closed and been removed. Returns whether it will be.
 pub(super) fn restart(draft: &mut Draft<'_>, id: RunId, initiated: EventId) -> Result<bool, Postponed> {
     let run = &draft.runs[&id];
@@ -103,11 +94,11 @@ pub(super) fn restart(draft: &mut Draft<'_>, id: RunId, initiated: EventId) -> R
     if !run.state.pending_externals.table.get(&initiated).is_some_and(has_failed_over) {
         return Ok(false);
     }
-    if !run.changes.batches.is_empty() || !run.changes.events.is_empty() {
+    if run.changes.has_new_events() {
         return Err(Postponed::AfterWrite);
     }
     let range = reset::required_range(run);
-    let Some(batches) = draft.loaded_ranges.get(&range) else { return Err(Postponed::Needs(Need::Events(range))) };
+    let batches = draft.events(&range)?;
     let Some(event) = batches.iter().flat_map(|batch| batch.events()).find(|event| event::id(event) == initiated)
     else {
         return Ok(false);

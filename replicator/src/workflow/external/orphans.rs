@@ -52,7 +52,7 @@ impl MutableState {
         })
     }
 
-    /// Add or replace a compensation. `key` is negative.
+    /// Add or replace a compensation. `key` is the stored form of an `ExternalKey::Compensation`.
     pub(in crate::workflow) fn put_compensation(
         &mut self,
         key: EventId,

@@ -48,8 +48,34 @@ use crate::{
 /// The run's pending externals.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct PendingExternals {
-    /// By initiating event. A compensation has a negative key.
+    /// By [`ExternalKey`], in its stored form.
     pub table: Table<EventId, PendingExternal>,
+}
+
+/// The key of a pending external. It is stored as an event id, which is negative for a compensation.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum ExternalKey {
+    /// The event of this run that initiated the request.
+    Initiated(EventId),
+    /// A number that no other compensation of the run has. No event of the run initiates a compensation.
+    Compensation(i64),
+}
+
+impl ExternalKey {
+    /// Reads the stored form.
+    #[must_use]
+    pub fn from_stored(key: EventId) -> Self {
+        if EventId::NONE < key { Self::Initiated(key) } else { Self::Compensation(key.0.saturating_neg()) }
+    }
+
+    /// The stored form.
+    #[must_use]
+    pub fn to_stored(self) -> EventId {
+        match self {
+            Self::Initiated(event) => event,
+            Self::Compensation(number) => EventId(-number),
+        }
+    }
 }
 
 /// A pending child, signal, cancel request or parent notification.
@@ -294,7 +320,14 @@ impl PendingExternals {
 
     /// Whether any event of the run is unresolved.
     pub(in crate::workflow) fn has_initiated(&self) -> bool {
-        self.table.keys().any(|key| *key > EventId::NONE)
+        self.initiating_events().next().is_some()
+    }
+
+    fn initiating_events(&self) -> impl Iterator<Item = EventId> {
+        self.table.keys().filter_map(|key| match ExternalKey::from_stored(*key) {
+            ExternalKey::Initiated(event) => Some(event),
+            ExternalKey::Compensation(_) => None,
+        })
     }
 
     pub(in crate::workflow) fn compensations(
@@ -308,7 +341,7 @@ impl PendingExternals {
 
     /// Remove the entries of events, because another run of the workflow takes them over.
     pub(in crate::workflow) fn clear(&mut self) {
-        for key in self.table.keys().copied().filter(|key| *key > EventId::NONE).collect::<Vec<_>>() {
+        for key in Vec::from_iter(self.initiating_events()) {
             self.table.remove(&key);
         }
     }
@@ -406,7 +439,7 @@ impl ItemCollection for PendingExternals {
             _ => None,
         });
         let taken: BTreeMap<_, _> = started.collect();
-        for key in self.table.keys().copied().filter(|key| *key > EventId::NONE).collect::<Vec<_>>() {
+        for key in Vec::from_iter(self.initiating_events()) {
             let is_done = self.table.get(&key).is_some_and(|external| match &external.kind {
                 ExternalKind::Child(child) => {
                     child.attributes.parent_close_policy() == ParentClosePolicy::Abandon

@@ -5,7 +5,6 @@
 
 use proto::temporal::api::history::v1::{HistoryEvent, WorkflowExecutionOptionsUpdatedEventAttributes};
 
-use super::lost_children::Postponed;
 use crate::{
     history::{HistoryBatch, event::Attributes},
     ids::{EventId, RunId},
@@ -17,7 +16,7 @@ use crate::{
         chains::reset,
         conflicts::failover,
         identity::SERVER,
-        transaction::draft::{Draft, Need},
+        transaction::{draft::Draft, postponed::Postponed},
     },
 };
 
@@ -42,15 +41,12 @@ pub(super) fn is_revocable(
 /// Continues a child whose parent is running, although a close of that parent has terminated it. If that is no longer
 /// possible, the child reports its close again.
 pub(super) fn revoke_termination(draft: &mut Draft<'_>, id: RunId, close: &HistoryEvent) -> Result<(), Postponed> {
-    let (run, read) = (&draft.runs[&id], draft.loaded_ranges);
+    let run = &draft.runs[&id];
     if !is_revocable(&run.state, *draft.current, draft.namespace, close) {
         return Ok(());
     }
-    if run.changes.is_touched() {
-        return Err(Postponed::AfterWrite);
-    }
-    let range = reset::required_range(run);
-    let Some(batches) = read.get(&range) else { return Err(Postponed::Needs(Need::Events(range))) };
+    run.changes.require_untouched()?;
+    let batches = draft.events(&reset::required_range(run))?;
     let shared = batches.split_last().map(|(_, shared)| shared).unwrap_or_default();
     if fork(draft, id, shared).is_err() {
         // The history cannot be replayed, so the close stays. The parent's next recheck asks again.
@@ -72,7 +68,6 @@ pub(in crate::workflow) fn fork(draft: &mut Draft<'_>, id: RunId, shared: &[Hist
     state.local.pending_reapplications.set_reapplied_through(index, after.event_id);
     state.local.branch_checksums.recompute(index, shared);
     run.rebuild_from_branch(index, shared, false).map_err(Failure::InvalidArgument)?;
-    run.changes.passive = false;
     run.state.local.conflict_resolved_at = Some(draft.now);
     run.state.pending_externals.recheck_children();
     draft.runs.insert(id, run);

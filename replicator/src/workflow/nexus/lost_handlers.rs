@@ -29,9 +29,12 @@ use crate::{
         api_values::execution,
         chains::reset,
         conflicts::failover,
-        external::{external_request::sender, lost_children::Postponed, pending::ExternalKind},
+        external::{
+            external_request::sender,
+            pending::{ExternalKey, ExternalKind},
+        },
         request,
-        transaction::draft::{Draft, Need},
+        transaction::{draft::Draft, postponed::Postponed},
     },
 };
 
@@ -79,8 +82,8 @@ pub fn recheck(draft: &mut Draft<'_>, id: RunId) {
     };
     for (scheduled, version, request) in state.operations.open().filter_map(ask).collect::<Vec<_>>() {
         let run = draft.runs.get_mut(&id).expect("it was just read");
-        // Other compensations have the negated id of a task as their key, and no task has so low an id.
-        run.state.put_compensation(EventId(-scheduled.0), version, request);
+        // Other compensations have the id of a task as their number, and no task has so low an id.
+        run.state.put_compensation(ExternalKey::Compensation(scheduled.0).to_stored(), version, request);
         run.note_bookkeeping();
     }
 }
@@ -101,7 +104,8 @@ pub fn handle_response(draft: &mut Draft<'_>, id: RunId, key: EventId, outcome: 
     let Some(What::AskHandler(asked)) = call.request.as_ref().and_then(|request| request.what.as_ref()) else {
         return Ok(());
     };
-    let scheduled = EventId(-key.0);
+    let ExternalKey::Compensation(number) = ExternalKey::from_stored(key) else { return Ok(()) };
+    let scheduled = EventId(number);
     let Some(operation) = run.state.operations.by_request_id(scheduled, &asked.request_id) else { return Ok(()) };
     if operation.cancellation.is_some() {
         cancel(draft, id, scheduled);
@@ -111,7 +115,7 @@ pub fn handle_response(draft: &mut Draft<'_>, id: RunId, key: EventId, outcome: 
         return Err(Postponed::AfterWrite);
     }
     let range = reset::required_range(run);
-    let Some(batches) = draft.loaded_ranges.get(&range) else { return Err(Postponed::Needs(Need::Events(range))) };
+    let batches = draft.events(&range)?;
     let event = batches.iter().flat_map(|batch| batch.events()).find(|event| event::id(event) == scheduled);
     let run = draft.runs.get_mut(&id).expect("it was just read");
     let operation = run.state.operations.table.get_mut(&scheduled).expect("it was just read");

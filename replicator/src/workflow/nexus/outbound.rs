@@ -9,10 +9,7 @@ use alloc::{
 use proto::{
     meridian::nexus::v1::{Callback, Completion, Outcome, Reference},
     temporal::api::{
-        common::v1::{
-            Link, callback,
-            link::{self, workflow_event},
-        },
+        common::v1::{Link, callback, link, link::workflow_event},
         enums::v1::{CallbackState, EventType},
     },
 };
@@ -29,7 +26,10 @@ use crate::{
         ExecutionKind, MutableState,
         conflicts::failover,
         request,
-        transaction::draft::{Draft, Transition},
+        transaction::{
+            changes::CloseStep,
+            draft::{Draft, Transition},
+        },
     },
 };
 
@@ -173,7 +173,7 @@ pub fn conclude(draft: &mut Draft<'_>, id: &OutboundId, delivery: Delivery) {
     {
         return;
     }
-    transition.run.changes.changed = true;
+    transition.run.changes.note_update();
     match id.purpose {
         Purpose::Start(scheduled) => transition.conclude_start(scheduled, delivery),
         Purpose::Cancel(scheduled) => transition.conclude_cancel(scheduled, delivery),
@@ -224,7 +224,9 @@ impl Transition<'_> {
             Delivery::Refused(_) => CallbackState::Failed,
             Delivery::Failed(_) | Delivery::Blocked(..) => CallbackState::Scheduled,
         });
-        self.run.changes.callback_finished |= progress.state() != CallbackState::Scheduled;
+        if progress.state() != CallbackState::Scheduled {
+            self.run.changes.request(CloseStep::ReplicateCallbacks);
+        }
         callbacks.advance(number, progress);
     }
 }

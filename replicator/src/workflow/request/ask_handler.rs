@@ -7,7 +7,10 @@ use crate::{
     history::EventRange,
     ids::RunId,
     io::{Failure, Request, Response},
-    workflow::transaction::draft::{Draft, Need},
+    workflow::transaction::{
+        draft::Draft,
+        postponed::{Need, Postponed},
+    },
 };
 
 /// An open handler will call back. A closed one calls back again, because the caller may have lost the completion.
@@ -15,7 +18,7 @@ pub(super) fn handle(draft: &mut Draft<'_>, request: &Request, body: &AskHandler
     let done = Ok(Handled::Replied(Response::Done));
     let Some(id) = find_handler(draft, request, body) else {
         // A handler that an operator has deleted is not started again.
-        let is_deleted = draft.deleted_clock.is_some() || draft.runs.values().any(|run| run.state.is_deleted());
+        let is_deleted = draft.erased.deleted_clock.is_some() || draft.runs.values().any(|run| run.state.is_deleted());
         return if is_deleted { done } else { Err(find::missing(request)) };
     };
     let run = draft.runs.get_mut(&id).expect("the run was just found");
@@ -23,11 +26,11 @@ pub(super) fn handle(draft: &mut Draft<'_>, request: &Request, body: &AskHandler
         return done;
     };
     if run.changes.is_touched() {
-        return Ok(Handled::AfterWrite);
+        return Ok(Handled::Postponed(Postponed::AfterWrite));
     }
     let branch = run.state.histories.current().branch.clone();
     let end = EventRange { branch, first: close.batch, end: close.event.next() };
-    let Some(batches) = draft.loaded_ranges.get(&end) else { return Ok(Handled::Needs(Need::Events(end))) };
+    let Some(batches) = draft.loaded_ranges.get(&end) else { return Ok(Need::Events(end).into()) };
     if let Some(closed) = batches.last().and_then(|batch| batch.events().last()?.attributes.as_ref()) {
         let outcome = run.state.outcome(closed);
         run.state.callbacks.schedule_internal_again(outcome);

@@ -16,8 +16,8 @@ use proto::{
 use super::{Handled, cancel, terminate};
 use crate::{
     history::{
-        HistoryBatch,
-        event::{self, Attributes, ExternalEvent, HistoryEvent},
+        HistoryBatch, event,
+        event::{Attributes, ExternalEvent, HistoryEvent},
     },
     ids::{EventId, NamespaceId, RunId},
     io::{Failure, Request, Response},
@@ -29,7 +29,11 @@ use crate::{
         conflicts::{compensations::ORPHAN_REASON, rebuild},
         external::{pending::MAX_WAIT_FOR_TARGET, revocation},
         identity::SERVER,
-        transaction::draft::{Draft, Need},
+        transaction::{
+            changes::CloseStep,
+            draft::Draft,
+            postponed::{Need, Postponed},
+        },
     },
 };
 
@@ -151,12 +155,12 @@ pub(super) fn retract_close(
     {
         return wait_for_writer(draft, message, from).map(Handled::Replied);
     }
-    if run.changes.changed || run.changes.has_speculative_task {
-        return Ok(Handled::AfterWrite);
+    if run.changes.has_changed_state() || run.changes.needs(CloseStep::KeepSpeculativeTask) {
+        return Ok(Handled::Postponed(Postponed::AfterWrite));
     }
     let range = reset::required_range(run);
     let read = draft.loaded_ranges;
-    let Some(batches) = read.get(&range) else { return Ok(Handled::Needs(Need::Events(range))) };
+    let Some(batches) = read.get(&range) else { return Ok(Need::Events(range).into()) };
     // After a split, the cluster that wrote the child's close may have recorded it here under another of its versions.
     let lost = FailoverVersion(from.version);
     let is_lost = |version| {
@@ -175,15 +179,15 @@ fn repeat_close_policy(draft: &mut Draft<'_>, parent: RunId, from: &Sender) -> R
     let child = from.execution.as_ref().map_or("", |child| &child.workflow_id);
     let (mut next, mut visited) = (Some(parent), BTreeSet::new());
     while let Some(id) = next.filter(|id| !draft.absent.contains(id) && visited.insert(*id)) {
-        let Some(run) = draft.runs.get_mut(&id) else { return Ok(Handled::Needs(Need::Run(id))) };
+        let Some(run) = draft.runs.get_mut(&id) else { return Ok(Need::Run(id).into()) };
         if run.state.is_open() {
             break;
         }
         if run.changes.is_touched() {
-            return Ok(Handled::AfterWrite);
+            return Ok(Handled::Postponed(Postponed::AfterWrite));
         }
         let range = reset::required_range(run);
-        let Some(batches) = draft.loaded_ranges.get(&range) else { return Ok(Handled::Needs(Need::Events(range))) };
+        let Some(batches) = draft.loaded_ranges.get(&range) else { return Ok(Need::Events(range).into()) };
         let at_close = rebuild::replay(run.state.run.clone(), range.branch, String::new(), batches);
         let at_close = at_close.map_err(|error| Failure::InvalidArgument(error.to_string()))?.pending_externals;
         let mut requests = at_close.children_with_id(&from.namespace_id, child).peekable();
@@ -228,7 +232,7 @@ pub(super) fn wait_for_writer(
 /// No child is running, unless a cluster that was active after the current run's last event has continued or started one.
 /// In a split namespace the sender has its own versions, and whoever was active for it may still start one.
 pub(super) fn wait_for_rival(draft: &Draft<'_>, message: &ExternalRequest, from: &Sender) -> Result<Response, Failure> {
-    let current = draft.current.and_then(|current| draft.runs.get(&current));
+    let current = draft.current_run();
     let is_in_other_share = NamespaceId::parse(&from.namespace_id).ok() == Some(draft.key.namespace)
         && draft.namespace.was_split_since(FailoverVersion(from.version));
     let last = match current {

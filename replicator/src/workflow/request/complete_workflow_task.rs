@@ -11,11 +11,8 @@ use proto::temporal::api::{
 };
 
 use super::{
-    find, queries,
-    savepoint::Savepoint,
-    stale_cache, start_activity,
-    start_workflow_task::{self, INLINE_REQUEST_ID},
-    terminate, updates,
+    find, queries, savepoint::Savepoint, stale_cache, start_activity, start_workflow_task,
+    start_workflow_task::INLINE_REQUEST_ID, terminate, updates,
 };
 use crate::{
     history::event::Attributes,
@@ -26,11 +23,15 @@ use crate::{
     version::Feature,
     workflow::{
         chains::succession,
-        command::{self, Completion, Refusal},
+        command,
+        command::{Completion, Refusal},
         failure,
         identity::SERVER,
         state::mutable_state::Sticky,
-        transaction::draft::{Draft, Transition},
+        transaction::{
+            changes::CloseStep,
+            draft::{Draft, Transition},
+        },
         workflow_tasks::{speculative, task_failure, transient::record_transient, workflow_task::WorkflowTask},
     },
 };
@@ -137,7 +138,10 @@ fn schedule_next_task(
         return None;
     }
     let flushed = transition.flush_buffered();
-    if flushed || completion.force_create_new_workflow_task || transition.run.changes.needs_workflow_task {
+    if flushed
+        || completion.force_create_new_workflow_task
+        || transition.run.changes.needs(CloseStep::ScheduleWorkflowTask)
+    {
         transition.schedule_workflow_task();
     }
     speculative::schedule(transition);

@@ -30,7 +30,7 @@ pub(super) fn handle(draft: &mut Draft<'_>, request: &Request) -> Result<Respons
     // In a removed namespace the run is deleted by the next request, once others have been notified of its close.
     if !stays {
         transition.run.state.local.is_deleted = true;
-        transition.run.changes.changed = true;
+        transition.run.changes.note_update();
     }
     Ok(Response::Done)
 }

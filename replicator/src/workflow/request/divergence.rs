@@ -4,7 +4,7 @@ use alloc::boxed::Box;
 
 use super::find;
 use crate::{
-    divergence::{Input, InputOutcome, InputResolution, Origin, Suppression, View},
+    divergence::{Input, InputOutcome, InputResolution, Origin, Suppression, SuppressionCause, View},
     io::{Failure, Request, Response},
     workflow::{MutableState, transaction::draft::Draft},
 };
@@ -38,9 +38,8 @@ pub(super) fn input_outcomes(draft: &Draft<'_>, request: &Request, inputs: &[Inp
     };
     let decided = &local.input_outcomes;
     // Events that only this cluster had when the run turned out to be closed remotely are not reapplied to any run.
-    let is_closed_remotely = local.suppressed_by.is_some_and(|winner| winner.run == id);
-    let discarded =
-        Some(InputResolution { outcome: InputOutcome::WorkflowClosed, into: None }).filter(|_| is_closed_remotely);
+    let is_closed_remotely = local.suppressed_by.is_some_and(|it| it.cause(id) == SuppressionCause::RemoteClose);
+    let discarded = is_closed_remotely.then_some(InputResolution { outcome: InputOutcome::WorkflowClosed, into: None });
     let current = draft.current.and_then(|current| Some((current, &draft.runs.get(&current)?.state)));
     let seen = |input: &Input| {
         let (run, state) = current?;

@@ -20,8 +20,8 @@ use proto::{
 use super::{Handled, ask_handler, cancel, compensation, find, signal, start, terminate};
 use crate::{
     history::{
-        EventRange,
-        event::{self, Attributes, ExternalEvent},
+        EventRange, event,
+        event::{Attributes, ExternalEvent},
     },
     ids::{EventId, NamespaceId, RunId},
     io::{CallOutcome, Failure, Request, Response},
@@ -40,7 +40,11 @@ use crate::{
         },
         identity::SERVER,
         kinds::schedules,
-        transaction::draft::{Draft, Need, Transition},
+        transaction::{
+            changes::ChangeKind,
+            draft::{Draft, Transition},
+            postponed::{Need, Postponed},
+        },
     },
 };
 
@@ -134,7 +138,7 @@ fn start_child(
 /// Whether the start would replace a closed run whose close the parent may yet take for the result of the child that it is starting.
 /// The new run would then go on without a parent. The replaced run is an orphan, or the same event has initiated it and it was deleted.
 fn is_close_of_earlier_child_under_way(draft: &Draft<'_>, from: &Sender, body: &StartChild) -> bool {
-    let Some(current) = draft.current.and_then(|current| draft.runs.get(&current)) else { return false };
+    let Some(current) = draft.current_run() else { return false };
     let state = &current.state;
     let is_deleted_child = !state.is_visible() && compensation::is_initiated_by(state, from);
     let is_orphan = compensation::find_orphan(draft, from, &body.parent_history).is_some();
@@ -147,7 +151,7 @@ fn may_restart(draft: &Draft<'_>, from: &Sender) -> bool {
     if let Some(run) = current_child(draft, from) {
         return draft.runs[&run].state.execution.close().is_none_or(|close| !close.lost && close.next_run.is_none());
     }
-    let is_deleted = draft.tombstoned_version.is_some() || draft.runs.values().any(|run| !run.state.is_visible());
+    let is_deleted = draft.erased.highest_version.is_some() || draft.runs.values().any(|run| !run.state.is_visible());
     // An earlier child may have had the same id. A run that started later has superseded the lost one.
     let is_superseded = |run: RunId| from.version < draft.runs[&run].state.execution.start.version.0;
     !is_deleted && !draft.resolve(None).is_some_and(is_superseded)
@@ -302,7 +306,7 @@ fn report_close(draft: &mut Draft<'_>, request: &Request, from: &Sender, mut las
             if draft.absent.contains(&next) {
                 return Err(find::missing(request));
             }
-            return Ok(Handled::Needs(Need::Run(next)));
+            return Ok(Need::Run(next).into());
         }
         last = next;
     };
@@ -311,7 +315,7 @@ fn report_close(draft: &mut Draft<'_>, request: &Request, from: &Sender, mut las
         // The winning run was removed, or has not reached this cluster yet.
         let is_winner_in_flight = *draft.current == Some(last)
             && state.local.suppressed_by.is_none()
-            && draft.tombstoned_version <= Some(state.last_write_version());
+            && draft.erased.highest_version <= Some(state.last_write_version());
         return if is_winner_in_flight { done } else { Err(find::missing(request)) };
     }
     if is_ignored_twin(draft, last, request.run, from) {
@@ -322,15 +326,15 @@ fn report_close(draft: &mut Draft<'_>, request: &Request, from: &Sender, mut las
         return done;
     }
     if run.changes.is_touched() {
-        return Ok(Handled::AfterWrite);
+        return Ok(Handled::Postponed(Postponed::AfterWrite));
     }
     let branch = run.state.histories.current().branch.clone();
     let end = EventRange { branch, first: close.batch, end: close.event.next() };
-    let Some(batches) = draft.loaded_ranges.get(&end) else { return Ok(Handled::Needs(Need::Events(end))) };
+    let Some(batches) = draft.loaded_ranges.get(&end) else { return Ok(Need::Events(end).into()) };
     let closed = batches.iter().flat_map(|batch| batch.events()).find(|event| event.event_id == close.event.0);
     if closed.is_some_and(|closed| run.state.renotify_parent(closed)) {
-        run.changes.is_bookkeeping = true;
-        run.changes.changed = true;
+        run.changes.kind = ChangeKind::Bookkeeping;
+        run.changes.note_update();
     }
     done
 }

@@ -4,13 +4,16 @@ use alloc::{boxed::Box, vec::Vec};
 
 use super::terminate;
 use crate::{
-    history::event::{self, HistoryEvent},
+    history::{event, event::HistoryEvent},
     ids::{EventId, RunId},
     io::{Call, Failure, Measure, Report},
     workflow::{
         identity::SERVER,
         state::items::AnyItemCollection,
-        transaction::draft::{Draft, Run},
+        transaction::{
+            changes::CloseStep,
+            draft::{Draft, Run},
+        },
     },
 };
 
@@ -74,7 +77,10 @@ pub(crate) fn enforce(draft: &mut Draft<'_>, snapshot: Snapshot) -> Result<(), F
 fn count(run: &Run, first: EventId) -> i64 {
     let (state, changes) = (&run.state, &run.changes);
     let last = state.next_event_id().previous().0;
-    if changes.needs_workflow_task && state.workflow_task.pending.is_none() && !state.execution.backoff_pending {
+    if changes.needs(CloseStep::ScheduleWorkflowTask)
+        && state.workflow_task.pending.is_none()
+        && !state.execution.backoff_pending
+    {
         return last + 1;
     }
     let is_from_outside = |event: &&HistoryEvent| {

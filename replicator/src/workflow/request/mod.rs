@@ -65,7 +65,10 @@ use alloc::boxed::Box;
 use super::{
     conflicts::failover,
     kinds::{batch_jobs, schedules, standalone_activities, standalone_operations},
-    transaction::draft::{Draft, Need},
+    transaction::{
+        draft::Draft,
+        postponed::{Need, Postponed},
+    },
     views::describe,
 };
 use crate::{
@@ -80,10 +83,14 @@ pub enum Handled {
     Replied(Response),
     /// The response comes later, through the replies of a draft.
     Deferred,
-    /// This has to be loaded first. The request itself changed nothing.
-    Needs(Need),
-    /// The draft's changes so far have to be written first.
-    AfterWrite,
+    /// A read or a write must come first. The request itself changed nothing.
+    Postponed(Postponed),
+}
+
+impl From<Need> for Handled {
+    fn from(need: Need) -> Self {
+        Self::Postponed(need.into())
+    }
 }
 
 /// Handle a request: return what it reads, or make the change that it asks for.
@@ -102,7 +109,9 @@ pub fn handle(draft: &mut Draft<'_>, id: RequestId, request: &Request) -> Result
         }
         Call::PollUpdate(poll) => return update::poll(draft, id, request, poll),
         // Wait for the write, so that whoever reads the run's events next finds complete batches.
-        Call::View | Call::UnconfirmedView if is_being_written(draft, request) => return Ok(Handled::AfterWrite),
+        Call::View | Call::UnconfirmedView if is_being_written(draft, request) => {
+            return Ok(Handled::Postponed(Postponed::AfterWrite));
+        }
         Call::View | Call::UnconfirmedView => return view::handle(draft, request).map(Handled::Replied),
         Call::Divergence => return divergence::handle(draft, request).map(Handled::Replied),
         Call::InputOutcomes(inputs) => return divergence::input_outcomes(draft, request, inputs).map(Handled::Replied),

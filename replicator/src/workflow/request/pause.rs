@@ -17,7 +17,10 @@ use crate::{
     workflow::{
         EventMeta, MutableState,
         identity::SERVER,
-        transaction::draft::{Draft, Transition},
+        transaction::{
+            changes::CloseStep,
+            draft::{Draft, Transition},
+        },
     },
 };
 
@@ -81,7 +84,7 @@ pub(crate) fn record(transition: &mut Transition<'_>, attributes: Attributes, me
         transition.schedule_workflow_task_ignoring_backoff();
     }
     // Visibility shows the change immediately, even if the event is buffered.
-    transition.run.changes.visibility_changed = true;
+    transition.run.changes.request(CloseStep::WriteVisibility);
 }
 
 /// Reject an update while its run is paused.

@@ -4,11 +4,8 @@
 //! no response, retries at the winner. If the update was reapplied there and the run has continued as new since, the retry
 //! must get that result.
 
-use alloc::boxed::Box;
-
 use proto::temporal::api::{common::v1::Payloads, update::v1::Request as UpdateRequest};
 
-use super::Handled;
 use crate::{
     divergence::Origin,
     history::event::{Attributes, HistoryEvent},
@@ -16,7 +13,10 @@ use crate::{
     workflow::{
         chains::{record::InputId, reset},
         messages::{update::Progress, updates_in_memory::id_of},
-        transaction::draft::{Draft, Need, Run},
+        transaction::{
+            draft::{Draft, Run},
+            postponed::{Need, Postponed},
+        },
     },
 };
 
@@ -25,11 +25,10 @@ use crate::{
 /// # Errors
 ///
 /// What must happen first.
-pub(super) fn find(draft: &Draft<'_>, run: RunId, update: &UpdateRequest) -> Result<Option<RunId>, Box<Handled>> {
+pub(super) fn find(draft: &Draft<'_>, run: RunId, update: &UpdateRequest) -> Result<Option<RunId>, Postponed> {
     // The events of a run that this draft has closed cannot be read yet. An open run may change without a write.
     let is_touched = || draft.runs.values().any(|run| !run.state.is_open() && run.changes.is_touched());
-    search(draft, run, update)
-        .map_err(|need| Box::new(if is_touched() { Handled::AfterWrite } else { Handled::Needs(need) }))
+    search(draft, run, update).map_err(|need| if is_touched() { Postponed::AfterWrite } else { need.into() })
 }
 
 fn search(draft: &Draft<'_>, run: RunId, update: &UpdateRequest) -> Result<Option<RunId>, Need> {

@@ -51,8 +51,7 @@ pub(super) fn handle(
     let excluded = excluded(params)?;
     let chain = match chain(draft, base, !(excluded.signals && excluded.updates)) {
         Ok(chain) => chain,
-        Err(Obstacle::Needs(need)) => return Ok(Handled::Needs(need)),
-        Err(Obstacle::Unwritten) => return Ok(Handled::AfterWrite),
+        Err(Obstacle::Postponed(until)) => return Ok(Handled::Postponed(until)),
         Err(Obstacle::Refused(failure)) => return Err(failure),
     };
     let id = draft.entropy.run_id_at(draft.now);

@@ -10,7 +10,10 @@ use crate::{
     workflow::{
         MutableState,
         chains::reset,
-        transaction::draft::{Draft, Need, Run},
+        transaction::{
+            draft::{Draft, Run},
+            postponed::{Need, Postponed},
+        },
     },
 };
 
@@ -19,10 +22,8 @@ pub(super) type Chain = Vec<(RunId, EventRange)>;
 
 /// Why the chain cannot be built.
 pub(super) enum Obstacle {
-    /// This has to be loaded first.
-    Needs(Need),
-    /// The draft's changes so far have to be written first.
-    Unwritten,
+    /// A read or a write must come first.
+    Postponed(Postponed),
     /// The reset is rejected.
     Refused(Failure),
 }
@@ -87,19 +88,16 @@ fn retained_run<'a>(draft: &'a Draft<'_>, id: RunId) -> Result<Option<&'a Run>, 
     match draft.runs.get(&id) {
         Some(run) => Ok(run.state.is_visible().then_some(run)),
         None if draft.absent.contains(&id) => Ok(None),
-        None => Err(Obstacle::Needs(Need::Run(id))),
+        None => Err(Obstacle::Postponed(Need::Run(id).into())),
     }
 }
 
 fn add(draft: &Draft<'_>, chain: &mut Chain, id: RunId, range: EventRange) -> Result<(), Obstacle> {
     check_length(chain)?;
-    let changes = &draft.runs[&id].changes;
-    if !changes.batches.is_empty() || !changes.events.is_empty() {
-        return Err(Obstacle::Unwritten);
+    if draft.runs[&id].changes.has_new_events() {
+        return Err(Obstacle::Postponed(Postponed::AfterWrite));
     }
-    if !draft.loaded_ranges.contains_key(&range) {
-        return Err(Obstacle::Needs(Need::Events(range)));
-    }
+    draft.events(&range).map_err(|need| Obstacle::Postponed(need.into()))?;
     chain.push((id, range));
     Ok(())
 }

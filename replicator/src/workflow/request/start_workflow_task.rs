@@ -16,6 +16,7 @@ use crate::{
     workflow::{
         MutableState,
         transaction::{
+            changes::CloseStep,
             draft::{Draft, Run, Transition},
             limits::RunLimits,
         },
@@ -51,7 +52,7 @@ pub(super) fn handle(
             return Err(find::no_task());
         }
         None if transition.is_bound_to_other_version(worker.as_ref()) => {
-            transition.run.changes.needs_redispatch = true;
+            transition.run.changes.request(CloseStep::Redispatch);
             return Err(find::no_task());
         }
         None => {
@@ -104,7 +105,7 @@ pub(in crate::workflow) fn start(transition: &mut Transition<'_>, request_id: &s
         if task.is_speculative() {
             speculative::note_change(transition.run);
         } else {
-            transition.run.changes.changed = true;
+            transition.run.changes.note_update();
         }
         // The worker gets complete batches up to here, and the task's own events separately.
         transition.run.changes.finish_batch();

@@ -43,7 +43,7 @@ pub(super) fn handle(
     let update = update_request(params)?;
     if updates::status(&draft.runs[&run], id_of(update)).is_none() {
         match reapplied_updates::find(draft, run, update) {
-            Err(first) => return Ok(*first),
+            Err(until) => return Ok(Handled::Postponed(until)),
             Ok(Some(earlier)) => return wait(draft, id, earlier, params, None),
             Ok(None) => {}
         }

@@ -58,7 +58,7 @@ pub(super) fn handle(
     }
     let running = draft.resolve(None).filter(|run| draft.runs[run].state.execution.is_running());
     match running.map_or(Ok(None), |run| reapplied_updates::find(draft, run, asked)) {
-        Err(first) => return Ok(*first),
+        Err(until) => return Ok(Handled::Postponed(until)),
         Ok(Some(earlier)) => {
             let StartWorkflowExecutionResponse { run_id, status, .. } = start::start_response(draft, earlier, false);
             let response = Box::new(StartWorkflowExecutionResponse { run_id, status, ..Default::default() });

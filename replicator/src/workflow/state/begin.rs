@@ -13,8 +13,8 @@ use super::{
 };
 use crate::{
     history::{
-        Branch, HistoryBatch,
-        event::{self, Attributes, HistoryEvent},
+        Branch, HistoryBatch, event,
+        event::{Attributes, HistoryEvent},
     },
     ids::{EventId, RunId, RunKey, TaskId},
     version::{VersionHistories, VersionHistory, VersionHistoryItem},
@@ -28,7 +28,8 @@ use crate::{
         nexus::{Callbacks, Operations},
         tasks::timer::Timers,
         transaction::{
-            draft::{Changes, Draft, Run},
+            changes::{Changes, CloseStep},
+            draft::{Draft, Run},
             transition::{EventMeta, new_event},
         },
         versions::versioning,
@@ -107,7 +108,7 @@ impl Run {
         batch: HistoryBatch,
     ) -> Result<Self, ApplyError> {
         let state = MutableState::from_start_event(run, branch, request_id, &batch.events()[0])?;
-        let changes = Changes { created: true, visibility_changed: true, ..Changes::default() };
+        let changes = Changes::of_new_run();
         let mut run = Self {
             state,
             changes,
@@ -140,8 +141,7 @@ impl Run {
         }
         // The workflow task that carried updates is stale too.
         self.updates.sent.clear();
-        self.changes.passive = true;
-        self.changes.changed = true;
+        self.changes.note_replicated();
         self.changes.batches.push(batch);
         Ok(())
     }
@@ -149,7 +149,7 @@ impl Run {
 
 impl Draft<'_> {
     /// Start a run and make it current. Its first workflow task is scheduled when the draft is closed, if the run's
-    /// changes request one (`needs_workflow_task`) and no backoff delays it.
+    /// changes request one ([`CloseStep::ScheduleWorkflowTask`]) and no backoff delays it.
     pub fn create_run(
         &mut self,
         run: RunId,
@@ -169,14 +169,9 @@ impl Draft<'_> {
         let event = new_event(at, self.task_ids.next(), attributes, meta);
         let state = MutableState::from_start_event(key, branch, request_id, &event)
             .expect("a locally written start event is valid");
-        let changes = Changes {
-            events: [event].into(),
-            created: true,
-            changed: true,
-            needs_workflow_task: true,
-            visibility_changed: true,
-            ..Changes::default()
-        };
+        let mut changes = Changes::of_new_run();
+        changes.push_own_event(event);
+        changes.request(CloseStep::ScheduleWorkflowTask);
         let new = Run {
             state,
             changes,

@@ -8,7 +8,7 @@ use alloc::{string::String, vec::Vec};
 
 use super::{execution::Execution, items::AnyItemCollection, table::Table};
 use crate::{
-    divergence::{InputResolution, Origin, Suppression},
+    divergence::{InputResolution, Origin, Suppression, SuppressionCause},
     history::event::HistoryEvent,
     ids::{EventId, RecordVersion, RunId, RunKey, TaskId},
     time::Timestamp,
@@ -123,9 +123,8 @@ pub struct Local {
     pub has_late_branch: bool,
     /// The last event that a peer had when it deleted the run, if the run had progressed further here.
     pub survived_deletion: Option<VersionHistoryItem>,
-    /// The shard's next task id when this cluster first wrote the run. Zero if unknown, or if the run won over an older
-    /// run that another cluster has open.
-    pub first_write_task_id: TaskId,
+    /// When this cluster first wrote the run.
+    pub first_write: FirstWrite,
     /// The replication task that carried the run's close to other clusters. Zero if there was none, or if unknown.
     pub close_replication_task_id: TaskId,
     /// The sticky queue of the worker that has the run cached, and its timeout.
@@ -134,6 +133,33 @@ pub struct Local {
     pub abandoned_activities: Vec<proto::temporal::api::workflow::v1::PendingActivityInfo>,
     /// The branches that a repair has replaced. They are deleted with the run.
     pub replaced_branches: Vec<crate::history::Branch>,
+}
+
+/// When a cluster first wrote a run. No peer can have received the run from this cluster before.
+#[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
+pub enum FirstWrite {
+    /// At any time. That is also recorded for a run that has won over an older run which another cluster has open.
+    #[default]
+    Unknown,
+    /// When this was the shard's next task id.
+    At(TaskId),
+}
+
+impl FirstWrite {
+    /// Reads the stored form, in which zero means that the first write is unknown.
+    #[must_use]
+    pub fn from_stored(id: i64) -> Self {
+        if id == 0 { Self::Unknown } else { Self::At(TaskId(id)) }
+    }
+
+    /// The lowest task id that the first write can have had. This is also the stored form.
+    #[must_use]
+    pub fn earliest(self) -> TaskId {
+        match self {
+            Self::Unknown => TaskId(0),
+            Self::At(id) => id,
+        }
+    }
 }
 
 /// Why a run is hidden. It does not exist for callers, and is an ordinary run for replication. The numbers are stored.
@@ -182,6 +208,26 @@ impl MutableState {
     #[must_use]
     pub fn next_event_id(&self) -> EventId {
         self.histories.current().versions.last().event_id.next()
+    }
+
+    /// Whether the last event came from an import. Imported events have negative task ids, so that the events of any
+    /// shard are newer.
+    #[must_use]
+    pub fn is_imported(&self) -> bool {
+        self.last_event_task_id < TaskId(0)
+    }
+
+    /// What suppressed the run, if anything.
+    #[must_use]
+    pub fn suppression_cause(&self) -> Option<SuppressionCause> {
+        self.local.suppressed_by.map(|suppression| suppression.cause(self.run.run))
+    }
+
+    /// Whether the run is closed here, and was closed differently in a cluster that has erased it. Events after that remote
+    /// close are ignored when the run is compared with its successors.
+    #[must_use]
+    pub fn is_closed_remotely(&self) -> bool {
+        !self.is_open() && self.suppression_cause() == Some(SuppressionCause::RemoteClose)
     }
 
     /// Version of the last event.

@@ -26,7 +26,10 @@ use crate::{
         conflicts::failover,
         failure, request,
         retry::Decision,
-        transaction::draft::{Draft, Transition},
+        transaction::{
+            changes::{ChangeKind, CloseStep, TransactionPolicy},
+            draft::{Draft, Transition},
+        },
         workflow_tasks::{speculative, task_failure, workflow_task::WorkflowTask},
     },
 };
@@ -48,15 +51,14 @@ pub fn fire(draft: &mut Draft<'_>, task: &HistoryTask) -> TimerOutcome {
     let TaskKind::Timer(timer) = task.kind else { return TimerOutcome::Stale };
 
     let Some(entry) = draft.runs.get_mut(&run) else { return TimerOutcome::Stale };
-    let is_untouched = !entry.changes.is_touched();
     // The task is no longer in a queue.
     let was_outstanding = entry.state.forget_task(task);
-    entry.changes.changed = true;
-    if let TimerTask::Archive = timer {
+    if timer == TimerTask::Archive && entry.state.is_open() {
         // A standby runs this timer too, and must decide nothing for an open run.
-        if entry.state.is_open() && is_untouched {
-            (entry.changes.passive, entry.changes.is_bookkeeping) = (true, true);
-        }
+        entry.changes.note_bookkeeping(TransactionPolicy::Passive);
+    }
+    entry.changes.note_update();
+    if let TimerTask::Archive = timer {
         return TimerOutcome::Changed;
     }
     if let TimerTask::Retention = timer {
@@ -87,12 +89,13 @@ pub fn fire(draft: &mut Draft<'_>, task: &HistoryTask) -> TimerOutcome {
         TimerTask::ActivityTimeout => time_out_activities(&mut transition),
         // The attempt is due. With the retry timer gone, task generation adds a transfer task.
         TimerTask::ActivityRetry { scheduled, attempt } => {
-            transition.run.changes.is_bookkeeping = !failed_over;
+            transition.run.changes.kind =
+                if failed_over { ChangeKind::StateTransition } else { ChangeKind::Bookkeeping };
             transition.activity(scheduled).is_some_and(|activity| activity.attempt == attempt)
         }
         TimerTask::UserTimer => fire_timers(&mut transition) | transition.time_out_operations(),
         TimerTask::WorkflowBackoff if transition.run.state.is_schedule() => {
-            transition.run.changes.needs_workflow_task = true;
+            transition.run.changes.request(CloseStep::ScheduleWorkflowTask);
             true
         }
         TimerTask::WorkflowBackoff => {

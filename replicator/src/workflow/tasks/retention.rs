@@ -12,7 +12,10 @@ use crate::{
     workflow::{
         MutableState,
         state::{execution::Phase, mutable_state::Hidden},
-        transaction::draft::{Draft, Run},
+        transaction::{
+            changes::CloseStep,
+            draft::{Draft, Run},
+        },
     },
 };
 
@@ -30,8 +33,8 @@ pub(super) fn expire(draft: &mut Draft<'_>, id: RunId) -> bool {
     // The settling of a loser reads the winner and its predecessors.
     let is_needed = draft.horizon != Horizon::Untracked
         && may_have_to_act(draft, state)
-        && !draft.unsettled_runs.is_empty()
-        && !draft.unsettled_runs.contains(&id);
+        && !draft.pending.unsettled_runs.is_empty()
+        && !draft.pending.unsettled_runs.contains(&id);
     let needed_for = is_needed.then_some(RETRY_INTERVAL).or_else(|| wait_for_temporal(draft, state));
     let run = draft.runs.get_mut(&id).expect("it was just read");
     if let Some(time) = postponed {
@@ -40,7 +43,7 @@ pub(super) fn expire(draft: &mut Draft<'_>, id: RunId) -> bool {
     }
     let Some(delay) = unstable_for.or(needed_for) else { return true };
     run.hide(run.state.local.hidden.unwrap_or(Hidden::Expired));
-    run.changes.awaits_stability = unstable_for.is_some();
+    run.changes.set(CloseStep::AwaitStability, unstable_for.is_some());
     run.set_retention_timer(now + delay);
     false
 }
@@ -122,20 +125,25 @@ pub(crate) fn hide_deleted(draft: &mut Draft<'_>, id: RunId) {
     let run = draft.runs.get_mut(&id).expect("the run is loaded");
     run.hide(Hidden::Deleted);
     run.state.local.is_deleted = false;
-    (run.changes.is_destabilized, run.changes.awaits_stability) = (true, delay.is_some());
+    run.changes.request(CloseStep::Destabilize);
+    run.changes.set(CloseStep::AwaitStability, delay.is_some());
     run.set_retention_timer(draft.now + delay.unwrap_or_default());
 }
 
 impl Run {
     fn hide(&mut self, why: Hidden) {
         self.note_bookkeeping();
-        self.changes.is_hidden |= self.state.local.hidden.replace(why).is_none();
+        if self.state.local.hidden.replace(why).is_none() {
+            self.changes.request(CloseStep::Hide);
+        }
     }
 
     /// Shows a deleted run again, because a cluster that did not know of the deletion has continued it.
     pub(crate) fn unhide(&mut self) {
         self.state.local.is_deleted = false;
-        self.changes.visibility_changed |= self.state.local.hidden.take().is_some();
+        if self.state.local.hidden.take().is_some() {
+            self.changes.request(CloseStep::WriteVisibility);
+        }
     }
 
     fn set_retention_timer(&mut self, time: Timestamp) {
@@ -147,10 +155,12 @@ impl Run {
     /// Sets the timer of a run that has become a zombie, and clears that of any other.
     pub(in crate::workflow) fn schedule_zombie_check(&mut self, now: Timestamp) {
         let check = &mut self.state.local.zombie_check;
-        self.changes.was_zombie |= check.is_some();
+        if check.is_some() {
+            self.changes.request(CloseStep::RenewReapplicationTask);
+        }
         if self.state.execution.is_zombie() != check.is_some() {
             *check = check.is_none().then_some(now + ZOMBIE_CHECK_DELAY);
-            self.changes.is_destabilized = true;
+            self.changes.request(CloseStep::Destabilize);
         }
     }
 }

@@ -20,7 +20,7 @@ use crate::{
         conflicts::input_outcomes,
         kinds::schedules::temporal,
         nexus,
-        transaction::draft::TaskIds,
+        transaction::task_ids::TaskIds,
     },
 };
 

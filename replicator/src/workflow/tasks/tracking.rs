@@ -4,8 +4,9 @@ use alloc::vec::Vec;
 
 use super::outstanding::WorkflowTaskRef;
 use crate::{
+    ids::TaskId,
     task::{Category, HistoryTask, TaskKey, TaskKind, TimerTask, TransferTask},
-    workflow::MutableState,
+    workflow::{MutableState, state::mutable_state::FirstWrite},
 };
 
 impl MutableState {
@@ -24,9 +25,13 @@ impl MutableState {
                 task.key.id.0 += offset;
             }
         }
-        // Zero means that the id is not known.
-        let marks = [&mut self.local.first_write_task_id, &mut self.local.close_replication_task_id];
-        marks.into_iter().filter(|id| id.0 != 0).for_each(|id| id.0 += offset);
+        if let FirstWrite::At(id) = &mut self.local.first_write {
+            id.0 += offset;
+        }
+        let is_close_replicated = self.local.close_replication_task_id != TaskId(0);
+        if is_close_replicated {
+            self.local.close_replication_task_id.0 += offset;
+        }
     }
 
     /// Stop tracking a queued task that has fired or is obsolete. If the state still needs such a task, a new one is

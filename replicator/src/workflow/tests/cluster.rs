@@ -40,8 +40,11 @@ use crate::{
         ClosedDraft, EventMeta, MutableState,
         activities::activity::{Activity, ActivityStart, Heartbeat},
         transaction::{
-            draft::{Draft, Run, TaskIds, Transition},
+            changes::CloseStep,
+            draft::{Draft, Run, Transition},
             limits::RunLimits,
+            surroundings::{ErasedRuns, PendingWork, VersionFloor},
+            task_ids::TaskIds,
         },
         workflow_tasks::workflow_task::WorkflowTaskStart,
     },
@@ -111,16 +114,10 @@ impl Cluster {
             backlogs: &crate::queue::Backlogs::default(),
             loaded_ranges: &self.read,
             absent: &BTreeSet::new(),
-            is_recovering: false,
-            fetched_gaps: &BTreeMap::new(),
-            quarantined: &BTreeSet::new(),
-            tombstoned_version: None,
-            has_expired_tombstone: false,
-            deleted_clock: None,
-            deleted_run: None,
-            version_floor: Some(Default::default()),
+            version_floor: VersionFloor::At(Default::default()),
             horizon: crate::stability::Horizon::Untracked,
-            unsettled_runs: &[],
+            erased: ErasedRuns::default(),
+            pending: PendingWork { unsettled_runs: &[], fetched_gaps: &BTreeMap::new(), quarantined: &BTreeSet::new() },
             now: self.now,
             entropy: &mut self.entropy,
             task_ids: &mut self.task_ids,
@@ -413,7 +410,7 @@ impl Transition<'_> {
             reasons: Vec::new(),
             is_outdated: false,
         });
-        self.run.changes.changed = true;
+        self.run.changes.note_update();
     }
 
     /// Write the events of a transient task that is about to complete.
@@ -452,8 +449,8 @@ impl Transition<'_> {
         let (now, version, state) = (self.now, self.version, &mut self.run.state);
         let (last, base) = (state.next_event_id().previous(), state.execution.start.task_timeout());
         state.workflow_task.schedule_transient(last, now, version, base);
-        self.run.changes.changed = true;
-        self.run.changes.needs_workflow_task = true;
+        self.run.changes.note_update();
+        self.run.changes.request(CloseStep::ScheduleWorkflowTask);
     }
 
     pub(super) fn start_activity(&mut self, scheduled: EventId) {
@@ -487,7 +484,7 @@ impl Transition<'_> {
     fn change_activity(&mut self, scheduled: EventId, change: impl FnOnce(&mut Activity)) {
         change(self.run.state.activities.table.get_mut(&scheduled).expect("it is pending"));
         self.run.changes.synced_activities.insert(scheduled);
-        self.run.changes.changed = true;
+        self.run.changes.note_update();
     }
 }
 

@@ -173,7 +173,7 @@ fn act(t: &mut Transition<'_>, step: &Step) {
         Step::Sticky(true) => {
             let sticky = Sticky { task_queue: "mine".to_string(), schedule_to_start: Duration::from_secs(5) };
             t.run.state.local.sticky = Some(sticky);
-            t.run.changes.changed = true;
+            t.run.changes.note_update();
         }
         Step::Sticky(false) => t.clear_sticky(),
         Step::Terminate => t.terminate(),
@@ -244,8 +244,10 @@ fn follow(passive: &mut Cluster, active: &Cluster, closed: &ClosedDraft) {
                 let replicated = SyncActivityTaskAttributes::decode(attributes.clone()).expect("what we wrote");
                 let changed_at = active.state().histories.current().versions.last();
                 let run = draft.runs.get_mut(&id).expect("it was started");
-                run.changes.passive = true;
-                run.changes.changed |= sync_activity::apply(&mut run.state, &replicated, changed_at);
+                run.changes.make_passive();
+                if sync_activity::apply(&mut run.state, &replicated, changed_at) {
+                    run.changes.note_update();
+                }
                 assert!(
                     !sync_activity::apply(&mut run.state, &replicated, changed_at),
                     "telling it again changes nothing"

@@ -1,17 +1,21 @@
 //! Which tasks a run has over its lifetime.
 
-use super::cluster::{Cluster, namespace, start};
-use crate::{
-    ids::EventId,
-    task::{TaskKind, TimerTask, TransferTask},
-    time::Timestamp,
-    workflow::state::{execution::Phase, mutable_state::Sticky},
-};
 use core::time::Duration;
 use std::{
     format,
     string::{String, ToString},
     vec::Vec,
+};
+
+use super::cluster::{Cluster, namespace, start};
+use crate::{
+    ids::EventId,
+    task::{TaskKind, TimerTask, TransferTask},
+    time::Timestamp,
+    workflow::{
+        state::{execution::Phase, mutable_state::Sticky},
+        transaction::changes::CloseStep,
+    },
 };
 
 #[test]
@@ -93,7 +97,7 @@ fn a_heartbeat_leaves_the_earlier_timer_alone() {
     cluster.transact(|draft| {
         let run = draft.runs.get_mut(&run).unwrap();
         assert!(run.state.forget_task(&timer));
-        run.changes.changed = true;
+        run.changes.note_update();
     });
     check(&cluster, "act-timeout@8");
 }
@@ -110,7 +114,7 @@ fn a_retry_waits_then_is_dispatched() {
     cluster.tasks.remove(&(retry.kind.category(), retry.key));
     cluster.step(|t| {
         assert!(t.run.state.forget_task(&retry));
-        t.run.changes.changed = true;
+        t.run.changes.note_update();
     });
     check(&cluster, "act-timeout@30 act5#2");
 }
@@ -154,8 +158,8 @@ fn a_zombie_loses_its_tasks_and_a_revived_run_regains_them() {
             *draft.current = (phase == Phase::Running).then_some(run);
             let t = draft.transition(run).unwrap();
             t.run.state.execution.phase = phase;
-            t.run.changes.regenerate_tasks = true;
-            t.run.changes.changed = true;
+            t.run.changes.request(CloseStep::RegenerateTasks);
+            t.run.changes.note_update();
         });
         task_summary(&cluster)
     };
@@ -175,7 +179,7 @@ fn regeneration_heals_what_is_missing() {
         t.run.state.local.outstanding = Default::default();
         t.run.state.activities.table.get_mut(&EventId(5)).unwrap().task = None;
         t.run.state.activities.table.take_changed();
-        t.run.changes.regenerate_tasks = true;
+        t.run.changes.request(CloseStep::RegenerateTasks);
     });
     assert_eq!(task_summary(&cluster), before);
 }

@@ -5,8 +5,10 @@ use alloc::{boxed::Box, collections::BTreeMap, string::String, vec::Vec};
 use prost::Message;
 
 use super::{
-    draft::{Changes, Draft, Run, TaskIds},
+    changes::{ChangeKind, Changes, CloseStep},
+    draft::{Draft, Run},
     growth::HistoryStats,
+    task_ids::TaskIds,
 };
 use crate::{
     defects::{Defect, planted},
@@ -23,7 +25,7 @@ use crate::{
         activities::{activity::Activity, sync_activity},
         conflicts::clock::RunClock,
         request,
-        state::{checked::ItemChecksums, execution::Phase},
+        state::{checked::ItemChecksums, execution::Phase, mutable_state::FirstWrite},
         tasks::task_generation::{Scope, TaskDiff},
         workflow_tasks::speculative,
     },
@@ -70,7 +72,7 @@ impl Draft<'_> {
         self.inherit_orphans();
         // Existing runs come first: peers must receive a run's close before the run that replaces it.
         let (created, older): (Vec<RunId>, Vec<RunId>) =
-            self.runs.keys().partition(|run| self.runs[run].changes.created);
+            self.runs.keys().partition(|run| self.runs[run].changes.is_created());
         let touched = |run: &RunId| self.runs[run].changes.is_touched();
         let order: Vec<RunId> = older.into_iter().chain(created).filter(touched).collect();
         for run in &order {
@@ -93,8 +95,9 @@ impl Draft<'_> {
         for id in &order {
             let run = self.runs.get_mut(id).expect("a key of the map");
             run.changes.sends_buffer = sends_buffer;
-            let replicates = !run.changes.passive && self.namespace.has_members_other_than(self.topology.current());
-            let before = (!run.changes.passive).then(|| HistoryStats::stored(run));
+            let replicates =
+                !run.changes.is_passive() && self.namespace.has_members_other_than(self.topology.current());
+            let before = (!run.changes.is_passive()).then(|| HistoryStats::stored(run));
             closed.write_run(run, self.now, self.task_ids, self.backlogs, replicates.then_some(&piggybacked));
             closed.reports.extend(before.into_iter().flat_map(|before| self.limits.warnings(run, before)));
         }
@@ -108,7 +111,7 @@ impl Draft<'_> {
     /// A workflow whose current run was deleted has no current run. An older closed run neither stays nor becomes
     /// current, even in a cluster that never had the deleted run.
     fn clear_stale_current(&mut self) {
-        let Some(deleted) = self.deleted_clock else { return };
+        let Some(deleted) = self.erased.deleted_clock else { return };
         let precedes_deleted = |run: &Run| !run.state.is_open() && RunClock::from_state(&run.state) < deleted;
         self.current.take_if(|current| self.runs.get(current).is_some_and(|run| precedes_deleted(run)));
     }
@@ -117,16 +120,13 @@ impl Draft<'_> {
     fn check_phases(&self) {
         for (id, run) in self.runs.iter() {
             let is_current = *self.current == Some(*id);
-            let has_own_events =
-                !run.changes.passive && (!run.changes.batches.is_empty() || !run.changes.events.is_empty());
+            let has_own_events = !run.changes.is_passive() && run.changes.has_new_events();
             let is_suspended = self.namespace.may_write(self.assignment, self.topology.current()) && !self.is_active();
-            debug_assert!(
-                !(self.is_recovering || is_suspended) || !has_own_events,
-                "run {id} is written during a recovery"
-            );
+            let may_write = !self.is_recovering() && !is_suspended;
+            assert!(may_write || !has_own_events, "invariant 4: run {id} is written during a recovery");
             match run.state.execution.phase {
-                Phase::Running => assert!(is_current, "run {id} is running but not current"),
-                Phase::Zombie => assert!(!is_current, "run {id} is current and a zombie"),
+                Phase::Running => assert!(is_current, "invariant 5: run {id} is running but not current"),
+                Phase::Zombie => assert!(!is_current, "invariant 5: run {id} is current and a zombie"),
                 Phase::Closed(_) => {}
             }
         }
@@ -135,33 +135,37 @@ impl Draft<'_> {
     /// Finalise a run: flush buffered events, schedule a workflow task if needed, close the open batch, and set the
     /// deletion time.
     fn finish(&mut self, id: RunId) {
-        let (now, retention) = (self.now, self.namespace.retention);
+        let now = self.now;
+        let retention = self.namespace.retention;
         // A history file may be older than the retention period, which therefore counts from its import.
-        let is_imported = self.runs[&id].state.last_event_task_id.0 < 0;
+        let is_imported = self.runs[&id].state.is_imported();
         let loaded_at =
             (is_imported && !self.namespace.is_importing() && !self.namespace.is_replicated()).then_some(self.now);
         let archive_at = archival::due(self.namespace, self.topology.current(), &self.key.workflow, self.now);
         self.drop_obsolete_peer_events(id);
         self.drop_unsupported_compensations(id);
         let mut transition = self.transition(id).expect("a key of the map");
-        if !transition.run.changes.passive {
+        if !transition.run.changes.is_passive() {
             transition.flush_buffered();
-            if transition.run.changes.needs_workflow_task {
+            if transition.run.changes.needs(CloseStep::ScheduleWorkflowTask) {
                 transition.schedule_workflow_task();
             }
         }
         // Late events from another cluster may have displaced the workflow task that local updates are waiting for.
-        if !transition.run.changes.passive || !transition.run.updates.admitted.is_empty() {
+        if !transition.run.changes.is_passive() || !transition.run.updates.admitted.is_empty() {
             speculative::schedule(&mut transition);
         }
-        if transition.run.changes.passive && request::has_callers_of_admitted(transition.run) {
+        if transition.run.changes.is_passive() && request::has_callers_of_admitted(transition.run) {
             speculative::renew(&mut transition);
         }
         let run = transition.run;
         run.changes.finish_batch();
         run.schedule_zombie_check(now);
         // A zombie does this when it closes.
-        if run.changes.has_lost_close && !run.state.execution.is_zombie() && run.state.local.hidden.is_none() {
+        if run.changes.needs(CloseStep::Rearchive)
+            && !run.state.execution.is_zombie()
+            && run.state.local.hidden.is_none()
+        {
             run.changes.archive_at = archive_at;
         }
         if let Phase::Closed(close) = &mut run.state.execution.phase
@@ -172,7 +176,7 @@ impl Draft<'_> {
             if run.state.local.hidden.is_some() {
                 (close.delete_after, run.changes.archive_at) = (now, None);
             }
-            run.changes.changed = true;
+            run.changes.note_update();
         }
         // Replicated events may have completed what callers are waiting for.
         request::release_callers(self, id);
@@ -185,7 +189,7 @@ impl Draft<'_> {
             changes.new_run.filter(|_| !changes.batches.is_empty())
         });
         let first_batch = |id: RunId| {
-            let run = self.runs.get(&id).filter(|run| run.changes.created)?;
+            let run = self.runs.get(&id).filter(|run| run.changes.is_created())?;
             let batches = &run.changes.batches;
             let digest = (batches.len() == 1).then(|| run.state.digest());
             Some((id, describe_batch(&run.state, batches.first()?, digest)))
@@ -195,23 +199,6 @@ impl Draft<'_> {
 }
 
 impl Changes {
-    /// Whether there may be anything to write.
-    #[must_use]
-    pub fn is_touched(&self) -> bool {
-        self.has_speculative_task || self.needs_write()
-    }
-
-    /// Whether anything other than a speculative workflow task changed.
-    fn needs_write(&self) -> bool {
-        self.created
-            || self.changed
-            || self.regenerate_tasks
-            || self.needs_workflow_task
-            || !self.events.is_empty()
-            || !self.batches.is_empty()
-            || !self.backfill.is_empty()
-    }
-
     /// Select the activities to replicate. The first write under a new version replicates the state of all pending
     /// activities, which has no events: peers whose branch lost to this one have discarded that state, or never had it.
     /// The same holds for the delivery of callbacks.
@@ -228,10 +215,10 @@ impl Changes {
         }
         self.synced_activities.append(&mut self.resent_activities);
         let before = self.batches.first().and_then(|batch| versions.version_of(batch.first().previous()));
-        if !self.passive && before.is_some_and(|before| before < last.version) {
+        if !self.is_passive() && before.is_some_and(|before| before < last.version) {
             let attempted = state.activities.table.iter().filter(|(_, activity)| activity.changed_at.is_some());
             self.synced_activities.extend(attempted.map(|(scheduled, _)| *scheduled));
-            self.callback_finished = true;
+            self.request(CloseStep::ReplicateCallbacks);
         }
     }
 }
@@ -250,11 +237,10 @@ impl ClosedDraft {
         let changes = core::mem::take(&mut run.changes);
         let withdrawn = speculative::drop_unwritten(run);
         let state = &mut run.state;
-        if changes.created {
-            state.local.first_write_task_id = ids.peek();
-        }
-        if changes.is_winner {
-            state.local.first_write_task_id = TaskId(0);
+        if changes.needs(CloseStep::ForgetFirstWrite) {
+            state.local.first_write = FirstWrite::Unknown;
+        } else if changes.is_created() {
+            state.local.first_write = FirstWrite::At(ids.peek());
         }
         let mut diff = reconcile_tasks(state, &changes, now, ids, backlogs);
         if let Some(time) = changes.archive_at {
@@ -268,7 +254,7 @@ impl ClosedDraft {
             return;
         }
         let is_same = changes.batches.is_empty() && changes.backfill.is_empty() && diff.is_empty();
-        if !changes.created && !changes.changed && is_same {
+        if !changes.has_changed_state() && is_same {
             return;
         }
         for batch in &changes.batches {
@@ -292,22 +278,24 @@ impl ClosedDraft {
             state.local.close_replication_task_id =
                 close_task.map_or(state.local.close_replication_task_id, |task| task.key.id);
         }
-        if changes.is_destabilized || !changes.batches.is_empty() || !changes.backfill.is_empty() {
+        if changes.needs(CloseStep::Destabilize) || !changes.batches.is_empty() || !changes.backfill.is_empty() {
             state.local.changed_below = ids.peek();
         }
-        self.awaits_stability |= changes.awaits_stability;
+        self.awaits_stability |= changes.needs(CloseStep::AwaitStability);
         self.tasks.extend(diff.added);
         self.completed.extend(diff.completed);
         self.withdrawn.extend(diff.withdrawn.into_iter().map(|scheduled| (state.run.clone(), scheduled)));
 
-        let expected = (!changes.created).then_some(state.local.record_version);
+        let expected = (!changes.is_created()).then_some(state.local.record_version);
         state.local.record_version = RecordVersion(state.local.record_version.0 + 1);
-        state.local.state_transitions += i64::from(!changes.is_bookkeeping || !changes.batches.is_empty());
-        let change = put_run(state, &mut run.stored_rows.items, changes.created);
+        if changes.kind == ChangeKind::StateTransition || !changes.batches.is_empty() {
+            state.local.state_transitions += 1;
+        }
+        let change = put_run(state, &mut run.stored_rows.items, changes.is_created());
         run.stored_rows.update(&change);
         self.runs.push(RunWrite { run: state.run.clone(), expected, change });
         self.write_visibility(state, &changes);
-        let has_closed_here = !changes.passive && !changes.batches.is_empty();
+        let has_closed_here = !changes.is_passive() && !changes.batches.is_empty();
         self.notifications.push(Notification {
             closed_as: state.execution.close().filter(|_| has_closed_here).map(|close| close.status),
             run: state.run.clone(),
@@ -322,8 +310,15 @@ impl ClosedDraft {
         let has_changes =
             changes.batches.first().is_some_and(|batch| state.has_visibility_changes_since(batch.first()));
         if state.local.hidden.is_some() {
-            self.hidden.extend(changes.is_hidden.then(|| (state.run.clone(), state.local.history_size.unsigned_abs())));
-        } else if changes.created || changes.visibility_changed || pauses_changed || problem_changed || has_changes {
+            self.hidden.extend(
+                changes.needs(CloseStep::Hide).then(|| (state.run.clone(), state.local.history_size.unsigned_abs())),
+            );
+        } else if changes.is_created()
+            || changes.needs(CloseStep::WriteVisibility)
+            || pauses_changed
+            || problem_changed
+            || has_changes
+        {
             self.visibility.push(state.visibility());
         }
     }
@@ -350,7 +345,7 @@ impl ClosedDraft {
             let kind = TaskKind::Replication(task);
             self.tasks.push(HistoryTask { key, run: state.run.clone(), version, kind });
         };
-        let is_piggybacked = changes.created && piggybacked.contains_key(&state.run.run);
+        let is_piggybacked = changes.is_created() && piggybacked.contains_key(&state.run.run);
         let mut new_run = changes.new_run.and_then(|run| Some((run, piggybacked.get(&run)?.clone())));
         let synced = || changes.synced_activities.iter().filter_map(|scheduled| state.activities.table.get(scheduled));
         // Attempts with a higher version came from a newer active cluster. A third cluster may lack them, so its digest
@@ -372,7 +367,7 @@ impl ClosedDraft {
                 HistoryReplicationTask { written: now, batch: written_batch, new_run, base, is_past: false, to: None };
             add_task(batch.version(), ReplicationTask::History(Box::new(history_task)));
         }
-        if changes.callback_finished
+        if changes.needs(CloseStep::ReplicateCallbacks)
             && let Some(task) = state.callback_sync_task(now, None)
         {
             add_task(state.last_write_version(), task);
@@ -452,13 +447,12 @@ fn reconcile_tasks(
     ids: &mut TaskIds,
     backlogs: &Backlogs,
 ) -> TaskDiff {
-    if changes.passive && planted(Defect::StandbyLacksTasks) {
+    if changes.is_passive() && planted(Defect::StandbyLacksTasks) {
         return TaskDiff::default();
     }
-    // A zombie's reapplication task may have run while there was nothing to do. A new one runs at once.
-    let is_due = changes.was_zombie && state.has_inputs_to_reapply();
+    let is_due = changes.needs(CloseStep::RenewReapplicationTask) && state.has_inputs_to_reapply();
     let idle_task = state.local.outstanding.reapply.take_if(|_| is_due);
-    let scope = if changes.regenerate_tasks { Scope::All } else { Scope::Changed };
+    let scope = if changes.needs(CloseStep::RegenerateTasks) { Scope::All } else { Scope::Changed };
     let mut diff = state.generate_tasks(now, scope, ids, backlogs);
     diff.completed.extend(idle_task.map(|key| (Category::Transfer, key)));
     diff

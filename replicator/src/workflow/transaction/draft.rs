@@ -15,12 +15,18 @@ use alloc::{
 
 use proto::temporal::api::query::v1::WorkflowQuery;
 
-use super::limits::RunLimits;
+use super::{
+    changes::{Changes, TransactionPolicy},
+    limits::RunLimits,
+    postponed::{Need, Postponed},
+    surroundings::{ErasedRuns, PendingWork, Quiescence, VersionFloor},
+    task_ids::TaskIds,
+};
 use crate::{
     defects::{Defect, planted},
     entropy::Entropy,
-    history::{EventRange, HistoryBatch, LoadedRanges, event::HistoryEvent},
-    ids::{ClusterId, EventId, RunId, TaskId, WorkflowId, WorkflowKey},
+    history::{EventRange, HistoryBatch, LoadedRanges},
+    ids::{ClusterId, EventId, RunId, WorkflowId, WorkflowKey},
     io::{Failure, Reply, Report, RequestId},
     namespace::{Namespace, NamespaceSnapshot},
     nexus::Endpoints,
@@ -30,10 +36,8 @@ use crate::{
     stability::Horizon,
     task::HistoryTask,
     time::Timestamp,
-    version::{AnnouncedFeatures, Base, ClusterName, FailoverVersion, Feature, Gap, TemporalServer, Topology},
-    workflow::{
-        MutableState, conflicts::clock::RunClock, messages::updates_in_memory::UpdatesInMemory, state::size::StoredRows,
-    },
+    version::{AnnouncedFeatures, ClusterName, FailoverVersion, Feature, TemporalServer, Topology},
+    workflow::{MutableState, messages::updates_in_memory::UpdatesInMemory, state::size::StoredRows},
 };
 
 /// A transaction on one workflow, under construction.
@@ -75,75 +79,20 @@ pub struct Draft<'a> {
     pub stored_current: Option<RunId>,
     /// Runs that were looked up and do not exist.
     pub absent: &'a BTreeSet<RunId>,
-    /// Whether the store was restored from a backup and lacks its latest state. If so, nothing may be written under a
-    /// previously used version.
-    pub is_recovering: bool,
-    /// The lowest version under which this store may write; `None` while it is restored and does not know yet.
-    pub version_floor: Option<FailoverVersion>,
+    /// The versions under which this store may write.
+    pub version_floor: VersionFloor,
     /// Which runs may be erased.
     pub horizon: Horizon,
-    /// The runs of the workflow that have a reapplication task, as far as the shard holds those tasks.
-    pub unsettled_runs: &'a [RunId],
-    /// By run, the gap most recently fetched from a peer, until the fetched events have closed it.
-    pub fetched_gaps: &'a BTreeMap<RunId, Gap>,
-    /// Runs with quarantined tasks that may be applied at any moment.
-    pub quarantined: &'a BTreeSet<RunId>,
-    /// The highest version of the workflow's deleted runs.
-    pub tombstoned_version: Option<FailoverVersion>,
-    /// Whether one of those runs expired before every cluster had its close.
-    pub has_expired_tombstone: bool,
-    /// The clock of the newest run that a caller deleted while it was current. No older closed run can be current. If a
-    /// resync only reports that a run has a removed successor, this is the next clock after that run's.
-    pub deleted_clock: Option<RunClock>,
-    /// The newest such run that has a tombstone.
-    pub deleted_run: Option<RunId>,
+    /// What is known of the workflow's erased runs.
+    pub erased: ErasedRuns,
+    /// The shard's unfinished work on the workflow's runs.
+    pub pending: PendingWork<'a>,
     /// The event ranges that were read for this draft.
     pub loaded_ranges: &'a LoadedRanges,
     /// Replies to earlier requests that this transaction completes (buffered queries).
     pub replies: Vec<(RequestId, Reply)>,
     /// Reports for operators.
     pub reports: Vec<Report>,
-}
-
-/// Tells whether a peer's writes have all arrived.
-pub trait Quiescence: core::fmt::Debug {
-    /// Whether the peer has stopped writing for a workflow as of its present failover version, and this shard has
-    /// everything that the peer wrote for it.
-    fn is_quiesced(&self, peer: ClusterId, namespace: &Namespace, workflow: &WorkflowId) -> bool;
-
-    /// Whether that is also so for every cluster that has left the namespace.
-    fn are_former_members_quiesced(&self, _namespace: &Namespace, _workflow: &WorkflowId) -> bool {
-        true
-    }
-
-    /// Whether a stream from the peer is open.
-    fn is_connected(&self, _peer: ClusterId) -> bool {
-        true
-    }
-
-    /// Whether the peer has received a run's close, and its own stream has caught up since.
-    fn has_caught_up_with(&self, _peer: ClusterId, _state: &MutableState) -> bool {
-        true
-    }
-
-    /// Whether a peer is known to have been restored from a backup. It has quiesced without the writes that it lost.
-    fn has_restored_peer(&self) -> bool {
-        false
-    }
-
-    /// Whether this cluster's store was ever restored from a backup.
-    fn is_restored(&self) -> bool {
-        false
-    }
-}
-
-/// Data that must be read before a decision can be made.
-#[derive(Clone, Debug, PartialEq)]
-pub enum Need {
-    /// A run of the workflow.
-    Run(RunId),
-    /// An event range.
-    Events(EventRange),
 }
 
 /// A loaded run.
@@ -166,8 +115,7 @@ pub struct Run {
 impl Run {
     /// Note a change of cluster-local state, which is no state transition.
     pub fn note_bookkeeping(&mut self) {
-        self.changes.is_bookkeeping |= !self.changes.is_touched();
-        self.changes.changed = true;
+        self.changes.note_bookkeeping(TransactionPolicy::Active);
     }
 
     /// The requests that are waiting in memory for this run.
@@ -195,115 +143,6 @@ pub struct BufferedQuery {
     /// The started workflow task that carries the query, if any.
     pub sent_with: Option<EventId>,
 }
-
-/// A draft's changes to one run.
-#[derive(Clone, Debug, Default)]
-pub struct Changes {
-    /// Complete batches: replicated ones, or ones that were closed early.
-    pub batches: Vec<HistoryBatch>,
-    /// Batches to append to non-current branches, with the index of the branch.
-    pub backfill: Vec<(usize, HistoryBatch)>,
-    /// Events of the batch that is still open. They have ids and are applied.
-    pub events: Vec<HistoryEvent>,
-    /// Whether a branch that ends with a close has lost. Some cluster may have archived that close.
-    pub has_lost_close: bool,
-    /// When to bring the archive up to date, if the run has just closed or a close has lost.
-    pub archive_at: Option<Timestamp>,
-    /// Whether the run did not exist before.
-    pub created: bool,
-    /// Whether the state changed, with or without an event.
-    pub changed: bool,
-    /// Whether a speculative workflow task was scheduled or started. That alone needs no write.
-    pub has_speculative_task: bool,
-    /// Whether the change is only bookkeeping and does not count as a state transition.
-    pub is_bookkeeping: bool,
-    /// Whether something happened that requires a workflow task.
-    pub needs_workflow_task: bool,
-    /// Activities that changed without an event and must be replicated.
-    pub synced_activities: BTreeSet<EventId>,
-    /// Activities whose state must be replicated again.
-    pub resent_activities: BTreeSet<EventId>,
-    /// Whether a callback was delivered or abandoned, which must be replicated.
-    pub callback_finished: bool,
-    /// If buffered events are replicated: the newest feature for that which every peer supports.
-    pub sends_buffer: Option<Feature>,
-    /// A run that this one started in the same transaction.
-    pub new_run: Option<RunId>,
-    /// The base run, if a reset created this run in this draft.
-    pub base: Option<Base>,
-    /// Whether the run's visibility record changed.
-    pub visibility_changed: bool,
-    /// Whether the draft applies replicated changes to the run. No decisions are made locally then, so closing the
-    /// draft neither flushes buffered events nor schedules a workflow task.
-    pub passive: bool,
-    /// Whether to reconcile the tasks of everything that is pending, not only of what changed. Set on the first change
-    /// after a promotion, after a rebuild, and when the run becomes or stops being a zombie. Missing tasks are added;
-    /// existing ones stay.
-    pub regenerate_tasks: bool,
-    /// Whether matching dispatched a task to the wrong workers, so that the run's tasks must be offered again.
-    pub needs_redispatch: bool,
-    /// Whether the run won over an older run that another cluster has open and must terminate.
-    pub is_winner: bool,
-    /// Whether the run was hidden from callers.
-    pub is_hidden: bool,
-    /// Whether it waits until it is causally stable.
-    pub awaits_stability: bool,
-    /// Whether it got a change without events that must become stable.
-    pub is_destabilized: bool,
-    /// Whether the run was stored as a zombie.
-    pub was_zombie: bool,
-}
-
-/// The shard's sequence of task ids.
-#[derive(Clone, Debug)]
-pub struct TaskIds {
-    next: i64,
-    end: i64,
-}
-
-impl TaskIds {
-    /// The sequence for a range id. All ids of a later range are higher than those of an earlier one.
-    #[must_use]
-    pub fn for_range(range: crate::ids::RangeId) -> Self {
-        Self { next: range.0 << RANGE_BITS, end: (range.0 + 1) << RANGE_BITS }
-    }
-
-    /// The ids of a restored store are at least this far above those that it had before.
-    #[must_use]
-    pub fn restore_distance() -> i64 {
-        Self::for_range(crate::ids::RangeId(0).next(true)).peek().0 / 2
-    }
-
-    /// The next id.
-    ///
-    /// Panics if the range's 2^24 ids are exhausted; the shard renews its range well before that.
-    #[expect(clippy::should_implement_trait, reason = "it ends with the range, not with a None")]
-    pub fn next(&mut self) -> TaskId {
-        assert!(self.next < self.end, "the range is renewed before its ids run out");
-        self.next += 1;
-        TaskId(self.next - 1)
-    }
-
-    /// The id that the next call will return.
-    #[must_use]
-    pub fn peek(&self) -> TaskId {
-        TaskId(self.next)
-    }
-
-    /// How many ids are left in the range.
-    #[must_use]
-    pub fn remaining(&self) -> i64 {
-        self.end - self.next
-    }
-
-    /// Whether less than a sixteenth of the range remains.
-    pub(in crate::workflow) fn is_running_low(&self) -> bool {
-        self.remaining() < 1 << (RANGE_BITS - 4)
-    }
-}
-
-/// Base-2 logarithm of the number of ids per range. Temporal's value, so that ids from both compare consistently.
-const RANGE_BITS: u32 = 24;
 
 /// A draft's view of one run.
 #[derive(Debug)]
@@ -391,7 +230,31 @@ fn cannot_run(cluster: &ClusterName, server: &TemporalServer, what: &dyn core::f
     )
 }
 
-impl Draft<'_> {
+impl<'a> Draft<'a> {
+    /// The current run, if the workflow has one.
+    #[must_use]
+    pub fn current_run(&self) -> Option<&Run> {
+        self.runs.get(self.current.as_ref()?).map(|run| &**run)
+    }
+
+    /// The stored events of a range.
+    ///
+    /// # Errors
+    ///
+    /// The range must be read first.
+    pub fn events(&self, range: &EventRange) -> Result<&'a [HistoryBatch], Need> {
+        self.loaded_ranges.get(range).map(Vec::as_slice).ok_or_else(|| Need::Events(range.clone()))
+    }
+
+    /// Requires that those of these runs that are loaded are as they are stored.
+    ///
+    /// # Errors
+    ///
+    /// [`Postponed::AfterWrite`] if the draft has changed one of them.
+    pub fn require_untouched(&self, runs: impl IntoIterator<Item = RunId>) -> Result<(), Postponed> {
+        runs.into_iter().filter_map(|id| self.runs.get(&id)).try_for_each(|run| run.changes.require_untouched())
+    }
+
     /// Require that no Temporal cluster has the namespace, because it could not run `what`.
     ///
     /// # Errors
@@ -468,7 +331,13 @@ impl Draft<'_> {
     /// store had that version: a peer may have other events with the same ids.
     #[must_use]
     pub fn may_write_under(&self, version: FailoverVersion) -> bool {
-        self.topology.is_mine(version) && self.version_floor.is_some_and(|floor| floor <= version)
+        self.topology.is_mine(version) && matches!(self.version_floor, VersionFloor::At(floor) if floor <= version)
+    }
+
+    /// Whether the store was restored from a backup and lacks its latest state.
+    #[must_use]
+    pub fn is_recovering(&self) -> bool {
+        self.version_floor == VersionFloor::Recovering
     }
 
     /// Whether this shard has everything that was written under a failover version, and will ever receive.

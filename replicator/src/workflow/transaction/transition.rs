@@ -8,11 +8,14 @@ use proto::temporal::api::{
     sdk::v1::UserMetadata, taskqueue::v1::TaskQueue,
 };
 
-use super::draft::{Changes, Transition};
+use super::{
+    changes::{Changes, CloseStep},
+    draft::Transition,
+};
 use crate::{
     history::{
-        HistoryBatch,
-        event::{self, Attributes, EventType, ExternalEvent, HistoryEvent, OperationEvent},
+        HistoryBatch, event,
+        event::{Attributes, EventType, ExternalEvent, HistoryEvent, OperationEvent},
     },
     ids::{EventId, TaskId},
     time::{Timestamp, proto_duration},
@@ -79,8 +82,7 @@ impl Transition<'_> {
             panic!("a locally written event does not apply: {error}: {event:?}");
         }
         changes.track_event(&event);
-        changes.changed = true;
-        changes.events.push(event);
+        changes.push_own_event(event);
         id
     }
 
@@ -91,7 +93,9 @@ impl Transition<'_> {
             return;
         }
         self.link_to_start(&mut attributes);
-        self.run.changes.needs_workflow_task |= triggers_workflow_task(&attributes);
+        if triggers_workflow_task(&attributes) {
+            self.run.changes.request(CloseStep::ScheduleWorkflowTask);
+        }
         self.record_event(time, attributes, meta);
     }
 
@@ -155,7 +159,7 @@ impl Transition<'_> {
         self.set_end_buffered(&attributes, true);
         let at = EventContext { event: EventId::NONE, batch: EventId::NONE, time, version: self.version };
         self.run.state.local.buffered.push(new_event(at, TaskId(0), attributes, meta));
-        self.run.changes.changed = true;
+        self.run.changes.note_update();
     }
 
     /// Whether external events must be buffered until the started workflow task ends.
@@ -204,7 +208,7 @@ impl Transition<'_> {
             }
         }
         self.run.state.workflow_task.forget_transient();
-        self.run.changes.needs_workflow_task = true;
+        self.run.changes.request(CloseStep::ScheduleWorkflowTask);
         true
     }
 
@@ -228,7 +232,7 @@ impl Transition<'_> {
             ExecutionKind::StandaloneActivity | ExecutionKind::StandaloneOperation => return,
             // A schedule makes its decisions when the draft is closed.
             ExecutionKind::Schedule => {
-                self.run.changes.needs_workflow_task = true;
+                self.run.changes.request(CloseStep::ScheduleWorkflowTask);
                 return;
             }
         }
@@ -254,7 +258,7 @@ impl Transition<'_> {
     /// Clear the sticky queue. A task waiting there moves to the normal queue.
     pub fn clear_sticky(&mut self) {
         if self.run.state.local.sticky.take().is_some() {
-            self.run.changes.changed = true;
+            self.run.changes.note_update();
         }
     }
 
@@ -292,7 +296,7 @@ impl Transition<'_> {
         if let Some(firing) = state.local.buffered.remove(index).attributes {
             state.set_end_buffered(&firing, false);
         }
-        self.run.changes.changed = true;
+        self.run.changes.note_update();
         true
     }
 
@@ -337,28 +341,30 @@ impl Changes {
         }
     }
 
-    /// Update the change flags for an event's effects outside the mutable state.
+    /// Request the steps for an event's effects outside the mutable state.
     pub(in crate::workflow) fn track_event(&mut self, event: &HistoryEvent) {
         let Some(attributes) = &event.attributes else { return };
-        self.visibility_changed |= event::closes_run(attributes)
-            || matches!(
-                attributes,
-                Attributes::UpsertWorkflowSearchAttributesEventAttributes(_)
-                    | Attributes::WorkflowPropertiesModifiedEventAttributes(_)
-            );
+        let changes_listed_fields = matches!(
+            attributes,
+            Attributes::UpsertWorkflowSearchAttributesEventAttributes(_)
+                | Attributes::WorkflowPropertiesModifiedEventAttributes(_)
+        );
+        if changes_listed_fields || event::closes_run(attributes) {
+            self.request(CloseStep::WriteVisibility);
+        }
         match attributes {
             Attributes::WorkflowTaskFailedEventAttributes(_) | Attributes::WorkflowTaskTimedOutEventAttributes(_) => {
-                self.needs_workflow_task = true;
+                self.request(CloseStep::ScheduleWorkflowTask);
             }
             // The workflow task covers all earlier events.
             Attributes::WorkflowTaskScheduledEventAttributes(_) | Attributes::WorkflowTaskStartedEventAttributes(_) => {
-                self.needs_workflow_task = false;
+                self.cancel(CloseStep::ScheduleWorkflowTask);
             }
             // Activities waiting for a worker must be withdrawn from matching, or offered to it again.
             Attributes::WorkflowExecutionPausedEventAttributes(_)
             | Attributes::WorkflowExecutionUnpausedEventAttributes(_) => {
-                self.regenerate_tasks = true;
-                self.visibility_changed = true;
+                self.request(CloseStep::RegenerateTasks);
+                self.request(CloseStep::WriteVisibility);
             }
             _ => {}
         }

@@ -19,7 +19,10 @@ use crate::{
     ids::EventId,
     workflow::{
         request,
-        transaction::draft::{Run, Transition},
+        transaction::{
+            changes::{ChangeKind, CloseStep},
+            draft::{Run, Transition},
+        },
     },
 };
 
@@ -55,7 +58,9 @@ fn add_task(transition: &mut Transition<'_>) {
     }
     // Events of this turn get a normal task, which carries the updates. Peers would not know of a speculative one. During the
     // delay of the first workflow task, events get no task. An update does, and ends the delay unless it is rejected.
-    if transition.run.changes.needs_workflow_task && !transition.run.changes.passive && !state.execution.backoff_pending
+    if transition.run.changes.needs(CloseStep::ScheduleWorkflowTask)
+        && !transition.run.changes.is_passive()
+        && !state.execution.backoff_pending
     {
         return;
     }
@@ -88,8 +93,10 @@ pub(in crate::workflow) fn renew(transition: &mut Transition<'_>) {
 
 /// Mark a speculative change, which does not count as a state transition of the run.
 pub(in crate::workflow) fn note_change(run: &mut Run) {
-    run.changes.is_bookkeeping |= !run.changes.is_touched();
-    run.changes.has_speculative_task = true;
+    if !run.changes.is_touched() {
+        run.changes.kind = ChangeKind::Bookkeeping;
+    }
+    run.changes.request(CloseStep::KeepSpeculativeTask);
 }
 
 /// Drop the tasks that are only in memory; they are regenerated if the run still needs them. Returns the offer that has
@@ -109,7 +116,7 @@ pub(in crate::workflow) fn forget(transition: &mut Transition<'_>) {
     if is_pending(transition.run) {
         transition.run.state.workflow_task.forget_speculative();
         note_change(transition.run);
-        transition.run.changes.changed = true;
+        transition.run.changes.note_update();
     }
 }
 

@@ -81,7 +81,7 @@ pub(in crate::workflow) fn end_started(
 pub(in crate::workflow) fn forget_transient(transition: &mut Transition<'_>) {
     if transition.run.state.workflow_task.pending.as_ref().is_some_and(WorkflowTask::is_transient) {
         transition.run.state.workflow_task.forget_streak();
-        transition.run.changes.changed = true;
+        transition.run.changes.note_update();
     }
 }
 
@@ -106,7 +106,7 @@ fn next_transient(transition: &mut Transition<'_>) {
     let last_event = state.next_event_id().previous();
     let base = state.execution.start.task_timeout();
     state.workflow_task.schedule_transient(last_event, transition.now, transition.version, base);
-    transition.run.changes.changed = true;
+    transition.run.changes.note_update();
 }
 
 fn pending<'a>(transition: &'a Transition<'_>) -> &'a WorkflowTask {

@@ -33,7 +33,7 @@ pub struct View {
 /// What suppressed a run: another run, or its own close in another cluster, which has since removed it.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub struct Suppression {
-    /// The winning run.
+    /// The winning run, or the suppressed run itself after a remote close. [`Self::cause`] tells which.
     pub run: RunId,
     /// The version under which the winner was started, or under which the run closed remotely.
     pub version: FailoverVersion,
@@ -41,6 +41,23 @@ pub struct Suppression {
     pub time: Timestamp,
     /// Last event that the run shares with the winner; `None` if the whole run lost.
     pub shared: Option<VersionHistoryItem>,
+}
+
+/// The two meanings of a [`Suppression`].
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum SuppressionCause {
+    /// This other run has won.
+    Winner(RunId),
+    /// Another cluster has closed the run on another branch, and has erased it.
+    RemoteClose,
+}
+
+impl Suppression {
+    /// What has suppressed the run `suppressed`.
+    #[must_use]
+    pub fn cause(&self, suppressed: RunId) -> SuppressionCause {
+        if self.run == suppressed { SuppressionCause::RemoteClose } else { SuppressionCause::Winner(self.run) }
+    }
 }
 
 /// A losing branch or run.
@@ -72,7 +89,10 @@ impl View {
             branch: current,
             shared: winner.shared,
             winner: winner.version,
-            winning_run: Some(winner.run).filter(|run| *run != self.run.run),
+            winning_run: match winner.cause(self.run.run) {
+                SuppressionCause::Winner(run) => Some(run),
+                SuppressionCause::RemoteClose => None,
+            },
             first: winner.shared.map_or(EventId::FIRST, |shared| shared.event_id.next()),
             end: all[current].versions.last().event_id.next(),
         });

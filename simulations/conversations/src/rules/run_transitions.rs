@@ -54,7 +54,7 @@ impl Rule for RunTransitions {
 /// Checks the state that no event records, which must survive a branch switch.
 fn check_switched(old: &MutableState, run: &MutableState) -> Verdict {
     let own = |run: &MutableState| {
-        (run.reset_request_id.clone(), run.execution.start.request_id.clone(), run.local.first_write_task_id)
+        (run.reset_request_id.clone(), run.execution.start.request_id.clone(), run.local.first_write)
     };
     same("the state kept across a branch switch", own(run), own(old))?;
     same("its chain record", &run.chain, &old.chain)?;

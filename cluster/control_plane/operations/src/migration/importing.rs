@@ -138,7 +138,7 @@ async fn check_is_unused(here: &Operations, run: &ImportedRun) -> Result<(), Sta
     let exists = here.stored_state(&run.run).await?.is_some();
     let current = here.load_state(&run.run, Load::Current(workflow.clone())).await?;
     let fits = current.is_none_or(|current| {
-        let is_imported = current.last_event_task_id.0 < 0;
+        let is_imported = current.is_imported();
         !exists && is_imported && Some(current.execution.start.first_run) == run.first_run
     });
     match fits {

@@ -44,23 +44,21 @@ use self::{inputs::Effects, state::SchedulerState};
 use crate::{
     history::event::{Attributes, HistoryEvent},
     ids::{EventId, RunId},
-    schedule::{
-        self,
-        decide::{Decision, MAX_STARTING, Plan, format_time},
-    },
-    search::{
-        Type,
-        value::{self, Value},
-    },
+    schedule,
+    schedule::decide::{Decision, MAX_STARTING, Plan, format_time},
+    search::{Type, value, value::Value},
     time::{Timestamp, proto_duration},
     workflow::{
         EventMeta, ExecutionKind, MutableState,
         api_values::execution,
-        chains::succession::{self, Successor},
-        comparison::digest::{self, Digest},
+        chains::{succession, succession::Successor},
+        comparison::{digest, digest::Digest},
         identity::SERVER,
         kinds::{definition::KindState, memo::payload},
-        transaction::draft::{Draft, Transition},
+        transaction::{
+            changes::CloseStep,
+            draft::{Draft, Transition},
+        },
     },
 };
 
@@ -101,7 +99,7 @@ impl Draft<'_> {
         }
         while let Some(run) = (*self.current).filter(|run| self.needs_decision(*run)) {
             let mut transition = self.transition(run).expect("the run is loaded");
-            transition.run.changes.needs_workflow_task = false;
+            transition.run.changes.cancel(CloseStep::ScheduleWorkflowTask);
             if let Some(successor) = decide(&mut transition) {
                 temporal::start_successor(self, run, successor);
             }
@@ -111,8 +109,8 @@ impl Draft<'_> {
     fn needs_decision(&self, run: RunId) -> bool {
         self.runs.get(&run).is_some_and(|run| {
             let changes = &run.changes;
-            changes.needs_workflow_task
-                && !changes.passive
+            changes.needs(CloseStep::ScheduleWorkflowTask)
+                && !changes.is_passive()
                 && run.state.execution.is_running()
                 && run.state.is_schedule()
         })

@@ -31,9 +31,13 @@ use crate::{
     workflow::{
         MutableState,
         api_values::normal_queue,
-        chains::succession::{self, Successor},
+        chains::{succession, succession::Successor},
         request,
-        transaction::draft::{Draft, Need, Transition},
+        transaction::{
+            changes::CloseStep,
+            draft::{Draft, Transition},
+            postponed::Need,
+        },
     },
 };
 
@@ -97,7 +101,7 @@ pub(super) fn start_successor(draft: &mut Draft<'_>, old: RunId, successor: Succ
     succession::start_successor(draft, old, successor);
     let mut transition = draft.transition(run).expect("it was just created");
     if transition.run.state.is_on_system_queue() {
-        transition.run.changes.needs_workflow_task = false;
+        transition.run.changes.cancel(CloseStep::ScheduleWorkflowTask);
         transition.record(Attributes::WorkflowTaskScheduledEventAttributes(WorkflowTaskScheduledEventAttributes {
             task_queue: Some(normal_queue(SYSTEM_TASK_QUEUE)),
             start_to_close_timeout: Some(TASK_TIMEOUT),

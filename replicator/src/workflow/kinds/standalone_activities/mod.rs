@@ -25,8 +25,12 @@ use crate::{
     ids::EventId,
     time::{Timestamp, proto_duration},
     workflow::{
-        ExecutionKind, MutableState, activities::activity::Activity, api_values::json_string,
-        kinds::definition::KindState, transaction::draft::Transition, views::describe::pending_activity,
+        ExecutionKind, MutableState,
+        activities::activity::Activity,
+        api_values::json_string,
+        kinds::definition::KindState,
+        transaction::{changes::CloseStep, draft::Transition},
+        views::describe::pending_activity,
     },
 };
 
@@ -128,7 +132,7 @@ fn status(status: WorkflowExecutionStatus) -> ActivityExecutionStatus {
 impl Transition<'_> {
     /// Schedule the activity of a newly started run. Its input is the run's input.
     pub(in crate::workflow) fn begin_standalone(&mut self, attributes: ActivityTaskScheduledEventAttributes) {
-        self.run.changes.needs_workflow_task = false;
+        self.run.changes.cancel(CloseStep::ScheduleWorkflowTask);
         self.record(Attributes::ActivityTaskScheduledEventAttributes(attributes));
     }
 

@@ -258,7 +258,7 @@ fn an_update_without_a_task_gets_one_when_its_caller_asks_again() {
     world.step(|draft| {
         for run in draft.runs.values_mut() {
             run.state.workflow_task.pending = None;
-            run.changes.changed = true;
+            run.changes.note_update();
         }
     });
     update(&mut world, "u", Stage::Accepted);
