@@ -56,7 +56,8 @@ def _walk(line: str) -> Iterator[str]:
         return
     yield line
     for title, body in re.findall(r"(?m)^(\w[\w ]*):\n((?:(?: .*)?\n)*)", done.stdout):
-        if title == "Commands":
+        # The help of `meridian` itself lists its commands under several headings.
+        if re.match(r"  [a-z]", body):
             for name in re.findall(r"(?m)^  (\S+)", body):
                 if name != "help":
                     yield from _walk(f"{line} {name}")

@@ -14,6 +14,7 @@ pub mod test;
 pub mod validate_config;
 pub mod witness;
 
+mod help;
 mod store_check;
 mod store_url;
 mod variables;
@@ -104,6 +105,10 @@ mod tests {
             "meridian cluster add c.example:7233 --patience 1h",
             "meridian cluster move a --to c --max-pause 2s",
             "meridian cluster retire a --force --yes",
+            "meridian failover shop --to b --dry-run",
+            "meridian failover shop --to b --forced --yes",
+            "meridian failover shop --to b --max-pause 1.5s --catch-up 1h30m",
+            "meridian replication conflicts -n shop",
             "meridian upgrade finalize -o json",
             "meridian migrate --from t.example:7233 -n shop -n bank --rate 50 --closed-within 7d --report report.json",
             "meridian migrate check --from t.example:7233 --all --from-tls-ca-path ca.pem --tls -o json",

@@ -5,7 +5,7 @@ use std::env;
 use clap::{Arg, Command, CommandFactory, FromArgMatches, error::ErrorKind};
 use cli::profile::{self, Defaults};
 
-use super::Cli;
+use super::{Cli, help};
 
 impl Cli {
     /// Parses the command line. An empty environment variable counts as unset, because scripts and containers leave
@@ -15,7 +15,7 @@ impl Cli {
     ///
     /// The parser's output: the help, the version, or a usage error.
     pub fn read() -> Result<Self, clap::Error> {
-        let mut matches = without_empty_variables(Self::command()).try_get_matches()?;
+        let mut matches = without_empty_variables(help::with_grouped_commands(Self::command())).try_get_matches()?;
         let defaults =
             profile::defaults(&matches).map_err(|problem| clap::Error::raw(ErrorKind::InvalidValue, problem + "\n"))?;
         if !defaults.is_empty() {

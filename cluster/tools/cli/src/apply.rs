@@ -21,7 +21,7 @@ pub struct Apply {
     #[arg(short, long, value_name = "FILE")]
     file: PathBuf,
     /// Show what would change, without changing anything.
-    #[arg(long)]
+    #[arg(long, visible_alias = "plan")]
     dry_run: bool,
     /// Reason to record in the quorum's journal.
     #[arg(long, default_value = "")]

@@ -18,14 +18,16 @@ use tonic::{
 
 use super::{encryption::Encryption, output::write_note, profile::ProfileOptions, terminal, tls_probe::diagnose};
 
+use crate::output::CONNECTION_HEADING;
+
 /// Options for connecting to a server.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub(crate) struct Address {
     /// The cluster's gRPC address, as host:port. Of several, separated by commas, the first healthy one is used.
-    #[arg(long, env = ADDRESS_VARIABLE, default_value = "127.0.0.1:7233", value_name = "HOST:PORT")]
+    #[arg(help_heading = CONNECTION_HEADING, long, env = ADDRESS_VARIABLE, default_value = "127.0.0.1:7233", value_name = "HOST:PORT")]
     pub(crate) address: String,
     /// Authentication token, for servers that require one.
-    #[arg(long, env = "TEMPORAL_API_KEY", hide_env_values = true, value_name = "TOKEN")]
+    #[arg(help_heading = CONNECTION_HEADING, long, env = "TEMPORAL_API_KEY", hide_env_values = true, value_name = "TOKEN")]
     pub(crate) api_key: Option<String>,
     #[command(flatten)]
     pub(crate) encryption: Encryption,

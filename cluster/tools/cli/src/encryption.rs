@@ -7,35 +7,37 @@ use config::{Pem, PemSource, TlsClient, TlsIdentity};
 use system::Failed;
 use tls::{Client, Reason};
 
+use crate::output::CONNECTION_HEADING;
+
 /// TLS options for connecting to a server.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub(crate) struct Encryption {
     /// Connect over TLS. Implied by any of the other TLS options.
-    #[arg(long, env = "TEMPORAL_TLS", value_parser = FalseyValueParser::new())]
+    #[arg(help_heading = CONNECTION_HEADING, long, env = "TEMPORAL_TLS", value_parser = FalseyValueParser::new())]
     tls: bool,
     /// Client certificate to present to the server, for mTLS.
-    #[arg(long, env = "TEMPORAL_TLS_CLIENT_CERT_PATH", value_name = "FILE", requires = "tls_key_path")]
+    #[arg(help_heading = CONNECTION_HEADING, long, env = "TEMPORAL_TLS_CLIENT_CERT_PATH", value_name = "FILE", requires = "tls_key_path")]
     tls_cert_path: Option<PathBuf>,
     /// Private key of the client certificate.
-    #[arg(long, env = "TEMPORAL_TLS_CLIENT_KEY_PATH", value_name = "FILE", requires = "tls_cert_path")]
+    #[arg(help_heading = CONNECTION_HEADING, long, env = "TEMPORAL_TLS_CLIENT_KEY_PATH", value_name = "FILE", requires = "tls_cert_path")]
     tls_key_path: Option<PathBuf>,
     /// CA certificate to verify the server with. Defaults to the system's trust store.
-    #[arg(long, env = "TEMPORAL_TLS_SERVER_CA_CERT_PATH", value_name = "FILE")]
+    #[arg(help_heading = CONNECTION_HEADING, long, env = "TEMPORAL_TLS_SERVER_CA_CERT_PATH", value_name = "FILE")]
     tls_ca_path: Option<PathBuf>,
     /// The content of the file of --tls-cert-path, in its place.
-    #[arg(long, env = "TEMPORAL_TLS_CLIENT_CERT_DATA", hide = true, hide_env_values = true)]
+    #[arg(help_heading = CONNECTION_HEADING, long, env = "TEMPORAL_TLS_CLIENT_CERT_DATA", hide = true, hide_env_values = true)]
     tls_cert_data: Option<String>,
     /// The content of the file of --tls-key-path, in its place.
-    #[arg(long, env = "TEMPORAL_TLS_CLIENT_KEY_DATA", hide = true, hide_env_values = true)]
+    #[arg(help_heading = CONNECTION_HEADING, long, env = "TEMPORAL_TLS_CLIENT_KEY_DATA", hide = true, hide_env_values = true)]
     tls_key_data: Option<String>,
     /// The content of the file of --tls-ca-path, in its place.
-    #[arg(long, env = "TEMPORAL_TLS_SERVER_CA_CERT_DATA", hide = true, hide_env_values = true)]
+    #[arg(help_heading = CONNECTION_HEADING, long, env = "TEMPORAL_TLS_SERVER_CA_CERT_DATA", hide = true, hide_env_values = true)]
     tls_ca_data: Option<String>,
     /// Name to expect in the server's certificate, if it differs from the host in the address.
-    #[arg(long, env = "TEMPORAL_TLS_SERVER_NAME", value_name = "NAME")]
+    #[arg(help_heading = CONNECTION_HEADING, long, env = "TEMPORAL_TLS_SERVER_NAME", value_name = "NAME")]
     tls_server_name: Option<String>,
     /// Do not verify the name in the server's certificate. If no CA is given, accept any certificate.
-    #[arg(long, env = "TEMPORAL_TLS_DISABLE_HOST_VERIFICATION", value_parser = FalseyValueParser::new())]
+    #[arg(help_heading = CONNECTION_HEADING, long, env = "TEMPORAL_TLS_DISABLE_HOST_VERIFICATION", value_parser = FalseyValueParser::new())]
     tls_disable_host_verification: bool,
 }
 

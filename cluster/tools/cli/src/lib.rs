@@ -117,6 +117,7 @@ pub enum Workflow {
     /// Show the history branches of a run and which cluster wrote each.
     Tree(workflow_tree::WorkflowTree),
     /// Show the outcome of events on losing branches.
+    #[command(visible_alias = "conflicts")]
     Divergence(divergence::WorkflowDivergence),
 }
 

@@ -11,6 +11,9 @@ use system::Failed;
 
 use crate::terminal;
 
+/// The heading under which `--help` lists the options for reaching a server.
+pub(crate) const CONNECTION_HEADING: &str = "Connection";
+
 /// Format of standard output.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, clap::ValueEnum)]
 pub enum Output {

@@ -6,17 +6,19 @@ use std::{collections::BTreeMap, env, fs, io, path::PathBuf};
 use clap::{ArgMatches, FromArgMatches};
 use serde::Deserialize;
 
+use crate::output::CONNECTION_HEADING;
+
 /// Selects a profile.
 #[derive(Clone, Debug, Default, clap::Args)]
 pub(crate) struct ProfileOptions {
     /// Profile of the `temporal` CLI that has the address, the namespace and the credentials. [default: default]
-    #[arg(long, env = "TEMPORAL_PROFILE", value_name = "NAME")]
+    #[arg(help_heading = CONNECTION_HEADING, long, env = "TEMPORAL_PROFILE", value_name = "NAME")]
     profile: Option<String>,
     /// File with the profiles. [default: temporalio/temporal.toml in the user's configuration folder]
-    #[arg(long, env = "TEMPORAL_CONFIG_FILE", value_name = "FILE")]
+    #[arg(help_heading = CONNECTION_HEADING, long, env = "TEMPORAL_CONFIG_FILE", value_name = "FILE")]
     config_file: Option<PathBuf>,
     /// Read no profile.
-    #[arg(long)]
+    #[arg(help_heading = CONNECTION_HEADING, long)]
     disable_config_file: bool,
 }
 

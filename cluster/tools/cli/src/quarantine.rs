@@ -73,7 +73,7 @@ pub struct TaskSelection {
     #[command(flatten)]
     filter: Filter,
     /// Show what would be done, without changing anything.
-    #[arg(long)]
+    #[arg(long, visible_alias = "plan")]
     dry_run: bool,
     /// Act on all tasks that currently match the filters. Without this flag, filters only show the matching tasks.
     #[arg(long)]

@@ -14,7 +14,7 @@ use super::{CommandResult, Output, connection::Address, output::confirm};
 #[derive(Debug, clap::Args)]
 pub struct Rebuild {
     /// Show what would happen, and change nothing.
-    #[arg(long, conflicts_with = "yes")]
+    #[arg(long, visible_alias = "dry-run", conflicts_with = "yes")]
     plan: bool,
     /// Skip the confirmation prompt.
     #[arg(short, long)]

@@ -13,6 +13,7 @@ pub enum Replication {
     /// Repair or discard a run whose stored data is damaged.
     Repair(Repair),
     /// Show conflicting writes by two clusters, and how they were resolved.
+    #[command(visible_alias = "conflicts")]
     Report(Report),
     /// Find open runs that may be stale copies of closed runs, and terminate them.
     Returned(Returned),

@@ -14,8 +14,13 @@ use reports::{time, time::format_duration};
 use system::Failed;
 use tokio::time::{Instant, sleep};
 
-use crate::terminal::{Signals, user_name, wall_clock};
-use crate::{CommandResult, Output, connection::Address, evacuation::Selection, output::write_note};
+use crate::{
+    CommandResult, Output,
+    connection::Address,
+    evacuation::Selection,
+    output::write_note,
+    terminal::{Signals, user_name, wall_clock},
+};
 
 /// Scope and schedule of a drill.
 #[derive(Debug, clap::Args)]
@@ -32,7 +37,7 @@ pub struct Run {
     #[arg(long, value_name = "CLUSTER", required_unless_present = "evacuate")]
     to: Option<String>,
     /// Use a forced failover, which does not coordinate with the active cluster. Failback is always graceful.
-    #[arg(long)]
+    #[arg(long, visible_alias = "force")]
     forced: bool,
     /// Move only this percentage of each namespace's workflow IDs.
     #[arg(long, conflicts_with = "evacuate", value_parser = clap::value_parser!(u32).range(1..100))]

@@ -14,13 +14,13 @@ use reports::{
 use system::Failed;
 use tokio::time::{Instant, sleep};
 
-use crate::terminal::Signals;
 use crate::{
     CommandResult, Output,
     connection::{Address, Connection},
     failover::HandoverLimits,
     output::confirm,
     progress::{Bar, note},
+    terminal::Signals,
 };
 
 /// Move all namespaces that are active in a cluster to other clusters, without data loss. The quorum gives the cluster none
@@ -70,10 +70,10 @@ struct Options {
     #[command(flatten)]
     selection: Selection,
     /// Only show where each namespace would go, and what would be lost. Exits with 3 if something is in the way.
-    #[arg(long)]
+    #[arg(long, visible_alias = "dry-run")]
     plan: bool,
     /// Do not coordinate with the active cluster. First shows what would be lost, and asks for confirmation.
-    #[arg(long)]
+    #[arg(long, visible_alias = "forced")]
     force: bool,
     /// Skip the confirmation prompt.
     #[arg(long, requires = "force")]

@@ -53,11 +53,11 @@ pub struct Failover {
     to: Option<String>,
     /// Only report whether a failover is safe, and what a forced failover would lose. Exits with 3 if it is not safe
     /// now.
-    #[arg(long, conflicts_with_all = ["force", "abort"])]
+    #[arg(long, visible_alias = "dry-run", conflicts_with_all = ["force", "abort"])]
     plan: bool,
     /// Fail over immediately, without coordinating with the active cluster. First shows the unreplicated data that
     /// would be lost and anything else that the target lacks, and asks for confirmation.
-    #[arg(long, conflicts_with = "abort")]
+    #[arg(long, visible_alias = "forced", conflicts_with = "abort")]
     force: bool,
     /// Skip the confirmation prompt.
     #[arg(long, requires = "force")]
