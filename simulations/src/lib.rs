@@ -38,4 +38,4 @@ pub mod shrink;
 
 pub mod report;
 
-pub use replicator::defects;
+pub use replicator::{defects, durations};

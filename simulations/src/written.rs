@@ -1,7 +1,5 @@
 //! The text format of plans: JSON with one step per line, so that a shrunk plan is easy to read and edit.
 
-use std::time::Duration;
-
 use serde::Serialize;
 use serde_json::Value;
 
@@ -111,27 +109,6 @@ pub(crate) fn references(what: &StepKind) -> (Vec<usize>, Option<usize>) {
     }
 }
 
-/// Parses a duration such as `1.5ms`, `90s` or `10m`. The `Debug` output of `Duration` is parsed exactly.
-#[must_use]
-pub fn duration(text: &str) -> Option<Duration> {
-    let digits = text.find(|c: char| c != '.' && !c.is_ascii_digit())?;
-    let (number, unit) = text.split_at(digits);
-    let unit: u128 = match unit {
-        "ns" => 1,
-        "µs" | "us" => 1_000,
-        "ms" => 1_000_000,
-        "s" => 1_000_000_000,
-        "m" => 60_000_000_000,
-        "h" => 3_600_000_000_000,
-        _ => return None,
-    };
-    let (whole, part) = number.split_once('.').unwrap_or((number, "0"));
-    let scale = 10_u128.checked_pow(u32::try_from(part.len()).ok()?)?;
-    let part = part.parse::<u128>().ok()?.checked_mul(unit)? / scale;
-    let nanos = whole.parse::<u128>().ok()?.checked_mul(unit)?.checked_add(part)?;
-    u64::try_from(nanos).ok().map(Duration::from_nanos)
-}
-
 /// Serde support for the durations of a plan.
 pub(crate) mod time {
     use std::time::Duration;
@@ -144,7 +121,7 @@ pub(crate) mod time {
 
     pub(crate) fn deserialize<'de, D: Deserializer<'de>>(from: D) -> Result<Duration, D::Error> {
         let text = String::deserialize(from)?;
-        super::duration(&text).ok_or_else(|| D::Error::custom(format!("{text:?} is not a duration")))
+        replicator::durations::parse_key(&text).ok_or_else(|| D::Error::custom(format!("{text:?} is not a duration")))
     }
 
     /// The same for optional durations.

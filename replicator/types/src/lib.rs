@@ -14,6 +14,7 @@ extern crate alloc;
 extern crate std;
 
 pub mod defects;
+pub mod durations;
 mod fingerprint;
 pub mod time;
 

@@ -112,59 +112,6 @@ pub fn proto_duration(duration: Duration) -> prost_types::Duration {
     }
 }
 
-/// Parses a duration such as `1h30m` or `1.5s`, optionally with days (`2d`). A negative duration counts as zero.
-#[must_use]
-pub fn parse_duration(text: &str, with_days: bool) -> Option<Duration> {
-    let (is_negative, mut rest) = match text.strip_prefix('-') {
-        Some(rest) => (true, rest),
-        None => (false, text.strip_prefix('+').unwrap_or(text)),
-    };
-    if rest == "0" {
-        return Some(Duration::ZERO);
-    }
-    let units = if with_days { &UNITS[..] } else { &UNITS[1..] };
-    let mut nanos: i64 = 0;
-    loop {
-        let (amount, after) = rest.split_at(rest.find(|next: char| !next.is_ascii_digit() && next != '.')?);
-        let end = after.find(|next: char| next.is_ascii_digit() || next == '.').unwrap_or(after.len());
-        let (unit, after) = after.split_at(end);
-        let (_, unit) = units.iter().find(|(name, _)| *name == unit)?;
-        let (whole, part) = amount.split_once('.').unwrap_or((amount, ""));
-        if (whole.is_empty() && part.is_empty()) || part.contains('.') {
-            return None;
-        }
-        // Digits beyond the ninth amount to less than a second, even in the largest unit.
-        let (digits, scale) = part
-            .bytes()
-            .take(9)
-            .fold((0, 1), |(digits, scale), digit| (digits * 10 + i128::from(digit - b'0'), scale * 10));
-        let whole = if whole.is_empty() { 0 } else { whole.parse::<i64>().ok()? };
-        let part = i64::try_from(digits * i128::from(*unit) / scale).ok()?;
-        nanos = nanos.checked_add(whole.checked_mul(*unit)?)?.checked_add(part)?;
-        rest = after;
-        if rest.is_empty() {
-            break;
-        }
-    }
-    Some(if is_negative { Duration::ZERO } else { Duration::from_nanos(u64::try_from(nanos).ok()?) })
-}
-
-/// Duration units, in nanoseconds. The first one, days, is accepted only on request.
-const UNITS: [(&str, i64); 9] = [
-    ("d", 86_400 * SECOND),
-    ("ns", 1),
-    ("us", 1_000),
-    ("µs", 1_000),
-    ("μs", 1_000),
-    ("ms", 1_000_000),
-    ("s", SECOND),
-    ("m", 60 * SECOND),
-    ("h", 3600 * SECOND),
-];
-
-/// Nanoseconds.
-const SECOND: i64 = 1_000_000_000;
-
 /// Longer durations are capped to this, not refused.
 const CENTURY: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
 

@@ -3,7 +3,7 @@
 use std::{num::NonZeroUsize, path::PathBuf, time::Duration};
 
 use clap::{Parser, Subcommand, ValueEnum};
-use simulations::written;
+use simulations::durations;
 
 /// Deterministic simulation of many clusters from one seed, with every invariant checked.
 #[derive(Debug, Parser)]
@@ -94,7 +94,7 @@ pub(crate) struct Run {
     #[arg(long, value_name = "SEED", conflicts_with_all = ["seeds", "from", "time"])]
     pub(crate) seed: Option<u64>,
     /// Run fresh seeds for this long: 90s, 10m, 8h.
-    #[arg(long = "for", value_name = "TIME", value_parser = time)]
+    #[arg(long = "for", value_name = "TIME", value_parser = durations::parse_flag)]
     pub(crate) time: Option<Duration>,
     /// The first fresh seed, instead of one derived from the clock. The corpus is not run.
     #[arg(long, value_name = "SEED")]
@@ -163,7 +163,7 @@ pub(crate) struct Replay {
     #[command(flatten)]
     pub(crate) which: WorldSelector,
     /// Stop after this much simulated time: 12.5s, 800ms.
-    #[arg(long, value_name = "TIME", value_parser = time)]
+    #[arg(long, value_name = "TIME", value_parser = durations::parse_flag)]
     pub(crate) until: Option<Duration>,
     /// Print every event, not only the relevant ones.
     #[arg(long)]
@@ -181,7 +181,7 @@ pub(crate) struct Shrink {
     #[arg(long, value_name = "FILE")]
     pub(crate) out: Option<PathBuf>,
     /// Stop after this long. Default: 2m.
-    #[arg(long = "for", value_name = "TIME", value_parser = time)]
+    #[arg(long = "for", value_name = "TIME", value_parser = durations::parse_flag)]
     pub(crate) time: Option<Duration>,
 }
 
@@ -191,7 +191,7 @@ pub(crate) struct Servers {
     #[arg(long, value_name = "N", default_value_t = DEFAULT_SERVER_SEEDS)]
     pub(crate) seeds: u64,
     /// Run fresh seeds for this long: 90s, 10m, 8h.
-    #[arg(long = "for", value_name = "TIME", value_parser = time, conflicts_with = "seeds")]
+    #[arg(long = "for", value_name = "TIME", value_parser = durations::parse_flag, conflicts_with = "seeds")]
     pub(crate) time: Option<Duration>,
     /// Run worlds with a quorum, restores from backups, and members that join and leave.
     #[arg(long)]
@@ -287,13 +287,6 @@ pub(crate) enum Format {
     Json,
 }
 
-/// Parses a human-readable duration. A bare number is seconds.
-fn time(text: &str) -> Result<Duration, String> {
-    let unit = if text.ends_with(|last: char| last.is_ascii_digit()) { "s" } else { "" };
-    written::duration(&format!("{text}{unit}"))
-        .ok_or_else(|| "a number of seconds, or a number and one of ms, s, m, h, like 10m".into())
-}
-
 /// Default number of fresh seeds.
 const DEFAULT_SEEDS: u64 = 300;
 const DEFAULT_SERVER_SEEDS: u64 = 50;
@@ -306,17 +299,5 @@ mod tests {
     fn the_command_line_definition_is_valid() {
         use clap::CommandFactory;
         Args::command().debug_assert();
-    }
-
-    #[test]
-    fn a_time_may_have_a_unit() {
-        for (text, milliseconds) in
-            [("90", 90_000), ("90s", 90_000), ("12.5", 12_500), ("800ms", 800), ("10m", 600_000)]
-        {
-            assert_eq!(time(text), Ok(Duration::from_millis(milliseconds)), "{text}");
-        }
-        for text in ["", "s", "soon", "-1"] {
-            assert!(time(text).is_err(), "{text}");
-        }
     }
 }

@@ -3,7 +3,10 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use jiff::tz::TimeZone;
-use replicator::time::{Timestamp, parse_duration};
+use replicator::{
+    durations::{self, Units},
+    time::Timestamp,
+};
 
 use super::verdict::{Verdict, require};
 
@@ -23,7 +26,7 @@ impl Cron {
             _ => (TimeZone::UTC, text),
         };
         if let Some(span) = text.strip_prefix("@every ") {
-            return Some(Self::Every(parse_duration(span, false)?.as_secs().max(1).cast_signed()));
+            return Some(Self::Every(durations::parse_or_zero(span, Units::Go)?.as_secs().max(1).cast_signed()));
         }
         let text = NAMED.iter().find(|(name, _)| *name == text).map_or(text, |(_, fields)| fields);
         let fields: [&str; 5] = Vec::from_iter(text.split_whitespace()).try_into().ok()?;

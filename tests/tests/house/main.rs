@@ -20,7 +20,7 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
     ("proto", &[]),
     ("replicator-types", &["proto"]),
     ("replicator", &["proto", "replicator-types"]),
-    ("config", &[]),
+    ("config", &["replicator-types"]),
     ("authorization", &["config"]),
     ("tls", &["config"]),
     ("watch", &[]),

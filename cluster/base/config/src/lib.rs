@@ -13,7 +13,6 @@
 //! not read. So every wrong value is reported, whereas a deserializer would stop at the first one.
 
 mod address;
-mod duration;
 mod encoding;
 mod loading;
 mod report;

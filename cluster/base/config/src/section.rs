@@ -5,8 +5,10 @@
 
 use std::{collections::BTreeSet, ops::RangeInclusive, time::Duration};
 
+use replicator_types::durations;
+
 use crate::{
-    duration, protection,
+    protection,
     report::Report,
     spelling::nearest,
     yaml::{Key, Node, join},
@@ -257,7 +259,7 @@ impl<'a> Section<'a> {
         if !self.is_set(key) {
             return Some(Duration::ZERO);
         }
-        let duration = self.text(key, report).and_then(|text| duration::parse(&text));
+        let duration = self.text(key, report).and_then(|text| durations::parse_key(&text));
         if duration.is_none() {
             report.problem(self.path(key), "is not a duration; write one as 10s, 500ms or 1h30m");
         }

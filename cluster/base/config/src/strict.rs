@@ -2,15 +2,12 @@
 
 use std::path::Path;
 
-pub use crate::{
-    duration::parse as parse_duration, policies::read_each as read_policies, report::Report, section::Section,
-    spelling::nearest,
-};
 use crate::{
     file::{LoadError, load_as},
     report::Problem,
     yaml::{self, Node},
 };
+pub use crate::{policies::read_each as read_policies, report::Report, section::Section, spelling::nearest};
 
 /// Parses YAML text. `read` takes the values out of it, and returns `None` only after it has reported a problem.
 ///

@@ -12,7 +12,9 @@ use serde_saphyr::{
     options::{DuplicateKeyPolicy, NonFiniteFloatPolicy},
 };
 
-use crate::{duration, report::Report, template};
+use replicator_types::durations;
+
+use crate::{report::Report, template};
 
 /// One value of the file.
 #[derive(Clone, Debug, PartialEq)]
@@ -63,7 +65,9 @@ impl Node {
             Self::Boolean(value) => !value,
             Self::Integer(value) => *value == 0,
             Self::Fraction(value) => *value == 0.0,
-            Self::Text(text) => text.is_empty() || duration::parse(text).is_some_and(|duration| duration.is_zero()),
+            Self::Text(text) => {
+                text.is_empty() || durations::parse_key(text).is_some_and(|duration| duration.is_zero())
+            }
             Self::List(items) => items.iter().all(Self::is_zero),
             Self::Map(entries) => entries.iter().all(|(_, value)| value.is_zero()),
         }

@@ -4,25 +4,7 @@ use std::time::Duration;
 
 use replicator_types::time::Timestamp;
 
-/// Parse a duration option: `250ms`, `10s`, `2m`, `1h`. A bare number means seconds.
-///
-/// # Errors
-///
-/// A message that says what is expected.
-pub fn parse(text: &str) -> Result<Duration, String> {
-    let digits = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
-    let (number, unit) = text.split_at(digits);
-    let milliseconds = match unit {
-        "ms" => 1,
-        "" | "s" => 1_000,
-        "m" => 60_000,
-        "h" => 3_600_000,
-        "d" => 86_400_000,
-        _ => return Err("expected a duration such as 250ms, 10s, 2m or 1h; a bare number means seconds".to_owned()),
-    };
-    let number: u64 = number.parse().map_err(|_| "a duration must start with a number".to_owned())?;
-    Ok(Duration::from_millis(number.saturating_mul(milliseconds)))
-}
+pub use replicator_types::durations::parse_flag as parse;
 
 /// Format a duration in the syntax that options accept.
 pub fn format_option(time: Duration) -> String {
@@ -56,18 +38,6 @@ pub fn format_duration(time: Duration) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn times_are_read() {
-        for (text, milliseconds) in
-            [("250ms", 250), ("10s", 10_000), ("2m", 120_000), ("1h", 3_600_000), ("10", 10_000), ("0", 0)]
-        {
-            assert_eq!(parse(text), Ok(Duration::from_millis(milliseconds)), "{text}");
-        }
-        for text in ["", "s", "soon", "10 s", "-1", "1.5s"] {
-            assert!(parse(text).is_err(), "{text}");
-        }
-    }
 
     #[test]
     fn times_are_written_as_they_are_read() {

@@ -28,7 +28,7 @@ use proto::{
         taskqueue::v1::TaskQueue,
     },
 };
-use replicator::ids::NamespaceId;
+use replicator::{durations, ids::NamespaceId};
 use tokio::time::timeout;
 use tonic::{Request, Response, body::Body, metadata::MetadataMap};
 
@@ -91,7 +91,7 @@ impl NexusService {
             Some(header) => header
                 .to_str()
                 .ok()
-                .and_then(duration)
+                .and_then(durations::parse_key)
                 .ok_or_else(|| handler_error(400, "invalid request timeout header"))?,
         };
         let body = timeout(DEFAULT_TIMEOUT, Limited::new(body, MAX_BODY_BYTES).collect()).await;
@@ -121,14 +121,6 @@ impl NexusService {
             _ => Err(handler_error(400, "the endpoint does not target workers").into()),
         }
     }
-}
-
-/// Parses a duration in header format, such as `1.5s`.
-fn duration(text: &str) -> Option<Duration> {
-    let units = [("ms", 0.001), ("s", 1.0), ("m", 60.0)];
-    let seconds =
-        units.iter().find_map(|(unit, seconds)| Some(text.strip_suffix(unit)?.parse::<f64>().ok()? * seconds));
-    Duration::try_from_secs_f64(seconds?).ok()
 }
 
 impl nexus_service_server::NexusService for NexusService {

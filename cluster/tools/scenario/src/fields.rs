@@ -2,7 +2,8 @@
 
 use std::{ops::RangeInclusive, time::Duration};
 
-use config::strict::{Report, Section, nearest, parse_duration};
+use config::strict::{Report, Section, nearest};
+use replicator_types::durations;
 
 /// A map that is being read. A wrong value is reported and then treated as missing, so that reading goes on and finds
 /// the other mistakes too.
@@ -112,7 +113,7 @@ impl<'a> Fields<'a, '_> {
 }
 
 pub(crate) fn duration(text: &str) -> Result<Duration, String> {
-    let time = parse_duration(text.trim()).filter(|time| *time <= Duration::from_secs(3_600));
+    let time = durations::parse_key(text.trim()).filter(|time| *time <= Duration::from_secs(3_600));
     time.ok_or_else(|| "a duration up to 1h is required, with its unit: 500ms, 10s, 2m".into())
 }
 

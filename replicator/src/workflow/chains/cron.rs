@@ -8,7 +8,7 @@ use jiff::{
     tz::TimeZone,
 };
 
-use crate::time::{Timestamp, parse_duration};
+use crate::{durations, durations::Units, time::Timestamp};
 
 /// A schedule.
 #[derive(Clone, Debug)]
@@ -65,7 +65,7 @@ impl Cron {
             "@daily" | "@midnight" => parse_calendar("0 0 * * *"),
             "@hourly" => parse_calendar("0 * * * *"),
             _ => match text.strip_prefix("@every ") {
-                Some(span) => Some(Rule::Every(parse_duration(span, false)?.as_secs().max(1))),
+                Some(span) => Some(Rule::Every(durations::parse_or_zero(span, Units::Go)?.as_secs().max(1))),
                 None => parse_calendar(text),
             },
         };

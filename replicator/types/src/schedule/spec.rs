@@ -10,8 +10,12 @@ use core::time::Duration;
 use jiff::{civil::Date, tz::TimeZone};
 use proto::temporal::api::schedule::v1::{IntervalSpec, Range, ScheduleSpec, StructuredCalendarSpec};
 
-use super::calendar::{self, LAST_YEAR};
-use crate::time::{Timestamp, duration, parse_duration, proto_duration};
+use super::{calendar, calendar::LAST_YEAR};
+use crate::{
+    durations,
+    durations::Units,
+    time::{Timestamp, duration, proto_duration},
+};
 
 /// Converts a spec to the canonical form in which it is stored.
 ///
@@ -74,7 +78,8 @@ fn interval(text: &str) -> Result<IntervalSpec, String> {
     }
     let (every, phase) = text.split_once('/').map_or((text, None), |(every, phase)| (every, Some(phase)));
     let read = |text: &str| {
-        let time = parse_duration(text, true).ok_or_else(|| format!("time: invalid duration \"{text}\""))?;
+        let time = durations::parse_or_zero(text, Units::WithDays)
+            .ok_or_else(|| format!("time: invalid duration \"{text}\""))?;
         Ok::<_, String>(proto_duration(time))
     };
     Ok(IntervalSpec { interval: Some(read(every)?), phase: phase.map(read).transpose()? })

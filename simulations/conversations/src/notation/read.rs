@@ -6,7 +6,7 @@ use anyhow::{Context, Result, bail};
 use prost::Name;
 use prost_reflect::{DynamicMessage, FieldDescriptor, Kind, ReflectMessage, Value};
 use proto::temporal::api::common::v1::Payload;
-use replicator::time::{parse_duration, proto_duration};
+use replicator::{durations, durations::Units, time::proto_duration};
 use simulations::plan::BEGIN;
 
 use super::{reflect, short_name};
@@ -24,7 +24,7 @@ pub(crate) fn change<M: Name + Default>(message: &M, text: &str) -> Result<M> {
 }
 
 pub(crate) fn duration(text: &str) -> Result<Duration> {
-    parse_duration(text, true).with_context(|| format!("{text} is not a duration"))
+    durations::parse_or_zero(text, Units::WithDays).with_context(|| format!("{text} is not a duration"))
 }
 
 enum Node {

@@ -1,6 +1,9 @@
 //! Parses the literals of a query into attribute values.
 
-use replicator_types::search::{Type, datetime, value::sortable_double};
+use replicator_types::{
+    durations::{self, Units},
+    search::{Type, datetime, value::sortable_double},
+};
 
 use super::{
     Value,
@@ -95,48 +98,7 @@ pub(super) fn duration(text: &str) -> Option<i64> {
         }
         return (hours * 3600 + minutes * 60 + seconds).checked_mul(1_000_000_000);
     }
-    let (negative, mut rest) = match text.as_bytes().first()? {
-        b'-' => (true, &text[1..]),
-        b'+' => (false, &text[1..]),
-        _ => (false, text),
-    };
-    if rest == "0" {
-        return Some(0);
-    }
-    let mut total = 0_i64;
-    while !rest.is_empty() {
-        let end = rest.find(|c: char| !c.is_ascii_digit() && c != '.')?;
-        let (number, after) = rest.split_at(end);
-        let unit_end = after.find(|c: char| c.is_ascii_digit() || c == '.').unwrap_or(after.len());
-        let (unit, after) = after.split_at(unit_end);
-        let nanos: i64 = match unit {
-            "ns" => 1,
-            "us" | "µs" | "μs" => 1_000,
-            "ms" => 1_000_000,
-            "s" => 1_000_000_000,
-            "m" => 60_000_000_000,
-            "h" => 3_600_000_000_000,
-            "d" => 86_400_000_000_000,
-            _ => return None,
-        };
-        let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
-        if whole.is_empty() && fraction.is_empty() || fraction.contains('.') {
-            return None;
-        }
-        if !whole.is_empty() {
-            total = total.checked_add(whole.parse::<i64>().ok()?.checked_mul(nanos)?)?;
-        }
-        let mut scale = nanos;
-        for digit in fraction.bytes() {
-            scale /= 10;
-            total = total.checked_add(i64::from(digit - b'0') * scale)?;
-        }
-        rest = after;
-    }
-    if text.trim_start_matches(['-', '+']).is_empty() {
-        return None;
-    }
-    Some(if negative { -total } else { total })
+    durations::parse_nanoseconds(text, Units::WithDays)
 }
 
 #[cfg(test)]
