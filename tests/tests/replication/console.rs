@@ -114,6 +114,41 @@ fn an_operator_moves_a_prefix_and_brings_it_back() {
 }
 
 #[test]
+fn an_operator_moves_a_group() {
+    let binary = Browser::installed();
+    let [a, b] = pair::start_forwarding_all("console-group", Keep::OnDisk);
+    pair::join(&a, &b);
+    for name in ["payments", "shop"] {
+        pair::register(&a, name);
+    }
+    let _ = cli::meridian_at(a.address(0), "group set checkout payments shop").ok();
+    let mut browser = Browser::start(&binary, "console-group-browser");
+    let plan = |to: &str| format!("http://{}/console/namespaces/shop/plan?to={to}", http(a.address(0)));
+
+    browser.open(&plan("b"));
+    browser.reads(&["Group checkout moves as one, in this order: payments, shop."]);
+    browser.click("Fail over gracefully");
+    browser.reads(&[
+        "Namespace payments is active in b. Writes paused for",
+        "Namespace shop is active in b. Writes paused for",
+    ]);
+
+    browser.open(&plan("a"));
+    browser.click_id("alone");
+    browser.click("Fail over gracefully");
+    browser.reads(&["The namespace is active in a. Writes paused for"]);
+
+    // The region of `payments` is lost. The group is forced together again, and `shop` is in its place already.
+    drop(b);
+    let form = "to=a&how=forced&sure=yes";
+    let headers = [("sec-fetch-site", "same-origin")];
+    assert_eq!(pages::ask(&http(a.address(0)), "POST", "/console/namespaces/shop/move", &headers, form).0, 303);
+    let (_, page) = pages::page(&http(a.address(0)), "/console/namespaces/shop/move");
+    assert!(page.contains("Namespace payments is active in a at failover version"), "{page}");
+    assert!(!page.contains("Namespace shop"), "{page}");
+}
+
+#[test]
 fn many_namespaces_and_strange_names_stay_usable() {
     let binary = Browser::installed();
     let server = Server::meridian("console-many", 1, &[]);

@@ -2,25 +2,14 @@
 
 use std::time::Duration;
 
-use proto::{
-    meridian::failover::v1::{
-        AbortHandoverRequest, HandOverRequest, HandoverResult, failover_service_client::FailoverServiceClient,
-        handover_progress::Stage,
-    },
-    meridian::placement::v1::Purpose,
-    meridian::shares::v1::{ForceMoveRequest, share_service_client::ShareServiceClient},
-    temporal::api::{replication::v1::NamespaceReplicationConfig, workflowservice::v1::UpdateNamespaceRequest},
-};
+use failover_client::{Client, Move, NotMoved};
+use proto::meridian::{failover::v1::HandOverRequest, placement::v1::Purpose};
 use replicator_types::time::duration;
 use reports::time::format_timestamp;
 use tokio::time::{Instant, sleep};
 use tonic::{Code, Status};
 
-use crate::{
-    evidence::FailoverRecord,
-    progress::Route,
-    sites::{Client, Sites, parse_placement},
-};
+use crate::{evidence::FailoverRecord, progress::Route, sites::Sites};
 
 /// Fail a namespace over gracefully, without data loss.
 ///
@@ -34,24 +23,12 @@ pub(crate) async fn hand_over(
     purpose: Purpose,
     max_pause: Option<prost_types::Duration>,
 ) -> Result<FailoverRecord, String> {
-    let request = HandOverRequest {
-        namespace: namespace.to_owned(),
-        to_cluster: to.to_owned(),
-        max_pause,
-        ids: ids.to_wire(),
-        purpose: purpose.into(),
-        ..HandOverRequest::default()
-    };
+    let request = HandOverRequest { max_pause, ..Move { purpose, ..Move::new(namespace, ids, to) }.handover_request() };
     // Other clusters may not know yet that the namespace is active in `from`.
-    let connection = sites.at(from).unwrap_or_else(|| sites.first());
-    let stream = FailoverServiceClient::new(connection).hand_over(request).await;
-    let mut stream = stream.map_err(|status| status.message().to_owned())?.into_inner();
-    while let Some(progress) = stream.message().await.map_err(|status| status.message().to_owned())? {
-        let Some(Stage::Ended(ended)) = progress.stage else { continue };
-        if ended.result() != HandoverResult::Moved {
-            return Err(format!("it stays in {}: {}", ended.active_cluster, ended.reason));
-        }
-        return Ok(FailoverRecord {
+    let client = Client::new(sites.at(from).unwrap_or_else(|| sites.first()));
+    let mut handover = client.hand_over(request).await.map_err(|status| status.message().to_owned())?;
+    match handover.end().await {
+        Ok(ended) => Ok(FailoverRecord {
             at: format_timestamp(sites.now()),
             from: from.into(),
             to: to.into(),
@@ -59,9 +36,10 @@ pub(crate) async fn hand_over(
             new_version: ended.new_version,
             writes_paused_seconds: Some(duration(ended.writes_paused.as_ref()).as_secs_f64()),
             workers: Vec::new(),
-        });
+        }),
+        Err(NotMoved::Ended(ended)) => Err(format!("it stays in {}: {}", ended.active_cluster, ended.reason)),
+        Err(unknown) => Err(unknown.to_string()),
     }
-    Err("the server stopped telling how the failover goes".to_owned())
 }
 
 /// Force a failover, without coordinating with the active cluster.
@@ -70,8 +48,7 @@ pub(crate) async fn hand_over(
 ///
 /// As [`hand_over`].
 pub(crate) async fn force(sites: &Sites, route: &Route) -> Result<FailoverRecord, String> {
-    let moved = if route.ids.is_all() { force_all(sites, route).await } else { force_share(sites, route).await };
-    let (old_version, new_version) = moved.map_err(|status| status.message().to_owned())?;
+    let (old_version, new_version) = force_route(sites, route).await.map_err(|status| status.message().to_owned())?;
     Ok(FailoverRecord {
         at: format_timestamp(sites.now()),
         from: route.home.as_str().into(),
@@ -84,30 +61,16 @@ pub(crate) async fn force(sites: &Sites, route: &Route) -> Result<FailoverRecord
 }
 
 /// Returns the old and the new failover version.
-async fn force_all(sites: &Sites, Route { namespace, to, .. }: &Route) -> Result<(i64, i64), Status> {
-    let before = sites.describe(namespace).await?.failover_version;
-    let request = UpdateNamespaceRequest {
-        namespace: namespace.to_owned(),
-        replication_config: Some(NamespaceReplicationConfig {
-            active_cluster_name: to.to_owned(),
-            ..NamespaceReplicationConfig::default()
-        }),
-        ..UpdateNamespaceRequest::default()
+async fn force_route(sites: &Sites, Route { namespace, ids, to, .. }: &Route) -> Result<(i64, i64), Status> {
+    // An earlier release knows no placements.
+    let before = if ids.is_all() {
+        sites.describe(namespace).await?.failover_version
+    } else {
+        sites.placement(namespace).await?.version_of(ids).0
     };
-    let moved = Client::new(sites.at(to).unwrap_or_else(|| sites.first())).update_namespace(request).await?;
-    Ok((before, moved.into_inner().failover_version))
-}
-
-async fn force_share(sites: &Sites, Route { namespace, ids, to, .. }: &Route) -> Result<(i64, i64), Status> {
-    let before = sites.placement(namespace).await?;
-    let request = ForceMoveRequest {
-        namespace: namespace.clone(),
-        to_cluster: to.clone(),
-        ids: ids.to_wire(),
-        purpose: Purpose::Temporary.into(),
-    };
-    let moved = ShareServiceClient::new(sites.at(to).unwrap_or_else(|| sites.first())).force_move(request).await?;
-    Ok((before.version_of(ids).0, parse_placement(moved.get_ref())?.version_of(ids).0))
+    let client = Client::new(sites.at(to).unwrap_or_else(|| sites.first()));
+    let after = client.force(&Move { purpose: Purpose::Temporary, ..Move::new(namespace, ids, to) }).await?;
+    Ok((before, after))
 }
 
 /// Ensure that the workflows of a drill are back where they belong, aborting any handover in progress.
@@ -121,8 +84,7 @@ pub(crate) async fn fail_back(sites: &Sites, route: &Route) -> Result<Option<Fai
     let mut failover = None;
     let mut last = String::new();
     while Instant::now() < until {
-        let request = AbortHandoverRequest { namespace: namespace.to_owned() };
-        let aborted = FailoverServiceClient::new(sites.first()).abort_handover(request).await;
+        let aborted = Client::new(sites.first()).abort(namespace).await;
         // Only this error shows that no handover is in progress.
         let is_idle = aborted.as_ref().is_err_and(|status| status.code() == Code::FailedPrecondition);
         match whereabouts(sites, route).await {

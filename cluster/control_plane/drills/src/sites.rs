@@ -3,8 +3,9 @@
 use std::{sync::Arc, time::Duration};
 
 use channel::Transport;
+use failover_client::parse_placement;
 use proto::{
-    meridian::shares::v1::{self as shares, GetPlacementRequest, share_service_client::ShareServiceClient},
+    meridian::shares::v1::{GetPlacementRequest, share_service_client::ShareServiceClient},
     temporal::api::workflowservice::v1::{
         DescribeNamespaceRequest, DescribeNamespaceResponse, workflow_service_client::WorkflowServiceClient,
     },
@@ -121,17 +122,6 @@ impl Sites {
     pub async fn active(&self, namespace: &str) -> Result<String, Status> {
         Ok(self.describe(namespace).await?.replication_config.unwrap_or_default().active_cluster_name)
     }
-}
-
-/// The placement in a server's response.
-///
-/// # Errors
-///
-/// If it is malformed.
-pub fn parse_placement(response: &shares::Placement) -> Result<Placement, Status> {
-    let first = response.entries.first();
-    let placement = first.and_then(|it| Placement::from_wire(&it.cluster, it.version, &response.entries));
-    placement.ok_or_else(|| Status::internal("the server's entries are malformed"))
 }
 
 /// Whether an error is non-retryable, on this cluster and on any other.

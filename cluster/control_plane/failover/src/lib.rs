@@ -16,6 +16,7 @@ mod wire;
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use doctor::Monitor;
+use failover_client::{Handover, Move, already_handing_over, is_already_handing_over};
 use hosts::{Hosts, Owner};
 use metadata::PeerChannel;
 use multi_host::forwarding::{Hops, forwarded, is_misrouted, misrouted};
@@ -101,19 +102,20 @@ impl Failovers {
         }
     }
 
+    /// Begins a handover for a part of this server, as if the author had called the service.
+    pub(crate) async fn begin_handover(&self, author: &Author, request: HandOverRequest) -> Result<Handover, Status> {
+        let progress = self.hand_over(author.attach_to(Request::new(request))).await?;
+        Ok(Handover::new(progress.into_inner()))
+    }
+
     /// Hands workflow IDs over at the quorum's request, and logs the outcome.
     pub async fn hand_over_for_quorum(&self, namespace: NamespaceId, ids: IdSet, to: ClusterName) {
         let Some(namespace) = self.driver.metadata.namespaces().get_by_id(namespace) else { return };
-        let (to_cluster, ids) = (to.to_string(), ids.to_wire());
-        let request =
-            HandOverRequest { namespace: namespace.name.clone(), to_cluster, ids, ..HandOverRequest::default() };
-        match self.hand_over(Author::quorum().attach_to(Request::new(request))).await {
-            Ok(response) => {
-                let mut progress = response.into_inner();
-                while progress.next().await.is_some() {}
-            }
+        let request = Move::new(&namespace.name, &ids, to.as_str()).handover_request();
+        match self.begin_handover(&Author::quorum(), request).await {
+            Ok(mut handover) => _ = handover.end().await,
             // The leader repeats its request until the namespace has moved.
-            Err(status) if status.message().ends_with(ALREADY_HANDED_OVER) => {}
+            Err(status) if is_already_handing_over(&status) => {}
             Err(status) => {
                 tracing::warn!(namespace = namespace.name, %to, status = status.message(), "cannot start the requested handover");
             }
@@ -210,9 +212,10 @@ impl Failovers {
             catch_up: bounded("catch_up", request.catch_up.as_ref(), DEFAULT_CATCH_UP)?,
             max_pause: bounded("max_pause", request.max_pause.as_ref(), DEFAULT_MAX_PAUSE)?,
         };
-        let stages = self.driver.begin(&namespace, terms, waivers, (author, request.purpose())).ok_or_else(|| {
-            Status::failed_precondition(format!("namespace {} {ALREADY_HANDED_OVER}", namespace.name))
-        })?;
+        let stages = self
+            .driver
+            .begin(&namespace, terms, waivers, (author, request.purpose()))
+            .ok_or_else(|| already_handing_over(&namespace.name))?;
         let (sender, messages) = mpsc::unbounded_channel();
         (self.driver.spawn)(Box::pin(stream_progress(stages, wire::ProgressEncoder::new(&namespace, &view), sender)));
         Ok(Response::new(Box::pin(UnboundedReceiverStream::new(messages).map(Ok))))
@@ -399,7 +402,6 @@ fn bounded(field: &str, given: Option<&prost_types::Duration>, default: Duration
     Ok(duration)
 }
 
-const ALREADY_HANDED_OVER: &str = "is already being handed over";
 /// The default limit on the write pause. Clients wait this long for a response.
 const DEFAULT_MAX_PAUSE: Duration = Duration::from_secs(10);
 /// The default time that the target cluster has to nearly catch up.

@@ -2,9 +2,10 @@
 
 use std::{collections::BTreeMap, fmt};
 
+use failover_client::{Client, groups_of};
 use policies::data_update;
 use proto::temporal::api::workflowservice::v1::{
-    DescribeNamespaceResponse, ListNamespacesRequest, workflow_service_client::WorkflowServiceClient,
+    DescribeNamespaceResponse, workflow_service_client::WorkflowServiceClient,
 };
 use replicator_types::namespace::{GroupMembership, Namespace};
 use reports::{table::Table, text::Text};
@@ -91,27 +92,12 @@ impl Group {
 
 /// All namespaces of a cluster.
 pub(crate) async fn namespaces(channel: &Connection) -> Result<Vec<DescribeNamespaceResponse>, Status> {
-    let (mut all, mut request) = (Vec::new(), ListNamespacesRequest { page_size: 1_000, ..Default::default() });
-    loop {
-        let page = WorkflowServiceClient::new(channel.clone()).list_namespaces(request.clone()).await?.into_inner();
-        all.extend(page.namespaces);
-        if page.next_page_token.is_empty() {
-            return Ok(all);
-        }
-        request.next_page_token = page.next_page_token;
-    }
+    Client::new(channel.clone()).namespaces().await
 }
 
 impl Groups {
     pub(crate) fn of(namespaces: &[DescribeNamespaceResponse]) -> Self {
-        let infos = namespaces.iter().filter_map(|it| it.namespace_info.as_ref());
-        let mut members = Vec::from_iter(infos.filter_map(|info| Some((GroupMembership::of(&info.data)?, &info.name))));
-        members.sort();
-        let mut groups = BTreeMap::<_, Vec<_>>::new();
-        members
-            .into_iter()
-            .for_each(|(membership, name)| groups.entry(membership.group).or_default().push(name.clone()));
-        Self { groups }
+        Self { groups: groups_of(namespaces) }
     }
 
     /// Replaces the members of a group. Returns the new entry of each namespace concerned.

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, fmt};
 
-use drills::sites::parse_placement;
+use failover_client::parse_placement;
 use proto::{
     meridian::shares::v1::{
         self as wire, CanaryState, CoalesceRequest, GetPlacementRequest, TaskCounts,

@@ -7,29 +7,16 @@ use std::{
 };
 
 use askama::Template;
-use proto::{
-    meridian::{
-        failover::v1::{
-            AbortHandoverRequest, HandOverRequest, HandoverProgress, HandoverResult, PlanFailoverRequest,
-            failover_service_client::FailoverServiceClient, handover_progress::Stage,
-        },
-        shares::v1::{ForceMoveRequest, share_service_client::ShareServiceClient},
-    },
-    temporal::api::{
-        replication::v1::NamespaceReplicationConfig,
-        workflowservice::v1::{UpdateNamespaceRequest, workflow_service_client::WorkflowServiceClient},
-    },
+use failover_client::{Client, Group, Handover, Move, NotMoved};
+use proto::meridian::failover::v1::{
+    FailoverPlan, HandoverEnded, PlanFailoverRequest, failover_service_client::FailoverServiceClient,
+    handover_progress::Stage,
 };
-use replicator_types::{placement::IdSet, time::duration};
+use replicator_types::time::duration;
 use reports::{handover::progress, time::format_duration};
-use tonic::{Status, Streaming};
+use tonic::Status;
 
-use super::{
-    channel::UserChannel,
-    namespaces,
-    selection::{self, selected_ids},
-    view::View,
-};
+use super::{channel::UserChannel, namespaces, selection, selection::selected_ids, view::View};
 use crate::request::{PageRequest, Spawner};
 
 /// The progress of failovers started from this console, by namespace. Clones share all state.
@@ -41,8 +28,10 @@ struct FailoverProgress {
     /// Tells this failover from one that another process has started since.
     id: u64,
     to: String,
-    is_over: bool,
-    text: String,
+    /// The namespace that is being handed over; `None` once the failover is over.
+    moving: Option<String>,
+    /// A sentence for each namespace that has moved, and then one for the present stage or the failure.
+    lines: Vec<String>,
 }
 
 #[derive(Template)]
@@ -52,24 +41,88 @@ struct Plan<'a> {
     subject: String,
     /// The fields that select the workflow IDs.
     selection: Vec<(&'a str, &'a str)>,
+    /// The group that moves with the namespace.
+    group: Option<Group>,
     from: String,
     to: &'a str,
     blockers: Vec<String>,
     loss: String,
 }
 
+/// What a form asks to move.
+struct Wanted {
+    /// In the order in which they are made.
+    moves: Vec<Move>,
+    group: Option<Group>,
+}
+
+impl Wanted {
+    /// As on the command line, the other namespaces of a group move too, unless the form has the field `alone`. A group has no
+    /// split namespaces, so a selection of IDs concerns only its own namespace.
+    async fn read(channel: &UserChannel, name: &str, form: &PageRequest) -> Result<Self, Status> {
+        let own = Move::new(name, &selected_ids(channel, name, form).await?, form.field("to"));
+        let client = Client::new(channel.clone());
+        let group =
+            if own.ids.is_all() && form.field("alone").is_empty() { client.group_of(name).await? } else { None };
+        let mut moves = Vec::new();
+        for member in group.iter().flat_map(|group| &group.members) {
+            let config = client.describe(member).await?.replication_config.unwrap_or_default();
+            if config.active_cluster_name != own.to {
+                moves.push(Move { namespace: member.clone(), ..own.clone() });
+            }
+        }
+        if moves.is_empty() {
+            moves.push(own);
+        }
+        Ok(Self { moves, group })
+    }
+
+    /// How a sentence about one of the moves begins.
+    fn subject(&self, one: &Move) -> String {
+        match &self.group {
+            Some(_) => format!("Namespace {}", one.namespace),
+            None if one.ids.is_all() => "The namespace".into(),
+            None => format!("The selection ({})", one.ids),
+        }
+    }
+}
+
 /// The page with the plan for a failover.
 pub(super) async fn plan(channel: UserChannel, name: &str, page_request: &PageRequest) -> Result<View, Status> {
-    let (to, ids) = (page_request.field("to"), selected_ids(&channel, name, page_request).await?);
-    let request = PlanFailoverRequest {
-        namespace: name.to_owned(),
-        to_cluster: to.to_owned(),
-        ids: ids.to_wire(),
-        is_urgent: false,
+    let to = page_request.field("to");
+    let wanted = Wanted::read(&channel, name, page_request).await?;
+    let mut plans = Vec::new();
+    for Move { namespace, ids, .. } in &wanted.moves {
+        let request = PlanFailoverRequest {
+            namespace: namespace.clone(),
+            to_cluster: to.to_owned(),
+            ids: ids.to_wire(),
+            is_urgent: false,
+        };
+        let plan = FailoverServiceClient::new(channel.clone()).plan_failover(request).await?.into_inner();
+        let label = if wanted.group.is_some() { format!("{namespace}: ") } else { String::new() };
+        plans.push((label, plan));
+    }
+    let blockers = plans.iter().flat_map(|(label, plan)| plan.blockers.iter().map(move |it| format!("{label}{it}")));
+    let losses = Vec::from_iter(plans.iter().map(|(label, plan)| format!("{label}{}", describe_loss(plan, to))));
+    let selection = selection::FIELDS.into_iter().chain(["alone"]).map(|field| (field, page_request.field(field)));
+    let page = Plan {
+        name,
+        subject: wanted.subject(&wanted.moves[0]),
+        selection: selection.filter(|(_, value)| !value.is_empty()).collect(),
+        from: plans[0].1.from_cluster.clone(),
+        to,
+        blockers: blockers.collect(),
+        loss: losses.join("; "),
+        group: wanted.group,
     };
-    let plan = FailoverServiceClient::new(channel).plan_failover(request).await?.into_inner();
+    View::fixed(format!("Fail over {name} to {to}"), &page)
+}
+
+/// What a forced failover would lose.
+fn describe_loss(plan: &FailoverPlan, to: &str) -> String {
     let unreplicated = plan.exposure.unwrap_or_default();
-    let loss = match &plan.outage {
+    match &plan.outage {
         Some(_) => format!("{} does not respond, so the data loss (RPO) in {to} is unknown", plan.from_cluster),
         None if unreplicated.is_unconfirmed => {
             format!("the data loss (RPO) is {}", reports::evacuation::unconfirmed(to, unreplicated))
@@ -86,17 +139,7 @@ pub(super) async fn plan(channel: UserChannel, name: &str, page_request: &PageRe
                 unreplicated.events, unreplicated.workflows
             )
         }
-    };
-    let selection = selection::FIELDS.map(|field| (field, page_request.field(field)));
-    let selection = selection.into_iter().filter(|(_, value)| !value.is_empty()).collect();
-    let page =
-        Plan { name, subject: subject(&ids), selection, from: plan.from_cluster, to, blockers: plan.blockers, loss };
-    View::fixed(format!("Fail over {name} to {to}"), &page)
-}
-
-/// How a sentence about these IDs begins.
-fn subject(ids: &IdSet) -> String {
-    if ids.is_all() { "The namespace".into() } else { format!("The selection ({ids})") }
+    }
 }
 
 impl Failovers {
@@ -108,81 +151,66 @@ impl Failovers {
         page_request: &PageRequest,
         spawn: &Spawner,
     ) -> Result<u64, Status> {
-        let (id, to) = (RandomState::new().hash_one(name), page_request.field("to").to_owned());
-        let ids = selected_ids(&channel, name, page_request).await?;
-        if page_request.field("how") == "forced" {
+        let id = RandomState::new().hash_one(name);
+        let is_forced = page_request.field("how") == "forced";
+        if is_forced {
             page_request.require_confirmation("a forced failover")?;
-            if !ids.is_all() {
-                let request = ForceMoveRequest {
-                    namespace: name.to_owned(),
-                    to_cluster: to.clone(),
-                    ids: ids.to_wire(),
-                    ..Default::default()
-                };
-                ShareServiceClient::new(channel).force_move(request).await?;
-                let text = format!("{} is active in {to}, forced.", subject(&ids));
-                self.record(name, FailoverProgress { id, to, is_over: true, text });
-                return Ok(id);
-            }
-            let replication_config =
-                NamespaceReplicationConfig { active_cluster_name: to.clone(), ..NamespaceReplicationConfig::default() };
-            let request = UpdateNamespaceRequest {
-                namespace: name.to_owned(),
-                replication_config: Some(replication_config),
-                ..UpdateNamespaceRequest::default()
-            };
-            let moved = WorkflowServiceClient::new(channel).update_namespace(request).await?.into_inner();
-            let text =
-                format!("The namespace is active in {to} at failover version {}, forced.", moved.failover_version);
-            self.record(name, FailoverProgress { id, to, is_over: true, text });
+        }
+        let wanted = Wanted::read(&channel, name, page_request).await?;
+        let client = Client::new(channel);
+        let mut state =
+            FailoverProgress { id, to: page_request.field("to").to_owned(), moving: None, lines: Vec::new() };
+        if is_forced {
+            state.lines = force(&client, &wanted).await?;
+            self.record(name, state);
             return Ok(id);
         }
-        let request = HandOverRequest {
-            namespace: name.to_owned(),
-            to_cluster: to.clone(),
-            ids: ids.to_wire(),
-            ..HandOverRequest::default()
-        };
-        let stages = FailoverServiceClient::new(channel).hand_over(request).await?.into_inner();
+        // A refusal of the first handover is the answer to the form.
+        let first = client.hand_over(wanted.moves[0].handover_request()).await?;
+        let moving = Some(wanted.moves[0].namespace.clone());
         self.record(
             name,
-            FailoverProgress { id, to: to.clone(), is_over: false, text: "The failover has started.".to_owned() },
+            FailoverProgress { moving, lines: vec!["The failover has started.".to_owned()], ..state.clone() },
         );
-        let (failovers, name) = (self.clone(), name.to_owned());
-        spawn(Box::pin(async move { failovers.follow((name, subject(&ids)), id, to, stages).await }));
+        let failovers = self.clone();
+        let name = name.to_owned();
+        spawn(Box::pin(async move { failovers.follow(&name, state, (client, wanted), first).await }));
         Ok(id)
     }
 
+    /// Follows the first handover, and then makes the others in turn. It stops at the first namespace that does not move.
     async fn follow(
         &self,
-        (name, subject): (String, String),
-        id: u64,
-        to: String,
-        mut stages: Streaming<HandoverProgress>,
+        name: &str,
+        mut state: FailoverProgress,
+        (client, wanted): (Client<UserChannel>, Wanted),
+        first: Handover,
     ) {
-        loop {
-            let (is_over, text) = match stages.message().await {
-                Ok(Some(HandoverProgress { stage: Some(Stage::Ended(ended)) })) => {
-                    let paused = format_duration(duration(ended.writes_paused.as_ref()));
-                    let active = &ended.active_cluster;
-                    let text = match ended.result() {
-                        HandoverResult::Moved => {
-                            format!("{subject} is active in {active}. Writes paused for {paused}.")
-                        }
-                        _ => format!("{subject} is active in {active}: {}.", ended.reason),
-                    };
-                    (true, text)
-                }
-                Ok(Some(HandoverProgress { stage: Some(stage) })) => (false, progress(&stage, &to)),
-                Ok(Some(HandoverProgress { stage: None })) => continue,
-                Ok(None) => (true, "The server closed the progress stream.".to_owned()),
-                Err(status) => (true, format!("The outcome of the failover is unknown: {}.", status.message())),
+        let mut first = Some(first);
+        for (index, next) in wanted.moves.iter().enumerate() {
+            let subject = wanted.subject(next);
+            let show_stage = |stage: &Stage| {
+                let lines = state.lines.iter().cloned().chain([progress(stage, &state.to)]).collect();
+                self.record(name, FailoverProgress { moving: Some(next.namespace.clone()), lines, ..state.clone() });
             };
-            self.record(&name, FailoverProgress { id, to: to.clone(), is_over, text });
-            if is_over {
-                return;
+            let begun = match first.take() {
+                Some(handover) => Ok(handover),
+                None => client.hand_over(next.handover_request()).await,
+            };
+            let outcome = match begun {
+                Ok(mut handover) => describe_end(&subject, handover.end_observed(show_stage).await),
+                Err(status) => Err(format!("{subject} has not moved: {}.", status.message())),
+            };
+            match outcome {
+                Ok(line) => state.lines.push(line),
+                Err(line) => {
+                    state.lines.push(line);
+                    state.lines.extend(left_behind(&wanted.moves[index + 1..]));
+                    break;
+                }
             }
         }
+        self.record(name, state);
     }
 
     fn record(&self, name: &str, moved: FailoverProgress) {
@@ -196,16 +224,57 @@ impl Failovers {
         let Some(known) = known.filter(|known| id.is_empty() || id == known.id.to_string()) else {
             return namespaces::show(channel, name).await;
         };
-        let page = ProgressPage { name, is_over: known.is_over, text: &known.text };
+        let page = ProgressPage { name, moving: known.moving.as_deref(), text: &known.lines.join(" ") };
         View::live(format!("Failover of {name} to {}", known.to), &page)
     }
 }
 
+/// Forces the moves in turn. Returns a sentence for each. Only a refusal of the first is an error, because nothing has moved then.
+async fn force(client: &Client<UserChannel>, wanted: &Wanted) -> Result<Vec<String>, Status> {
+    let mut lines = Vec::new();
+    for (index, next) in wanted.moves.iter().enumerate() {
+        let subject = wanted.subject(next);
+        let to = &next.to;
+        match client.force(next).await {
+            Ok(version) if next.ids.is_all() => {
+                lines.push(format!("{subject} is active in {to} at failover version {version}, forced."))
+            }
+            Ok(_) => lines.push(format!("{subject} is active in {to}, forced.")),
+            Err(status) if index == 0 => return Err(status),
+            Err(status) => {
+                lines.push(format!("{subject} has not moved: {}.", status.message()));
+                lines.extend(left_behind(&wanted.moves[index + 1..]));
+                break;
+            }
+        }
+    }
+    Ok(lines)
+}
+
+/// The sentence for the end of a handover. It is an error unless the workflows have moved.
+fn describe_end(subject: &str, end: Result<HandoverEnded, NotMoved>) -> Result<String, String> {
+    match end {
+        Ok(ended) => {
+            let paused = format_duration(duration(ended.writes_paused.as_ref()));
+            Ok(format!("{subject} is active in {}. Writes paused for {paused}.", ended.active_cluster))
+        }
+        Err(NotMoved::Ended(ended)) => {
+            Err(format!("{subject} is active in {}: {}.", ended.active_cluster, ended.reason))
+        }
+        Err(NotMoved::Unknown(why)) => Err(format!("The outcome of the failover is unknown: {why}.")),
+    }
+}
+
+/// The sentence for the namespaces of a group that come after one which has not moved.
+fn left_behind(later: &[Move]) -> Option<String> {
+    let names = Vec::from_iter(later.iter().map(|it| it.namespace.as_str()));
+    (!names.is_empty()).then(|| format!("The rest of the group stays where it is: {}.", names.join(", ")))
+}
+
 /// Abort a handover, so that the namespace stays in its active cluster. Fails if the switch has already begun.
 pub(super) async fn abort(channel: UserChannel, name: &str) -> Result<(), Status> {
-    let request = AbortHandoverRequest { namespace: name.to_owned() };
-    let response = FailoverServiceClient::new(channel).abort_handover(request).await?.into_inner();
-    if response.in_time {
+    let is_in_time = Client::new(channel).abort(name).await?;
+    if is_in_time {
         return Ok(());
     }
     Err(Status::failed_precondition(format!(
@@ -217,6 +286,6 @@ pub(super) async fn abort(channel: UserChannel, name: &str) -> Result<(), Status
 #[template(path = "move.html")]
 struct ProgressPage<'a> {
     name: &'a str,
-    is_over: bool,
+    moving: Option<&'a str>,
     text: &'a str,
 }

@@ -191,7 +191,9 @@ impl Console {
                 Ok(redirect(&format!("{BASE_PATH}/namespaces/{}/move?id={id}", encoded(name))))
             }
             ["namespaces", name, "abort"] => {
-                failovers::abort(channel, name).await?;
+                // Another namespace of the group may be the one that is moving.
+                let moving = page_request.field("moving");
+                failovers::abort(channel, if moving.is_empty() { name } else { moving }).await?;
                 Ok(redirect(&format!("{BASE_PATH}/namespaces/{}/move", encoded(name))))
             }
             ["namespaces", name, "policy"] => {

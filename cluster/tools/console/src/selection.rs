@@ -1,7 +1,8 @@
 //! The workflow IDs that a failover from the console moves.
 
+use failover_client::parse_placement;
 use proto::meridian::shares::v1::{GetPlacementRequest, share_service_client::ShareServiceClient};
-use replicator_types::placement::{BUCKETS, IdSet, Placement};
+use replicator_types::placement::{BUCKETS, IdSet};
 use tonic::Status;
 
 use crate::{channel::UserChannel, request::PageRequest};
@@ -21,9 +22,8 @@ pub(super) async fn selected_ids(channel: &UserChannel, name: &str, request: &Pa
         return Ok(selected);
     }
     let request = GetPlacementRequest { namespace: name.into() };
-    let entries = ShareServiceClient::new(channel.clone()).get_placement(request).await?.into_inner().entries;
-    let placement = entries.first().and_then(|first| Placement::from_wire(&first.cluster, first.version, &entries));
-    let share = placement.ok_or_else(|| Status::internal("the placement is malformed"))?.share_of(&from.into());
+    let placement = ShareServiceClient::new(channel.clone()).get_placement(request).await?;
+    let share = parse_placement(placement.get_ref())?.share_of(&from.into());
     let ids = Some(selected.intersection(&share)).filter(|ids| !ids.is_empty());
     ids.ok_or_else(|| Status::failed_precondition(format!("from: none of these workflow IDs is active in {from}")))
 }

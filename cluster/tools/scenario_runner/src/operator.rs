@@ -2,21 +2,13 @@
 
 use std::time::Duration;
 
-use proto::{
-    meridian::{
-        evacuation::v1::{
-            EvacuationRequest, ListEvacuationsRequest, MoveState, evacuation_service_client::EvacuationServiceClient,
-        },
-        failover::v1::{
-            HandOverRequest, HandoverResult, failover_service_client::FailoverServiceClient, handover_progress::Stage,
-        },
-        quorum::v1::{GetQuorumRequest, TakeOverRequest, Unprotected, quorum_service_client::QuorumServiceClient},
-        shares::v1::{ForceMoveRequest, share_service_client::ShareServiceClient},
+use failover_client::{Client as FailoverClient, Move, NotMoved};
+use proto::meridian::{
+    evacuation::v1::{
+        EvacuationRequest, ListEvacuationsRequest, MoveState, evacuation_service_client::EvacuationServiceClient,
     },
-    temporal::api::{
-        replication::v1::NamespaceReplicationConfig,
-        workflowservice::v1::{UpdateNamespaceRequest, workflow_service_client::WorkflowServiceClient},
-    },
+    failover::v1::handover_progress::Stage,
+    quorum::v1::{GetQuorumRequest, Unprotected, quorum_service_client::QuorumServiceClient},
 };
 use replicator_types::placement::IdSet;
 use scenario::{Call, Event, Failover, Operation, Request};
@@ -174,56 +166,39 @@ async fn fail_over(
     to: &str,
     kind: Failover,
 ) -> Result<(), Status> {
-    let namespace = namespace.to_owned();
+    let client = FailoverClient::new(channel);
+    let wanted = Move::new(namespace, ids, to);
     match kind {
-        Failover::WithoutQuorum => {
-            QuorumServiceClient::new(channel).take_over(TakeOverRequest { namespace }).await.map(drop)
-        }
-        Failover::Forced if !ids.is_all() => {
-            let request =
-                ForceMoveRequest { namespace, to_cluster: to.into(), ids: ids.to_wire(), ..Default::default() };
-            ShareServiceClient::new(channel).force_move(request).await.map(drop)
-        }
-        Failover::Forced => {
-            let replication_config =
-                Some(NamespaceReplicationConfig { active_cluster_name: to.into(), ..Default::default() });
-            WorkflowServiceClient::new(channel)
-                .update_namespace(UpdateNamespaceRequest { namespace, replication_config, ..Default::default() })
-                .await
-                .map(drop)
-        }
+        Failover::WithoutQuorum => client.take_over_without_quorum(namespace).await.map(drop),
+        Failover::Forced => client.force(&wanted).await.map(drop),
         Failover::Graceful => {
-            let placement = context.namespaces.placement(&namespace);
-            let elsewhere = ids.without(&placement.share_of(&to.into()));
-            let shares = Vec::from_iter(placement.shares_of(&elsewhere).map(|(_, share)| share));
-            for ids in if shares.len() < 2 { vec![ids.clone()] } else { shares } {
-                let (namespace, to_cluster, ids) = (namespace.clone(), to.into(), ids.to_wire());
-                hand_over(
-                    context,
-                    channel.clone(),
-                    HandOverRequest { namespace, to_cluster, ids, ..Default::default() },
-                )
-                .await?;
+            let parts = wanted.by_source(&context.namespaces.placement(namespace));
+            // The known placement may be stale, so it only divides a move that needs several handovers.
+            if parts.len() < 2 {
+                return hand_over(context, &client, &wanted).await;
+            }
+            for (_, part) in parts {
+                hand_over(context, &client, &part).await?;
             }
             Ok(())
         }
     }
 }
 
-async fn hand_over(context: &Context, channel: Channel, request: HandOverRequest) -> Result<(), Status> {
-    let mut stages = FailoverServiceClient::new(channel).hand_over(request).await?.into_inner();
-    while let Some(progress) = stages.message().await? {
-        let phase = match progress.stage {
-            Some(Stage::Ended(ended)) => {
-                return ensure(ended.result() == HandoverResult::Moved, || ended.reason.clone());
-            }
-            Some(Stage::Draining(_)) => "draining",
-            Some(Stage::Switching(_)) => "switching",
-            _ => continue,
+async fn hand_over(context: &Context, client: &FailoverClient<Channel>, wanted: &Move) -> Result<(), Status> {
+    let fire_trigger = |stage: &Stage| {
+        let phase = match stage {
+            Stage::Draining(_) => "draining",
+            Stage::Switching(_) => "switching",
+            _ => return,
         };
         context.gateway.triggers.fire(&Event::Handover(phase.into()), None);
+    };
+    match client.hand_over(wanted.handover_request()).await?.end_observed(fire_trigger).await {
+        Ok(_) => Ok(()),
+        Err(NotMoved::Ended(ended)) => Err(Status::failed_precondition(ended.reason)),
+        Err(unknown) => Err(Status::unavailable(unknown.to_string())),
     }
-    Err(Status::unknown("the outcome of the failover is unknown"))
 }
 
 async fn evacuate(channel: Channel, request: EvacuationRequest) -> Result<(), Status> {

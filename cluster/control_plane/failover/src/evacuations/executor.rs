@@ -4,15 +4,10 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use documents::document::Replicated;
-use proto::{
-    meridian::{
-        evacuation::v1::{Evacuation, EvacuationRequest, Evacuations, Move, MoveState},
-        failover::v1::{
-            AbortHandoverRequest, HandOverRequest, HandoverResult, failover_service_server::FailoverService,
-            handover_progress::Stage,
-        },
-    },
-    temporal::api::{replication::v1::NamespaceReplicationConfig, workflowservice::v1::UpdateNamespaceRequest},
+use failover_client::{ForcedCall, is_already_handing_over};
+use proto::meridian::{
+    evacuation::v1::{Evacuation, EvacuationRequest, Evacuations, Move, MoveState},
+    failover::v1::{AbortHandoverRequest, HandOverRequest, failover_service_server::FailoverService},
 };
 use quorum_driver::Author;
 use replicator::{namespace::Namespace, placement::IdSet, time::duration};
@@ -21,7 +16,6 @@ use tokio::{
     sync::mpsc,
     time::{Instant, sleep, timeout},
 };
-use tokio_stream::StreamExt;
 use tonic::{Code, Request, Status};
 use tracing::{info, warn};
 
@@ -172,19 +166,21 @@ impl Evacuator {
         if !terms.request.is_forced {
             return self.hand_over(terms, &namespace.view_of(&ids), &ids, moved).await;
         }
-        if !ids.is_all() {
-            let forced = self
-                .failovers
-                .force_move(&namespace.name, &ids, &planned.to_cluster, (&terms.author, Default::default()))
-                .await?;
-            return Ok(Move { new_version: forced.placement.version_of(&ids).0, ..moved });
-        }
-        let replication_config =
-            Some(NamespaceReplicationConfig { active_cluster_name: planned.to_cluster.clone(), ..Default::default() });
-        let request =
-            UpdateNamespaceRequest { namespace: namespace.name.clone(), replication_config, ..Default::default() };
-        let updated = self.namespaces.update_by(request, Some(terms.author.as_str().into())).await?;
-        Ok(Move { new_version: updated.failover_version, ..moved })
+        let new_version = match failover_client::Move::new(&namespace.name, &ids, &planned.to_cluster).forced_call() {
+            ForcedCall::WholeNamespace(request) => {
+                self.namespaces.update_by(*request, Some(terms.author.as_str().into())).await?.failover_version
+            }
+            ForcedCall::SomeIds(request) => {
+                let by = (&terms.author, request.purpose());
+                self.failovers
+                    .force_move(&request.namespace, &ids, &request.to_cluster, by)
+                    .await?
+                    .placement
+                    .version_of(&ids)
+                    .0
+            }
+        };
+        Ok(Move { new_version, ..moved })
     }
 
     async fn hand_over(&self, terms: &Terms, namespace: &Namespace, ids: &IdSet, moved: Move) -> Result<Move, Status> {
@@ -194,36 +190,24 @@ impl Evacuator {
                 && ![namespace.home().cluster.as_str(), &moved.to_cluster].contains(&it.as_str())
         });
         let request = HandOverRequest {
-            namespace: namespace.name.clone(),
-            to_cluster: moved.to_cluster.clone(),
             max_pause: terms.request.max_pause,
             catch_up: terms.request.catch_up,
             without_clusters,
-            ids: ids.to_wire(),
-            ..Default::default()
+            ..failover_client::Move::new(&namespace.name, ids, &moved.to_cluster).handover_request()
         };
-        let mut progress = self.failovers.hand_over(terms.author.attach_to(Request::new(request))).await?.into_inner();
-        let mut is_aborting = false;
-        loop {
-            let next = select! {
-                biased;
-                next = progress.next() => next,
-                () = self.until_stopped(terms), if !is_aborting => {
-                    is_aborting = true;
-                    // The handover reports how it has ended in any case.
-                    let _ = self.failovers.abort_handover(Request::new(AbortHandoverRequest { namespace: namespace.name.clone() })).await;
-                    continue;
-                }
-            };
-            let next = next.ok_or_else(|| Status::unavailable("the outcome of the handover is unknown"))??;
-            match next.stage {
-                Some(Stage::Ended(ended)) if ended.result() == HandoverResult::Moved => {
-                    return Ok(Move { new_version: ended.new_version, writes_paused: ended.writes_paused, ..moved });
-                }
-                Some(Stage::Ended(ended)) => return Err(Status::unavailable(ended.reason)),
-                _ => {}
+        let mut handover = self.failovers.begin_handover(&terms.author, request).await?;
+        let ended = select! {
+            biased;
+            ended = handover.end() => ended,
+            () = self.until_stopped(terms) => {
+                let abort = AbortHandoverRequest { namespace: namespace.name.clone() };
+                // The handover reports how it has ended in any case.
+                _ = self.failovers.abort_handover(Request::new(abort)).await;
+                handover.end().await
             }
-        }
+        };
+        let ended = ended.map_err(|not_moved| Status::unavailable(not_moved.to_string()))?;
+        Ok(Move { new_version: ended.new_version, writes_paused: ended.writes_paused, ..moved })
     }
 
     /// Whether an evacuation was aborted, or a later one has replaced it.
@@ -292,7 +276,7 @@ fn has_ended(planned: &Move) -> bool {
 /// Whether only an operator can remove the cause of an error. A handover that an earlier attempt began ends by itself.
 fn is_final(status: &Status) -> bool {
     match status.code() {
-        Code::FailedPrecondition => !status.message().ends_with(crate::ALREADY_HANDED_OVER),
+        Code::FailedPrecondition => !is_already_handing_over(status),
         code => {
             matches!(code, Code::InvalidArgument | Code::PermissionDenied | Code::Unimplemented)
                 || status.message() == ABORTED

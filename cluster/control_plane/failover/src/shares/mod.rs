@@ -10,15 +10,14 @@ mod verdict;
 mod workload;
 
 use documents::document::Documents;
-use futures_util::StreamExt as _;
 use proto::{
     grpc::Reply,
-    meridian::failover::v1::{
-        HandOverRequest, HandoverResult, failover_service_server::FailoverService as _, handover_progress::Stage,
-    },
-    meridian::shares::v1::{
-        AbortCanaryRequest, Canary, CoalesceRequest, ForceMoveRequest, GetPlacementRequest, GetWorkloadRequest,
-        Placement, StartCanaryRequest, Workload, share_service_server::ShareService,
+    meridian::{
+        failover::v1::HandOverRequest,
+        shares::v1::{
+            AbortCanaryRequest, Canary, CoalesceRequest, ForceMoveRequest, GetPlacementRequest, GetWorkloadRequest,
+            Placement, StartCanaryRequest, Workload, share_service_server::ShareService,
+        },
     },
 };
 use quorum_driver::Author;
@@ -59,14 +58,9 @@ impl Shares {
 
     /// Runs a handover to its end. Returns why the IDs have not moved.
     async fn run_handover(&self, author: Author, request: HandOverRequest) -> Result<(), String> {
-        let progress = self.failovers.hand_over(author.attach_to(Request::new(request))).await;
-        let mut progress = progress.map_err(|status| status.message().to_owned())?.into_inner();
-        while let Some(Ok(next)) = progress.next().await {
-            if let Some(Stage::Ended(ended)) = next.stage {
-                return if ended.result() == HandoverResult::Moved { Ok(()) } else { Err(ended.reason) };
-            }
-        }
-        Err("the outcome of the handover is unknown".into())
+        let begun = self.failovers.begin_handover(&author, request).await;
+        let mut handover = begun.map_err(|status| status.message().to_owned())?;
+        handover.end().await.map(drop).map_err(|not_moved| not_moved.to_string())
     }
 
     fn canary(&self, namespace: &str) -> Option<Canary> {

@@ -2,21 +2,15 @@
 
 use std::time::Duration;
 
-use proto::meridian::failover::v1::{
-    AbortHandoverRequest, HandOverRequest, HandoverEnded, HandoverProgress, HandoverResult,
-    failover_service_client::FailoverServiceClient, handover_progress::Stage,
-};
-use replicator_types::time::proto_duration;
+use failover_client::{Client, Handover, NotMoved};
+use proto::meridian::failover::v1::{HandOverRequest, HandoverEnded, HandoverResult, handover_progress::Stage};
+use replicator_types::time::{duration, proto_duration};
 use reports::{handover::progress, time::format_duration};
 use system::Failed;
-use tonic::{Code, Streaming};
+use tonic::Code;
 
 use super::{Failover, FailoverResult};
-use crate::terminal::Signals;
-use crate::{connection::Connection, output::write_note};
-
-/// A client for the cluster given on the command line.
-type Client = FailoverServiceClient<Connection>;
+use crate::{connection::Connection, output::write_note, terminal::Signals};
 
 impl Failover {
     /// Start the handover and wait for its outcome.
@@ -27,17 +21,14 @@ impl Failover {
         to: &str,
     ) -> Result<FailoverResult, Failed> {
         let doing = format!("fail over namespace {} to {to}", self.namespace);
-        let mut client = Client::new(channel);
+        let client = Client::new(channel);
         let request = HandOverRequest {
-            namespace: self.namespace.clone(),
-            to_cluster: to.to_owned(),
             max_pause: Some(proto_duration(self.limits.max_pause)),
             catch_up: Some(proto_duration(self.limits.catch_up)),
             without_clusters: self.without.clone(),
-            ids: self.ids.to_wire(),
-            ..Default::default()
+            ..self.move_to(to).handover_request()
         };
-        let stream = client.hand_over(request).await.map_err(|status| {
+        let handover = client.hand_over(request).await.map_err(|status| {
             let failed = self.address.failed(&doing, &status);
             match status.code() {
                 Code::Unavailable | Code::Unimplemented => {
@@ -46,24 +37,20 @@ impl Failover {
                 _ => failed,
             }
         })?;
-        let ended = self.follow(client, stream.into_inner(), to).await?;
-        let paused = replicator_types::time::duration(ended.writes_paused.as_ref());
-        let moved = FailoverResult {
+        let ended =
+            self.follow(&client, handover, to).await.map_err(|not_moved| Failed(self.failure_message(&not_moved)))?;
+        Ok(FailoverResult {
             to: to.into(),
             new_version: ended.new_version,
-            writes_paused_seconds: Some(paused.as_secs_f64()),
+            writes_paused_seconds: Some(duration(ended.writes_paused.as_ref()).as_secs_f64()),
             ..self.unchanged(from.into(), ended.old_version)
-        };
-        match ended.result() {
-            HandoverResult::Moved => Ok(moved),
-            _ => Err(Failed(self.failure_message(&ended, paused))),
-        }
+        })
     }
 
     /// Abort a handover in progress, so that the namespace stays in its active cluster.
     pub(super) async fn abort_failover(&self, channel: Connection) -> Result<(), Failed> {
         let doing = format!("abort the failover of namespace {}", self.namespace);
-        match abort(&mut Client::new(channel), &self.namespace).await {
+        match Client::new(channel).abort(&self.namespace).await {
             Ok(true) => Ok(()),
             Ok(false) => Err(Failed(format!("cannot {doing}: the switch has already happened, or is in progress"))),
             Err(status) => Err(self.address.failed(&doing, &status)),
@@ -74,29 +61,19 @@ impl Failover {
     /// outcome.
     async fn follow(
         &self,
-        mut client: Client,
-        mut stages: Streaming<HandoverProgress>,
+        client: &Client<Connection>,
+        mut handover: Handover,
         to: &str,
-    ) -> Result<HandoverEnded, Failed> {
-        let lost = |why: &str| {
-            let name = &self.namespace;
-            Failed(format!("the outcome of the failover of {name} is unknown ({why}); check `meridian status`"))
-        };
+    ) -> Result<HandoverEnded, NotMoved> {
         let mut delay = FIRST_PROGRESS_DELAY;
         let mut last_note = String::new();
-        let mut stage = None;
         let mut signals = Signals::listen();
         loop {
             tokio::select! {
-                message = stages.message() => match message {
-                    Ok(Some(HandoverProgress { stage: Some(Stage::Ended(ended)) })) => return Ok(ended),
-                    Ok(Some(HandoverProgress { stage: next })) => stage = next,
-                    Ok(None) => return Err(lost("the server closed the progress stream")),
-                    Err(status) => return Err(lost(status.message())),
-                },
+                ended = handover.end() => return ended,
                 () = signals.stop_requested() => {
                     write_note("meridian: aborting");
-                    match abort(&mut client, &self.namespace).await {
+                    match client.abort(&self.namespace).await {
                         Ok(true) => {}
                         Ok(false) => write_note("meridian: too late to abort, the namespace is switching"),
                         Err(status) => write_note(&format!("meridian: cannot abort: {}", status.message())),
@@ -104,7 +81,7 @@ impl Failover {
                 }
                 () = tokio::time::sleep(delay) => {
                     delay = PROGRESS_INTERVAL;
-                    let note = stage.as_ref().map(|stage| progress(stage, to)).unwrap_or_default();
+                    let note = handover.stage().map(|stage| progress(stage, to)).unwrap_or_default();
                     if note != last_note {
                         write_note(&format!("meridian: {note}"));
                         last_note = note;
@@ -114,9 +91,16 @@ impl Failover {
         }
     }
 
-    fn failure_message(&self, ended: &HandoverEnded, paused: Duration) -> String {
-        let HandoverEnded { active_cluster: active, new_version: version, reason, .. } = ended;
+    fn failure_message(&self, not_moved: &NotMoved) -> String {
         let name = &self.namespace;
+        let ended = match not_moved {
+            NotMoved::Ended(ended) => &**ended,
+            NotMoved::Unknown(why) => {
+                return format!("the outcome of the failover of {name} is unknown ({why}); check `meridian status`");
+            }
+        };
+        let HandoverEnded { active_cluster: active, new_version: version, reason, .. } = ended;
+        let paused = duration(ended.writes_paused.as_ref());
         let paused =
             if paused.is_zero() { String::new() } else { format!("; writes paused for {}", format_duration(paused)) };
         match ended.result() {
@@ -124,11 +108,6 @@ impl Failover {
             _ => format!("namespace {name} is active in {active} at failover version {version}: {reason}{paused}"),
         }
     }
-}
-
-async fn abort(client: &mut Client, namespace: &str) -> Result<bool, tonic::Status> {
-    let request = AbortHandoverRequest { namespace: namespace.to_owned() };
-    Ok(client.abort_handover(request).await?.into_inner().in_time)
 }
 
 /// Delay before the first progress message. A faster handover prints none.

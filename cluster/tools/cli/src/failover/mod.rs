@@ -7,21 +7,15 @@ mod shares;
 
 use std::{fmt, process::ExitCode, time::Duration};
 
+use failover_client::{Client, Group, Move};
 use proto::{
     meridian::{
         failover::v1::{PlanFailoverRequest, failover_service_client::FailoverServiceClient},
-        quorum::v1::{TakeOverRequest, quorum_service_client::QuorumServiceClient},
         status::v1::{GetReplicationStatusRequest, status_service_client::StatusServiceClient},
     },
-    temporal::api::{
-        replication::v1::NamespaceReplicationConfig,
-        workflowservice::v1::{
-            DescribeNamespaceRequest, DescribeNamespaceResponse, UpdateNamespaceRequest,
-            workflow_service_client::WorkflowServiceClient,
-        },
-    },
+    temporal::api::{replication::v1::NamespaceReplicationConfig, workflowservice::v1::DescribeNamespaceResponse},
 };
-use replicator_types::{namespace::GroupMembership, placement::IdSet};
+use replicator_types::placement::IdSet;
 use reports::{
     text::{Text, some_names},
     time,
@@ -31,16 +25,16 @@ use serde::Serialize;
 use system::Failed;
 use tonic::Status;
 
-pub(crate) use self::missing::Missing;
 use self::plan::Unreplicated;
 use super::{
     CommandResult, Output,
     connection::{Address, Connection},
     group,
-    group::Groups,
     output::{confirm, write_note},
 };
 use crate::failover::plan::Plan;
+
+pub(crate) use self::missing::Missing;
 
 /// Fail a namespace over to another cluster without data loss: writes pause briefly until the target has caught up. The
 /// command can be sent to any cluster of the namespace. Ctrl-C cancels the failover. The other namespaces of its group move with it.
@@ -221,37 +215,34 @@ impl Failover {
 
     /// This command for each namespace that moves, in their order.
     async fn members(&self, channel: &Connection, to: &str) -> Result<Vec<Self>, Failed> {
-        let info = self.describe(channel, to).await?.namespace_info.unwrap_or_default();
-        let Some(GroupMembership { group, .. }) = GroupMembership::of(&info.data).filter(|_| !self.alone) else {
+        if self.alone {
+            return Ok(vec![self.clone()]);
+        }
+        let group = Client::new(channel.clone()).group_of(&self.namespace).await;
+        let Some(Group { name, members }) = group.map_err(|status| self.failed(to, &status))? else {
             return Ok(vec![self.clone()]);
         };
-        let all = group::namespaces(channel).await.map_err(|status| self.failed(to, &status))?;
-        let members = Groups::of(&all).groups.remove(&group).filter(|it| it.contains(&self.namespace));
-        let members = members.unwrap_or_else(|| vec![self.namespace.clone()]);
-        write_note(&format!("meridian: group {group} moves as one: {}", some_names(&members)));
+        write_note(&format!("meridian: group {name} moves as one: {}", some_names(&members)));
         Ok(members.into_iter().map(|namespace| Self { namespace, ..self.clone() }).collect())
     }
 
     async fn describe(&self, channel: &Connection, to: &str) -> Result<DescribeNamespaceResponse, Failed> {
-        let request = DescribeNamespaceRequest { namespace: self.namespace.clone(), ..Default::default() };
-        let described = WorkflowServiceClient::new(channel.clone()).describe_namespace(request).await;
-        Ok(described.map_err(|status| self.failed(to, &status))?.into_inner())
+        Client::new(channel.clone()).describe(&self.namespace).await.map_err(|status| self.failed(to, &status))
     }
 
     /// Returns the new failover version.
     async fn force(&self, channel: Connection, to: &str) -> Result<i64, Failed> {
+        let client = Client::new(channel);
         let new_version = if self.without_quorum {
-            let request = TakeOverRequest { namespace: self.namespace.clone() };
-            QuorumServiceClient::new(channel).take_over(request).await.map(|it| it.into_inner().failover_version)
-        } else if !self.ids.is_all() {
-            self.force_share(channel, to).await
+            client.take_over_without_quorum(&self.namespace).await
         } else {
-            WorkflowServiceClient::new(channel)
-                .update_namespace(self.request(to))
-                .await
-                .map(|it| it.into_inner().failover_version)
+            client.force(&self.move_to(to)).await
         };
         new_version.map_err(|status| self.failed(to, &status))
+    }
+
+    fn move_to(&self, to: &str) -> Move {
+        Move::new(&self.namespace, &self.ids, to)
     }
 
     fn failed(&self, to: &str, status: &Status) -> Failed {
@@ -338,16 +329,6 @@ impl Failover {
         Ok(())
     }
 
-    fn request(&self, to: &str) -> UpdateNamespaceRequest {
-        let replication_config =
-            NamespaceReplicationConfig { active_cluster_name: to.to_owned(), ..Default::default() };
-        UpdateNamespaceRequest {
-            namespace: self.namespace.clone(),
-            replication_config: Some(replication_config),
-            ..Default::default()
-        }
-    }
-
     fn unchanged(&self, from: Text, version: i64) -> FailoverResult {
         FailoverResult {
             namespace: self.namespace.as_str().into(),
@@ -418,7 +399,7 @@ const EXIT_UNSAFE: u8 = 3;
 
 #[cfg(test)]
 mod tests {
-    use proto::temporal::api::replication::v1::ClusterReplicationConfig;
+    use proto::temporal::api::replication::v1::{ClusterReplicationConfig, NamespaceReplicationConfig};
 
     use super::*;
 
@@ -462,20 +443,6 @@ mod tests {
         assert_eq!(refusal, "namespace orders is not replicated to c; its clusters are: a, b");
         let refusal = command("b").check("b", &namespace(false)).unwrap_err().to_string();
         assert_eq!(refusal, "namespace orders is a local namespace and cannot fail over");
-    }
-
-    #[test]
-    fn only_the_active_cluster_is_changed() {
-        let request = command("b").request("b");
-        let expected = UpdateNamespaceRequest {
-            namespace: "orders".into(),
-            replication_config: Some(NamespaceReplicationConfig {
-                active_cluster_name: "b".into(),
-                ..Default::default()
-            }),
-            ..Default::default()
-        };
-        assert_eq!(request, expected);
     }
 
     #[test]

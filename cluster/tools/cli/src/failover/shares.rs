@@ -2,10 +2,10 @@
 
 use std::{process::ExitCode, time::Duration};
 
-use drills::sites::parse_placement;
+use failover_client::Move;
 use proto::{
     meridian::shares::v1::{
-        AbortCanaryRequest, CanaryState, ForceMoveRequest, StartCanaryRequest, share_service_client::ShareServiceClient,
+        AbortCanaryRequest, CanaryState, StartCanaryRequest, share_service_client::ShareServiceClient,
     },
     temporal::api::workflowservice::v1::DescribeNamespaceResponse,
 };
@@ -15,15 +15,9 @@ use replicator_types::{
     time::proto_duration,
 };
 use system::Failed;
-use tonic::Status;
 
 use super::{EXIT_UNSAFE, Failover};
-use crate::{
-    CommandResult as _, Output,
-    connection::Connection,
-    output::write_note,
-    placement::{self, Canary},
-};
+use crate::{CommandResult as _, Output, connection::Connection, output::write_note, placement, placement::Canary};
 
 impl Failover {
     /// This command for each cluster that has some of the selected IDs: that cluster, its version, and the command. If
@@ -42,12 +36,11 @@ impl Failover {
         }
         let (placement, _) =
             placement::fetch(channel, &self.namespace).await.map_err(|status| self.failed(to, &status))?;
-        let moving =
-            Some(selected.without(&placement.share_of(&to.into()))).filter(|it| !it.is_empty()).unwrap_or(selected);
-        let moves = placement
-            .shares_of(&moving)
-            .map(|(from, ids)| (from.to_string(), placement.version_of(&ids).0, Self { ids, ..self.clone() }));
-        Ok(moves.collect())
+        let parts = Move::new(&self.namespace, &selected, to).by_source(&placement);
+        let commands = parts
+            .into_iter()
+            .map(|(from, Move { ids, .. })| (from, placement.version_of(&ids).0, Self { ids, ..self.clone() }));
+        Ok(commands.collect())
     }
 
     fn selected_ids(&self, namespace: &DescribeNamespaceResponse) -> Result<IdSet, Failed> {
@@ -63,18 +56,6 @@ impl Failover {
         let select = |prefix: &str| IdSet::select(prefix, self.shares.percent.unwrap_or(BUCKETS));
         let selected = self.shares.prefix.iter().map(|it| select(it)).reduce(|all, next| all.union(&next));
         Ok(selected.unwrap_or_else(|| select("")))
-    }
-
-    /// Returns the new failover version.
-    pub(super) async fn force_share(&self, channel: Connection, to: &str) -> Result<i64, Status> {
-        let request = ForceMoveRequest {
-            namespace: self.namespace.clone(),
-            to_cluster: to.into(),
-            ids: self.ids.to_wire(),
-            ..Default::default()
-        };
-        let moved = ShareServiceClient::new(channel).force_move(request).await?;
-        Ok(parse_placement(moved.get_ref())?.version_of(&self.ids).0)
     }
 
     /// Starts a canary, and shows its steps until it ends.

@@ -1,0 +1,17 @@
+//! The one client of graceful and forced failovers.
+//!
+//! The command line, the console, drills and scenarios call a server through [`Client`]. Evacuations and canaries run inside
+//! a server, and use [`Handover`] and [`Move::forced_call`] without a connection. So each rule stands once: which call forces
+//! which move, which namespaces move together, and when the outcome of a handover is unknown.
+
+mod client;
+mod groups;
+mod handover;
+mod moves;
+
+pub use self::{
+    client::Client,
+    groups::{Group, groups_of},
+    handover::{Handover, NotMoved, already_handing_over, is_already_handing_over},
+    moves::{ForcedCall, Move, parse_placement},
+};
