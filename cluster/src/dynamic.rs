@@ -8,11 +8,11 @@ use std::{
 };
 
 use config::{Change, Config, Dynamic, DynamicFile, Notice, Problem, RetryTarget, Setting};
+use environment::Spawner;
 use frontend::{AllowedDestinations, Limits};
 use history::History;
 use matching::Matching;
 use observability::metrics::Metrics;
-use ports::Spawner;
 use replicator::workflow::transaction::{
     limits,
     limits::{HistoryLimit, RetryDefaults, RunLimits},

@@ -3,6 +3,7 @@
 use std::{convert::Infallible, future::Future, sync::Arc};
 
 use console::{Console, HttpResponse};
+use environment::Spawner;
 use futures_util::future::BoxFuture;
 use http::{Method, Request, Response, StatusCode, header::CONTENT_TYPE};
 use http_api::{HttpApi, error_response};
@@ -12,7 +13,6 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use network::deadlines;
 use nexus::serving::Route;
 use nexus_calls::NexusService;
-use ports::Spawner;
 use tls::{OnRefused, Server, TlsConnection};
 use tokio::{
     io::{AsyncRead, AsyncWrite},

@@ -33,12 +33,11 @@ use tokio::{
     task::AbortHandle,
     time::{sleep, timeout},
 };
-use tonic::transport::server::TcpIncoming;
 use tonic::{
     Code, Request, Status,
     metadata::MetadataValue,
     service::Routes,
-    transport::{Channel, Server},
+    transport::{Channel, Server, server::TcpIncoming},
 };
 
 /// One cluster: the state that all its hosts share.
@@ -95,7 +94,7 @@ impl World {
         // `RUST_LOG` shows the hosts' logs.
         let filter = tracing_subscriber::EnvFilter::from_default_env();
         let _ = tracing_subscriber::fmt().with_env_filter(filter).with_test_writer().try_init();
-        let spawner: store::Spawner = Arc::new(|task| drop(tokio::spawn(task)));
+        let spawner: environment::Spawner = Arc::new(|task| drop(tokio::spawn(task)));
         let store = sqlite::open(location, &spawner).await;
         Self {
             store: Arc::new(store.expect("the store opens")),

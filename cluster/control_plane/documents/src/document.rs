@@ -7,10 +7,10 @@
 use std::{future::pending, sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use environment::Spawner;
 use futures_util::future::join_all;
 use hosts::Hosts;
 use metadata::{Clusters, Peer};
-use ports::Spawner;
 use prost::Message;
 use proto::{
     grpc::Reply,

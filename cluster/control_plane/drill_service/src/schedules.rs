@@ -9,10 +9,10 @@ use documents::{
     drill_schedules::MAX_SCHEDULES,
 };
 use drills::{execution, sites::Sites, window::Window};
+use environment::Clock;
 use frontend::{DRILL_HEADER, OwnCall};
 use futures_util::future::BoxFuture;
 use metadata::Metadata;
-use ports::Clock;
 use proto::meridian::{
     drill::v1::{DrillPlan, DrillSchedule, DrillScheduleProgress, DrillSchedules},
     shares::v1::TemporaryMoves,

@@ -2,13 +2,13 @@
 
 use std::{sync::Arc, time::Duration};
 
+use environment::{Clock, Spawner};
 use metadata::Metadata;
 use multi_host::{
     AllShards,
     handover_inboxes::{Event, RunningHandovers},
 };
 use observability::metrics::Metrics;
-use ports::Clock;
 use proto::meridian::placement::v1::Purpose;
 use quorum_driver::{Author, FailoverKind, Quorum};
 use readiness::{Inspector, requirements::Waivers};
@@ -23,7 +23,6 @@ use replicator::{
     time::Timestamp,
     version::{ClusterName, FailoverVersion},
 };
-use store::Spawner;
 use tokio::sync::{mpsc, watch};
 
 use crate::log::FailoverRecorder;

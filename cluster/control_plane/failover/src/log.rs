@@ -13,9 +13,9 @@ use documents::{
     document::{Document, Replicated},
     failover_log::{MAX_ENTRIES, key, merge},
 };
+use environment::{Clock, Spawner};
 use metadata::Metadata;
 use operations::status::Lags;
-use ports::{Clock, Spawner};
 use proto::meridian::{
     doctor::v1::ClusterState,
     timeline::v1::{FailoverEntry, FailoverLog},

@@ -5,16 +5,15 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use environment::{Clock, Spawner};
 use hosts::Hosts;
 use metadata::{Metadata, Namespaces};
 use multi_host::{handover_inboxes::RunningHandovers, is_driven_elsewhere};
-use ports::Clock;
 use replicator::{
     ids::NamespaceId,
     namespace::{Namespace, Refusal, handover::change},
     time::Timestamp,
 };
-use store::Spawner;
 use tokio::sync::mpsc;
 
 /// Called at process start: no handover that an earlier process began is still in progress.

@@ -9,10 +9,10 @@ mod outbox;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use config::NotificationTarget;
+use environment::{Clock, Spawner};
 use futures_util::future::join_all;
 use hosts::Hosts;
 use metadata::{Clusters, Namespaces};
-use ports::Clock;
 use prost::Message as _;
 use proto::meridian::{drill::v1::Drill, persistence::v1::Outbox};
 use quorum::{Decisions, JournalEntry, Kind};
@@ -24,7 +24,7 @@ use replicator::{
     time::Timestamp,
     version::{ClusterName, FailoverVersion, Topology},
 };
-use store::{Spawner, Store, Unavailable};
+use store::{Store, Unavailable};
 use tokio::{
     sync::mpsc,
     time::{Instant, sleep, sleep_until},

@@ -18,12 +18,12 @@ mod verification;
 
 use std::sync::Arc;
 
+use environment::{Clock, Spawner};
 use history::History;
 use hosts::Hosts;
 use membership::Membership;
 use metadata::Metadata;
 use multi_host::AllShards;
-use ports::{Clock, Spawner};
 use proto::meridian::verification::v1::RunName;
 use replicator::{
     ids::{ClusterId, NamespaceId, RunId, RunKey, WorkflowKey},

@@ -7,11 +7,11 @@ use std::{
     time::Duration,
 };
 
+use environment::Clock;
 use hosts::Owner;
 use metadata::{Metadata, Peer};
 use multi_host::{AllShards, NAMESPACE_REPLICATION_SINGLETON};
 use persistence::removals::Removals;
-use ports::Clock;
 use proto::{
     grpc::Reply,
     meridian::status::v1::{

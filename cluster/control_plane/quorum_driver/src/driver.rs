@@ -10,9 +10,8 @@ use std::{
 };
 
 use bytes::Bytes;
-use frontend::Clock;
+use environment::{Clock, MonotonicClock, Spawner};
 use metadata::Metadata;
-use ports::MonotonicClock;
 use quorum::{
     Decisions, Identity, Kind, LeaseState, Member, MonotonicTime, Output, Peer, Remains, Rules, Unlogged, timing::TICK,
 };
@@ -21,7 +20,7 @@ use replicator::{
     placement::IdSet,
     version::{ClusterName, Feature},
 };
-use store::{Spawner, Store, Unavailable};
+use store::{Store, Unavailable};
 use tokio::{
     sync::{mpsc, oneshot, watch},
     time::{Instant, sleep, sleep_until},

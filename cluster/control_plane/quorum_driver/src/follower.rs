@@ -6,6 +6,7 @@ use std::{
     time::Duration,
 };
 
+use environment::Spawner;
 use metadata::Namespaces;
 use quorum::{Enforced, Governed, LeaseState};
 use replicator::{
@@ -13,7 +14,6 @@ use replicator::{
     namespace::{Namespace, handover::change},
     placement::Placement,
 };
-use store::Spawner;
 use tokio::{sync::watch, time::sleep};
 use tracing::warn;
 

@@ -11,6 +11,7 @@ use std::{
 };
 
 use documents::document::Document;
+use environment::Spawner;
 use history::History;
 use hosts::{Hosts, Owner};
 use membership::{Presence, View};
@@ -23,7 +24,7 @@ use proto::meridian::{
 };
 use quorum::{LeaseState, MonotonicTime, timing::CLAIM};
 use replicator::entropy::Entropy;
-use store::{Spawner, Unavailable};
+use store::Unavailable;
 use tokio::{
     select,
     sync::watch,

@@ -35,10 +35,10 @@ use std::{
     time::Duration,
 };
 
+use environment::MonotonicClock;
 use frontend::{Lease, LeaseScope, NoLease};
 use hosts::Host;
 use metadata::Namespaces;
-use ports::MonotonicClock;
 use proto::meridian::{
     internal::v1::{ProposeRequest, ReportRemovalRequest, member_host_service_client::MemberHostServiceClient},
     placement::v1::Purpose,

@@ -13,9 +13,10 @@ use std::{
 };
 
 use bytes::Bytes;
+use environment::Spawner;
 use futures_util::future::join_all;
 use proto::meridian::quorum::v1::{GetQuorumRequest, quorum_service_client::QuorumServiceClient};
-use store::{Spawner, Store, Unavailable};
+use store::{Store, Unavailable};
 use tokio::{
     sync::Notify,
     time::{Instant, sleep, timeout},

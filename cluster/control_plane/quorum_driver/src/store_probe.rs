@@ -3,8 +3,8 @@
 use std::{collections::VecDeque, sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use environment::MonotonicClock;
 use history::BUSY_SLOTS;
-use ports::MonotonicClock;
 use quorum::ClusterFault;
 use store::{Store, StoreFuture};
 use tokio::time::{Instant, timeout};
@@ -130,7 +130,7 @@ mod tests {
     #[tokio::test]
     async fn slow_is_what_takes_much_longer_than_usual() {
         #[expect(clippy::disallowed_methods, reason = "a test is a world of its own")]
-        let spawn: store::Spawner = Arc::new(|task| drop(tokio::spawn(task)));
+        let spawn: environment::Spawner = Arc::new(|task| drop(tokio::spawn(task)));
         let store = Arc::new(store::sqlite::open(&store::sqlite::Location::Memory, &spawn).await.unwrap());
         let mut probe = StoreProbe::new(store, Arc::new(|| Duration::ZERO));
         let millis = Duration::from_millis;

@@ -7,13 +7,13 @@ use std::{
 };
 
 use channel::Pool;
+use environment::Spawner;
 use metadata::{Clusters, PeerChannel, Sign, Signature};
 use ports::Connector;
 use proto::meridian::quorum::v1::{
     GreetRequest, GreetResponse, Packet, TellRequest, member_service_client::MemberServiceClient,
 };
 use quorum::{MemberId, Peer};
-use store::Spawner;
 use tokio::{
     sync::{Semaphore, mpsc},
     time::timeout,

@@ -8,10 +8,10 @@ use std::{
     time::Duration,
 };
 
+use environment::Spawner;
 use futures_util::future::join_all;
 use history::History;
 use hosts::{Host, HostCallError, Hosts, Owner, Service};
-use ports::Spawner;
 use proto::meridian::{
     divergence::v1::CaveatKind,
     internal::v1::{

@@ -7,6 +7,7 @@ use std::{
     time::Duration,
 };
 
+use environment::Spawner;
 use futures_util::{
     FutureExt,
     future::{BoxFuture, Shared, join_all},
@@ -15,7 +16,6 @@ use history::{AcquireReason, Claim};
 use hosts::{Hosts, Service};
 use metadata::Metadata;
 use persistence::upgrades::Upgrades;
-use ports::Spawner;
 use proto::meridian::internal::v1::{YieldRequest, host_service_client::HostServiceClient};
 use replicator::ids::ShardId;
 use tonic::transport::Channel;

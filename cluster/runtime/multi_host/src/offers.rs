@@ -14,10 +14,10 @@ use std::{
     time::Duration,
 };
 
+use environment::Spawner;
 use history::TaskSink;
 use hosts::{Host, Hosts, Owner, ROOT, Service, wire};
 use matching::Matching;
-use ports::Spawner;
 use proto::meridian::internal::v1::{Change, OfferRequest, host_service_client::HostServiceClient};
 use replicator::{
     ids::{EventId, RunKey},

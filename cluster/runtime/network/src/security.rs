@@ -4,10 +4,11 @@ use std::{collections::BTreeMap, fs, io, net::SocketAddr, path::Path, sync::Arc,
 
 use authorization::ClusterTokens;
 use config::{Config, Problem, Tls, TlsChecks};
+use environment::{Clock, Spawner};
 use futures_util::{Stream, StreamExt};
 use membership::{AuthenticatedSocket, GossipAuthenticator, GossipKeys, Socket};
 use observability::metrics::Metrics;
-use ports::{Clock, Connector, Ports, Spawner};
+use ports::{Connector, Ports};
 use replicator::{entropy::Entropy, time::Timestamp};
 use system::Failed;
 use tls::{

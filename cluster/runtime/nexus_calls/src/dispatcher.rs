@@ -6,13 +6,14 @@ use std::{
 };
 
 use config::{Config, Destinations};
+use environment::Clock;
 use frontend::{AllowedDestinations, Frontend, NexusCaller};
 use futures_util::future::BoxFuture;
 use metadata::Metadata;
 use nexus::{breaker::Breakers, callback_token::TokenForm, calling, failures::handler_error, tasks};
 use observability::metrics::Metrics;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
-use ports::{Clock, Ports, web};
+use ports::{Ports, web};
 use prost::Message;
 use proto::{
     meridian::nexus::v1::{Completion, dispatch_response::Answer},

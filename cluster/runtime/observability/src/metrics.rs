@@ -5,10 +5,10 @@
 use std::{sync::Arc, time::Duration};
 
 use config::Service;
+use environment::Clock;
 use frontend::metrics::Meter;
 use history::{ByteCounter, Memory};
 use metadata::Metadata;
-use ports::Clock;
 use prometheus::{
     Encoder, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry,
     TextEncoder, core::Collector,

@@ -12,7 +12,8 @@ pub mod writability;
 use std::sync::Arc;
 
 use config::{Keyspace, Location, Persistence, VisibilityLocation};
-use store::{Address, Failed, Fence, Spawner, Store, Tls, cassandra, copy, mysql, postgres, sqlite};
+use environment::Spawner;
+use store::{Address, Failed, Fence, Store, Tls, cassandra, copy, mysql, postgres, sqlite};
 
 /// Opens the store of a configuration.
 ///

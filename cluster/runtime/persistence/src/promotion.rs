@@ -8,9 +8,10 @@
 use std::{env, sync::Arc, time::Duration};
 
 use config::Config;
+use environment::Spawner;
 use futures_util::future::BoxFuture;
 use ports::process::restart;
-use store::{Fence, Spawner, Store};
+use store::{Fence, Store};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tracing::{Instrument as _, Span, error, warn};

@@ -9,10 +9,10 @@ use std::{
     time::Duration,
 };
 
+use environment::{Clock, Spawner};
 use futures_util::future::join_all;
 use history::History;
 use metadata::Namespaces;
-use ports::Clock;
 use replicator::{
     ids::{NamespaceId, RunId, WorkflowId, WorkflowKey},
     io::{Call, Request},
@@ -20,7 +20,7 @@ use replicator::{
     search::Names,
     time::Timestamp,
 };
-use store::{ScannedRun, Spawner, Store, Unavailable, visibility::filter};
+use store::{ScannedRun, Store, Unavailable, visibility::filter};
 use tokio::{select, sync::mpsc, time::sleep};
 
 /// The removed namespaces that still have runs. Clones share them.

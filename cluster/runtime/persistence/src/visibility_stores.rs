@@ -3,8 +3,9 @@
 use std::sync::Arc;
 
 use config::{Config, VisibilityLocation};
+use environment::Clock;
 use observability::{metrics, metrics::Metrics};
-use ports::{Clock, Ports};
+use ports::Ports;
 use prometheus::{GaugeVec, IntCounterVec};
 use proto::{
     grpc::Reply,

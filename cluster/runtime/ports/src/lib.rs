@@ -1,8 +1,7 @@
 //! Everything that a cluster needs from its environment, and the only place that uses the real environment.
 //!
-//! A cluster gets time, randomness, tasks and channels from here, so it can also run in a simulated world. A simulator
-//! supplies another clock and another network, and kills a host by dropping its tasks. So nothing else in the server
-//! reads a clock, generates random numbers, spawns a task or dials. The lints check that (`clippy.toml`).
+//! A cluster gets time, randomness, tasks and channels from here, so it can also run in a simulated world. Nothing else in
+//! the server dials. The package `environment` has the types of the clocks and of the spawner, which every layer needs.
 
 #![allow(clippy::disallowed_methods, reason = "this module wraps the real environment")]
 
@@ -12,38 +11,26 @@ pub mod web;
 
 use std::{
     collections::BTreeMap,
-    future::Future,
     hash::{BuildHasher, RandomState},
-    pin::Pin,
     sync::Arc,
     time::Duration,
 };
 
 use authorization::ApiKeys;
+use environment::{Clock, MonotonicClock, Spawner};
 use frontend::{AccessControl, AllowedDestinations, Limits};
 use membership::Socket;
 use replicator::{time::Timestamp, workflow::transaction::limits};
 use rustix::time::{ClockId, clock_gettime};
 use store::release::Release;
-pub use system::dial::{
-    CONNECTION_WINDOW_BYTES, Connector, MAX_HEADER_BYTES, STREAM_WINDOW_BYTES, endpoint, tls_connector,
-};
 use system::wall_clock;
 use tracing::{Instrument, Span};
 
+pub use system::dial::{
+    CONNECTION_WINDOW_BYTES, Connector, MAX_HEADER_BYTES, STREAM_WINDOW_BYTES, endpoint, tls_connector,
+};
+
 pub use crate::web::{HttpClient, HttpError};
-
-/// Reads a monotonic clock that keeps running while the machine is suspended.
-pub type MonotonicClock = Arc<dyn Fn() -> Duration + Send + Sync>;
-
-/// Returns the current time.
-pub type Clock = Arc<dyn Fn() -> Timestamp + Send + Sync>;
-
-/// A background task.
-pub type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
-
-/// Spawns a background task.
-pub type Spawner = Arc<dyn Fn(Task) + Send + Sync>;
 
 /// Ends the process without a shutdown, and starts it again.
 pub type Restart = Arc<dyn Fn() + Send + Sync>;

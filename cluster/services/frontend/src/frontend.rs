@@ -10,6 +10,7 @@ use std::{
 
 use authorization::ClusterTokens;
 use config::Setting;
+use environment::{Clock, Uuids};
 use hosts::Hosts;
 use http::Extensions;
 use matching::{MatchedTask, Matching};
@@ -44,14 +45,8 @@ use crate::{
     workers::Workers,
 };
 
-/// Returns the current time.
-pub type Clock = Arc<dyn Fn() -> Timestamp + Send + Sync>;
-
 /// Returns the destinations that callbacks may currently use.
 pub type AllowedDestinations = Arc<dyn Fn() -> Arc<config::Destinations> + Send + Sync>;
-
-/// Generates new ids.
-pub type Uuids = Arc<dyn Fn() -> Uuid + Send + Sync>;
 
 /// Checks whether this cluster may serve a namespace. Only a quorum asks for the scope, which may take decoding.
 pub type Lease = Arc<dyn Fn(&Namespace, &dyn Fn() -> LeaseScope) -> Result<(), NoLease> + Send + Sync>;

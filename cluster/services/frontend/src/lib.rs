@@ -79,7 +79,7 @@ pub use matching::Sharing;
 pub use crate::{
     access_control::{AccessControl, Audit, AuditEntry, Authorizer, Origin, OriginResolver, OwnCall},
     errors::Error,
-    frontend::{AllowedDestinations, Clock, ClusterInfo, Frontend, Lease, LeaseScope, NoLease, Parts, Peers, Uuids},
+    frontend::{AllowedDestinations, ClusterInfo, Frontend, Lease, LeaseScope, NoLease, Parts, Peers},
     middleware::{AuthLayer, AuthMiddleware, IsMember},
     namespaces::{Namespaces, Registry},
     nexus::NexusCaller,

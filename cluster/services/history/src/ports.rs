@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use environment::Spawner;
 use futures_util::future::BoxFuture;
 use metadata::{Metadata, clusters::View};
 use proto::meridian::replication::v1::Checkpoint;
@@ -15,7 +16,7 @@ use replicator::{
     version::{ClusterName, FailoverVersion},
     workflow::transaction::limits::Limits,
 };
-use store::{Spawner, Store};
+use store::Store;
 
 /// Where tasks for workers go.
 pub trait TaskSink: Send + Sync + 'static {

@@ -298,7 +298,7 @@ fn namespace() -> Namespace {
     }
 }
 
-fn spawner() -> store::Spawner {
+fn spawner() -> environment::Spawner {
     Arc::new(|task| drop(tokio::spawn(task)))
 }
 

@@ -30,7 +30,7 @@ pub use crate::{
     demand::HostId,
     ids::{PollerId, QueryId, Serial, TaskName},
     key::{MAX_NAME_BYTES, QueueKey, QueueKind},
-    matching::{Clock, Match, MatchedTask, Matching, QueryError, QueryTask, QueryTaskResponse, WorkerQuery},
+    matching::{Match, MatchedTask, Matching, QueryError, QueryTask, QueryTaskResponse, WorkerQuery},
     pollers::{Poller, SeenPoller},
     queue::{Description, Load},
     task_queues::{DispatchedTask, MAX_POLLS, Matched, Output, PollRefused, Sharing, TaskQueues},

@@ -8,6 +8,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use environment::Clock;
 use proto::{
     meridian::nexus::v1::dispatch_response::Answer as NexusAnswer,
     temporal::api::{
@@ -36,9 +37,6 @@ use crate::{
     stripe::Stripe,
     task_queues::{DispatchedTask, Matched, Output, PollRefused, Sharing, TaskQueues},
 };
-
-/// Returns the current time.
-pub type Clock = Arc<dyn Fn() -> Timestamp + Send + Sync>;
 
 /// A worker's response to a query.
 pub type QueryTaskResponse = Box<RespondQueryTaskCompletedRequest>;

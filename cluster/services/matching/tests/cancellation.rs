@@ -10,9 +10,8 @@ use std::{
     time::Duration,
 };
 
-use matching::{
-    Clock, Match, MatchedTask, Matching, PollRefused, Poller, QueryError, QueueKey, QueueKind, WorkerQuery,
-};
+use environment::Clock;
+use matching::{Match, MatchedTask, Matching, PollRefused, Poller, QueryError, QueueKey, QueueKind, WorkerQuery};
 use proto::temporal::api::{query::v1::WorkflowQuery, workflowservice::v1::RespondQueryTaskCompletedRequest};
 use replicator_types::{
     entropy::Entropy,

@@ -34,7 +34,7 @@ pub use crate::{
     gossip::{DatagramOutcome, Gossip, Moment},
     member::{Member, MemberRelease, Presence},
     membership::{JoinError, Membership, Options},
-    ports::{Clock, MemberRows, Ports, Received, Socket},
+    ports::{MemberRows, Ports, Received, Socket},
     view::{View, mix64},
     wire::pack,
 };

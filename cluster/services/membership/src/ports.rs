@@ -2,13 +2,10 @@
 
 use std::{future::Future, io, net::SocketAddr, pin::Pin, sync::Arc};
 
-use replicator_types::time::Timestamp;
-use store::{MemberRecord, Spawner, Store, StoreFuture, Unavailable};
+use environment::{Clock, Spawner};
+use store::{MemberRecord, Store, StoreFuture, Unavailable};
 use tokio::net::UdpSocket;
 use uuid::Uuid;
-
-/// Returns the current time.
-pub type Clock = Arc<dyn Fn() -> Timestamp + Send + Sync>;
 
 /// All external dependencies.
 #[derive(Clone)]

@@ -7,6 +7,7 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use environment::Clock;
 use prost::Message as _;
 use proto::meridian::membership::v1 as wire;
 use replicator_types::time::Timestamp;
@@ -19,7 +20,7 @@ use tracing::warn;
 
 use crate::{
     member::Member,
-    ports::{Clock, MemberRows},
+    ports::MemberRows,
     wire::{member_from_wire, member_to_wire},
 };
 

@@ -2,7 +2,7 @@
 
 use std::future::Future;
 
-use store::Spawner;
+use environment::Spawner;
 use tokio::sync::oneshot;
 use tonic::Status;
 

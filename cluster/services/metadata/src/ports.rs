@@ -3,17 +3,15 @@
 use std::{future::Future, pin::Pin, sync::Arc};
 
 use channel::Pool;
-use replicator_types::{time::Timestamp, version::ClusterName};
-use store::{Spawner, Store};
+use environment::{Clock, Spawner};
+use replicator_types::version::ClusterName;
+use store::Store;
 use tonic::{
     metadata::{MetadataMap, MetadataValue},
     transport::Channel,
 };
 
 use crate::peer::{Sign, Signature};
-
-/// Returns the current time.
-pub type Clock = Arc<dyn Fn() -> Timestamp + Send + Sync>;
 
 /// Returns a channel to exactly this address, which an operator gave. The channel connects when it is first used.
 pub type Dial = Arc<dyn Fn(&str) -> Channel + Send + Sync>;

@@ -20,6 +20,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use environment::Spawner;
 use replicator_types::{
     entropy::Entropy,
     history::Branch,
@@ -32,7 +33,7 @@ use replicator_types::{
     time::Timestamp,
     version::FailoverVersion,
 };
-use store::{Spawner, Store, sqlite};
+use store::{Store, sqlite};
 
 const SHARDS: u32 = 4;
 const SECOND: i64 = 1_000_000_000;

@@ -1,6 +1,6 @@
 //! The contract of a store.
 
-use std::{collections::BTreeMap, future::Future, pin::Pin, sync::Arc};
+use std::{collections::BTreeMap, future::Future, pin::Pin};
 
 use bytes::Bytes;
 use replicator_types::{
@@ -21,9 +21,6 @@ use crate::{
 
 /// The future returned by a store method.
 pub type StoreFuture<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
-
-/// Runs a store's background work.
-pub type Spawner = Arc<dyn Fn(Pin<Box<dyn Future<Output = ()> + Send>>) + Send + Sync>;
 
 /// The persistent state of one cluster, shared by all of its shards.
 ///

@@ -48,7 +48,7 @@ pub use replicator_types as types;
 pub use crate::{
     contract::{
         ClusterRecord, HistoryError, HistoryPage, Identity, Listed, MemberRecord, NamespaceRecord, NamespaceTable,
-        NamespaceWrite, NamespacesWritten, Node, ScannedRun, Spawner, Store, StoreFuture, StoredBatch,
+        NamespaceWrite, NamespacesWritten, Node, ScannedRun, Store, StoreFuture, StoredBatch,
     },
     errors::{Failed, Unavailable},
     page::loaded as loaded_branch,

@@ -10,18 +10,20 @@ use std::{
 };
 
 use bytes::Bytes;
+use environment::Spawner;
 use replicator_types::{
     ids::EventId,
     io::{CommitOutcome, HistoryWrite, ItemKind, RunChange, Transaction},
 };
 use sqlx::{ConnectOptions as _, Connection as _, Executor as _, SqliteConnection, sqlite::SqliteConnectOptions};
 use store::{
-    Spawner, Store, Unavailable,
+    Store, Unavailable,
     conformance::{
         attributes,
         model::{Owner, SHARD, acquire, batch, delete, empty_transaction, item, put, root, run, start},
     },
-    sqlite::{self, Location, SqliteStore, Tuning},
+    sqlite,
+    sqlite::{Location, SqliteStore, Tuning},
 };
 use uuid::Uuid;
 

@@ -4,11 +4,13 @@
 
 use std::sync::Arc;
 
+use environment::Spawner;
 use replicator_types::ids::StoreIncarnation;
 use store::{
-    Spawner, Store, StoreFuture,
+    Store, StoreFuture,
     conformance::{Fixture, attributes, model::Owner},
-    mysql::{self, Options, schema},
+    mysql,
+    mysql::{Options, schema},
 };
 
 /// A dedicated database.

@@ -6,6 +6,7 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use environment::Spawner;
 use replicator_types::{
     ids::{RangeId, RunKey},
     io::{CommitOutcome, Transaction},
@@ -14,9 +15,10 @@ use scratch_mariadb::Server;
 use scratch_postgres::link::{AmbiguousError, Link, MARIADB_AMBIGUOUS_ERRORS};
 use sqlx::{ConnectOptions as _, Executor as _, MySqlConnection, mysql::MySqlConnectOptions};
 use store::{
-    Spawner, Unavailable,
+    Unavailable,
     conformance::model::{Owner, SHARD, acquire, delete, empty_transaction, put, run, start},
-    mysql::{self, MysqlStore, Options, schema},
+    mysql,
+    mysql::{MysqlStore, Options, schema},
 };
 
 mod kill;

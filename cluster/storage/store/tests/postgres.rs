@@ -7,14 +7,13 @@ use std::sync::{
     atomic::{AtomicU32, Ordering},
 };
 
+use environment::Spawner;
 use replicator_types::{ids::StoreIncarnation, io::Transaction};
 use store::{
-    Spawner, Store, StoreFuture,
-    conformance::{
-        Fixture, attributes,
-        model::{self, Owner},
-    },
-    postgres::{self, Options, schema},
+    Store, StoreFuture,
+    conformance::{Fixture, attributes, model, model::Owner},
+    postgres,
+    postgres::{Options, schema},
 };
 
 /// A dedicated schema in a database that all cases share.

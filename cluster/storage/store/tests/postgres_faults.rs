@@ -6,6 +6,7 @@
 use std::{path::Path, sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use environment::Spawner;
 use replicator_types::{
     ids::{RangeId, RunKey},
     io::{CommitOutcome, Transaction},
@@ -16,9 +17,10 @@ use scratch_postgres::{
 };
 use sqlx::{ConnectOptions as _, Executor as _, PgConnection, postgres::PgConnectOptions};
 use store::{
-    Address, Spawner, Tls, Unavailable,
+    Address, Tls, Unavailable,
     conformance::model::{Owner, SHARD, acquire, delete, empty_transaction, put, run, start},
-    postgres::{self, Options, PostgresStore, schema},
+    postgres,
+    postgres::{Options, PostgresStore, schema},
 };
 
 mod kill;

@@ -4,9 +4,10 @@
 
 use std::{os::unix::fs::MetadataExt as _, sync::Arc};
 
+use environment::Spawner;
 use replicator_types::ids::StoreIncarnation;
 use sqlx::{AssertSqlSafe, ConnectOptions as _, Connection as _, Executor as _, sqlite::SqliteConnectOptions};
-use store::{Spawner, Store, StoreFuture, conformance::Fixture, sqlite};
+use store::{Store, StoreFuture, conformance::Fixture, sqlite};
 
 struct Scratch(tempfile::TempDir);
 

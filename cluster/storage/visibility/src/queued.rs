@@ -5,6 +5,7 @@ use std::{
     time::Duration,
 };
 
+use environment::Spawner;
 use futures_util::future::{AbortHandle, abortable, join, join_all};
 use prost::Message as _;
 use proto::meridian::visibility::v1::Change;
@@ -16,7 +17,7 @@ use replicator::{
     version::FailoverVersion,
 };
 use store::{
-    Spawner, Store, StoreFuture, Unavailable,
+    Store, StoreFuture, Unavailable,
     visibility::{Count, Page, VisibilityError, filter::Query},
 };
 use tokio::time::sleep;

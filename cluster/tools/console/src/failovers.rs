@@ -7,6 +7,7 @@ use std::{
 };
 
 use askama::Template;
+use environment::Spawner;
 use failover_client::{Client, Group, Handover, Move, NotMoved};
 use proto::meridian::failover::v1::{
     FailoverPlan, HandoverEnded, PlanFailoverRequest, failover_service_client::FailoverServiceClient,
@@ -17,7 +18,7 @@ use reports::{handover::progress, time::format_duration};
 use tonic::Status;
 
 use super::{channel::UserChannel, namespaces, selection, selection::selected_ids, view::View};
-use crate::request::{PageRequest, Spawner};
+use crate::request::PageRequest;
 
 /// The progress of failovers started from this console, by namespace. Clones share all state.
 #[derive(Clone, Default)]

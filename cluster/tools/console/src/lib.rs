@@ -30,6 +30,7 @@ use std::{convert::Infallible, sync::Arc, time::Duration};
 use ::channel::Transport;
 use askama::Template;
 use bytes::Bytes;
+use environment::Spawner;
 use futures_util::{future::BoxFuture, stream};
 use http::{
     HeaderMap, Method, Request, Response, StatusCode,
@@ -48,7 +49,7 @@ use self::{
     failovers::Failovers,
     view::View,
 };
-use crate::request::{BASE_PATH, PageRequest, Spawner, encoded};
+use crate::request::{BASE_PATH, PageRequest, encoded};
 
 /// An HTTP response of the console.
 pub type HttpResponse = Response<UnsyncBoxBody<Bytes, Infallible>>;

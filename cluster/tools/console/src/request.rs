@@ -1,13 +1,9 @@
 //! The request for a page, and the parts of its URL.
 
-use std::{borrow::Cow, sync::Arc, time::Duration};
+use std::{borrow::Cow, time::Duration};
 
-use futures_util::future::BoxFuture;
 use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 use tonic::Status;
-
-/// Spawns a background task.
-pub(crate) type Spawner = Arc<dyn Fn(BoxFuture<'static, ()>) + Send + Sync>;
 
 /// A parsed page request or form submission.
 #[derive(Clone, Debug, Default)]

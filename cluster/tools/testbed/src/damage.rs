@@ -2,13 +2,14 @@
 
 use std::{path::Path, sync::Arc};
 
+use environment::Spawner;
 use integrity::damage::{Damage, inflict};
 use replicator_types::{
     ids::{RunKey, WorkflowKey, shard_of},
     io::{Load, Loaded},
 };
 use scenario::Harm;
-use store::{Failed, Spawner, Store, copy, copy::CopyableStore, sqlite};
+use store::{Failed, Store, copy, copy::CopyableStore, sqlite};
 
 /// `backup`: a file that has the run as it was before, for a rollback.
 pub(crate) async fn damage(database: &Path, wanted: &scenario::Damage, backup: Option<&Path>) -> Result<(), Failed> {

@@ -2,7 +2,6 @@
 
 use std::{
     collections::VecDeque,
-    future::Future,
     io,
     net::SocketAddr,
     pin::Pin,
@@ -11,6 +10,7 @@ use std::{
     time::Duration,
 };
 
+use environment::Spawner;
 use futures_util::Stream;
 use rustls::{ServerConfig, server::Acceptor};
 use tokio::{
@@ -43,12 +43,6 @@ pub struct TlsConnection {
 
 /// A stream of connections that have completed their handshakes.
 pub struct Handshakes(mpsc::Receiver<TlsConnection>);
-
-/// Background work.
-pub type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
-
-/// Runs background work.
-pub type Spawner = Arc<dyn Fn(Task) + Send + Sync>;
 
 /// A callback for refused callers.
 pub type OnRefused = Arc<dyn Fn(SocketAddr, Reason) + Send + Sync>;

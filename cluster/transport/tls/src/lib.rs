@@ -19,7 +19,7 @@ mod server;
 pub use crate::{
     certificate::Names,
     client::{Client, Clients, TlsStream},
-    handshakes::{Caller, Handshakes, OnRefused, Spawner, Task, TlsConnection},
+    handshakes::{Caller, Handshakes, OnRefused, TlsConnection},
     log_limiter::LogLimiter,
     material::Expiry,
     refusal::{Reason, reason},

@@ -3,8 +3,9 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use authorization::{Guard, KeyFetch};
+use environment::Clock;
 use ports::{
-    Clock, Ports,
+    Ports,
     web::{fetch, redacted},
 };
 use tokio::time::sleep;

@@ -107,7 +107,7 @@ impl Upgrades {
     }
 
     /// Calls `enable` as soon as this process knows that a format is finalized, which may be now.
-    pub fn on_finalized(&self, format: u32, enable: impl FnOnce() + Send + 'static, spawn: &store::Spawner) {
+    pub fn on_finalized(&self, format: u32, enable: impl FnOnce() + Send + 'static, spawn: &environment::Spawner) {
         let mut changes = self.known.subscribe();
         if format <= changes.borrow_and_update().format {
             return enable();

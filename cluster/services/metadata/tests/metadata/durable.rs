@@ -2,16 +2,14 @@
 
 use std::{path::Path, sync::Arc, time::Duration};
 
+use environment::Spawner;
 use metadata::{
     Join, Metadata, Ports,
     service::{NamespaceCalls, NamespaceFeatures},
 };
 use proto::temporal::api::workflowservice::v1::UpdateNamespaceRequest;
 use replicator_types::time::Timestamp;
-use store::{
-    Spawner, Store,
-    sqlite::{self, Location},
-};
+use store::{Store, sqlite, sqlite::Location};
 
 use crate::world::{dial, own, registration, serve};
 

@@ -28,6 +28,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use environment::Spawner;
 use replicator_types::{
     history::Branch,
     ids::{EventId, NamespaceId, RangeId, RunId, ShardId, StoreIncarnation, WorkflowId, WorkflowKey},
@@ -46,7 +47,7 @@ use self::{
 };
 use crate::{
     ClusterRecord, Failed, HistoryError, HistoryPage, Identity, MemberRecord, NamespaceRecord, NamespaceTable,
-    NamespaceWrite, NamespacesWritten, ScannedRun, Spawner, Store, StoreFuture, Unavailable,
+    NamespaceWrite, NamespacesWritten, ScannedRun, Store, StoreFuture, Unavailable,
     cassandra::tables::Tables,
     copy::{CopyableStore, Counters, Inventory},
     group,

@@ -7,6 +7,7 @@
 
 use std::{future::ready, sync::Arc, time::Duration};
 
+use environment::Spawner;
 use sqlx::postgres::PgPoolOptions;
 
 mod options;
@@ -27,9 +28,10 @@ mod writer;
 use self::writer::Writer;
 pub use self::{options::Options, pool::Pool};
 use crate::{
-    Failed, Spawner, StoreFuture,
+    Failed, StoreFuture,
     copy::CopyableStore,
-    server::{self, CONNECT_TIMEOUT, ServerStore, primary::Primary, shared, writer::Writers},
+    server,
+    server::{CONNECT_TIMEOUT, ServerStore, primary::Primary, shared, writer::Writers},
 };
 
 /// The store.

@@ -7,6 +7,7 @@ use std::{
     time::Duration,
 };
 
+use environment::Spawner;
 use replicator_types::ids::{RangeId, ShardId};
 use tokio::{
     sync::{mpsc, oneshot},
@@ -15,8 +16,8 @@ use tokio::{
 
 use super::Options;
 use crate::{
-    Spawner,
-    group::{self, Job, Member, Outcome, Queue, Turn, WriteError, WriteErrorKind},
+    group,
+    group::{Job, Member, Outcome, Queue, Turn, WriteError, WriteErrorKind},
 };
 
 /// How groups are written to one database.

@@ -34,6 +34,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use environment::Spawner;
 use replicator_types::{
     history::Branch,
     ids::{EventId, NamespaceId, RunId, ShardId, StoreIncarnation, WorkflowId, WorkflowKey},
@@ -46,8 +47,7 @@ use sqlx::{
 use tokio::sync::{Mutex, Semaphore, mpsc, oneshot};
 use uuid::Uuid;
 
-pub use self::backup::back_up;
-pub use self::tuning::Tuning;
+pub use self::{backup::back_up, tuning::Tuning};
 use self::{
     file_identity::FileIdentity,
     read::{READERS, Readers},
@@ -57,7 +57,7 @@ use self::{
 };
 use crate::{
     ClusterRecord, Failed, HistoryError, HistoryPage, Identity, MemberRecord, NamespaceRecord, NamespaceTable,
-    NamespaceWrite, NamespacesWritten, ScannedRun, Spawner, Store, StoreFuture, Unavailable, group,
+    NamespaceWrite, NamespacesWritten, ScannedRun, Store, StoreFuture, Unavailable, group,
     group::{Job, Queue, WriteError, WriteErrorKind},
     page::{MAX_HISTORY_PAGE_BYTES, PageRequest},
     plan::{Numbers, View},

@@ -10,6 +10,7 @@ use std::{
     time::Duration,
 };
 
+use environment::Spawner;
 use replicator::{
     ids::{NamespaceId, ShardId},
     io::{CommitOutcome, Load, Loaded, Transaction},
@@ -17,7 +18,7 @@ use replicator::{
 };
 use scratch_servers::{Server, cql::Fault, fresh_name};
 use store::{
-    Spawner, Store, StoreFuture, Unavailable,
+    Store, StoreFuture, Unavailable,
     conformance::Fixture,
     mysql, postgres, sqlite,
     visibility::{Count, Page, VisibilityError, filter::Query},

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use failover_client::{Client, Handover, NotMoved};
-use proto::meridian::failover::v1::{HandOverRequest, HandoverEnded, HandoverResult, handover_progress::Stage};
+use proto::meridian::failover::v1::{HandOverRequest, HandoverEnded, HandoverResult};
 use replicator_types::time::{duration, proto_duration};
 use reports::{handover::progress, time::format_duration};
 use system::Failed;

@@ -13,7 +13,7 @@ use proto::{
         failover::v1::{PlanFailoverRequest, failover_service_client::FailoverServiceClient},
         status::v1::{GetReplicationStatusRequest, status_service_client::StatusServiceClient},
     },
-    temporal::api::{replication::v1::NamespaceReplicationConfig, workflowservice::v1::DescribeNamespaceResponse},
+    temporal::api::workflowservice::v1::DescribeNamespaceResponse,
 };
 use replicator_types::placement::IdSet;
 use reports::{
@@ -29,7 +29,6 @@ use self::plan::Unreplicated;
 use super::{
     CommandResult, Output,
     connection::{Address, Connection},
-    group,
     output::{confirm, write_note},
 };
 use crate::failover::plan::Plan;
