@@ -197,7 +197,7 @@ struct RunSummary {
     current_branch: BranchId,
     /// The number of inputs that were reapplied to the run.
     reapplied: usize,
-    /// Whether all that the run keeps of other workflows are children that another cluster has closed for it.
+    /// Whether the run has no call to make, and keeps its task only for children that another cluster has closed for it.
     only_awaits_failovers: bool,
 }
 
@@ -222,8 +222,12 @@ impl RunSummary {
             events: state.histories.all().iter().map(|it| it.versions.last().event_id.0).sum(),
             current_branch: state.histories.current().branch.id,
             reapplied: state.reapplied.table.len(),
-            only_awaits_failovers: !state.pending_externals.table.is_empty()
-                && state.pending_externals.table.iter().all(|(_, external)| external.is_delivered_policy()),
+            only_awaits_failovers: state
+                .pending_externals
+                .table
+                .iter()
+                .any(|(_, external)| external.is_delivered_policy())
+                && state.pending_externals.needing_call().next().is_none(),
         }
     }
 
