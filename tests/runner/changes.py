@@ -25,7 +25,12 @@ FOUNDATIONS = (
 READERS = {
     "docs/reference/http-api.md": ["tests api http_api"],
     "docs/reference/supported.md": ["config", "simulations"],
-    "docs/guides/disaster-recovery.md": ["tests replication runbooks"],
+    "docs/guides/active-active.md": ["outages guides"],
+    "docs/guides/disaster-recovery.md": ["tests replication runbooks", "outages guides"],
+    "docs/guides/drills.md": ["outages guides"],
+    "docs/guides/evacuation.md": ["outages guides"],
+    "docs/guides/failover.md": ["outages guides"],
+    "docs/guides/zero-rpo.md": ["outages guides"],
     "docs/start/production.md": ["config", "outages setup"],
     "tests/tests/api/request_fields.txt": ["tests"],
     "README.md": ["tests replication runbooks", "scenarios examples"],
