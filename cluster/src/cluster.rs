@@ -9,8 +9,7 @@ use std::{
     time::Duration,
 };
 
-use doctor::Doctor;
-use failover::timeline::Timeline;
+use failover::{doctor::Doctor, timeline::Timeline};
 use frontend::Frontend;
 use history::History;
 use matching::Matching;

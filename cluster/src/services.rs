@@ -3,10 +3,17 @@
 use std::sync::Arc;
 
 use config::{Config, Service};
-use doctor::{Doctor, Monitor, SlowFindings};
 use documents::document::Documents;
-use drill_service::{Drills, schedules::Scheduler};
-use failover::{Failovers, evacuations::Evacuator, handovers::Driver, shares::Shares, timeline::Timeline};
+use failover::{
+    Failovers,
+    doctor::{Doctor, Monitor, SlowFindings},
+    drill_service::{Drills, schedules::Scheduler},
+    evacuations::Evacuator,
+    handovers::Driver,
+    notifications::Notifications,
+    shares::Shares,
+    timeline::Timeline,
+};
 use frontend::{AuthLayer, AuthMiddleware, Frontend, InternalWorkflowService, WorkflowService};
 use metadata::{
     ReplicationEndpoint,
@@ -17,7 +24,6 @@ use multi_host::{
 };
 use network::{draining::Draining, reflection, security::PeerCredentials};
 use nexus_calls::NexusService;
-use notifications::Notifications;
 use operations::{
     Operations,
     anti_entropy::AntiEntropy,
@@ -322,7 +328,7 @@ impl Recovery {
             slow_findings: SlowFindings::default(),
             transport: base.transport.clone(),
             drills: drills.clone(),
-            settings: doctor::static_settings(config),
+            settings: failover::doctor::static_settings(config),
             ports: ports.clone(),
         };
         let evacuator = Evacuator {

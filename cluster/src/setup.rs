@@ -8,7 +8,7 @@
 use std::{sync::Arc, time::Duration};
 
 use config::{Deployment, Place, Policy};
-use doctor::Monitor;
+use failover::doctor::Monitor;
 use metadata::{Join, Metadata, service::NamespaceCalls};
 use prost::Message;
 use proto::{
@@ -56,7 +56,7 @@ impl Step<'_> {
             Self::Connect(it) => format!("connect {} {}", it.name, it.address),
             Self::AddVoter(it) => format!("voter {}", it.name),
             Self::SetPolicy(it) => {
-                let digest = content_hash(&policies::to_proto(it).encode_to_vec());
+                let digest = content_hash(&procedures::policies::to_proto(it).encode_to_vec());
                 format!("policy {} {digest:x} {}", it.namespace, it.retries_activities)
             }
         }
@@ -214,20 +214,25 @@ impl Setup {
             return Box::pin(self.set_policy(policy, false)).await;
         };
         let current = self.monitor.quorum.decisions().namespaces.get(&namespace.id).map(|it| (&it.policy).into());
-        if is_joining && (current.is_some() || policies::is_applied(policy, None)) {
+        if is_joining && (current.is_some() || procedures::policies::is_applied(policy, None)) {
             return Ok(());
         }
         if is_joining {
             self.require_first()?;
         }
         if namespace.retries_lost_activities() != policy.retries_activities {
-            self.namespaces.update(policies::retry_activities(&namespace.name, policy.retries_activities)).await?;
+            self.namespaces
+                .update(procedures::policies::retry_activities(&namespace.name, policy.retries_activities))
+                .await?;
         }
-        if let Some(update) = policies::share_settings(policy, &namespace.data) {
+        if let Some(update) = procedures::policies::share_settings(policy, &namespace.data) {
             self.namespaces.update(update).await?;
         }
-        if !policies::is_applied(policy, current.as_ref()) {
-            let request = SetPolicyRequest { reason: "the deployment declares it".into(), ..policies::request(policy) };
+        if !procedures::policies::is_applied(policy, current.as_ref()) {
+            let request = SetPolicyRequest {
+                reason: "the deployment declares it".into(),
+                ..procedures::policies::request(policy)
+            };
             self.quorum.set_policy(signed(request)).await?;
         }
         Ok(())

@@ -3,6 +3,7 @@
 use std::sync::{Arc, Mutex, PoisonError, atomic::AtomicBool};
 
 use config::{Config, Redirection};
+use failover::notifications::Notifications;
 use frontend::{Frontend, Policy, Registry};
 use futures_util::future::BoxFuture;
 use metadata::{
@@ -10,7 +11,6 @@ use metadata::{
     service::{ClustersHandler, FailoverHandler, NamespaceCalls},
 };
 use network::access_control;
-use notifications::Notifications;
 use ports::Ports;
 use proto::meridian::placement::v1::Purpose;
 use quorum_driver::{Author, FailoverKind, Quorum};
@@ -138,7 +138,7 @@ pub(crate) fn frontend(
 
 /// Starts the notifications about namespaces.
 async fn notifications(base: &Base, engine: &Engine, config: &Config, ports: &Ports) -> Notifications {
-    let parts = notifications::Parts {
+    let parts = failover::notifications::Parts {
         receivers: config.notifications.clone(),
         clusters: base.metadata.clusters().clone(),
         cluster: ClusterName::from(config.cluster.name.as_str()),

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use authorization::ClusterTokens;
 use config::Witness;
-use doctor::WitnessFacts;
+use failover::doctor::WitnessFacts;
 use futures_util::future::BoxFuture;
 use network::{access_control::secrets, security, security::Security};
 use observability::metrics::Metrics;

@@ -79,8 +79,13 @@ LOCAL_CLUSTERS = ["scenarios", "tests replication demo", "compatibility interfac
 
 # The parts of the server that only some process tests reach. The first prefix that matches counts.
 SERVER_PARTS = {
-    "cluster/control_plane/migration/": MIGRATIONS,
-    "cluster/control_plane/replacement/": ["tests replication", "outages", "chaos", "compatibility interface"],
+    "cluster/control_plane/procedures/src/migration/": MIGRATIONS,
+    "cluster/control_plane/procedures/src/replacement/": [
+        "tests replication",
+        "outages",
+        "chaos",
+        "compatibility interface",
+    ],
     "cluster/services/http_api/": ["tests api", "tests replication console", "migration", "compatibility interface"],
     "cluster/storage/archive/": ["tests deployment stores", "tests replication", "compatibility"],
     "cluster/storage/store/src/cassandra/": ["tests deployment stores", "compatibility cassandra"],

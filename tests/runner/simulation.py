@@ -42,7 +42,7 @@ def fixed() -> Iterator[Step]:
 def planted_defects() -> Step:
     """The defects need a build of their own. It keeps both cores busy, so the step runs alone."""
     build = ["--locked", "--profile=test", "--package=simulate", f"--package={WORKSPACE_HACK}"]
-    script = f"cargo build {' '.join(build)} --bin=simulate --features=simulate/defects && exec \"$@\""
+    script = f'cargo build {" ".join(build)} --bin=simulate --features=simulate/defects && exec "$@"'
     return Step(
         "planted defects",
         ["sh", "-c", script, "sh", SIMULATE, "power", "--recorded=simulations/defects.txt"],

@@ -1,10 +1,16 @@
 //! `meridian.failover.v1.FailoverService` and its companions: graceful failovers (`handovers`), plans (`plan`, `outage`),
 //! `evacuations`, the `shares` of split namespaces, and the `log` of what each failover has cost.
+//!
+//! Three parts prepare for failovers and report on them: `doctor` collects the observations from which health is judged,
+//! `drill_service` stores and schedules drills, and `notifications` tells people and programs.
 
+pub mod doctor;
+pub mod drill_service;
 pub mod evacuations;
 mod from_temporal;
 pub mod handovers;
 pub mod log;
+pub mod notifications;
 mod outage;
 pub mod pause_reaper;
 mod plan;
@@ -15,7 +21,7 @@ mod wire;
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use doctor::Monitor;
+use crate::doctor::Monitor;
 use failover_client::{Handover, Move, already_handing_over, is_already_handing_over};
 use hosts::{Hosts, Owner};
 use metadata::PeerChannel;

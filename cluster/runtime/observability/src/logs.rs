@@ -65,13 +65,12 @@ fn filter(level: Level) -> EnvFilter {
 }
 
 /// The crates of a cluster. Every crate that logs must be listed.
-const OURS: [&str; 24] = [
+const OURS: [&str; 22] = [
     "meridian",
     "archive",
     "authorization",
     "cluster",
     "config",
-    "drill_service",
     "failover",
     "frontend",
     "history",
@@ -80,7 +79,6 @@ const OURS: [&str; 24] = [
     "metadata",
     "multi_host",
     "network",
-    "notifications",
     "observability",
     "operations",
     "persistence",

@@ -2,7 +2,7 @@
 
 use std::{fmt, path::PathBuf};
 
-use policies::{is_applied, name, request, to_proto};
+use procedures::policies::{is_applied, name, request, to_proto};
 use proto::{
     meridian::quorum::v1::{GetQuorumRequest, SetPolicyRequest, quorum_service_client::QuorumServiceClient},
     temporal::api::workflowservice::v1::workflow_service_client::WorkflowServiceClient,
@@ -103,7 +103,7 @@ impl Apply {
             Err(status) if matches!(status.code(), Code::NotFound | Code::Unimplemented) => Default::default(),
             data => data.map_err(failed)?,
         };
-        let Some(update) = policies::share_settings(policy, &data) else { return Ok(false) };
+        let Some(update) = procedures::policies::share_settings(policy, &data) else { return Ok(false) };
         if !self.dry_run {
             WorkflowServiceClient::new(channel).update_namespace(update).await.map_err(failed)?;
         }

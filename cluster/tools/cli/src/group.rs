@@ -3,7 +3,7 @@
 use std::{collections::BTreeMap, fmt};
 
 use failover_client::{Client, groups_of};
-use policies::data_update;
+use procedures::policies::data_update;
 use proto::temporal::api::workflowservice::v1::{
     DescribeNamespaceResponse, workflow_service_client::WorkflowServiceClient,
 };

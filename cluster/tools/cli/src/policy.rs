@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, fmt, time::Duration};
 
-use policies::{name, retry_activities};
+use procedures::policies::{name, retry_activities};
 use proto::{
     meridian::quorum::v1::{
         Durability as Kept, Governed, Mode, Policy, SetPolicyRequest, Share, quorum_service_client::QuorumServiceClient,

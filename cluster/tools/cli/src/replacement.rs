@@ -39,30 +39,39 @@ impl Replacement {
     ///
     /// [`Failed`]. What was done so far stays, and the command can be run again.
     pub async fn run(&self, output: Output) -> Result<(), Failed> {
-        let reach = |address: &Address, yes| replacement::Address {
+        let reach = |address: &Address, yes| procedures::replacement::Address {
             address: address.address.clone(),
             operator: Rc::new(CommandLine { options: address.clone(), output, yes }),
         };
         match self {
             Self::Add(Add { new, patience, address }) => {
-                let step = replacement::Add { new: new.clone(), patience: *patience, address: reach(address, false) };
+                let step = procedures::replacement::Add {
+                    new: new.clone(),
+                    patience: *patience,
+                    address: reach(address, false),
+                };
                 step.run().await?.write(output)
             }
             Self::Move(Move { from, to, limits, address }) => {
                 let hand_over = async |source: &str, namespace: &str| {
                     Failover::graceful(&at(address, source), namespace, [from, to], *limits).await
                 };
-                let failovers = replacement::move_namespaces(&reach(address, false), [from, to], hand_over).await?;
+                let failovers =
+                    procedures::replacement::move_namespaces(&reach(address, false), [from, to], hand_over).await?;
                 Moved { from: from.as_str().into(), to: to.as_str().into(), failovers }.write(output)
             }
             Self::Replace(Replace { cluster, yes, patience, address }) => {
                 let (clusters, address) = (cluster.clone(), reach(address, *yes));
-                let replaced = replacement::Replace { clusters, patience: *patience, address }.run().await?;
+                let replaced =
+                    procedures::replacement::Replace { clusters, patience: *patience, address }.run().await?;
                 replaced.iter().try_for_each(|it| it.write(output))
             }
             Self::Retire(Retire { cluster, force, yes, patience, address }) => {
                 let (cluster, address) = (cluster.clone(), reach(address, *yes));
-                replacement::Retire { cluster, force: *force, patience: *patience, address }.run().await?.write(output)
+                procedures::replacement::Retire { cluster, force: *force, patience: *patience, address }
+                    .run()
+                    .await?
+                    .write(output)
             }
         }
     }
@@ -150,7 +159,7 @@ struct CommandLine {
     yes: bool,
 }
 
-impl replacement::Operator for CommandLine {
+impl procedures::replacement::Operator for CommandLine {
     fn connect<'a>(&'a self, address: &'a str) -> LocalBoxFuture<'a, Result<Transport, Failed>> {
         Box::pin(async { at(&self.options, address).connect().await.map(Transport::new) })
     }

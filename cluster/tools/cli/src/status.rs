@@ -419,7 +419,7 @@ impl ClusterStatus {
         for governed in response.decisions.iter().flat_map(|decisions| &decisions.namespaces) {
             let policy = governed.policy.as_ref().map_or(Mode::Unspecified, Policy::mode);
             for namespace in self.namespaces.iter_mut().filter(|known| known.name.as_str() == governed.name) {
-                namespace.policy = policies::name(policy);
+                namespace.policy = procedures::policies::name(policy);
             }
         }
         self.quorum = QuorumStatus::of(response);

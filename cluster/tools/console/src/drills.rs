@@ -1,7 +1,7 @@
 //! Drills in the console: past ones and their evidence, schedules, and the start of a new one.
 
 use askama::Template;
-use drills::evidence::evidence_page;
+use procedures::drills::evidence::evidence_page;
 use proto::meridian::{
     drill::v1::{
         AbortDrillRequest, DeleteDrillScheduleRequest, Drill, DrillPlan, DrillSchedule, GetDrillRequest,

@@ -64,8 +64,10 @@ pub(super) async fn set(channel: UserChannel, name: &str, page_request: &PageReq
 fn read(form: &PageRequest) -> Result<Policy, Status> {
     let unknown =
         |field: &str| Status::invalid_argument(format!("{field}: {:?} is not one of the choices", form.field(field)));
-    let mode =
-        MODES.into_iter().find(|mode| policies::name(*mode) == form.field("mode")).ok_or_else(|| unknown("mode"))?;
+    let mode = MODES
+        .into_iter()
+        .find(|mode| procedures::policies::name(*mode) == form.field("mode"))
+        .ok_or_else(|| unknown("mode"))?;
     let durability = DURABILITIES
         .into_iter()
         .find(|(_, name)| *name == form.field("durability"))

@@ -11,7 +11,7 @@ mod workers;
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use doctor::Doctor;
+use crate::doctor::Doctor;
 use documents::document::Document;
 use futures_util::future::{join, join_all};
 use metadata::{Peer, service::NamespaceCalls};

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use channel::Transport;
-use drills::sites::{CLUSTER_TIMEOUT, Sites};
+use procedures::drills::sites::{CLUSTER_TIMEOUT, Sites};
 use proto::temporal::api::{
     operatorservice::v1::{ListClustersRequest, operator_service_client::OperatorServiceClient},
     workflowservice::v1::{GetClusterInfoRequest, workflow_service_client::WorkflowServiceClient},

@@ -6,7 +6,7 @@ pub mod schedules;
 mod run;
 use std::{fmt, fs, path::PathBuf, time::Duration};
 
-use drills::evidence::{Evidence, State};
+use procedures::drills::evidence::{Evidence, State};
 use proto::meridian::drill::v1::{
     AbortDrillRequest, Drill as Kept, GetDrillRequest, ListDrillsRequest, State as KeptState,
     drill_service_client::DrillServiceClient,
@@ -106,10 +106,10 @@ impl DrillSelector {
                 return Ok(());
             }
             let last_report = kept.told.as_ref().map(Timestamp::from).unwrap_or_default();
-            if crate::terminal::wall_clock().since(last_report) > drills::progress::LIVENESS_TIMEOUT {
+            if crate::terminal::wall_clock().since(last_report) > procedures::drills::progress::LIVENESS_TIMEOUT {
                 write_note("meridian: the process that ran the drill is gone; this command cleans up instead");
                 let why = "whoever carried it out was gone, and an operator aborted it";
-                let ended = drills::execution::clean_up(
+                let ended = procedures::drills::execution::clean_up(
                     &crate::drill::connecting::connect(&self.address).await?,
                     evidence,
                     why,

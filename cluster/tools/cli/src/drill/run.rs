@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use drills::{
+use procedures::drills::{
     evidence::{Evidence, State},
     execution::{INTERRUPTED, new_id},
     progress::ActiveDrill,

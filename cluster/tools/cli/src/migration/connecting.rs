@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use channel::Transport;
 use futures_util::future::LocalBoxFuture;
-use migration::{
+use procedures::migration::{
     operator::{Comparison, HandoverLimits, Operator},
     side::{Pace, Side},
 };

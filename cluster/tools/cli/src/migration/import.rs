@@ -2,7 +2,7 @@
 
 use std::{fs, path::PathBuf, time::Duration};
 
-use migration::import;
+use procedures::migration::import;
 use reports::time;
 use system::Failed;
 

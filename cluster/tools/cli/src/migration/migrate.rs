@@ -2,7 +2,7 @@
 
 use std::{fs, path::PathBuf, process::ExitCode};
 
-use migration::{
+use procedures::migration::{
     check::Clusters,
     reachability::PeerAddresses,
     report,
@@ -134,7 +134,7 @@ impl Migrate {
 
     async fn take(&self, step: Step, clusters: &Clusters, name: &str) -> Result<String, Failed> {
         let HandoverLimits { max_pause, catch_up } = self.limits;
-        let limits = migration::operator::HandoverLimits { max_pause, catch_up };
+        let limits = procedures::migration::operator::HandoverLimits { max_pause, catch_up };
         match step {
             Step::Copy => clusters.copy(name, &self.source.pace()).await,
             Step::Verify => clusters.verify(name, true).await,
