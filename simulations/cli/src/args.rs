@@ -185,6 +185,7 @@ pub(crate) struct Shrink {
     pub(crate) time: Option<Duration>,
 }
 
+#[cfg(feature = "servers")]
 #[derive(Debug, clap::Args)]
 pub(crate) struct Servers {
     /// Number of seeds.
