@@ -13,7 +13,6 @@ use membership::{JoinError, Membership};
 use metadata::{LocalCluster, Metadata, OpenError, service::NamespaceFeatures};
 use multi_host::joining;
 use observability::{metrics::Metrics, usage::TopRuns};
-use operations::heartbeats::Heartbeats;
 use persistence::{
     counted_store::{Counted, Counts, Throttle},
     upgrades,
@@ -23,6 +22,7 @@ use persistence::{
 };
 use ports::Ports;
 use quorum_driver::{Transport, rollback::RollbackDetector};
+use replication_status::heartbeats::Heartbeats;
 use replicator::{
     entropy::Entropy, ids::ShardId, io::Report, namespace::federation::RetentionBounds, version::ClusterName,
 };

@@ -15,18 +15,15 @@ use history::History;
 use matching::Matching;
 use membership::{Membership, Presence};
 use metadata::{Join, Metadata, service::NamespaceCalls};
+use multi_host::members::SHARD_RELEASE_TIMEOUT;
 use observability::{metrics::Metrics, telemetry};
-use operations::{
-    Operations,
-    members::SHARD_RELEASE_TIMEOUT,
-    status::{Lags, count},
-};
 use persistence::{upgrades::Upgrades, visibility_stores::VisibilityStores};
 use proto::temporal::api::{
     replication::v1::ClusterReplicationConfig,
     workflowservice::v1::{RegisterNamespaceRequest, UpdateNamespaceRequest},
 };
 use quorum_driver::Quorum;
+use replication_status::lags::{Lags, count};
 use replicator::{ids::ShardId, io::Limit, version::ClusterName};
 use store::Store;
 use tokio::time::timeout;
@@ -52,7 +49,6 @@ pub struct Cluster {
     pub(crate) namespaces: NamespaceCalls,
     /// Replication lag of this host's shards only.
     pub(crate) lags: Lags,
-    pub(crate) operations: Operations,
     pub(crate) metrics: Metrics,
     pub(crate) timeline: Timeline,
     pub(crate) doctor: Doctor,
@@ -176,7 +172,7 @@ impl Cluster {
         families.task_queue_without_workers.reset();
         for queue in self.matching.without_workers(MAX_QUEUES_IN_METRICS) {
             let kind = if queue.kind == matching::QueueKind::Activity { "Activity" } else { "Workflow" };
-            let namespace = self.operations.namespace_name(queue.namespace);
+            let namespace = self.metadata.namespace_name(queue.namespace);
             families.task_queue_without_workers.with_label_values(&[&*namespace, &*queue.name, kind]).set(1);
         }
         families.numshards_gauge.set(gauge(self.history.held().len()));
@@ -246,15 +242,15 @@ impl Cluster {
             [&families.erasure_waiting_runs, &families.erasure_waiting_bytes, &families.erasure_waiting_seconds];
         gauges.iter().for_each(|gauge| gauge.reset());
         for (id, waiting) in waiting {
-            let [runs, bytes, seconds] = gauges.map(|it| it.with_label_values(&[self.operations.namespace_name(id)]));
+            let [runs, bytes, seconds] = gauges.map(|it| it.with_label_values(&[self.metadata.namespace_name(id)]));
             runs.add(waiting.runs.cast_signed());
             bytes.add(waiting.bytes.cast_signed());
             seconds.set(seconds.get().max(self.lags.age(Some(waiting.since)).as_secs().cast_signed()));
         }
         families.replication_quarantined.reset();
         for task in self.history.quarantined().await.into_values().flatten() {
-            let namespace = self.operations.namespace_name(task.run.workflow.namespace);
-            let from = self.operations.cluster_name(task.from.cluster);
+            let namespace = self.metadata.namespace_name(task.run.workflow.namespace);
+            let from = self.metadata.cluster_name(task.from.cluster);
             families.replication_quarantined.with_label_values(&[namespace, from]).inc();
         }
     }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use config::{Config, Service};
+use conflict_report::ConflictReport;
 use documents::document::Documents;
 use failover::{
     Failovers,
@@ -21,15 +22,10 @@ use metadata::{
 };
 use multi_host::{
     AllShards, HostHandler, LocalShards, RoutingEndpoint, StreamProxy, external_requests::ExternalRequests,
+    members::Members,
 };
 use network::{draining::Draining, reflection, security::PeerCredentials};
 use nexus_calls::NexusService;
-use operations::{
-    Operations,
-    anti_entropy::AntiEntropy,
-    scrubbing::{Scrubbing, scrub},
-    status::Lags,
-};
 use ports::Ports;
 use proto::{
     grpc::MAX_MESSAGE_BYTES,
@@ -64,6 +60,12 @@ use proto::{
     },
 };
 use quorum_driver::{MemberHost, recognition::KnownMembers};
+use reconciliation::{
+    Reconciler,
+    anti_entropy::AntiEntropy,
+    scrubbing::{Scrubbing, scrub},
+};
+use replication_status::lags::Lags;
 use tokio_util::sync::CancellationToken;
 use tonic::{
     codec::CompressionEncoding::Gzip,
@@ -82,7 +84,6 @@ pub(crate) struct Services {
     pub(crate) health: Health,
     /// Replication lag of this host's shards only.
     pub(crate) lags: Lags,
-    pub(crate) operations: Operations,
     pub(crate) timeline: Timeline,
     pub(crate) doctor: Doctor,
     /// Ends streams to peers.
@@ -118,12 +119,10 @@ impl Services {
             now: ports.now.clone(),
         };
         let (measured, lags) = (lags_of(here.clone()), lags_of(shards.clone()));
-        let operations = Operations {
+        let reconciler = Reconciler {
             history: history.clone(),
             shards: shards.clone(),
-            hosts: hosts.clone(),
             metadata: metadata.clone(),
-            membership: base.membership.clone(),
             store: base.store.clone(),
             scrubbing: Scrubbing {
                 store: base.checked.clone(),
@@ -135,6 +134,16 @@ impl Services {
             now: ports.now.clone(),
             spawn: ports.spawn.clone(),
         };
+        let conflicts = ConflictReport {
+            history: history.clone(),
+            shards: shards.clone(),
+            hosts: hosts.clone(),
+            metadata: metadata.clone(),
+            store: base.store.clone(),
+            now: ports.now.clone(),
+        };
+        let members =
+            MembershipServiceServer::new(Members { membership: base.membership.clone(), shards: shards.clone() });
         let driver = Driver {
             running: engine.running.clone(),
             metadata: metadata.clone(),
@@ -157,7 +166,6 @@ impl Services {
                 .max_decoding_message_size(MAX_FRAME_BYTES)
                 .max_encoding_message_size(MAX_FRAME_BYTES)
         };
-        let members = MembershipServiceServer::new(operations.clone());
         let lifecycle = LifecycleServiceServer::new(base.upgrades.clone());
 
         let quorum = quorum_driver::Service {
@@ -172,7 +180,7 @@ impl Services {
         (ports.spawn)(Box::pin(engine.quorum.clone().reconcile_cluster_lists(metadata.namespaces().clone())));
 
         let monitor = start_monitor(parts, &quorum);
-        let failovers = Failovers { driver, hosts: hosts.clone(), operations: Arc::new(operations.clone()), monitor };
+        let failovers = Failovers { driver, hosts: hosts.clone(), reconciler: Arc::new(reconciler.clone()), monitor };
         let internal = HostHandler {
             frontend: frontend.clone(),
             history: history.clone(),
@@ -181,7 +189,8 @@ impl Services {
             hosts: hosts.clone(),
         };
         // Serves the operator calls that other hosts forward for workflows on this host.
-        let operations_here = Operations { shards: here, ..operations.clone() };
+        let conflicts_here = ConflictReport { shards: here.clone(), ..conflicts.clone() };
+        let reconciler_here = Reconciler { shards: here, ..reconciler.clone() };
         let shards_here = LocalShards { history: history.clone(), running: engine.running.clone() };
         let internal = Routes::new(InternalWorkflowService::new(frontend.clone()))
             .add_service(HostServiceServer::new(internal).max_decoding_message_size(MAX_MESSAGE_BYTES))
@@ -189,10 +198,10 @@ impl Services {
             .add_service(ShardServiceServer::new(shards_here))
             .add_service(StatusServiceServer::new(measured.clone()))
             .add_service(FailoverServiceServer::new(Failovers { hosts: None, ..failovers.clone() }))
-            .add_service(DivergenceServiceServer::new(operations_here.clone()))
-            .add_service(LookupServiceServer::new(operations_here.clone()))
-            .add_service(migration(operations_here.clone()))
-            .add_service(VerificationServiceServer::new(operations_here))
+            .add_service(DivergenceServiceServer::new(conflicts_here.clone()))
+            .add_service(LookupServiceServer::new(conflicts_here))
+            .add_service(migration(reconciler_here.clone()))
+            .add_service(VerificationServiceServer::new(reconciler_here))
             .add_service(members.clone())
             .add_service(lifecycle.clone())
             .add_service(health_service.clone());
@@ -236,10 +245,10 @@ impl Services {
             .add_service(doors.wrap(routings.max_decoding_message_size(MAX_MESSAGE_BYTES)))
             .add_service(doors.wrap(nexus.max_decoding_message_size(MAX_MESSAGE_BYTES)))
             .add_service(doors.wrap(external_requests.max_decoding_message_size(MAX_MESSAGE_BYTES)))
-            .add_service(doors.wrap(QuarantineServiceServer::new(operations.clone())))
-            .add_service(doors.wrap(DivergenceServiceServer::new(operations.clone())))
-            .add_service(doors.wrap(VerificationServiceServer::new(operations.clone())))
-            .add_service(doors.wrap(migration(operations.clone())))
+            .add_service(doors.wrap(QuarantineServiceServer::new(reconciler.clone())))
+            .add_service(doors.wrap(DivergenceServiceServer::new(conflicts)))
+            .add_service(doors.wrap(VerificationServiceServer::new(reconciler.clone())))
+            .add_service(doors.wrap(migration(reconciler)))
             .add_service(doors.wrap(FailoverServiceServer::new(failovers)))
             .add_service(
                 doors.wrap(MemberServiceServer::new(quorum.clone()).max_decoding_message_size(MAX_MESSAGE_BYTES)),
@@ -252,16 +261,7 @@ impl Services {
         (ports.spawn)(recovery.scheduler.run(public.clone()));
         (ports.spawn)(Box::pin(recovery.drills.end_abandoned(public.clone())));
         let (timeline, doctor) = (recovery.timeline, recovery.doctor);
-        Self {
-            public: reflection::add_to(public),
-            internal,
-            health,
-            lags: measured,
-            operations,
-            timeline,
-            doctor,
-            draining,
-        }
+        Self { public: reflection::add_to(public), internal, health, lags: measured, timeline, doctor, draining }
     }
 }
 
@@ -304,15 +304,15 @@ struct Recovery {
 impl Recovery {
     async fn start(parts: &Parts<'_>, failovers: &Failovers, notifications: Notifications) -> Self {
         let Parts { base, engine, namespaces, config, ports, .. } = *parts;
-        let (documents, log, lags) = (&base.documents, &base.failover_log, &failovers.operations.lags);
+        let (documents, log, lags) = (&base.documents, &base.failover_log, &failovers.reconciler.lags);
         log.start(lags.clone(), engine.quorum.clone(), &ports.spawn).await;
         let shares = Shares { failovers: failovers.clone(), documents: documents.clone() };
         shares.start().await;
         let anti_entropy =
-            AntiEntropy { here: (*failovers.operations).clone(), results: documents.verifications.clone() };
+            AntiEntropy { here: (*failovers.reconciler).clone(), results: documents.verifications.clone() };
         (ports.spawn)(anti_entropy.run());
-        (ports.spawn)(scrub((*failovers.operations).clone()));
-        (ports.spawn)(failovers.monitor.clock_doubt.clone().follow((*failovers.operations).clone()));
+        (ports.spawn)(scrub((*failovers.reconciler).clone()));
+        (ports.spawn)(failovers.monitor.clock_doubt.clone().follow(lags.clone()));
         let scheduler = Scheduler {
             document: documents.drill_schedules.clone(),
             moves: documents.temporary_moves.clone(),
@@ -381,8 +381,8 @@ fn known_members(quorum: &quorum_driver::Service, config: &Config) -> frontend::
 }
 
 /// An imported history is one message.
-fn migration(operations: Operations) -> MigrationServiceServer<Operations> {
-    MigrationServiceServer::new(operations).max_decoding_message_size(MAX_FRAME_BYTES)
+fn migration(reconciler: Reconciler) -> MigrationServiceServer<Reconciler> {
+    MigrationServiceServer::new(reconciler).max_decoding_message_size(MAX_FRAME_BYTES)
 }
 
 /// Adds the services through which the other hosts reach the quorum member, while this host runs it.

@@ -70,7 +70,6 @@ impl Cluster {
                 upgrades: base.upgrades,
                 namespaces,
                 lags: services.lags,
-                operations: services.operations,
                 metrics: base.metrics,
                 timeline: services.timeline,
                 doctor: services.doctor,

@@ -3,11 +3,11 @@
 
 use std::time::Duration;
 
-use operations::migration::Source;
 use proto::meridian::failover::v1::{
     FailoverPlan, HandoverEnded, HandoverProgress, HandoverResult, Switching, Waiting, handover_progress::Stage,
 };
 use readiness::{requirements, requirements::Waivers};
+use reconciliation::migration::Source;
 use replicator::{placement::IdSet, time::proto_duration, version::ClusterName};
 use temporal_client::{HandoverState, HandoverTerms};
 use tokio::{
@@ -55,7 +55,7 @@ impl Takeover {
     async fn hand_over(&self) -> Result<(Duration, Option<String>), Status> {
         let (Source { namespace, peer, id }, here) = (&self.source, self.here());
         self.waiting("checking that every open run is here".into());
-        if let Some(failed) = self.failovers.operations.reconcile_open_runs(&self.source).await?.pop() {
+        if let Some(failed) = self.failovers.reconciler.reconcile_open_runs(&self.source).await?.pop() {
             let run = failed.run.unwrap_or_default();
             let text =
                 format!("run {} of workflow {} cannot be copied: {}", run.run_id, run.workflow_id, failed.reason);

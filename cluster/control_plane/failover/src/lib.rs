@@ -26,7 +26,6 @@ use failover_client::{Handover, Move, already_handing_over, is_already_handing_o
 use hosts::{Hosts, Owner};
 use metadata::PeerChannel;
 use multi_host::forwarding::{Hops, forwarded, is_misrouted, misrouted};
-use operations::{Operations, heartbeats::is_unreachable, migration::Source};
 use proto::{
     grpc::Reply,
     meridian::failover::v1::{
@@ -37,6 +36,8 @@ use proto::{
 };
 use quorum_driver::Author;
 use readiness::requirements::Waivers;
+use reconciliation::{Reconciler, migration::Source};
+use replication_status::heartbeats::is_unreachable;
 use replicator::{
     ids::NamespaceId,
     namespace::{
@@ -60,7 +61,7 @@ pub struct Failovers {
     /// The other hosts, one of which may drive the handover; `None` in a single-host cluster.
     pub hosts: Option<Hosts>,
     /// Copies runs from Temporal.
-    pub operations: Arc<Operations>,
+    pub reconciler: Arc<Reconciler>,
     /// The observations that are at hand in any outage.
     pub monitor: Monitor,
 }
@@ -131,7 +132,7 @@ impl Failovers {
     /// The Temporal cluster in which a namespace is active, if it is active in one.
     fn active_temporal(&self, namespace: &Namespace) -> Option<Source> {
         let active = self.driver.metadata.clusters().view().federation.topology.id_of(&namespace.home().cluster)?;
-        self.operations.source(&namespace.name).ok().filter(|source| source.id == active)
+        self.reconciler.source(&namespace.name).ok().filter(|source| source.id == active)
     }
 
     /// Starts a handover from Temporal, in the cluster that is to take over.

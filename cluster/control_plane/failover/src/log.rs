@@ -15,13 +15,13 @@ use documents::{
 };
 use environment::{Clock, Spawner};
 use metadata::Metadata;
-use operations::status::Lags;
 use proto::meridian::{
     doctor::v1::ClusterState,
     timeline::v1::{FailoverEntry, FailoverLog},
 };
 use quorum::{Decisions, Governed, journal::Kind};
 use quorum_driver::{Author, Quorum};
+use replication_status::lags::Lags;
 use replicator::{
     ids::{ClusterId, NamespaceId},
     io::Report,

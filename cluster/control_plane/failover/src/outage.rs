@@ -4,7 +4,6 @@
 use std::time::Duration;
 
 use metadata::Peer;
-use operations::status::PeerLag;
 use proto::{
     meridian::failover::v1::{
         Exposure, FailoverPlan, Outage, PlanFailoverRequest, failover_service_client::FailoverServiceClient,
@@ -15,6 +14,7 @@ use readiness::{
     requirements,
     requirements::{Takeover, Unmet, Waivers},
 };
+use replication_status::lags::PeerLag;
 use replicator::{namespace::Namespace, placement::IdSet, time::proto_duration, version::ClusterName};
 
 use crate::Failovers;
@@ -66,7 +66,7 @@ impl Failovers {
     ) -> FailoverPlan {
         let view = self.driver.metadata.clusters().view();
         if to == view.current() {
-            let lag = self.operations.lags.by_peer().await.remove(namespace.home().cluster.as_str());
+            let lag = self.reconciler.lags.by_peer().await.remove(namespace.home().cluster.as_str());
             let readiness = self.driver.inspector().local(namespace).await;
             let record = self.driver.inspector().latest(namespace);
             let takeover =

@@ -3,10 +3,10 @@
 
 use std::collections::BTreeSet;
 
-use operations::status::count;
 use proto::meridian::failover::v1 as wire;
 use quorum::Share;
 use readiness::{requirements, requirements::Waivers};
+use replication_status::lags::count;
 use replicator::{
     ids::{NamespaceId, ShardId},
     namespace::{Namespace, handover::change},
@@ -81,7 +81,7 @@ impl Failovers {
 
     /// The runs among these IDs that a cluster has found damaged, and could not repair.
     fn damage_in(&self, cluster: &ClusterName, namespace: &Namespace, ids: &IdSet) -> Option<String> {
-        let found = self.operations.scrubbing.results.get();
+        let found = self.reconciler.scrubbing.results.get();
         let mut damaged = found.damage.iter().filter(|it| {
             (it.cluster.as_str(), &it.namespace) == (cluster.as_str(), &namespace.name)
                 && !it.obstacle.is_empty()

@@ -18,7 +18,6 @@ use observability::{
     metrics::Metrics,
     usage::{TOP_RUNS, TopRuns},
 };
-use operations::status::{Lags, count};
 use prometheus::{IntCounterVec, core::Collector};
 use prost::Message;
 use proto::{
@@ -28,6 +27,7 @@ use proto::{
         timeline_service_client::TimelineServiceClient, timeline_service_server::TimelineService,
     },
 };
+use replication_status::lags::{Lags, count};
 use replicator::{
     ids::{NamespaceId, shard_of},
     io::{Load, Loaded},

@@ -1,7 +1,7 @@
 //! The part of a host that depends on the other hosts of its cluster. It tracks the membership, offers tasks to the
 //! hosts that own their queues, and serves calls from other hosts.
 //!
-//! A single-host cluster uses none of this.
+//! The services for operators also reach every shard through this package, whichever host owns it.
 
 mod all_shards;
 mod claims;
@@ -11,13 +11,16 @@ pub mod forwarding;
 pub mod handover_inboxes;
 mod host_service;
 pub mod joining;
+pub mod members;
 mod metadata_changes;
 mod offers;
+pub mod operator_calls;
 mod peer_streams;
 mod poller_demand;
 mod report_wire;
 mod run_calls;
 mod shard_service;
+pub mod workflow_routes;
 
 pub use self::{
     all_shards::{AllShards, broadcast_progress, is_driven_elsewhere, quarantined_at_least},

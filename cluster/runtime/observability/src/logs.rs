@@ -65,7 +65,7 @@ fn filter(level: Level) -> EnvFilter {
 }
 
 /// The crates of a cluster. Every crate that logs must be listed.
-const OURS: [&str; 22] = [
+const OURS: [&str; 24] = [
     "meridian",
     "archive",
     "authorization",
@@ -80,7 +80,9 @@ const OURS: [&str; 22] = [
     "multi_host",
     "network",
     "observability",
-    "operations",
+    "conflict_report",
+    "reconciliation",
+    "replication_status",
     "persistence",
     "ports",
     "quorum_driver",

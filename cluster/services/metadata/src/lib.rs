@@ -346,6 +346,19 @@ impl Metadata {
         self.recovery.awaiting_recovery()
     }
 
+    /// The name of a namespace, or its id if the name is not known.
+    #[must_use]
+    pub fn namespace_name(&self, id: NamespaceId) -> String {
+        self.namespaces().get_by_id(id).map_or_else(|| id.to_string(), |namespace| namespace.name.clone())
+    }
+
+    /// The name of a cluster, or its number if the name is not known.
+    #[must_use]
+    pub fn cluster_name(&self, id: ClusterId) -> String {
+        let view = self.clusters().view();
+        view.federation.topology.name_of(id).map_or_else(|| id.to_string(), |name| name.as_str().to_owned())
+    }
+
     pub(crate) fn feed(&self) -> &Feed {
         &self.feed
     }

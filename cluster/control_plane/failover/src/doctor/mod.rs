@@ -16,7 +16,6 @@ use futures_util::{
 use health::{FORWARDING_KEY, Observations, Skew};
 use hosts::Hosts;
 use metadata::PeerChannel;
-use operations::status::Lags;
 use ports::Ports;
 use proto::{
     grpc::Reply,
@@ -31,6 +30,7 @@ use proto::{
 };
 use quorum_driver::Transport;
 use readiness::Inspector;
+use replication_status::lags::Lags;
 use replicator::{
     namespace::Namespace,
     time::{Timestamp, duration},

@@ -17,10 +17,10 @@ use futures_util::future::BoxFuture;
 use health::{Contact, Observations, OverdueMove, Route};
 use metadata::Metadata;
 use multi_host::missing_service;
-use operations::heartbeats::Heartbeats;
 use persistence::writability::Writability;
 use proto::meridian::doctor::v1::{GetHeartbeatRequest, Heartbeat, WorkResults};
 use quorum_driver::Quorum;
+use replication_status::heartbeats::Heartbeats;
 use replicator::{
     identity::{Database, Evidence},
     ids::NamespaceId,
@@ -44,7 +44,7 @@ pub struct Monitor {
     /// Which peers respond.
     pub heartbeats: Heartbeats,
     /// Why this process distrusts its clock, if it does.
-    pub clock_doubt: operations::clock_trust::ClockDoubt,
+    pub clock_doubt: replication_status::clock_trust::ClockDoubt,
     /// Whether the store takes writes.
     pub writability: Writability,
     /// The replicated records.

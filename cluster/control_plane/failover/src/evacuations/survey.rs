@@ -8,12 +8,12 @@ use std::{
 };
 
 use futures_util::{StreamExt, stream};
-use operations::status::PeerLag;
 use proto::meridian::evacuation::v1::{EvacuationRequest, GetSurveyRequest, Selector, Survey, SurveyedNamespace};
 use readiness::{
     requirements,
     requirements::{Takeover, Waivers},
 };
+use replication_status::lags::PeerLag;
 use replicator::{
     namespace::{GroupMembership, Namespace, NamespaceState, workers::matches_pattern},
     placement::{IdSet, NamedPlacement},
@@ -25,7 +25,7 @@ use crate::{Failovers, outage};
 
 impl Failovers {
     pub(super) async fn survey(&self, asked: &GetSurveyRequest) -> Survey {
-        let (request, lags) = (asked.request.clone().unwrap_or_default(), self.operations.lags.by_peer().await);
+        let (request, lags) = (asked.request.clone().unwrap_or_default(), self.reconciler.lags.by_peer().await);
         if request.is_failback {
             self.log_handovers().await;
         }
@@ -68,7 +68,7 @@ impl Failovers {
             }
         })
         .await;
-        driver.log.store(&self.operations.lags, &driver.quorum.decisions()).await;
+        driver.log.store(&self.reconciler.lags, &driver.quorum.decisions()).await;
     }
 
     async fn survey_namespace(

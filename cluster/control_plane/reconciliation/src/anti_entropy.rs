@@ -1,0 +1,317 @@
+//! Compares each namespace with each of its other clusters in the background, and copies back what this cluster lacks.
+//!
+//! One host does that, for one namespace at a time and at the pace of a resync. A cluster repairs only itself. If its peer
+//! lacks something, the peer sees that in the replicated results, and compares in turn.
+
+use std::{collections::BTreeMap, sync::atomic::Ordering::Relaxed, time::Duration};
+
+use documents::{
+    document::Document,
+    verifications::{Pair, pair},
+};
+use futures_util::{TryStreamExt, future::BoxFuture};
+use proto::meridian::{
+    status::v1::{
+        GetReplicationStatusRequest, GetReplicationStatusResponse, status_service_client::StatusServiceClient,
+        status_service_server::StatusService,
+    },
+    verification::v1::{
+        CopyBranchRequest, Damage, Kind, ListRunDigestsRequest, Remedy, Repair, RepairRunRequest, RunDigest, RunName,
+        Verification, Verifications, VerifyNamespaceRequest, verification_service_client::VerificationServiceClient,
+        verification_service_server::VerificationService, verify_namespace_response::Found,
+    },
+};
+use replicator::{namespace::Namespace, time::Timestamp, version::ClusterName};
+use tokio::time::{Instant, sleep};
+use tonic::{Request, Response, Status};
+use tracing::{info, warn};
+
+use crate::{Reconciler, comparison::compare, digests, repair, scrubbing};
+
+/// The background task.
+pub struct AntiEntropy {
+    /// Reads and repairs this cluster's runs.
+    pub here: Reconciler,
+    /// The results of anti-entropy.
+    pub results: Document<Verifications>,
+}
+
+/// This process's last attempt to verify a pair.
+#[derive(Clone, Copy)]
+struct Attempt {
+    time: Instant,
+    /// The number of runs that differed; `None` if it did not finish.
+    different: Option<i64>,
+}
+
+/// What became of a run that differed.
+enum Outcome {
+    Equal,
+    Repaired,
+    Different,
+}
+
+impl AntiEntropy {
+    /// Runs for as long as the process does. Each start verifies everything, because a store is most often damaged while
+    /// its cluster is down.
+    pub fn run(self) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let (own, mut attempts) =
+                (self.here.metadata.clusters().own().name.clone(), BTreeMap::<Pair, Attempt>::new());
+            loop {
+                sleep(CHECK_INTERVAL).await;
+                if self.here.scrubbing.needs_comparison.swap(false, Relaxed) {
+                    attempts.clear();
+                }
+                let (results, mut unstored, before) = (self.results.get(), Vec::new(), std::mem::take(&mut attempts));
+                let known = BTreeMap::from_iter(
+                    results.entries.iter().map(|it| (pair(&it.namespace, &it.cluster, &it.peer), it)),
+                );
+                let mut unready = Vec::new();
+                for namespace in
+                    self.here.metadata.namespaces().list().iter().filter(|it| it.is_on(&own) && !it.is_removed())
+                {
+                    for peer in namespace.clusters.iter().filter(|peer| **peer != own) {
+                        let key = pair(&namespace.name, own.as_str(), peer.as_str());
+                        let mut last = before.get(&key).copied();
+                        let is_due =
+                            is_due(last, known.get(&key).map_or(0, |it| it.different)) && !unready.contains(peer);
+                        if is_due && !self.may_verify(namespace, peer).await {
+                            unready.push(peer.clone());
+                        } else if is_due {
+                            let result = self.verify_and_recheck(namespace, peer).await.inspect_err(|status| {
+                            info!(namespace = namespace.name, %peer, status = status.message(), "a verification did not finish");
+                        });
+                            last = Some(Attempt {
+                                time: Instant::now(),
+                                different: result.as_ref().ok().map(|it| it.different),
+                            });
+                            unstored.extend(result);
+                            if BATCH_SIZE <= unstored.len() {
+                                self.store(&mut unstored).await;
+                            }
+                            sleep(PAUSE).await;
+                        }
+                        attempts.extend(last.map(|last| (key, last)));
+                    }
+                }
+                self.store(&mut unstored).await;
+            }
+        })
+    }
+
+    /// Differences are expected while either side is away, or is being resynced.
+    async fn may_verify(&self, namespace: &Namespace, peer: &ClusterName) -> bool {
+        let channel = self
+            .here
+            .metadata
+            .clusters()
+            .view()
+            .peers
+            .get(peer)
+            .filter(|it| it.temporal.is_none())
+            .map(|it| it.channel.clone());
+        let Some(channel) = channel.filter(|_| self.results.is_owner()) else { return false };
+        let (own, mut client) =
+            (self.here.metadata.clusters().own().name.to_string(), StatusServiceClient::new(channel));
+        let is_settled = |status: Response<GetReplicationStatusResponse>, other: &str| {
+            let status = status.into_inner();
+            status.catching_up.iter().all(|it| it.namespace != namespace.name)
+                && status
+                    .peers
+                    .iter()
+                    .any(|it| it.cluster_name == other && it.connected && !it.has_gap && it.seeding_namespaces == 0)
+        };
+        let request = || Request::new(GetReplicationStatusRequest {});
+        self.here.lags.get_replication_status(request()).await.is_ok_and(|it| is_settled(it, peer.as_str()))
+            && client.get_replication_status(request()).await.is_ok_and(|it| is_settled(it, &own))
+    }
+
+    /// A repair is followed by a second comparison, which shows what it has left.
+    async fn verify_and_recheck(&self, namespace: &Namespace, peer: &ClusterName) -> Result<Verification, Status> {
+        let first = self.verify(namespace, peer).await?;
+        let Some(repair) = &first.last_repair else { return Ok(first) };
+        Ok(match self.verify(namespace, peer).await {
+            Ok(second) => Verification { last_repair: first.last_repair, ..second },
+            Err(_) => Verification { different: first.different + repair.runs, ..first },
+        })
+    }
+
+    async fn verify(&self, namespace: &Namespace, peer: &ClusterName) -> Result<Verification, Status> {
+        let request = VerifyNamespaceRequest {
+            namespace: namespace.name.clone(),
+            cluster_name: peer.to_string(),
+            ..Default::default()
+        };
+        let mut findings = self.here.verify_namespace(Request::new(request)).await?.into_inner();
+        let cluster = self.here.metadata.clusters().own().name.to_string();
+        let mut result = Verification {
+            namespace: namespace.name.clone(),
+            cluster: cluster.clone(),
+            peer: peer.to_string(),
+            ..Default::default()
+        };
+        while let Some(response) = findings.try_next().await? {
+            let time = Some((self.here.now)().into());
+            match response.found {
+                // Replication checks a run that keeps changing.
+                Some(Found::Difference(it)) if !it.moving => {
+                    let run = RunName { workflow_id: it.workflow_id, run_id: it.run_id };
+                    let is_damaged = it.aspects.iter().any(|aspect| aspect.kind() == Kind::Damage);
+                    match if it.cause.is_empty() || is_damaged {
+                        self.repair(namespace, peer, &run).await?
+                    } else {
+                        Outcome::Different
+                    } {
+                        Outcome::Equal => {}
+                        Outcome::Different => result.different += 1,
+                        Outcome::Repaired => {
+                            warn!(namespace = namespace.name, workflow = run.workflow_id, run = run.run_id, %peer, "this cluster lacked events of a run, and has copied them back");
+                            let runs = result.last_repair.map_or(1, |it| it.runs + 1);
+                            result.last_repair =
+                                Some(Repair { cluster: cluster.clone(), time, runs, workflow_id: run.workflow_id });
+                        }
+                    }
+                }
+                Some(Found::Summary(summary)) if summary.caught_up => return Ok(Verification { time, ..result }),
+                _ => {}
+            }
+        }
+        Err(Status::unavailable("replication did not catch up"))
+    }
+
+    /// Copies the branches that only the peer has, the current one first.
+    async fn repair(&self, namespace: &Namespace, peer: &ClusterName, run: &RunName) -> Result<Outcome, Status> {
+        let [ours, theirs] = self.digests(namespace, peer, run).await?;
+        let may_be_erased = |run: &RunDigest| {
+            run.is_hidden
+                || run
+                    .close_time
+                    .is_some_and(|time| Timestamp::from(time) + namespace.retention < (self.here.now)() + MAX_SKEW)
+        };
+        if compare(ours.as_ref(), theirs.as_ref()).is_empty() || ours.iter().chain(&theirs).all(may_be_erased) {
+            return Ok(Outcome::Equal);
+        }
+        let Some(theirs) = theirs else { return Ok(Outcome::Different) };
+        let request =
+            RepairRunRequest { namespace: namespace.name.clone(), run: Some(run.clone()), compare: true, remedy: 0 };
+        if let Some(outcome) = self.repair_damage(peer, &request, ours.as_ref(), &theirs).await {
+            return Ok(outcome);
+        }
+        let mut branches = Vec::from_iter((0..).zip(&theirs.branches));
+        branches.sort_by_key(|(index, _)| *index != theirs.current_branch);
+        for (_, branch) in branches {
+            let request = CopyBranchRequest {
+                namespace: namespace.name.clone(),
+                run: Some(run.clone()),
+                versions: branch.versions.clone(),
+                cluster_name: peer.to_string(),
+            };
+            if repair::copy_branch(&self.here, request).await.is_err() {
+                return Ok(Outcome::Different);
+            }
+        }
+        let [copied, _] = self.digests(namespace, peer, run).await?;
+        let is_unchanged = copied.map(|it| it.branches) == ours.map(|it| it.branches);
+        if is_unchanged {
+            return Ok(Outcome::Different);
+        }
+        // A run that was rolled back names tasks that no longer exist. If this fails, the next pass finds them.
+        _ = scrubbing::repair_run(&self.here, request).await;
+        Ok(Outcome::Repaired)
+    }
+
+    /// Lets the scrubber decide about a run that differs. `None`: it is not damaged, and the peer's branches may be copied.
+    async fn repair_damage(
+        &self,
+        peer: &ClusterName,
+        request: &RepairRunRequest,
+        ours: Option<&RunDigest>,
+        theirs: &RunDigest,
+    ) -> Option<Outcome> {
+        let channel = self.here.metadata.clusters().view().peers.get(peer)?.channel.clone();
+        let repair_there =
+            || async { VerificationServiceClient::new(channel.clone()).repair_run(request.clone()).await };
+        if !theirs.damage.is_empty() {
+            let is_repaired = repair_there().await.is_ok_and(|it| it.get_ref().damage.iter().all(is_repaired));
+            return Some(if is_repaired { Outcome::Equal } else { Outcome::Different });
+        }
+        let Ok(mut response) = scrubbing::repair_run(&self.here, request.clone()).await else {
+            return Some(Outcome::Different);
+        };
+        // The run is open there, and this cluster has had it. A peer that executes the run and finds it whole shows that rows were
+        // lost here. Any other peer has been rolled back, and now reports that.
+        if response.is_over && ours.is_none() && repair_there().await.is_ok_and(|it| it.get_ref().damage.is_none()) {
+            let accept = RepairRunRequest { remedy: Remedy::Accept.into(), ..request.clone() };
+            response = scrubbing::repair_run(&self.here, accept).await.unwrap_or(response);
+        }
+        match (response.damage, ours) {
+            _ if response.is_over => Some(Outcome::Different),
+            (Some(damage), None) if is_repaired(&damage) => Some(Outcome::Repaired),
+            // The scrubber has a finding of its own.
+            (Some(damage), Some(_)) => Some(if is_repaired(&damage) { Outcome::Equal } else { Outcome::Different }),
+            // Replication can place a run that has a rival here, and can fetch from a peer of an earlier release.
+            _ => None,
+        }
+    }
+
+    /// A run's digest here and at the peer.
+    async fn digests(
+        &self,
+        namespace: &Namespace,
+        peer: &ClusterName,
+        run: &RunName,
+    ) -> Result<[Option<RunDigest>; 2], Status> {
+        let channel = self.here.metadata.clusters().view().peers.get(peer).map(|it| it.channel.clone());
+        let channel = channel.ok_or_else(|| Status::unavailable(format!("cluster {peer} is not connected")))?;
+        let request =
+            ListRunDigestsRequest { namespace: namespace.name.clone(), runs: vec![run.clone()], ..Default::default() };
+        let theirs = VerificationServiceClient::new(channel).list_run_digests(request.clone()).await?.into_inner();
+        Ok([digests::list(&self.here, request).await?, theirs].map(|mut side| side.runs.pop()))
+    }
+
+    async fn store(&self, entries: &mut Vec<Verification>) {
+        while !entries.is_empty() {
+            match self.results.merge(Verifications { entries: entries.clone() }).await {
+                Ok(()) => entries.clear(),
+                Err(status) => {
+                    warn!(status = status.message(), "cannot store the results of verifications; retrying");
+                    sleep(RETRY_INTERVAL).await;
+                }
+            }
+        }
+    }
+}
+
+fn is_repaired(damage: &Damage) -> bool {
+    damage.obstacle.is_empty()
+}
+
+/// `different`: the number of runs that differ by the latest result, which may be the peer's.
+fn is_due(last: Option<Attempt>, different: i64) -> bool {
+    last.is_none_or(|last| match last.different {
+        Some(0) if different == 0 => INTERVAL <= last.time.elapsed(),
+        Some(0) => true,
+        None if 0 < different => INTERRUPTED_REPAIR_INTERVAL <= last.time.elapsed(),
+        Some(_) | None => RETRY_INTERVAL <= last.time.elapsed(),
+    })
+}
+
+const INTERVAL: Duration = Duration::from_secs(24 * 3600);
+
+/// After a verification that left differences, or did not finish.
+const RETRY_INTERVAL: Duration = Duration::from_secs(3600);
+
+/// After a verification that did not finish, as when the peer restarts for an upgrade, while runs are known to differ.
+const INTERRUPTED_REPAIR_INTERVAL: Duration = Duration::from_secs(60);
+
+const CHECK_INTERVAL: Duration = Duration::from_secs(20);
+
+/// Between two verifications.
+const PAUSE: Duration = Duration::from_secs(1);
+
+/// A run may have expired in one cluster this long before it does in the other.
+const MAX_SKEW: Duration = Duration::from_secs(600);
+
+/// The results that share a write.
+const BATCH_SIZE: usize = 50;

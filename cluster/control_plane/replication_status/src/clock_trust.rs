@@ -1,0 +1,144 @@
+//! Decides whether this process's clock may hide and erase runs.
+//!
+//! Retention is the one use of the clock that cannot be undone. It waits while the clock has jumped ahead of the monotonic clock, or
+//! is ahead of a member that answers. A clock that is behind only delays an erasure. A member that does not answer has no say, so
+//! an outage holds nothing up.
+
+use std::{
+    sync::{Arc, Mutex, PoisonError},
+    time::Duration,
+};
+
+use futures_util::future::BoxFuture;
+use health::HEARTBEAT_TIMEOUT;
+use replicator::time::Timestamp;
+use tokio::time::{Instant, sleep};
+use tracing::{info, warn};
+
+use crate::lags::Lags;
+
+/// Why the clock is distrusted, if it is. Clones share it.
+#[derive(Clone, Default)]
+pub struct ClockDoubt(Arc<Mutex<Option<String>>>);
+
+impl ClockDoubt {
+    /// The reason, as a clause.
+    #[must_use]
+    pub fn get(&self) -> Option<String> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// Tells the shards how far the clock is trusted, for as long as the process runs.
+    pub fn follow(self, here: Lags) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            // A process may start with a wrong clock, which only the members can tell.
+            let started = Instant::now();
+            while started.elapsed() < 2 * HEARTBEAT_TIMEOUT && here.has_unheard_peer() {
+                sleep(Duration::from_millis(100)).await;
+            }
+            let mut clock = Clock::default();
+            loop {
+                let now = (here.now)();
+                let doubt = clock.observe(now, Instant::now(), &here.times_of_members());
+                // The shards compare each reading with this limit, so they notice a jump before this task does.
+                here.shards
+                    .local
+                    .trust_clock_until(now, if doubt.is_none() { now + TOLERANCE } else { Timestamp(i64::MIN) });
+                let before =
+                    std::mem::replace(&mut *self.0.lock().unwrap_or_else(PoisonError::into_inner), doubt.clone());
+                match (before, doubt) {
+                    (None, Some(reason)) => warn!(reason, "the clock is distrusted: no run is hidden or erased"),
+                    (Some(_), None) => info!("the clock is trusted again"),
+                    _ => {}
+                }
+                sleep(INTERVAL).await;
+            }
+        })
+    }
+}
+
+impl Lags {
+    fn has_unheard_peer(&self) -> bool {
+        let view = self.metadata.clusters().view();
+        view.peers
+            .values()
+            .map(|peer| self.heartbeats.contact(peer))
+            .any(|it| it.last_answer.is_none() && !it.has_failed)
+    }
+
+    /// The time by the clock of each member that answers. Temporal and earlier releases do not tell theirs.
+    fn times_of_members(&self) -> Vec<(String, Timestamp)> {
+        let view = self.metadata.clusters().view();
+        let times = view.peers.values().filter_map(|peer| {
+            let contact = Some(self.heartbeats.contact(peer)).filter(health::Contact::is_answering)?;
+            Some((peer.name.to_string(), Timestamp::from(contact.heartbeat?.time?) + contact.last_answer?))
+        });
+        times.collect()
+    }
+}
+
+/// What is known of the clock's past.
+#[derive(Default)]
+struct Clock {
+    /// The last reading that was trusted.
+    trusted: Option<(Timestamp, Instant)>,
+}
+
+impl Clock {
+    /// Why the reading `now` is distrusted, if it is.
+    fn observe(&mut self, now: Timestamp, at: Instant, members: &[(String, Timestamp)]) -> Option<String> {
+        let minutes = |lead: Duration| lead.as_secs() / 60;
+        if let Some((member, theirs)) = members.iter().find(|(_, theirs)| TOLERANCE < now.since(*theirs)) {
+            return Some(format!("is {} minutes ahead of that of cluster {member}", minutes(now.since(*theirs))));
+        }
+        // A jump may be a correction. A member that agrees shows that; without one, an operator gets time to notice.
+        if let Some((then, since)) = self.trusted.filter(|(_, since)| members.is_empty() && at - *since < PROBATION)
+            && TOLERANCE < now.since(then + (at - since))
+        {
+            return Some(format!("has jumped {} minutes ahead", minutes(now.since(then + (at - since)))));
+        }
+        self.trusted = Some((now, at));
+        None
+    }
+}
+
+/// Far below the shortest retention of a replicated namespace, and far above the error of a synchronized clock.
+const TOLERANCE: Duration = Duration::from_secs(300);
+/// How long a jump that no member confirms is distrusted.
+const PROBATION: Duration = Duration::from_secs(3600);
+const INTERVAL: Duration = Duration::from_secs(5);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Readings as minutes: of the monotonic clock, of the wall clock, and of a member's clock.
+    #[track_caller]
+    fn check(readings: &[(u64, u64, Option<u64>)], expected: Option<&str>) {
+        let (start, mut clock) = (Instant::now(), Clock::default());
+        let minutes = |count: u64| Duration::from_secs(60 * count);
+        let doubts = readings.iter().map(|(elapsed, own, member)| {
+            let members = Vec::from_iter(member.map(|time| ("b".to_owned(), Timestamp::ZERO + minutes(time))));
+            clock.observe(Timestamp::ZERO + minutes(*own), start + minutes(*elapsed), &members)
+        });
+        assert_eq!(Vec::from_iter(doubts).pop().flatten().as_deref(), expected);
+    }
+
+    #[test]
+    fn a_jump_is_distrusted_until_it_is_undone_confirmed_or_old() {
+        let (first, jump) = ((0, 0, None), (1, 101, None));
+        check(&[first, jump], Some("has jumped 100 minutes ahead"));
+        check(&[first, jump, (59, 159, None)], Some("has jumped 100 minutes ahead"));
+        check(&[first, jump, (2, 2, None)], None);
+        check(&[first, jump, (2, 102, Some(102))], None);
+        check(&[first, jump, (60, 160, None)], None);
+    }
+
+    #[test]
+    fn only_a_clock_that_is_ahead_of_a_member_is_distrusted() {
+        check(&[(0, 100, Some(0))], Some("is 100 minutes ahead of that of cluster b"));
+        check(&[(0, 100, Some(0)), (90, 190, Some(90))], Some("is 100 minutes ahead of that of cluster b"));
+        check(&[(0, 0, Some(100))], None);
+        check(&[(0, 4, Some(0))], None);
+    }
+}
