@@ -1,6 +1,6 @@
 //! Connects shards and namespaces to the archives, and counts archival outcomes.
 
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 
 use archive::Archives;
 use config::Config;
@@ -17,20 +17,36 @@ use replicator::{
 };
 use store::Store;
 use tls::LogLimiter;
-use tokio::sync::oneshot;
+use tokio::sync::{mpsc, oneshot};
 
 /// The archives of a cluster that has archival configured.
 pub(crate) struct Archiving {
     pub(crate) archives: Arc<Archives>,
     store: Arc<dyn Store>,
     metadata: Metadata,
-    /// Set before the shards start.
-    quorum: OnceLock<Quorum>,
     ports: Ports,
     log_limiter: LogLimiter,
     attempts: IntCounterVec,
     backlog: IntGaugeVec,
     lag: GaugeVec,
+}
+
+/// A run that a shard wants archived. Each shard bounds the number of its requests.
+pub(crate) struct ArchivalRequest {
+    shard: ShardId,
+    run: RunKey,
+    is_archived: oneshot::Sender<bool>,
+}
+
+/// The function by which shards ask for archival, and the queue that it fills for [`Archiving::run`].
+pub(crate) fn queue() -> (Archiver, mpsc::UnboundedReceiver<ArchivalRequest>) {
+    let (requests, receiver) = mpsc::unbounded_channel();
+    let archiver: Archiver = Arc::new(move |shard, run| {
+        let (is_archived, outcome) = oneshot::channel();
+        _ = requests.send(ArchivalRequest { shard, run, is_archived });
+        Box::pin(async { outcome.await.unwrap_or(false) })
+    });
+    (archiver, receiver)
 }
 
 impl Archiving {
@@ -47,7 +63,6 @@ impl Archiving {
             archives: Arc::new(Archives::new(config.archival.clone(), store.clone())),
             store: store.clone(),
             metadata: metadata.clone(),
-            quorum: OnceLock::new(),
             ports: ports.clone(),
             log_limiter: LogLimiter::default(),
             attempts: metrics::counter(
@@ -66,38 +81,27 @@ impl Archiving {
         }))
     }
 
-    pub(crate) fn set_quorum(&self, quorum: Quorum) {
-        self.quorum.get_or_init(|| quorum);
+    /// Archives each run of the queue in its own task, so that no shard waits while JSON is written.
+    pub(crate) async fn run(self: Arc<Self>, quorum: Quorum, mut requests: mpsc::UnboundedReceiver<ArchivalRequest>) {
+        while let Some(ArchivalRequest { shard, run, is_archived }) = requests.recv().await {
+            let (archiving, quorum) = (self.clone(), quorum.clone());
+            (self.ports.spawn)(Box::pin(async move {
+                _ = is_archived.send(archiving.archive_run(&quorum, shard, &run).await);
+            }));
+        }
     }
 
-    /// Each run is archived in its own task, so that no shard waits while JSON is written.
-    pub(crate) fn archiver(self: Arc<Self>) -> Archiver {
-        Arc::new(move |shard, run| {
-            let (archiving, (done, outcome)) = (self.clone(), oneshot::channel());
-            (self.ports.spawn)(Box::pin(async move { _ = done.send(archiving.archive_run(shard, &run).await) }));
-            Box::pin(async { outcome.await.unwrap_or(false) })
-        })
-    }
-
-    async fn archive_run(&self, shard: ShardId, run: &RunKey) -> bool {
+    async fn archive_run(&self, quorum: &Quorum, shard: ShardId, run: &RunKey) -> bool {
         let Some(namespace) = self.metadata.namespaces().get_by_id(run.workflow.namespace) else { return false };
         if namespace.is_removed() {
             return true;
         }
         let is_standby = !namespace.is_active_for(&run.workflow.workflow, &self.metadata.clusters().own().name);
         let result = async {
-            if let Some(quorum) = self.quorum.get() {
-                let clusters = self.metadata.clusters().view();
-                standby_archival::confirm(
-                    &quorum.decisions(),
-                    &clusters,
-                    &*self.store,
-                    &namespace,
-                    (shard, run),
-                    (self.ports.now)(),
-                )
+            let clusters = self.metadata.clusters().view();
+            let now = (self.ports.now)();
+            standby_archival::confirm(&quorum.decisions(), &clusters, &*self.store, &namespace, (shard, run), now)
                 .await?;
-            }
             self.archives.archive(&namespace, shard, run, is_standby).await
         };
         let result = result.await;

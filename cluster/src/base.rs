@@ -141,7 +141,7 @@ impl Base {
             notify_hosts: hosts.clone().map(|hosts| multi_host::change_notifier(hosts, ports.spawn.clone())),
         };
         let metadata = Metadata::open(metadata_ports, own_cluster(config, cluster_id, &ports.limits)).await?;
-        counts.set_namespaces(metadata.namespaces().clone());
+        metadata.namespaces().listen(Box::new(move |namespace| counts.on_namespace(namespace))).await;
         let hosts = hosts.map(|hosts| hosts.with_partitions(partitions(&ports.limits, &metadata)));
         let archiving = Archiving::new(config, &store, &metadata, &metrics, ports);
         let upgrades =

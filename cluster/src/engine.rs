@@ -1,12 +1,9 @@
 //! The second step of a start: shards, task queues and the quorum member.
 
-use std::{
-    sync::{Arc, OnceLock},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
 use config::{Config, ReplicationBacklog};
-use failover::{Failovers, pause_reaper, pause_reaper::Drivers};
+use failover::{pause_reaper, pause_reaper::Drivers};
 use history::{History, TaskSink};
 use hosts::{Hosts, ROOT};
 use matching::Matching;
@@ -14,7 +11,7 @@ use metadata::{Metadata, service::ConfirmSettings};
 use multi_host::{
     Claims, DemandAnnouncer, Follower, Offers, external_requests::call_elsewhere, handover_inboxes::RunningHandovers,
 };
-use nexus_calls::NexusDispatcher;
+use nexus_calls::{OutboundQueue, OutboundRequest};
 use persistence::{removals, removals::Removals};
 use ports::Ports;
 use quorum::{MemberId, peer::Versions};
@@ -22,8 +19,9 @@ use quorum_driver::{ClusterParts, Quorum, settings};
 use replicator::{
     batch,
     entropy::Entropy,
-    ids::{ClusterId, EventId, RunKey, WorkflowKey},
+    ids::{ClusterId, EventId, NamespaceId, RunKey, WorkflowKey},
     io::{Dispatch, DispatchQueue, StoredBacklog},
+    placement::IdSet,
     stream::BacklogLimit,
     version::{ClusterName, FailoverVersion},
 };
@@ -31,7 +29,8 @@ use tokio::sync::mpsc;
 use tracing::warn;
 
 use crate::{
-    archiving::Archiving,
+    archiving,
+    archiving::ArchivalRequest,
     base::{Base, StartError},
 };
 
@@ -42,17 +41,24 @@ pub(crate) struct Engine {
     pub(crate) running: RunningHandovers,
     /// Decides the active cluster of the namespaces that it governs.
     pub(crate) quorum: Quorum,
-    /// Performs the handovers that the quorum requests.
-    pub(crate) handover_service: Arc<OnceLock<Failovers>>,
     /// Deletes the remaining runs of removed namespaces.
     pub(crate) removals: Removals,
-    /// Sends the requests of runs to Nexus handlers.
-    pub(crate) dispatcher: Arc<NexusDispatcher>,
-    /// Batch jobs that shards offer.
-    pub(crate) jobs: Option<mpsc::UnboundedReceiver<WorkflowKey>>,
     /// What is needed to share shards and task queues with other hosts.
     pub(crate) multi_host: Option<MultiHost>,
     pub(crate) confirm_settings: ConfirmSettings,
+}
+
+/// What the shards and the quorum ask of components that are built on top of them. A request waits in its queue until that
+/// component runs, so no component is completed after its construction.
+pub(crate) struct Requests {
+    /// Batch jobs, for the frontend.
+    pub(crate) jobs: mpsc::UnboundedReceiver<WorkflowKey>,
+    /// Nexus requests and callbacks, for the dispatcher.
+    pub(crate) outbound: mpsc::UnboundedReceiver<OutboundRequest>,
+    /// Runs to be archived.
+    pub(crate) archivals: mpsc::UnboundedReceiver<ArchivalRequest>,
+    /// The workflow IDs that the quorum wants handed over, and their target.
+    pub(crate) handovers: mpsc::UnboundedReceiver<(NamespaceId, IdSet, ClusterName)>,
 }
 
 #[derive(Clone)]
@@ -68,7 +74,7 @@ impl Engine {
         config: &Config,
         ports: &Ports,
         entropy: &mut Entropy,
-    ) -> Result<Self, StartError> {
+    ) -> Result<(Self, Requests), StartError> {
         let Base { metadata, hosts, .. } = base;
         let matching = Matching::new(ports.now.clone());
         let routings = metadata.routings().clone();
@@ -87,7 +93,8 @@ impl Engine {
             Some(multi_host) => Arc::new(multi_host.offers.clone()),
             None => Arc::new(Sink(matching.clone())),
         };
-        let dispatcher = Arc::new(NexusDispatcher::new(metadata.clone(), base.metrics.clone(), config, ports));
+        let (outbound_queue, outbound) = OutboundQueue::new(metadata.clone());
+        let (archiver, archivals) = archiving::queue();
         let is_cassandra = matches!(config.persistence.location, config::Location::Cassandra(_));
         let history = History::new(
             config.persistence.num_history_shards,
@@ -121,8 +128,8 @@ impl Engine {
                 backlog_limit: backlog_limit(config.persistence.backlog),
                 run_limits: ports.run_limits.clone(),
                 remote_call: Some(call_elsewhere(hosts.clone(), metadata.clone())),
-                outbound_sender: Some(dispatcher.clone()),
-                archiver: base.archiving.clone().map(Archiving::archiver),
+                outbound_sender: Some(Arc::new(outbound_queue)),
+                archiver: base.archiving.is_some().then_some(archiver),
                 routings: Arc::new(move || routings.all()),
                 claim: multi_host.as_ref().map(|multi_host| multi_host.claims.claim()),
             },
@@ -132,7 +139,7 @@ impl Engine {
             queues.route(namespace, routing);
             shards.on_routings_changed();
         }));
-        let handover_service = Arc::new(OnceLock::<Failovers>::new());
+        let (request_handover, handovers) = mpsc::unbounded_channel();
         let member_parts = quorum_driver::Parts {
             store: base.store.clone(),
             me: member(config, entropy.next_u64()),
@@ -143,14 +150,7 @@ impl Engine {
             transport: base.transport.clone(),
             rollbacks: base.rollbacks.clone(),
             metadata: Some(metadata.clone()),
-            hand_over: {
-                let (handover_service, spawn) = (handover_service.clone(), ports.spawn.clone());
-                Arc::new(move |namespace, ids, to| {
-                    if let Some(failovers) = handover_service.get().cloned() {
-                        spawn(Box::pin(async move { failovers.hand_over_for_quorum(namespace, ids, to).await }));
-                    }
-                })
-            },
+            hand_over: Arc::new(move |namespace, ids, to| _ = request_handover.send((namespace, ids, to))),
         };
         let cluster = ClusterParts {
             namespaces: metadata.namespaces().clone(),
@@ -160,18 +160,16 @@ impl Engine {
         };
         let quorum = quorum_driver::start(member_parts, cluster).await.map_err(StartError::Unavailable)?;
         let shards = multi_host::AllShards { local: history.clone(), hosts: hosts.clone(), spawn: ports.spawn.clone() };
-        Ok(Self {
+        let engine = Self {
             confirm_settings: settings::hook(metadata.clone(), shards, quorum.clone(), base.rollbacks.clone()),
             history,
             matching,
             running,
             quorum,
-            handover_service,
             removals: Removals::default(),
-            dispatcher,
-            jobs: Some(jobs),
             multi_host,
-        })
+        };
+        Ok((engine, Requests { jobs, outbound, archivals, handovers }))
     }
 
     /// Subscribes the shards and the failover components to every namespace and every change.
@@ -188,13 +186,12 @@ impl Engine {
     /// Acquires the shards: all of them, or this host's share.
     pub(crate) async fn begin(&self, base: &Base, ports: &Ports) {
         let (history, matching, metadata) = (self.history.clone(), self.matching.clone(), base.metadata.clone());
-        metadata.set_arbiter(quorum_driver::arbiter(self.quorum.clone(), base.transport.clone(), metadata.clone()));
+        let arbiter = quorum_driver::arbiter(self.quorum.clone(), base.transport.clone(), metadata.clone());
         let (name, quorum) = (metadata.clusters().own().name.to_string(), self.quorum.clone());
-        base.archiving.iter().for_each(|archiving| archiving.set_quorum(quorum.clone()));
         (ports.spawn)(base.rollbacks.clone().run(name, quorum, Some(metadata.clone()), base.hosts.clone()));
         match self.multi_host.clone() {
             None => {
-                metadata.start();
+                metadata.start(arbiter);
                 // A cluster that was disconnected would otherwise dispatch tasks that another cluster completed long
                 // ago.
                 metadata.wait_for_initial_sync(INITIAL_SYNC_TIMEOUT).await;
@@ -202,7 +199,7 @@ impl Engine {
             }
             Some(MultiHost { hosts, offers, claims }) => {
                 (ports.spawn)(DemandAnnouncer::new(hosts.clone(), matching.clone()).run());
-                let follower = Follower { hosts, history, matching, metadata, claims, offers };
+                let follower = Follower { hosts, history, matching, metadata, arbiter, claims, offers };
                 (ports.spawn)(follower.run());
             }
         }

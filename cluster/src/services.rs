@@ -84,6 +84,7 @@ pub(crate) struct Services {
     pub(crate) health: Health,
     /// Replication lag of this host's shards only.
     pub(crate) lags: Lags,
+    pub(crate) failovers: Failovers,
     pub(crate) timeline: Timeline,
     pub(crate) doctor: Doctor,
     /// Ends streams to peers.
@@ -231,8 +232,6 @@ impl Services {
             clusters: frontend.cluster_tokens().clone(),
         };
         let of_peers = doors.wrap(StreamProxy { local: admin(Arc::new(everywhere)), hosts: hosts.clone() });
-        // The quorum requests no handover before the first call.
-        let _ = engine.handover_service.set(failovers.clone());
         let recovery = Recovery::start(parts, &failovers, notifications).await;
         let nexus = NexusServiceServer::new(NexusService { frontend: frontend.clone(), metadata: metadata.clone() });
         let routings = RoutingServiceServer::new(metadata.routings().clone());
@@ -249,7 +248,7 @@ impl Services {
             .add_service(doors.wrap(DivergenceServiceServer::new(conflicts)))
             .add_service(doors.wrap(VerificationServiceServer::new(reconciler.clone())))
             .add_service(doors.wrap(migration(reconciler)))
-            .add_service(doors.wrap(FailoverServiceServer::new(failovers)))
+            .add_service(doors.wrap(FailoverServiceServer::new(failovers.clone())))
             .add_service(
                 doors.wrap(MemberServiceServer::new(quorum.clone()).max_decoding_message_size(MAX_MESSAGE_BYTES)),
             )
@@ -261,7 +260,16 @@ impl Services {
         (ports.spawn)(recovery.scheduler.run(public.clone()));
         (ports.spawn)(Box::pin(recovery.drills.end_abandoned(public.clone())));
         let (timeline, doctor) = (recovery.timeline, recovery.doctor);
-        Self { public: reflection::add_to(public), internal, health, lags: measured, timeline, doctor, draining }
+        Self {
+            public: reflection::add_to(public),
+            internal,
+            health,
+            lags: measured,
+            failovers,
+            timeline,
+            doctor,
+            draining,
+        }
     }
 }
 

@@ -11,6 +11,7 @@ use metadata::{
     service::{ClustersHandler, FailoverHandler, NamespaceCalls},
 };
 use network::access_control;
+use nexus_calls::NexusDispatcher;
 use ports::Ports;
 use proto::meridian::placement::v1::Purpose;
 use quorum_driver::{Author, FailoverKind, Quorum};
@@ -35,7 +36,7 @@ impl Cluster {
         Box::pin(async move {
             let mut entropy = Entropy::new(ports.seed);
             let base = Base::open(store, config, &ports, &mut entropy).await?;
-            let mut engine = Engine::new(&base, config, &ports, &mut entropy).await?;
+            let (engine, requests) = Engine::new(&base, config, &ports, &mut entropy).await?;
             engine.subscribe_to_namespaces(&base, &ports).await;
             engine.begin(&base, &ports).await;
             let namespaces = NamespaceCalls::new(base.metadata.namespaces().clone(), offer());
@@ -44,9 +45,12 @@ impl Cluster {
                 .with_clusters_handler(clusters_hook(engine.quorum.clone()))
                 .with_confirmation(engine.confirm_settings.clone());
             let frontend = frontend(&base, &engine, &namespaces, config, &ports, &mut entropy);
-            engine.dispatcher.set_frontend(frontend.clone());
-            if let Some(jobs) = engine.jobs.take() {
-                (ports.spawn)(frontend.clone().run_batch_jobs(jobs));
+            (ports.spawn)(frontend.clone().run_batch_jobs(requests.jobs));
+            let dispatcher =
+                NexusDispatcher::new(frontend.clone(), base.metadata.clone(), base.metrics.clone(), config, &ports);
+            (ports.spawn)(dispatcher.run(requests.outbound));
+            if let Some(archiving) = base.archiving.clone() {
+                (ports.spawn)(Box::pin(archiving.run(engine.quorum.clone(), requests.archivals)));
             }
             let notifications = notifications(&base, &engine, config, &ports).await;
             let parts = services::Parts {
@@ -58,6 +62,7 @@ impl Cluster {
                 ports: &ports,
             };
             let services = Box::pin(Services::new(&parts, notifications)).await;
+            (ports.spawn)(Box::pin(services.failovers.serve_quorum(requests.handovers)));
             Ok(Self {
                 name: config.cluster.name.clone(),
                 store: base.store,

@@ -115,8 +115,16 @@ impl Failovers {
         Ok(Handover::new(progress.into_inner()))
     }
 
+    /// Runs each handover that the quorum requests in a task of its own.
+    pub async fn serve_quorum(self, mut requests: mpsc::UnboundedReceiver<(NamespaceId, IdSet, ClusterName)>) {
+        while let Some((namespace, ids, to)) = requests.recv().await {
+            let failovers = self.clone();
+            (self.driver.spawn)(Box::pin(async move { failovers.hand_over_for_quorum(namespace, ids, to).await }));
+        }
+    }
+
     /// Hands workflow IDs over at the quorum's request, and logs the outcome.
-    pub async fn hand_over_for_quorum(&self, namespace: NamespaceId, ids: IdSet, to: ClusterName) {
+    async fn hand_over_for_quorum(&self, namespace: NamespaceId, ids: IdSet, to: ClusterName) {
         let Some(namespace) = self.driver.metadata.namespaces().get_by_id(namespace) else { return };
         let request = Move::new(&namespace.name, &ids, to.as_str()).handover_request();
         match self.begin_handover(&Author::quorum(), request).await {

@@ -7,7 +7,7 @@ use history::History;
 use hosts::{Hosts, Service};
 use matching::Matching;
 use membership::View;
-use metadata::Metadata;
+use metadata::{Arbiter, Metadata};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
@@ -24,6 +24,8 @@ pub struct Follower {
     pub matching: Matching,
     /// Namespaces and clusters.
     pub metadata: Metadata,
+    /// Decides how a namespace resumes after a restore.
+    pub arbiter: Arbiter,
     /// Decides whether a shard may be acquired.
     pub claims: Claims,
     /// Routes tasks to the hosts of their queues.
@@ -97,7 +99,7 @@ impl Follower {
         match (self.hosts.is_my_singleton(NAMESPACE_REPLICATION_SINGLETON), singleton.take()) {
             (true, None) => {
                 let stop = CancellationToken::new();
-                self.metadata.receive_from_peers(stop.clone());
+                self.metadata.receive_from_peers(self.arbiter.clone(), stop.clone());
                 *singleton = Some(stop);
             }
             (false, Some(stop)) => stop.cancel(),

@@ -1,12 +1,12 @@
 //! Sends the requests of runs to Nexus handlers and callback receivers.
 
 use std::{
-    sync::{Arc, Mutex, OnceLock, PoisonError},
+    sync::{Arc, Mutex, PoisonError},
     time::Duration,
 };
 
 use config::{Config, Destinations};
-use environment::Clock;
+use environment::{Clock, Spawner};
 use frontend::{AllowedDestinations, Frontend, NexusCaller};
 use futures_util::future::BoxFuture;
 use metadata::Metadata;
@@ -29,13 +29,37 @@ use replicator::{
     namespace::Namespace,
     nexus::{Endpoints, SYSTEM_ENDPOINT, SYSTEM_URL, origin},
 };
+use tokio::sync::{mpsc, oneshot};
 
 use crate::{NexusService, outside::HttpSender, system};
 
-/// The outbound dispatcher for all shards of a host.
+/// The queue in which the shards of a host leave their outbound requests. The shards start before the frontend, which the
+/// [`NexusDispatcher`] needs.
+pub struct OutboundQueue {
+    metadata: Metadata,
+    requests: mpsc::UnboundedSender<OutboundRequest>,
+}
+
+/// A request in an [`OutboundQueue`]. Each shard bounds the number of its own.
+pub struct OutboundRequest {
+    from: NamespaceId,
+    request: Box<Outbound>,
+    delivery: oneshot::Sender<Delivery>,
+}
+
+impl OutboundQueue {
+    /// The queue, and its other end for [`NexusDispatcher::run`].
+    #[must_use]
+    pub fn new(metadata: Metadata) -> (Self, mpsc::UnboundedReceiver<OutboundRequest>) {
+        let (requests, receiver) = mpsc::unbounded_channel();
+        (Self { metadata, requests }, receiver)
+    }
+}
+
+/// Sends the outbound requests of all shards of a host.
 pub struct NexusDispatcher {
-    /// Set later, because shards start before the frontend does.
-    service: OnceLock<NexusService>,
+    service: NexusService,
+    spawn: Spawner,
     metadata: Metadata,
     metrics: Metrics,
     allowed: AllowedDestinations,
@@ -46,58 +70,29 @@ pub struct NexusDispatcher {
     breakers: Mutex<Breakers>,
 }
 
-impl history::OutboundSender for NexusDispatcher {
+impl history::OutboundSender for OutboundQueue {
     fn endpoints(&self) -> Arc<Endpoints> {
         self.metadata.nexus_endpoints().table().names().clone()
     }
 
     fn send(self: Arc<Self>, from: NamespaceId, request: Box<Outbound>) -> BoxFuture<'static, Delivery> {
-        Box::pin(async move {
-            let (Some(service), Some(from)) = (self.service.get(), self.metadata.namespaces().get_by_id(from)) else {
-                return Delivery::Blocked("the server is starting".into(), Duration::from_secs(1));
-            };
-            let account = (from.id, history::CallKind::Waiting);
-            let Ok(_held) = service.frontend.call_bytes().reserve(account, bytes_in_flight(&request)) else {
-                let reason = "The namespace's requests have used up their share of the memory for calls.";
-                return Delivery::Blocked(reason.into(), Duration::from_secs(1));
-            };
-            let attempt = Attempt { dispatcher: &self, service, from: &from, allowed: (self.allowed)() };
-            let (method, delivery) = match &*request {
-                Outbound::Start { operation, link, .. } if operation.endpoint == SYSTEM_ENDPOINT => {
-                    let started = system::start(&service.frontend, &from.name, operation, link, ATTEMPT_TIMEOUT);
-                    ("StartOperation", Box::pin(started).await)
-                }
-                Outbound::Start { operation, reference, link, timeout } => {
-                    let view = self.metadata.clusters().view();
-                    let temporal = view.federation.topology.find_temporal(from.members());
-                    let form = temporal.map_or(TokenForm::Meridian, |_| TokenForm::Temporal { namespace: &from.name });
-                    let start = |callback| tasks::start(operation, (reference, form), link, *timeout, callback);
-                    ("StartOperation", attempt.call_handler(operation, true, &start).await)
-                }
-                Outbound::Cancel { operation, token } => (
-                    "CancelOperation",
-                    attempt.call_handler(operation, false, &|_| tasks::cancel(operation, token)).await,
-                ),
-                Outbound::Callback { to, completion } => ("Callback", attempt.call_back(to, completion).await),
-            };
-            let outcome = match &delivery {
-                Delivery::Started(..) | Delivery::Ended(..) | Delivery::Accepted => "answered",
-                Delivery::Refused(_) => "refused",
-                Delivery::Failed(_) => "failed",
-                Delivery::Blocked(..) => "blocked",
-            };
-            self.metrics.nexus_request(&from.name, method, outcome);
-            delivery
+        let (delivery, delivered) = oneshot::channel();
+        _ = self.requests.send(OutboundRequest { from, request, delivery });
+        Box::pin(async {
+            delivered
+                .await
+                .unwrap_or_else(|_| Delivery::Blocked("the server is stopping".into(), Duration::from_secs(1)))
         })
     }
 }
 
 impl NexusDispatcher {
     /// Creates the dispatcher of this host.
-    pub fn new(metadata: Metadata, metrics: Metrics, config: &Config, ports: &Ports) -> Self {
+    pub fn new(frontend: Frontend, metadata: Metadata, metrics: Metrics, config: &Config, ports: &Ports) -> Self {
         let scheme = if config.tls.frontend.is_some() { "https" } else { "http" };
         Self {
-            service: OnceLock::new(),
+            service: NexusService { frontend, metadata: metadata.clone() },
+            spawn: ports.spawn.clone(),
             metadata,
             metrics,
             allowed: ports.allowed.clone(),
@@ -108,9 +103,60 @@ impl NexusDispatcher {
         }
     }
 
-    /// Enables sending, once the frontend exists.
-    pub fn set_frontend(&self, frontend: Frontend) {
-        self.service.get_or_init(|| NexusService { frontend, metadata: self.metadata.clone() });
+    /// Sends each request of the queue in a task of its own. An attempt ends when its shard no longer waits for it.
+    pub fn run(self, mut requests: mpsc::UnboundedReceiver<OutboundRequest>) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let dispatcher = Arc::new(self);
+            while let Some(OutboundRequest { from, request, mut delivery }) = requests.recv().await {
+                let sender = dispatcher.clone();
+                (dispatcher.spawn)(Box::pin(async move {
+                    let delivered = tokio::select! {
+                        biased;
+                        () = delivery.closed() => return,
+                        delivered = sender.send(from, request) => delivered,
+                    };
+                    _ = delivery.send(delivered);
+                }));
+            }
+        })
+    }
+
+    async fn send(&self, from: NamespaceId, request: Box<Outbound>) -> Delivery {
+        let Some(from) = self.metadata.namespaces().get_by_id(from) else {
+            return Delivery::Blocked("the server is starting".into(), Duration::from_secs(1));
+        };
+        let service = &self.service;
+        let account = (from.id, history::CallKind::Waiting);
+        let Ok(_held) = service.frontend.call_bytes().reserve(account, bytes_in_flight(&request)) else {
+            let reason = "The namespace's requests have used up their share of the memory for calls.";
+            return Delivery::Blocked(reason.into(), Duration::from_secs(1));
+        };
+        let attempt = Attempt { dispatcher: self, service, from: &from, allowed: (self.allowed)() };
+        let (method, delivery) = match &*request {
+            Outbound::Start { operation, link, .. } if operation.endpoint == SYSTEM_ENDPOINT => {
+                let started = system::start(&service.frontend, &from.name, operation, link, ATTEMPT_TIMEOUT);
+                ("StartOperation", Box::pin(started).await)
+            }
+            Outbound::Start { operation, reference, link, timeout } => {
+                let view = self.metadata.clusters().view();
+                let temporal = view.federation.topology.find_temporal(from.members());
+                let form = temporal.map_or(TokenForm::Meridian, |_| TokenForm::Temporal { namespace: &from.name });
+                let start = |callback| tasks::start(operation, (reference, form), link, *timeout, callback);
+                ("StartOperation", attempt.call_handler(operation, true, &start).await)
+            }
+            Outbound::Cancel { operation, token } => {
+                ("CancelOperation", attempt.call_handler(operation, false, &|_| tasks::cancel(operation, token)).await)
+            }
+            Outbound::Callback { to, completion } => ("Callback", attempt.call_back(to, completion).await),
+        };
+        let outcome = match &delivery {
+            Delivery::Started(..) | Delivery::Ended(..) | Delivery::Accepted => "answered",
+            Delivery::Refused(_) => "refused",
+            Delivery::Failed(_) => "failed",
+            Delivery::Blocked(..) => "blocked",
+        };
+        self.metrics.nexus_request(&from.name, method, outcome);
+        delivery
     }
 }
 

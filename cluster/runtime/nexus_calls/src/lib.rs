@@ -11,7 +11,10 @@ use nexus::failures::handler_error;
 use proto::temporal::api::failure::v1::Failure;
 use tonic::{Code, Status};
 
-pub use self::{dispatcher::NexusDispatcher, service::NexusService};
+pub use self::{
+    dispatcher::{NexusDispatcher, OutboundQueue, OutboundRequest},
+    service::NexusService,
+};
 
 /// The handler error for a status from the frontend.
 pub fn error_of(status: &Status) -> Failure {

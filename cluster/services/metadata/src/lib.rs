@@ -147,14 +147,9 @@ impl Metadata {
         })))
     }
 
-    /// After a restore, no namespace resumes without this arbiter's ruling. Called once, before [`Self::start`].
-    pub fn set_arbiter(&self, arbiter: Arbiter) {
-        self.recovery.set_arbiter(arbiter);
-    }
-
-    /// Starts receiving the namespaces of every connected peer.
-    pub fn start(&self) {
-        self.receive_from_peers(self.stop.clone());
+    /// Starts receiving the namespaces of every connected peer. After a restore, no namespace resumes without the arbiter's ruling.
+    pub fn start(&self, arbiter: Arbiter) {
+        self.receive_from_peers(arbiter, self.stop.clone());
     }
 
     /// Waits until every connected peer has sent its namespaces, for at most `max_wait`. They may have failed over
@@ -164,11 +159,11 @@ impl Metadata {
     }
 
     /// Receives the namespaces of every connected peer until `stop`. In a cluster of several hosts only one does so.
-    pub fn receive_from_peers(&self, stop: CancellationToken) {
+    pub fn receive_from_peers(&self, arbiter: Arbiter, stop: CancellationToken) {
         let both = join(self.nexus_endpoints.clone().sync_periodically(), self.routings.clone().sync_periodically());
         let sync = stop.clone().run_until_cancelled_owned(both);
         (self.ports.spawn)(Box::pin(async move { _ = sync.await }));
-        (self.ports.spawn)(Box::pin(self.pullers.until(stop).run()));
+        (self.ports.spawn)(Box::pin(self.pullers.until(stop).run(arbiter)));
     }
 
     /// Reloads the metadata after another host of this cluster has changed it.

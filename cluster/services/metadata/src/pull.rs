@@ -22,7 +22,7 @@ use crate::{
     namespaces::Namespaces,
     peer::Peer,
     ports::Ports,
-    restore::RestoreRecovery,
+    restore::{Arbiter, RestoreRecovery},
     routings::Routings,
 };
 
@@ -72,8 +72,8 @@ impl Pullers {
     }
 
     /// Run one reader for each connected peer, until `stop`.
-    pub(crate) async fn run(self) {
-        (self.ports.spawn)(Box::pin(self.recovery.clone().run(self.stop.clone())));
+    pub(crate) async fn run(self, arbiter: Arbiter) {
+        (self.ports.spawn)(Box::pin(self.recovery.clone().run(arbiter, self.stop.clone())));
         let mut view = self.clusters.watch();
         let mut readers: BTreeMap<ClusterName, (String, CancellationToken)> = BTreeMap::new();
         loop {

@@ -8,7 +8,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, OnceLock},
+    sync::Arc,
     time::Duration,
 };
 
@@ -44,7 +44,6 @@ pub(crate) struct RestoreRecovery {
     responded: Arc<watch::Sender<BTreeSet<ClusterName>>>,
     /// The namespaces that awaited recovery when this process started, each with its clusters at that time.
     restored: Arc<BTreeMap<NamespaceId, BTreeSet<ClusterName>>>,
-    arbiter: Arc<OnceLock<Arbiter>>,
 }
 
 impl RestoreRecovery {
@@ -55,7 +54,7 @@ impl RestoreRecovery {
             .filter(|known| recovery::needs_recovery(known, namespaces.store_incarnation()));
         let restored = Arc::new(all.map(|known| (known.id, known.members().cloned().collect())).collect());
         let responded = Arc::new(watch::Sender::new(BTreeSet::new()));
-        let this = Self { clusters, namespaces, named, responded, restored, arbiter: Arc::default() };
+        let this = Self { clusters, namespaces, named, responded, restored };
         for (namespace, others) in this.awaiting_recovery().into_iter().filter(|(_, others)| !others.is_empty()) {
             tracing::warn!(
                 namespace,
@@ -65,11 +64,6 @@ impl RestoreRecovery {
             );
         }
         this
-    }
-
-    /// From this call on, no namespace resumes without the arbiter's ruling.
-    pub(crate) fn set_arbiter(&self, arbiter: Arbiter) {
-        assert!(self.arbiter.set(arbiter).is_ok(), "a cluster has one quorum");
     }
 
     /// Whether a peer still has to send all its namespaces.
@@ -95,14 +89,14 @@ impl RestoreRecovery {
     }
 
     /// Until `stop`, resumes each namespace as soon as all its peers have responded.
-    pub(crate) async fn run(self, stop: CancellationToken) {
+    pub(crate) async fn run(self, arbiter: Arbiter, stop: CancellationToken) {
         if self.is_restored() {
             let replaced = accept_replaced_peers(&self.clusters, &self.namespaces);
-            stop.run_until_cancelled(join3(self.named.connect(), replaced, self.resume_all())).await;
+            stop.run_until_cancelled(join3(self.named.connect(), replaced, self.resume_all(&arbiter))).await;
         }
     }
 
-    async fn resume_all(&self) {
+    async fn resume_all(&self, arbiter: &Arbiter) {
         let (mut responded, mut clusters) = (self.responded.subscribe(), self.clusters.watch());
         let (mut namespaces, mut named) = (self.namespaces.watch(), self.named.watch());
         let mut logged = BTreeMap::new();
@@ -112,7 +106,7 @@ impl RestoreRecovery {
             namespaces.mark_unchanged();
             named.mark_unchanged();
             let ready: Vec<_> = self.waiting().into_iter().filter(|known| self.awaited(known).is_empty()).collect();
-            let tries = stream::iter(ready).map(|known| self.resume(known)).buffered(MAX_CONCURRENT_RESUMES);
+            let tries = stream::iter(ready).map(|known| self.resume(known, arbiter)).buffered(MAX_CONCURRENT_RESUMES);
             let blocked: BTreeMap<_, _> = tries.filter_map(|tried| std::future::ready(tried.err())).collect().await;
             for (namespace, cause) in blocked.iter().filter(|(name, cause)| logged.get(*name) != Some(*cause)) {
                 tracing::warn!(namespace, cause, "the namespace cannot resume yet");
@@ -130,12 +124,9 @@ impl RestoreRecovery {
     }
 
     /// Resumes a namespace whose peers have all responded, or returns its name and why it cannot resume.
-    async fn resume(&self, known: Arc<Namespace>) -> Result<(), (String, String)> {
+    async fn resume(&self, known: Arc<Namespace>, arbiter: &Arbiter) -> Result<(), (String, String)> {
         let namespace = known.name.clone();
-        let ruling = match self.arbiter.get() {
-            Some(arbiter) => arbiter(known.clone(), self.peers(&known)).await,
-            None => Ok(Ruling::Ungoverned),
-        };
+        let ruling = arbiter(known.clone(), self.peers(&known)).await;
         let ruling = ruling.map_err(|cause| (namespace.clone(), cause))?;
         let version = self.namespaces.resume(namespace.clone(), ruling).await;
         let version = version.map_err(|status| (namespace.clone(), status.message().to_owned()))?;

@@ -1,13 +1,16 @@
 //! Store metrics, under the names that Temporal dashboards use.
 
-use std::sync::{Arc, OnceLock};
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, PoisonError, RwLock},
+};
 
-use metadata::Namespaces;
 use observability::metrics::{Metrics, counter, histogram};
 use prometheus::{HistogramVec, IntCounterVec};
 use replicator::{
     ids::NamespaceId,
     io::{CommitOutcome, Loaded},
+    namespace::Namespace,
 };
 use store::{HistoryError, StoreFuture, Unavailable, visibility::VisibilityError};
 use tokio::time::Instant;
@@ -17,8 +20,8 @@ use tokio::time::Instant;
 pub struct Counts {
     runs: Family,
     visibility: Family,
-    /// Set as soon as the namespaces are loaded.
-    namespaces: Arc<OnceLock<Namespaces>>,
+    /// The names of the namespaces, which are used as labels.
+    names: Arc<RwLock<BTreeMap<NamespaceId, String>>>,
 }
 
 /// One set of metrics: either for visibility, or for runs and everything else.
@@ -73,14 +76,13 @@ impl Counts {
         Self {
             runs: family("", "Database requests"),
             visibility: family("visibility_", "Visibility list and count requests"),
-            namespaces: Arc::default(),
+            names: Arc::default(),
         }
     }
 
-    /// Supplies the namespaces whose names are used as labels.
-    pub fn set_namespaces(&self, namespaces: Namespaces) {
-        // This is called only once.
-        let _ = self.namespaces.set(namespaces);
+    /// Notes the name of a namespace that was loaded or has changed.
+    pub fn on_namespace(&self, namespace: &Namespace) {
+        self.names.write().unwrap_or_else(PoisonError::into_inner).insert(namespace.id, namespace.name.clone());
     }
 
     /// Wraps a store future so that its request, latency and error are recorded.
@@ -114,8 +116,8 @@ impl Counts {
 
     fn namespace(&self, scope: Scope) -> String {
         let (Scope::Runs(id) | Scope::Visibility(id)) = scope else { return SYSTEM.to_owned() };
-        let known = self.namespaces.get().and_then(|namespaces| namespaces.get_by_id(id));
-        known.map_or_else(|| UNKNOWN.to_owned(), |namespace| namespace.name.clone())
+        let names = self.names.read().unwrap_or_else(PoisonError::into_inner);
+        names.get(&id).map_or(UNKNOWN, String::as_str).to_owned()
     }
 }
 

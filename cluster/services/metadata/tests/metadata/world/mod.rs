@@ -60,7 +60,9 @@ impl Node {
         let address = listener.local_addr().unwrap();
         let own = own(name, id, address);
         let metadata = Metadata::open(ports(store.clone(), id as u64), own).await.unwrap();
-        metadata.start();
+        metadata.start(std::sync::Arc::new(|_, _| {
+            Box::pin(async { Ok(metadata::Ruling::Ungoverned) })
+        }));
         let stop = CancellationToken::new();
         let server = tonic::transport::Server::builder()
             .add_service(admin_of(&metadata))
