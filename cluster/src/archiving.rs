@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
+use adapters::Ports;
 use archive::Archives;
 use config::Config;
 use history::{Archiver, History};
 use metadata::Metadata;
 use observability::{metrics, metrics::Metrics};
-use ports::Ports;
 use prometheus::{GaugeVec, IntCounterVec, IntGaugeVec};
 use proto::temporal::api::enums::v1::ArchivalState;
 use quorum_driver::{Quorum, standby_archival};

@@ -2,31 +2,31 @@
 
 use std::{sync::Arc, time::Duration};
 
+use adapters::Ports;
 use authorization::ClusterTokens;
 use config::{Config, Setting};
 use documents::document::Documents;
 use failover::log::FailoverRecorder;
 use frontend::Limits;
-use hosts::{Hosts, PartitionCounts, Partitions};
+use host_calls::{Hosts, PartitionCounts, Partitions};
 use integrity::{CheckedStore, Suspect};
 use membership::{JoinError, Membership};
 use metadata::{LocalCluster, Metadata, OpenError, service::NamespaceFeatures};
 use multi_host::joining;
 use observability::{metrics::Metrics, usage::TopRuns};
-use persistence::{
-    counted_store::{Counted, Counts, Throttle},
-    upgrades,
-    upgrades::Upgrades,
-    visibility_stores::VisibilityStores,
-    writability::Writability,
-};
-use ports::Ports;
 use quorum_driver::{Transport, rollback::RollbackDetector};
 use replication_status::heartbeats::Heartbeats;
 use replicator::{
     entropy::Entropy, ids::ShardId, io::Report, namespace::federation::RetentionBounds, version::ClusterName,
 };
 use store::Store;
+use store_manager::{
+    counted_store::{Counted, Counts, Throttle},
+    upgrades,
+    upgrades::Upgrades,
+    visibility_stores::VisibilityStores,
+    writability::Writability,
+};
 use tonic::metadata::MetadataValue;
 use uuid::Uuid;
 

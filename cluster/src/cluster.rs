@@ -17,7 +17,6 @@ use membership::{Membership, Presence};
 use metadata::{Join, Metadata, service::NamespaceCalls};
 use multi_host::members::SHARD_RELEASE_TIMEOUT;
 use observability::{metrics::Metrics, telemetry};
-use persistence::{upgrades::Upgrades, visibility_stores::VisibilityStores};
 use proto::temporal::api::{
     replication::v1::ClusterReplicationConfig,
     workflowservice::v1::{RegisterNamespaceRequest, UpdateNamespaceRequest},
@@ -26,6 +25,7 @@ use quorum_driver::Quorum;
 use replication_status::lags::{Lags, count};
 use replicator::{ids::ShardId, io::Limit, version::ClusterName};
 use store::Store;
+use store_manager::{upgrades::Upgrades, visibility_stores::VisibilityStores};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tonic::{Status, service::Routes};

@@ -8,15 +8,15 @@ use std::{
     time::Duration,
 };
 
+use adapters::Ports;
 use config::{
     Cluster, Config, Durability, Dynamic, Format, Frontend, Level, Location, Log, Mode, Persistence, Policy,
     Redirection, ReplicationBacklog,
 };
-use ports::Ports;
+use local_testbed::{FaultyStore, Sockets, member::Injected};
 use proto::temporal::api::enums::v1::IndexedValueType;
 use replicator::time::Timestamp;
 use store::Store;
-use testbed::{FaultyStore, Sockets, member::Injected};
 
 /// What development clusters have from the start, besides [`NAMESPACE`].
 #[derive(Clone, Debug, Default)]
@@ -155,7 +155,8 @@ impl Plan {
 /// Makes a cluster listen there.
 pub(crate) fn set_sockets(config: &mut Config, Sockets { grpc, http, metrics }: Sockets) {
     (config.frontend.grpc, config.frontend.http, config.metrics) = (grpc, Some(http), Some(metrics));
-    (config.cluster.rpc_address, config.cluster.http_address) = (testbed::dialled(grpc), Some(testbed::dialled(http)));
+    (config.cluster.rpc_address, config.cluster.http_address) =
+        (local_testbed::dialled(grpc), Some(local_testbed::dialled(http)));
 }
 
 /// The policy of a development namespace that has a quorum: automatic failover, with a synchronous replica.

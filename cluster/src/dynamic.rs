@@ -13,11 +13,11 @@ use frontend::{AllowedDestinations, Limits};
 use history::History;
 use matching::Matching;
 use observability::metrics::Metrics;
+use os::Failed;
 use replicator::workflow::transaction::{
     limits,
     limits::{HistoryLimit, RetryDefaults, RunLimits},
 };
-use system::Failed;
 use tokio::time::sleep;
 use tracing::{error, info, warn};
 

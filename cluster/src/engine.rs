@@ -2,18 +2,17 @@
 
 use std::{sync::Arc, time::Duration};
 
+use adapters::Ports;
 use config::{Config, ReplicationBacklog};
 use failover::{pause_reaper, pause_reaper::Drivers};
 use history::{History, TaskSink};
-use hosts::{Hosts, ROOT};
+use host_calls::{Hosts, ROOT};
 use matching::Matching;
 use metadata::{Metadata, service::ConfirmSettings};
 use multi_host::{
     Claims, DemandAnnouncer, Follower, Offers, external_requests::call_elsewhere, handover_inboxes::RunningHandovers,
 };
 use nexus_calls::{OutboundQueue, OutboundRequest};
-use persistence::{removals, removals::Removals};
-use ports::Ports;
 use quorum::{MemberId, peer::Versions};
 use quorum_driver::{ClusterParts, Quorum, settings};
 use replicator::{
@@ -25,6 +24,7 @@ use replicator::{
     stream::BacklogLimit,
     version::{ClusterName, FailoverVersion},
 };
+use store_manager::{removals, removals::Removals};
 use tokio::sync::mpsc;
 use tracing::warn;
 

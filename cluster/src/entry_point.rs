@@ -6,7 +6,7 @@
 use std::process::ExitCode;
 
 use cli::{write_failure, write_help, write_usage};
-use system::Failed;
+use os::Failed;
 
 use crate::commands::{Cli, Command};
 

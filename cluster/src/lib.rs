@@ -22,7 +22,7 @@ pub mod entry_point;
 pub mod process;
 pub mod witness;
 
-pub use persistence::copying::copy_store;
-pub use ports::{self, Ports};
+pub use adapters::{self, Ports};
+pub use store_manager::copying::copy_store;
 
 pub use crate::cluster::Cluster;

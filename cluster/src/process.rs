@@ -10,6 +10,7 @@ use std::{
     time::Duration,
 };
 
+use adapters::{CONNECTION_WINDOW_BYTES, MAX_HEADER_BYTES, Ports, STREAM_WINDOW_BYTES};
 use channel::Transport;
 use config::{Config, Setting};
 use console::Console;
@@ -27,12 +28,11 @@ use network::{
     security::Security,
 };
 use nexus_calls::NexusService;
-use persistence::promotion;
-use ports::{CONNECTION_WINDOW_BYTES, MAX_HEADER_BYTES, Ports, STREAM_WINDOW_BYTES};
+use os::{Failed, Signals};
 use proto::temporal::api::operatorservice::v1::{
     AddSearchAttributesRequest, operator_service_server::OperatorService as _,
 };
-use system::{Failed, Signals};
+use store_manager::promotion;
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     select,

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use adapters::Ports;
 use config::{Config, Service};
 use conflict_report::ConflictReport;
 use documents::document::Documents;
@@ -26,7 +27,6 @@ use multi_host::{
 };
 use network::{draining::Draining, reflection, security::PeerCredentials};
 use nexus_calls::NexusService;
-use ports::Ports;
 use proto::{
     grpc::MAX_MESSAGE_BYTES,
     meridian::{
@@ -127,7 +127,7 @@ impl Services {
             store: base.store.clone(),
             scrubbing: Scrubbing {
                 store: base.checked.clone(),
-                has_visibility: persistence::is_listed_in_main_store(&config.persistence),
+                has_visibility: store_manager::is_listed_in_main_store(&config.persistence),
                 results: base.documents.scrubs.clone(),
                 needs_comparison: Arc::default(),
             },
@@ -406,8 +406,8 @@ fn with_member_services(internal: Routes, public: &quorum_driver::Service, base:
 fn about(config: &Config) -> metadata::service::ServerInfo {
     metadata::service::ServerInfo {
         server_version: SERVER_VERSION.to_owned(),
-        persistence_store: persistence::name(&config.persistence.location).to_owned(),
-        visibility_store: persistence::visibility_name(&config.persistence),
+        persistence_store: store_manager::name(&config.persistence.location).to_owned(),
+        visibility_store: store_manager::visibility_name(&config.persistence),
         host: config.frontend.grpc.to_string(),
         ..Default::default()
     }

@@ -2,6 +2,7 @@
 
 use std::sync::{Arc, Mutex, PoisonError, atomic::AtomicBool};
 
+use adapters::Ports;
 use config::{Config, Redirection};
 use failover::notifications::Notifications;
 use frontend::{Frontend, Policy, Registry};
@@ -12,7 +13,6 @@ use metadata::{
 };
 use network::access_control;
 use nexus_calls::NexusDispatcher;
-use ports::Ports;
 use proto::meridian::placement::v1::Purpose;
 use quorum_driver::{Author, FailoverKind, Quorum};
 use replicator::{entropy::Entropy, placement::IdSet, version::ClusterName};
@@ -110,8 +110,8 @@ pub(crate) fn frontend(
             shard_count: config.persistence.num_history_shards,
             initial_failover_version: config.cluster.initial_failover_version,
             failover_version_increment: config.cluster.failover_version_increment,
-            store: persistence::name(&config.persistence.location).to_owned(),
-            visibility_store: persistence::visibility_name(&config.persistence),
+            store: store_manager::name(&config.persistence.location).to_owned(),
+            visibility_store: store_manager::visibility_name(&config.persistence),
         },
         namespaces: Arc::new(Registry::new(metadata, namespaces.clone())),
         shards: Arc::new(engine.history.clone()),

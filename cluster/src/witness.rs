@@ -2,13 +2,14 @@
 
 use std::sync::Arc;
 
+use adapters::Ports;
 use authorization::ClusterTokens;
 use config::Witness;
 use failover::doctor::WitnessFacts;
 use futures_util::future::BoxFuture;
 use network::{access_control::secrets, security, security::Security};
 use observability::metrics::Metrics;
-use ports::Ports;
+use os::{Failed, Signals};
 use proto::meridian::{
     doctor::v1::doctor_service_server::DoctorServiceServer, quorum::v1::member_service_server::MemberServiceServer,
 };
@@ -16,7 +17,6 @@ use quorum::{MemberId, Peer};
 use quorum_driver::{Parts, Service, Transport, recognition::WitnessCallers, rollback::RollbackDetector};
 use replicator::entropy::Entropy;
 use store::{Store, Unavailable, sqlite};
-use system::{Failed, Signals};
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 use tonic::{

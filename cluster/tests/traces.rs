@@ -74,7 +74,7 @@ call SignalWorkflowExecution [server] orders w
 async fn a_call_over_two_clusters_is_one_trace() {
     let collector = Collector::start().await;
     let (mut process, port) = dev(&collector.endpoint);
-    let there = cluster::ports::endpoint(&format!("127.0.0.1:{}", port + 100)).expect("an address").connect_lazy();
+    let there = cluster::adapters::endpoint(&format!("127.0.0.1:{}", port + 100)).expect("an address").connect_lazy();
     signal_when_started(there, "default").await;
     let asked = Command::new("sh").args(["-c", &format!("kill {}", process.id())]).status().expect("a signal");
     assert!(asked.success() && process.wait().expect("it ends").success(), "it tells what it knows, and ends");

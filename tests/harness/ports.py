@@ -1,4 +1,4 @@
-"""Reserves ports in pairs, an even one and the next, with the lock files of tests/servers/src/lib.rs."""
+"""Reserves ports in pairs, an even one and the next, with the lock files of tests/scratch_servers/src/lib.rs."""
 
 import contextlib
 import fcntl

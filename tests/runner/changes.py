@@ -106,7 +106,7 @@ SERVER_PARTS = {
     "cluster/tools/console/": ["tests replication", "tests deployment authorization", "compatibility interface"],
     "cluster/tools/scenario/": LOCAL_CLUSTERS,
     "cluster/tools/scenario_runner/": LOCAL_CLUSTERS,
-    "cluster/tools/testbed/": LOCAL_CLUSTERS,
+    "cluster/tools/local_testbed/": LOCAL_CLUSTERS,
 }
 
 # The subjects of lint.py.

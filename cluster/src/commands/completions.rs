@@ -3,7 +3,7 @@
 use clap::CommandFactory;
 use clap_complete::Shell;
 use cli::write_all;
-use system::Failed;
+use os::Failed;
 
 use super::Cli;
 

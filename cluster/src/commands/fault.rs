@@ -1,8 +1,8 @@
 //! `meridian fault`: sends one step of a scenario to `meridian dev --faults`.
 
 use cli::{CommandResult, Output};
+use os::Failed;
 use serde_json::{Value, json};
-use system::Failed;
 
 /// A fault, in the words of a scenario file.
 #[derive(Debug, clap::Args)]
@@ -44,6 +44,6 @@ impl Fault {
             ];
             Value::from_iter(keys.into_iter().filter(|(_, value)| !value.is_null()))
         });
-        testbed::control::send(&self.endpoint, step).await.map_err(Failed)?.write(output)
+        local_testbed::control::send(&self.endpoint, step).await.map_err(Failed)?.write(output)
     }
 }

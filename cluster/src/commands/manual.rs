@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::CommandFactory;
-use system::Failed;
+use os::Failed;
 
 use super::Cli;
 

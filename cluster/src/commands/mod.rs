@@ -70,7 +70,7 @@ pub enum Command {
     #[command(hide = true)]
     Manual(manual::Manual),
     /// Run one member for `dev --faults`, `demo` or `test`.
-    #[command(hide = true, name = testbed::member::COMMAND)]
+    #[command(hide = true, name = local_testbed::member::COMMAND)]
     Member(Box<dev::Member>),
 }
 

@@ -4,10 +4,10 @@
 use std::fmt;
 
 use cli::{CommandResult, Output};
+use os::Failed;
 use reports::text::Text;
 use serde::Serialize;
 use store::{cassandra, mysql, postgres, postgres::schema::SchemaState, sqlite};
-use system::Failed;
 use visibility::{search, search::SearchIndex};
 
 use super::{

@@ -6,7 +6,7 @@ use cli::{Output, write_note};
 use config::{Service, Services};
 use network::listen::Listeners;
 use observability::logs;
-use system::Failed;
+use os::Failed;
 use tracing::warn;
 
 use super::dev;

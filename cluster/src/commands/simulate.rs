@@ -3,8 +3,8 @@
 
 use std::{env, os::unix::process::CommandExt, process::Command};
 
+use os::Failed;
 use scenario_runner::options::Simulation;
-use system::Failed;
 
 /// The options are parsed here for help and completions, and again by the simulator.
 #[derive(Debug, clap::Args)]

@@ -106,7 +106,7 @@ fn read(scheme: &str, rest: &str) -> Result<StoreTarget, Failed> {
             let nodes = Keyspace::nodes(hosts, None).ok_or_else(|| invalid_url("a host is not HOST or HOST:PORT"))?;
             let keyspace =
                 Keyspace { nodes, name, datacenter, login, tls: is_secured.then_some(tls), ..Keyspace::default() };
-            persistence::keyspace(&keyspace).map(StoreTarget::Cassandra)
+            store_manager::keyspace(&keyspace).map(StoreTarget::Cassandra)
         }
         "http" if is_secured => Err(invalid_url("TLS needs https://")),
         _ if !SearchIndex::is_valid_name(&name) => {

@@ -8,12 +8,12 @@ use std::{
     time::Duration,
 };
 
+use adapters::Ports;
 use cli::{CommandResult, Output};
-use persistence::copying::copy_store;
-use ports::Ports;
 use reports::text::Text;
 use serde::Serialize;
 use store::{Failed, cassandra, copy::CopyableStore, mysql, postgres, sqlite};
+use store_manager::copying::copy_store;
 use tokio::time::Instant;
 use tracing::Span;
 
@@ -78,20 +78,20 @@ impl Stores {
     ///
     /// # Errors
     ///
-    /// [`system::Failed`]. The source is unchanged.
-    pub async fn run(&self, output: Output) -> Result<(), system::Failed> {
-        let failed = |failed: Failed| system::Failed(failed.0);
+    /// [`os::Failed`]. The source is unchanged.
+    pub async fn run(&self, output: Output) -> Result<(), os::Failed> {
+        let failed = |failed: Failed| os::Failed(failed.0);
         match self {
             Self::Copy { ends, .. } => self.copied(ends).await.map_err(failed)?.write(output),
             Self::Backup(ends) => {
                 self.copied(ends).await.map_err(failed)?.write(output)?;
                 let verdict = check(&ends.to).await.and_then(|checked| checked.verdict());
-                verdict.map_err(|why| system::Failed(format!("the backup is written, but {why}")))
+                verdict.map_err(|why| os::Failed(format!("the backup is written, but {why}")))
             }
             Self::Check(Checkable { store }) => {
                 let checked = check(store).await.map_err(failed)?;
                 checked.write(output)?;
-                checked.verdict().map_err(|_| system::Failed("the database is damaged".into()))
+                checked.verdict().map_err(|_| os::Failed("the database is damaged".into()))
             }
         }
     }

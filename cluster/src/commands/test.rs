@@ -4,10 +4,10 @@ use std::{ffi::OsString, process::ExitCode, sync::Arc, time::Duration};
 
 use cli::{CommandResult, Output, scenarios::refuse, write_note};
 use futures_util::FutureExt;
+use local_testbed::{Layout, Local, Sockets, command::UserCommand, front::Front};
+use os::{Failed, Signals};
 use scenario::Scenario;
 use scenario_runner::{Failure, Outcome, Run, options::Files, report::Report};
-use system::{Failed, Signals};
-use testbed::{Layout, Local, Sockets, command::UserCommand, front::Front};
 use tokio::select;
 
 /// The options of the command.
@@ -57,7 +57,7 @@ impl Test {
     fn load(&self) -> Result<Scenario, String> {
         let mut scenario = cli::scenarios::load(&self.files.file)?;
         for step in &scenario.steps {
-            testbed::check_supported(&step.action)
+            local_testbed::check_supported(&step.action)
                 .map_err(|why| format!("{}:{}: {why}", self.files.file.display(), step.line))?;
         }
         for cluster in scenario.deployment.clusters.iter_mut().filter(|it| 1 < it.processes) {

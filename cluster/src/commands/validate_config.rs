@@ -9,9 +9,9 @@ use authorization::{ApiKeys, ClusterTokens};
 use cli::{CommandResult, Output};
 use config::{LoadError, Notice, Problem};
 use network::{access_control, security::Security};
+use os::Failed;
 use reports::text::Text;
 use serde::Serialize;
-use system::Failed;
 
 use super::server::ServiceSelection;
 use crate::dynamic::DynamicConfig;

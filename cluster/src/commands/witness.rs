@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use cli::write_note;
 use observability::logs;
-use system::Failed;
+use os::Failed;
 use tokio::net::TcpListener;
 
 use crate::dev::Overrides;

@@ -189,13 +189,13 @@ impl Host {
     }
 
     pub fn channel(&self) -> Channel {
-        cluster::ports::endpoint(&self.address).expect("an address").connect_lazy()
+        cluster::adapters::endpoint(&self.address).expect("an address").connect_lazy()
     }
 
     /// A channel to the internal address that other hosts use.
     pub fn internal_channel(&self) -> Channel {
         let address = self.cluster.membership().view().me().address.clone();
-        cluster::ports::endpoint(&address).expect("an address").connect_lazy()
+        cluster::adapters::endpoint(&address).expect("an address").connect_lazy()
     }
 
     pub fn client(&self) -> Client {

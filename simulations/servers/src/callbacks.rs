@@ -6,7 +6,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use cluster::ports::{HttpClient, HttpError};
+use cluster::adapters::{HttpClient, HttpError};
 use config::{Destinations, Dynamic};
 use http::{Request, Response};
 

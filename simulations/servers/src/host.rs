@@ -16,7 +16,7 @@ use std::{
 
 use cluster::{
     Cluster, Ports,
-    ports::{CONNECTION_WINDOW_BYTES, Connector, MAX_HEADER_BYTES, Restart, STREAM_WINDOW_BYTES},
+    adapters::{CONNECTION_WINDOW_BYTES, Connector, MAX_HEADER_BYTES, Restart, STREAM_WINDOW_BYTES},
     witness,
 };
 use config::Config;

@@ -15,7 +15,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use cluster::ports::endpoint;
+use cluster::adapters::endpoint;
 use http::Uri;
 use hyper_util::rt::TokioIo;
 use simulations::random::{Random, Range};

@@ -98,7 +98,7 @@ pub fn run_scenario(scenario: &scenario::Scenario, seed: u64) -> scenario_runner
 }
 
 fn run_to_end<T>(seed: u64, world: impl Future<Output = T>) -> T {
-    chance::pin(seed);
+    seeded_random::pin(seed);
     let mut builder = tokio::runtime::Builder::new_current_thread();
     let runtime = builder.enable_time().start_paused(true).build().expect("a runtime");
     let outcome = runtime.block_on(world);

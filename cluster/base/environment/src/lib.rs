@@ -2,7 +2,7 @@
 //!
 //! No part of the server reads a clock, generates random numbers or spawns a task by itself; the lints check that
 //! (`clippy.toml`). Each part is given these functions instead. A simulator can then supply another clock, and kill a process
-//! by dropping its tasks. The package `ports` has the real functions.
+//! by dropping its tasks. The package `adapters` has the real functions.
 
 use std::{pin::Pin, sync::Arc, time::Duration};
 

@@ -25,7 +25,7 @@ use std::{sync::Arc, time::Duration};
 
 use environment::Clock;
 use history::History;
-use hosts::{Hosts, is_moved};
+use host_calls::{Hosts, is_moved};
 use metadata::Metadata;
 use multi_host::{
     AllShards,

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use hosts::is_moved;
+use host_calls::is_moved;
 use multi_host::{
     operator_calls::{failure_status, run_id},
     workflow_routes::{WorkflowRoute, host_response},

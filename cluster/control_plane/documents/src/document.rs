@@ -9,7 +9,7 @@ use std::{future::pending, sync::Arc, time::Duration};
 use bytes::Bytes;
 use environment::Spawner;
 use futures_util::future::join_all;
-use hosts::Hosts;
+use host_calls::Hosts;
 use metadata::{Clusters, Peer};
 use prost::Message;
 use proto::{

@@ -6,9 +6,9 @@ use std::time::Duration;
 use proto::meridian::failover::v1::{
     FailoverPlan, HandoverEnded, HandoverProgress, HandoverResult, Switching, Waiting, handover_progress::Stage,
 };
-use readiness::{requirements, requirements::Waivers};
 use reconciliation::migration::Source;
 use replicator::{placement::IdSet, time::proto_duration, version::ClusterName};
+use takeover_readiness::{requirements, requirements::Waivers};
 use temporal_client::{HandoverState, HandoverTerms};
 use tokio::{
     sync::mpsc,

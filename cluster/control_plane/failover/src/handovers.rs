@@ -11,7 +11,6 @@ use multi_host::{
 use observability::metrics::Metrics;
 use proto::meridian::placement::v1::Purpose;
 use quorum_driver::{Author, FailoverKind, Quorum};
-use readiness::{Inspector, requirements::Waivers};
 use replicator::{
     ids::NamespaceId,
     io::HandoverProgress,
@@ -23,6 +22,7 @@ use replicator::{
     time::Timestamp,
     version::{ClusterName, FailoverVersion},
 };
+use takeover_readiness::{Inspector, requirements::Waivers};
 use tokio::sync::{mpsc, watch};
 
 use crate::log::FailoverRecorder;

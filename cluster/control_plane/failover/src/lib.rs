@@ -23,7 +23,7 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use crate::doctor::Monitor;
 use failover_client::{Handover, Move, already_handing_over, is_already_handing_over};
-use hosts::{Hosts, Owner};
+use host_calls::{Hosts, Owner};
 use metadata::PeerChannel;
 use multi_host::forwarding::{Hops, forwarded, is_misrouted, misrouted};
 use proto::{
@@ -35,7 +35,6 @@ use proto::{
     },
 };
 use quorum_driver::Author;
-use readiness::requirements::Waivers;
 use reconciliation::{Reconciler, migration::Source};
 use replication_status::heartbeats::is_unreachable;
 use replicator::{
@@ -47,6 +46,7 @@ use replicator::{
     placement::IdSet,
     version::ClusterName,
 };
+use takeover_readiness::requirements::Waivers;
 use tokio::{sync::mpsc, time::timeout};
 use tokio_stream::{StreamExt, wrappers::UnboundedReceiverStream};
 use tonic::{Code, Request, Response, Status, codegen::BoxStream, transport::Channel};

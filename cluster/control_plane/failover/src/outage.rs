@@ -10,12 +10,12 @@ use proto::{
     },
     temporal::server::api::adminservice::v1::DescribeClusterRequest,
 };
-use readiness::{
+use replication_status::lags::PeerLag;
+use replicator::{namespace::Namespace, placement::IdSet, time::proto_duration, version::ClusterName};
+use takeover_readiness::{
     requirements,
     requirements::{Takeover, Unmet, Waivers},
 };
-use replication_status::lags::PeerLag;
-use replicator::{namespace::Namespace, placement::IdSet, time::proto_duration, version::ClusterName};
 
 use crate::Failovers;
 

@@ -6,7 +6,7 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use environment::{Clock, Spawner};
-use hosts::Hosts;
+use host_calls::Hosts;
 use metadata::{Metadata, Namespaces};
 use multi_host::{handover_inboxes::RunningHandovers, is_driven_elsewhere};
 use replicator::{

@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 
 use proto::meridian::failover::v1 as wire;
 use quorum::Share;
-use readiness::{requirements, requirements::Waivers};
 use replication_status::lags::count;
 use replicator::{
     ids::{NamespaceId, ShardId},
@@ -16,6 +15,7 @@ use replicator::{
     version::ClusterName,
 };
 use reports::shards::format_shards;
+use takeover_readiness::{requirements, requirements::Waivers};
 
 use crate::Failovers;
 

@@ -12,7 +12,7 @@ use std::{
 
 use config::Service;
 use futures_util::future::join_all;
-use hosts::Hosts;
+use host_calls::Hosts;
 use matching::Matching;
 use observability::{
     metrics::Metrics,

@@ -9,7 +9,7 @@ use std::{
 use documents::{document::Document, evacuations::evacuated_clusters};
 use futures_util::future::{join, join_all};
 use history::{CheckedNamespace, History, ShardHealth};
-use hosts::{Host, HostCallError, Hosts, Service};
+use host_calls::{Host, HostCallError, Hosts, Service};
 use multi_host::{AllShards, missing_service, quarantined_at_least};
 use proto::meridian::{
     evacuation::v1::Evacuations,
@@ -19,7 +19,6 @@ use proto::meridian::{
     },
 };
 use quorum::{ClusterFault, Decisions, Enforced, Governed, NamespaceStatus, Share};
-use readiness::Inspector;
 use replicator::{
     ids::NamespaceId,
     namespace::GroupMembership,
@@ -29,6 +28,7 @@ use replicator::{
     version::ClusterName,
 };
 use store::Store;
+use takeover_readiness::Inspector;
 use tokio::time::{sleep, timeout};
 use tonic::Code;
 

@@ -13,7 +13,7 @@ use std::{
 use documents::document::Document;
 use environment::Spawner;
 use history::History;
-use hosts::{Hosts, Owner};
+use host_calls::{Hosts, Owner};
 use membership::{Presence, View};
 use metadata::Namespaces;
 use multi_host::AllShards;

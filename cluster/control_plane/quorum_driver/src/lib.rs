@@ -37,7 +37,7 @@ use std::{
 
 use environment::MonotonicClock;
 use frontend::{Lease, LeaseScope, NoLease};
-use hosts::Host;
+use host_calls::Host;
 use metadata::Namespaces;
 use proto::meridian::{
     internal::v1::{ProposeRequest, ReportRemovalRequest, member_host_service_client::MemberHostServiceClient},
@@ -128,7 +128,7 @@ async fn response_of<T>(
 ) -> Result<T, Status> {
     match host.await_response(call).await {
         Ok(response) => Ok(response.into_inner()),
-        Err(hosts::HostCallError::Refused(status)) => Err(status),
+        Err(host_calls::HostCallError::Refused(status)) => Err(status),
         Err(_) => {
             Err(Status::unavailable("lost contact with the process that runs the quorum member; check the outcome"))
         }

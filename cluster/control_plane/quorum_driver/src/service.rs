@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use hosts::{Host, Hosts};
+use host_calls::{Host, Hosts};
 use metadata::Metadata;
 use proto::{
     grpc::Reply,

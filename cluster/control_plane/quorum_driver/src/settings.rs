@@ -10,8 +10,8 @@ use std::{
 use metadata::{Metadata, service::ConfirmSettings};
 use multi_host::AllShards;
 use quorum::{Governed, Share};
-use readiness::{Inspector, SettingsDigests};
 use replicator::ids::NamespaceId;
+use takeover_readiness::{Inspector, SettingsDigests};
 use tokio::time::{Instant, sleep, timeout};
 use tonic::Status;
 

@@ -6,10 +6,10 @@ use std::{
     time::Duration,
 };
 
+use adapters::Connector;
 use channel::Pool;
 use environment::Spawner;
 use metadata::{Clusters, PeerChannel, Sign, Signature};
-use ports::Connector;
 use proto::meridian::quorum::v1::{
     GreetRequest, GreetResponse, Packet, TellRequest, member_service_client::MemberServiceClient,
 };

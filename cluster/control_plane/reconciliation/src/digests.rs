@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use hosts::is_moved;
+use host_calls::is_moved;
 use multi_host::{
     operator_calls::{failure_status, named_namespace, run_id},
     workflow_routes::host_response,

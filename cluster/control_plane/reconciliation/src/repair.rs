@@ -1,6 +1,6 @@
 //! Copies a branch of a run from a peer. Its events are applied like replicated ones, so nothing is overwritten.
 
-use hosts::is_moved;
+use host_calls::is_moved;
 use multi_host::{
     operator_calls::{failure_status, named_namespace},
     workflow_routes::host_response,

@@ -33,12 +33,12 @@ use proto::{
         },
     },
 };
-use readiness::Inspector;
 use replicator::{
     ids::RunId,
     time::{Timestamp, duration, proto_duration},
     version::ClusterName,
 };
+use takeover_readiness::Inspector;
 use tokio::sync::mpsc;
 use tonic::{Request, Response, Status, codegen::BoxStream};
 

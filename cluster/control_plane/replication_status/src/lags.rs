@@ -8,10 +8,9 @@ use std::{
 };
 
 use environment::Clock;
-use hosts::Owner;
+use host_calls::Owner;
 use metadata::{Metadata, Peer};
 use multi_host::{AllShards, NAMESPACE_REPLICATION_SINGLETON};
-use persistence::removals::Removals;
 use proto::{
     grpc::Reply,
     meridian::status::v1::{
@@ -28,6 +27,7 @@ use replicator::{
     time::{Timestamp, proto_duration},
     version::ClusterName,
 };
+use store_manager::removals::Removals;
 use tokio::time::timeout;
 use tonic::{Request, Response};
 

@@ -11,7 +11,7 @@ use std::{
 use environment::Spawner;
 use futures_util::future::join_all;
 use history::History;
-use hosts::{Host, HostCallError, Hosts, Owner, Service};
+use host_calls::{Host, HostCallError, Hosts, Owner, Service};
 use proto::meridian::{
     divergence::v1::CaveatKind,
     internal::v1::{

@@ -13,11 +13,11 @@ use futures_util::{
     future::{BoxFuture, Shared, join_all},
 };
 use history::{AcquireReason, Claim};
-use hosts::{Hosts, Service};
+use host_calls::{Hosts, Service};
 use metadata::Metadata;
-use persistence::upgrades::Upgrades;
 use proto::meridian::internal::v1::{YieldRequest, host_service_client::HostServiceClient};
 use replicator::ids::ShardId;
+use store_manager::upgrades::Upgrades;
 use tonic::transport::Channel;
 
 /// Coordinates with other hosts before shards are acquired. Clones share all state.

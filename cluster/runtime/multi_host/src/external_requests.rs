@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 
 use frontend::{Lease, LeaseScope};
 use history::{History, RemoteCall};
-use hosts::{HostCallError, Hosts, Owner};
+use host_calls::{HostCallError, Hosts, Owner};
 use metadata::{Metadata, Peer};
 use proto::{
     grpc,

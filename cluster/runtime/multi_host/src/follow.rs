@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 use futures_util::future::BoxFuture;
 use history::History;
-use hosts::{Hosts, Service};
+use host_calls::{Hosts, Service};
 use matching::Matching;
 use membership::View;
 use metadata::{Arbiter, Metadata};

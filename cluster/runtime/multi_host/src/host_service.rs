@@ -4,7 +4,7 @@
 
 use frontend::Frontend;
 use history::History;
-use hosts::{
+use host_calls::{
     Hosts, wire,
     wire::{Change, Malformed, PollerDemand},
 };

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
+use adapters::Ports;
 use config::{Config, Services};
 use membership::{JoinError, Member, MemberRelease, Membership, Options, Presence};
-use ports::Ports;
 use replicator::entropy::Entropy;
 use store::Store;
 use uuid::Uuid;

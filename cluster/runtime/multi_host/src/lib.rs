@@ -36,8 +36,8 @@ pub use self::{
 };
 
 /// Which service the cluster lacks, as a clause.
-pub fn missing_service(hosts: &hosts::Hosts) -> Option<String> {
-    use hosts::Service::{Frontend, History, Matching};
+pub fn missing_service(hosts: &host_calls::Hosts) -> Option<String> {
+    use host_calls::Service::{Frontend, History, Matching};
 
     let (view, services) = (hosts.view(), [(Frontend, "frontend"), (History, "history"), (Matching, "matching")]);
     let (_, name) = services.iter().find(|(service, _)| view.members(*service).next().is_none())?;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use config::Service;
-use hosts::HostCallError;
+use host_calls::HostCallError;
 use membership::{Member, Membership, Presence, View};
 use proto::{
     grpc::Reply,

@@ -4,7 +4,7 @@ use std::{sync::Arc, time::Duration};
 
 use environment::Spawner;
 use futures_util::{FutureExt, future::join_all};
-use hosts::{Host, Hosts};
+use host_calls::{Host, Hosts};
 use metadata::ports::NotifyHosts;
 use proto::meridian::internal::v1::{RefreshRequest, host_service_client::HostServiceClient};
 use tokio::time::{sleep, timeout};

@@ -16,7 +16,7 @@ use std::{
 
 use environment::Spawner;
 use history::TaskSink;
-use hosts::{Host, Hosts, Owner, ROOT, Service, wire};
+use host_calls::{Host, Hosts, Owner, ROOT, Service, wire};
 use matching::Matching;
 use proto::meridian::internal::v1::{Change, OfferRequest, host_service_client::HostServiceClient};
 use replicator::{

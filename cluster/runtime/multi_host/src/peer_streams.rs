@@ -11,7 +11,7 @@ use std::{
     time::Duration,
 };
 
-use hosts::{Hosts, Owner};
+use host_calls::{Hosts, Owner};
 use http::{Request, Response};
 use hyper::body::{Bytes, Frame, SizeHint};
 use replicator::ids::ShardId;

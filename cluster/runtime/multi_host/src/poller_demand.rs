@@ -10,7 +10,7 @@ use std::{
 };
 
 use futures_util::{FutureExt, StreamExt, future::BoxFuture, stream::FuturesUnordered};
-use hosts::{Host, HostCallError, Hosts, wire};
+use host_calls::{Host, HostCallError, Hosts, wire};
 use matching::{Matching, QueueKey, QueueKind};
 use proto::meridian::internal::v1::{Kind, Want, WantRequest, host_service_client::HostServiceClient};
 use tokio::time::sleep;

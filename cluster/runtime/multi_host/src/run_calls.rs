@@ -2,7 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use hosts::{Host, HostCallError, Hosts, Owner};
+use host_calls::{Host, HostCallError, Hosts, Owner};
 use metadata::{MessageStream, Metadata, ReplicationEndpoint};
 use proto::{
     grpc::Reply,

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use hosts::{Host, HostCallError, Hosts, MOVED, Owner};
+use host_calls::{Host, HostCallError, Hosts, MOVED, Owner};
 use replicator::ids::WorkflowKey;
 use tokio::time::sleep;
 use tonic::{Response, Status, metadata::MetadataValue};

@@ -2,15 +2,15 @@
 
 use std::{collections::BTreeMap, fs, io, net::SocketAddr, path::Path, sync::Arc, time::Duration};
 
+use adapters::{Connector, Ports};
 use authorization::ClusterTokens;
 use config::{Config, Problem, Tls, TlsChecks};
 use environment::{Clock, Spawner};
 use futures_util::{Stream, StreamExt};
 use membership::{AuthenticatedSocket, GossipAuthenticator, GossipKeys, Socket};
 use observability::metrics::Metrics;
-use ports::{Connector, Ports};
+use os::Failed;
 use replicator::{entropy::Entropy, time::Timestamp};
-use system::Failed;
 use tls::{
     Client, Clients, Handshakes, LogLimiter, Names, OnRefused, Reason, RefreshOutcome, Reloadable, Server,
     TlsConnection,
@@ -75,7 +75,7 @@ impl Security {
 
     /// The connector to other clusters.
     pub fn to_peers(&self) -> Connector {
-        ports::tls_connector({
+        adapters::tls_connector({
             let peers = self.peers.clone();
             move |address| peers.for_address(address).cloned()
         })
@@ -84,7 +84,7 @@ impl Security {
     /// The connector to the other processes of the cluster.
     pub fn to_hosts(&self) -> Connector {
         let caller = self.internode_client.clone();
-        ports::tls_connector(move |_| caller.clone())
+        adapters::tls_connector(move |_| caller.clone())
     }
 
     /// The gossip socket of the process at `me`, authenticated if gossip keys are configured.

@@ -5,6 +5,7 @@ use std::{
     time::Duration,
 };
 
+use adapters::{Ports, web};
 use config::{Config, Destinations};
 use environment::{Clock, Spawner};
 use frontend::{AllowedDestinations, Frontend, NexusCaller};
@@ -13,7 +14,6 @@ use metadata::Metadata;
 use nexus::{breaker::Breakers, callback_token::TokenForm, calling, failures::handler_error, tasks};
 use observability::metrics::Metrics;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
-use ports::{Ports, web};
 use prost::Message;
 use proto::{
     meridian::nexus::v1::{Completion, dispatch_response::Answer},

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use adapters::{web, web::HttpError};
 use bytes::Bytes;
 use config::Destinations;
 use http::{
@@ -9,7 +10,6 @@ use http::{
     header::{AUTHORIZATION, COOKIE, LOCATION},
 };
 use nexus::{calling, failures::handler_error};
-use ports::{web, web::HttpError};
 use replicator::{io::Delivery, nexus::origin};
 use tokio::time::timeout;
 

@@ -61,7 +61,7 @@ fn filter(level: Level) -> EnvFilter {
         Level::Debug => ("debug", "info"),
     };
     let ours = OURS.map(|target| format!("{target}={ours}")).join(",");
-    EnvFilter::new(format!("{others},{ours},{}=off", hosts::calls::TARGET))
+    EnvFilter::new(format!("{others},{ours},{}=off", host_calls::calls::TARGET))
 }
 
 /// The crates of a cluster. Every crate that logs must be listed.
@@ -74,7 +74,7 @@ const OURS: [&str; 24] = [
     "failover",
     "frontend",
     "history",
-    "hosts",
+    "host_calls",
     "membership",
     "metadata",
     "multi_host",
@@ -83,12 +83,12 @@ const OURS: [&str; 24] = [
     "conflict_report",
     "reconciliation",
     "replication_status",
-    "persistence",
-    "ports",
+    "store_manager",
+    "adapters",
     "quorum_driver",
-    "readiness",
+    "takeover_readiness",
     "store",
-    "system",
+    "os",
     "visibility",
 ];
 

@@ -14,7 +14,7 @@ use std::{
 };
 
 use futures_util::{FutureExt as _, future::BoxFuture};
-use hosts::{calls, calls::TARGET};
+use host_calls::{calls, calls::TARGET};
 use http::{HeaderMap, Request, Response};
 use opentelemetry::{
     KeyValue,

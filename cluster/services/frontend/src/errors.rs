@@ -191,7 +191,7 @@ impl From<Error> for Status {
             Error::PollRedirect(host) => {
                 let mut status = plain(Code::Unavailable, "tasks are waiting on another host; try again".into());
                 let host = host.to_string().parse().expect("a UUID is plain text");
-                status.metadata_mut().insert(hosts::POLL_REDIRECT, host);
+                status.metadata_mut().insert(host_calls::POLL_REDIRECT, host);
                 status
             }
             Error::Status(status) => *status,
@@ -261,7 +261,7 @@ pub(crate) fn multi_operation_status(operations: [Option<Status>; 2]) -> Status 
 /// The status for a call whose shard or task queue this host does not own. Hosts reroute the call; clients retry.
 fn moved() -> Status {
     let mut status = plain(Code::Unavailable, "the shard or task queue is moving to another host; try again".into());
-    status.metadata_mut().insert(hosts::MOVED, MetadataValue::from_static("true"));
+    status.metadata_mut().insert(host_calls::MOVED, MetadataValue::from_static("true"));
     status
 }
 

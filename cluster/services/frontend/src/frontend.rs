@@ -11,7 +11,7 @@ use std::{
 use authorization::ClusterTokens;
 use config::Setting;
 use environment::{Clock, Uuids};
-use hosts::Hosts;
+use host_calls::Hosts;
 use http::Extensions;
 use matching::{MatchedTask, Matching};
 use metadata::PeerChannel;

@@ -1,7 +1,7 @@
 //! Internal calls from other hosts of the cluster: starting a task here for a worker that polls there, and sending a
 //! query to the workers of a queue on this host.
 
-use hosts::wire::{self, Malformed};
+use host_calls::wire::{self, Malformed};
 use matching::{QueryError, QueueKey, QueueKind, WorkerQuery};
 use prost::Message;
 use proto::meridian::internal::v1::{

@@ -7,7 +7,7 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use config::{Service, Setting};
-use hosts::poll_redirect_target;
+use host_calls::poll_redirect_target;
 use proto::temporal::api::enums::v1::NamespaceState as State;
 use replicator::{
     io::{Consistency, Failure},

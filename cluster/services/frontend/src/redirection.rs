@@ -8,7 +8,7 @@ use std::{fmt, iter::successors, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use config::Setting;
-use hosts::calls;
+use host_calls::calls;
 use http::uri::PathAndQuery;
 use proto::grpc::BytesCodec;
 use replicator::{

@@ -9,7 +9,7 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use hosts::{Host, HostCallError, Hosts, Owner, POLL_REDIRECT, ROOT, calls, is_moved, poll_redirect_target};
+use host_calls::{Host, HostCallError, Hosts, Owner, POLL_REDIRECT, ROOT, calls, is_moved, poll_redirect_target};
 use matching::{QueueKey, QueueKind};
 use replicator::{
     activity, batch,

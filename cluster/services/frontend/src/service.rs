@@ -95,7 +95,7 @@ impl InternalWorkflowService {
 }
 
 impl NamedService for InternalWorkflowService {
-    const NAME: &'static str = hosts::WORKFLOW_SERVICE;
+    const NAME: &'static str = host_calls::WORKFLOW_SERVICE;
 }
 
 impl Service<Request<Body>> for InternalWorkflowService {

@@ -562,5 +562,5 @@ impl Driver {
     }
 }
 
-/// Tracing target of call spans. The crate `hosts` uses the same name.
+/// Tracing target of call spans. The crate `host_calls` uses the same name.
 pub(crate) const CALLS: &str = "calls";

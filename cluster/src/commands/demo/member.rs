@@ -11,7 +11,7 @@ use std::{
 use config::{Level, Witness};
 use network::listen::Listeners;
 use observability::logs;
-use system::Failed;
+use os::Failed;
 use tokio::net::TcpListener;
 
 use crate::{

@@ -10,7 +10,7 @@ mod workload;
 use std::{io, sync::Arc, thread, time::Duration};
 
 use cli::{CommandResult, Output, write_all, write_note};
-use system::{Failed, Signals};
+use os::{Failed, Signals};
 use tokio::{select, sync::mpsc, time::sleep};
 
 use self::{member::Member, stage::Stage};

@@ -17,11 +17,11 @@ use console::{
 use futures_util::future::BoxFuture;
 use hyper::{server::conn::http1, service::service_fn};
 use hyper_util::rt::TokioIo;
+use local_testbed::{Layout, Local, Sockets};
+use os::Failed;
 use proto::meridian::quorum::v1::{GetQuorumRequest, quorum_service_client::QuorumServiceClient};
 use scenario::{Action, Cluster, Deployment, Fault, Target};
 use scenario_runner::{Injector, Testbed};
-use system::Failed;
-use testbed::{Layout, Local, Sockets};
 use tokio::time::{sleep, timeout};
 use tonic::{Status, transport::Channel};
 use tower::ServiceExt;
@@ -150,7 +150,7 @@ impl Stage {
             move |host: &str| ["127.0.0.1", "localhost"].iter().any(|name| host == format!("{name}:{port}"));
         let console = Console::new(services, Arc::new(allows_host), false, Arc::new(|task| drop(tokio::spawn(task))))
             .with_demo(self);
-        testbed::listen((Ipv4Addr::LOCALHOST, port).into(), move |stream| {
+        local_testbed::listen((Ipv4Addr::LOCALHOST, port).into(), move |stream| {
             let console = console.clone();
             async move {
                 let console = &console;

@@ -4,10 +4,10 @@
 use std::path::PathBuf;
 
 use config::{Location, Log, Witness};
+use local_testbed::{dialled, member::Spec};
 use network::listen::Listeners;
 use observability::logs;
-use system::Failed;
-use testbed::{dialled, member::Spec};
+use os::Failed;
 use tokio::net::TcpListener;
 
 use super::{LogLevel, Options};

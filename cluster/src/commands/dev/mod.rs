@@ -13,14 +13,14 @@ use std::{
 
 use cli::{CommandResult, Output, write_note};
 use config::{Config, Dynamic, Format, Level, Location};
+use local_testbed::dialled;
 use network::listen::Listeners;
 use observability::logs;
+use os::Failed;
 use proto::temporal::api::enums::v1::IndexedValueType;
 use reports::{table::Table, text::Text};
 use serde::Serialize;
 use serde_json::{Value, json};
-use system::Failed;
-use testbed::dialled;
 use tokio::net::TcpListener;
 
 pub use self::member::Member;

@@ -4,13 +4,13 @@ use std::{collections::BTreeSet, net::SocketAddr, sync::Arc};
 
 use cli::{CommandResult, Output};
 use config::Location;
+use local_testbed::{Layout, Local, Sockets, control, dialled, front::Front};
+use os::{Failed, Signals};
 use proto::temporal::api::{
     operatorservice::v1::{AddSearchAttributesRequest, operator_service_client::OperatorServiceClient},
     workflowservice::v1::{DescribeNamespaceRequest, workflow_service_client::WorkflowServiceClient},
 };
 use scenario::{Cluster, Deployment, manual_policy};
-use system::{Failed, Signals};
-use testbed::{Layout, Local, Sockets, control, dialled, front::Front};
 use tokio::select;
 use tonic::{Status, transport::Channel};
 

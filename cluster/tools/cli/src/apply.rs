@@ -2,6 +2,7 @@
 
 use std::{fmt, path::PathBuf};
 
+use os::Failed;
 use procedures::policies::{is_applied, name, request, to_proto};
 use proto::{
     meridian::quorum::v1::{GetQuorumRequest, SetPolicyRequest, quorum_service_client::QuorumServiceClient},
@@ -9,7 +10,6 @@ use proto::{
 };
 use reports::text::Text;
 use serde::Serialize;
-use system::Failed;
 use tonic::Code;
 
 use super::{CommandResult, Output, connection::Address, output::write_note, placement};

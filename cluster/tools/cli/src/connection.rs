@@ -7,8 +7,8 @@ use std::{
 };
 
 use channel::Pool;
+use os::{Failed, dial};
 use proto::meridian::doctor::v1::{ClusterState, DiagnoseRequest, doctor_service_client::DoctorServiceClient};
-use system::{Failed, dial};
 use tonic::{
     Code, Request, Status, TimeoutExpired,
     metadata::{Ascii, MetadataValue},

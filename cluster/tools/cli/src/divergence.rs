@@ -6,13 +6,13 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use os::Failed;
 use proto::meridian::divergence::{
     v1 as wire,
     v1::{DescribeDivergenceRequest, ListDivergencesRequest, divergence_service_client::DivergenceServiceClient},
 };
 use reports::divergence::{ExpiredBranch, MAX_REPORT_BYTES, Run, Totals, caveats::Caveat, history_file};
 use serde::Serialize;
-use system::Failed;
 
 use super::{
     CommandResult, Output,

@@ -2,6 +2,7 @@
 
 use std::{fmt, process::ExitCode, time::Duration};
 
+use os::Failed;
 use proto::meridian::doctor::{
     v1 as wire,
     v1::{DiagnoseRequest, Severity, doctor_service_client::DoctorServiceClient},
@@ -12,7 +13,6 @@ use reports::{
     time,
 };
 use serde::Serialize;
-use system::Failed;
 
 use crate::{CommandResult, Output, connection::Address};
 

@@ -2,12 +2,12 @@
 
 use std::fmt;
 
+use os::Failed;
 use proto::meridian::membership::v1::{
     SetDrainingRequest, SetDrainingResponse, membership_service_client::MembershipServiceClient,
 };
 use reports::text::Text;
 use serde::Serialize;
-use system::Failed;
 
 use super::{CommandResult, Output, connection::Address, shards::ranges};
 

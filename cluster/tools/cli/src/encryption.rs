@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::builder::FalseyValueParser;
 use config::{Pem, PemSource, TlsClient, TlsIdentity};
-use system::Failed;
+use os::Failed;
 use tls::{Client, Reason};
 
 use crate::output::CONNECTION_HEADING;

@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, fmt};
 
 use failover_client::{Client, groups_of};
+use os::Failed;
 use procedures::policies::data_update;
 use proto::temporal::api::workflowservice::v1::{
     DescribeNamespaceResponse, workflow_service_client::WorkflowServiceClient,
@@ -10,7 +11,6 @@ use proto::temporal::api::workflowservice::v1::{
 use replicator_types::namespace::{GroupMembership, Namespace};
 use reports::{table::Table, text::Text};
 use serde::Serialize;
-use system::Failed;
 use tonic::Status;
 
 use crate::{

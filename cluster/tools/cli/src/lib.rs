@@ -47,7 +47,7 @@ mod tls_probe;
 use std::process::ExitCode;
 
 use futures_util::future::LocalBoxFuture;
-use system::Failed;
+use os::Failed;
 
 pub use self::output::{CommandResult, Output, write_all, write_failure, write_help, write_note, write_usage};
 

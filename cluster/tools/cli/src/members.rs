@@ -2,13 +2,13 @@
 
 use std::fmt;
 
+use os::Failed;
 use proto::meridian::membership::v1::{
     ListMembersRequest, MemberInfo, membership_service_client::MembershipServiceClient,
 };
 use replicator_types::time::Timestamp;
 use reports::{table::Table, text::Text};
 use serde::Serialize;
-use system::Failed;
 
 use super::{CommandResult, Output, connection::Address, replacement::Replacement};
 use crate::terminal::wall_clock;

@@ -5,9 +5,9 @@ use std::{
     io::{BufRead, Write},
 };
 
+use os::Failed;
 use reports::text;
 use serde::Serialize;
-use system::Failed;
 
 use crate::terminal;
 

@@ -3,6 +3,7 @@
 use std::{collections::BTreeMap, fmt};
 
 use failover_client::parse_placement;
+use os::Failed;
 use proto::{
     meridian::shares::v1::{
         self as wire, CanaryState, CoalesceRequest, GetPlacementRequest, TaskCounts,
@@ -13,7 +14,6 @@ use proto::{
 use replicator_types::placement::{Assignment, NamedPlacement, Placement, bucket_of};
 use reports::{table::Table, text::Text};
 use serde::Serialize;
-use system::Failed;
 use tonic::{Code, Status};
 
 use super::{

@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, fmt, time::Duration};
 
+use os::Failed;
 use procedures::policies::{name, retry_activities};
 use proto::{
     meridian::quorum::v1::{
@@ -15,7 +16,6 @@ use replicator_types::{
 };
 use reports::{table::Table, text::Text, time};
 use serde::Serialize;
-use system::Failed;
 
 use super::{CommandResult, Output, connection::Address, group, output::write_note, quorum};
 

@@ -2,6 +2,7 @@
 
 use std::{fmt, fs, io::Read as _, path::PathBuf};
 
+use os::Failed;
 use proto::meridian::quarantine::{
     v1 as wire,
     v1::{
@@ -10,7 +11,6 @@ use proto::meridian::quarantine::{
     },
 };
 use serde::Deserialize;
-use system::Failed;
 
 use super::{
     CommandResult, Output,

@@ -2,6 +2,7 @@
 
 use std::{fmt, time::Duration};
 
+use os::Failed;
 use proto::meridian::quorum::v1::{
     AddMemberRequest, GetQuorumRequest, GetQuorumResponse, RemoveMemberRequest, SetPausedRequest,
     quorum_service_client::QuorumServiceClient,
@@ -9,7 +10,6 @@ use proto::meridian::quorum::v1::{
 use replicator_types::time::duration;
 use reports::{journal::Journal, table::Table, text::Text, time::format_duration};
 use serde::Serialize;
-use system::Failed;
 
 use super::{
     CommandResult, Output,

@@ -2,11 +2,11 @@
 
 use std::fmt;
 
+use os::Failed;
 use proto::meridian::quorum::v1::{RebuildRequest, RebuildResponse, quorum_service_client::QuorumServiceClient};
 use replicator_types::placement::IdSet;
 use reports::text::Text;
 use serde::Serialize;
-use system::Failed;
 
 use super::{CommandResult, Output, connection::Address, output::confirm};
 

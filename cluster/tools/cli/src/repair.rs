@@ -2,12 +2,12 @@
 
 use std::fmt;
 
+use os::Failed;
 use proto::meridian::verification::v1::{
     Remedy, RepairRunRequest, RunName, verification_service_client::VerificationServiceClient,
 };
 use reports::text::Text;
 use serde::Serialize;
-use system::Failed;
 
 use super::{CommandResult, Output, connection::Address, output::confirm};
 

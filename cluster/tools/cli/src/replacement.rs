@@ -4,9 +4,9 @@ use std::{fmt, rc::Rc, time::Duration};
 
 use channel::Transport;
 use futures_util::future::LocalBoxFuture;
+use os::Failed;
 use reports::{text::Text, time};
 use serde::Serialize;
-use system::Failed;
 use tonic::Status;
 
 use crate::{

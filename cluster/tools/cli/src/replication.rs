@@ -1,6 +1,6 @@
 //! `meridian replication`: commands for inspecting and repairing replication.
 
-use system::Failed;
+use os::Failed;
 
 use super::{Output, divergence::Report, quarantine::Quarantine, repair::Repair, returned::Returned, verify::Verify};
 

@@ -3,6 +3,7 @@
 use std::{fmt, time::Duration};
 
 use futures_util::{StreamExt, stream};
+use os::Failed;
 use proto::temporal::api::{
     common::v1::WorkflowExecution,
     workflow::v1::WorkflowExecutionInfo,
@@ -17,7 +18,6 @@ use replicator_types::{
 };
 use reports::{table::Table, text::Text, time};
 use serde::Serialize;
-use system::Failed;
 use tonic::{Code, Response, Status};
 
 use super::{

@@ -2,12 +2,12 @@
 
 use std::{collections::BTreeMap, fmt};
 
+use os::Failed;
 use proto::meridian::membership::v1::{
     ListShardsRequest, ShardInfo, membership_service_client::MembershipServiceClient,
 };
 use reports::{table::Table, text::Text};
 use serde::Serialize;
-use system::Failed;
 
 use super::{CommandResult, Output, connection::Address};
 

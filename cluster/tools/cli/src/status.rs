@@ -8,6 +8,7 @@ use std::{
     time::Duration,
 };
 
+use os::Failed;
 use proto::{
     meridian::{
         doctor::v1::{
@@ -35,7 +36,6 @@ use reports::{
     time::{format_duration, format_timestamp},
 };
 use serde::Serialize;
-use system::Failed;
 use tonic::{Code, Response};
 
 use super::{

@@ -39,7 +39,7 @@ pub(crate) fn current() -> Option<Arc<dyn Terminal>> {
 }
 
 pub(crate) fn wall_clock() -> Timestamp {
-    current().map_or_else(system::wall_clock, |terminal| terminal.now())
+    current().map_or_else(os::wall_clock, |terminal| terminal.now())
 }
 
 /// Who runs the command.
@@ -48,12 +48,12 @@ pub(crate) fn user_name() -> String {
     logged_in.filter(|_| current().is_none()).unwrap_or_else(|| "an operator".to_owned())
 }
 
-/// Like [`system::Signals`].
-pub(crate) struct Signals(Option<system::Signals>);
+/// Like [`os::Signals`].
+pub(crate) struct Signals(Option<os::Signals>);
 
 impl Signals {
     pub(crate) fn listen() -> Self {
-        Self(current().is_none().then(system::Signals::listen))
+        Self(current().is_none().then(os::Signals::listen))
     }
 
     pub(crate) async fn stop_requested(&mut self) {

@@ -2,13 +2,13 @@
 
 use std::{collections::BTreeMap, fmt};
 
+use os::Failed;
 use proto::meridian::lifecycle::{
     v1 as wire,
     v1::{FinalizeUpgradeRequest, GetUpgradeRequest, lifecycle_service_client::LifecycleServiceClient},
 };
 use reports::{table::Table, text::Text};
 use serde::Serialize;
-use system::Failed;
 
 use super::{CommandResult, Output, connection::Address};
 

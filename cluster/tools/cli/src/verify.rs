@@ -2,6 +2,7 @@
 
 use std::{fmt, time::Duration};
 
+use os::Failed;
 use proto::meridian::verification::{
     v1 as wire,
     v1::{
@@ -12,7 +13,6 @@ use proto::meridian::verification::{
 use replicator_types::time::{duration, proto_duration};
 use reports::{text::Text, time};
 use serde::Serialize;
-use system::Failed;
 use tonic::Status;
 
 use super::{

@@ -2,13 +2,13 @@
 
 use std::{fmt, io, io::Write as _, time::Duration};
 
+use os::Failed;
 use proto::meridian::visibility::{
     v1 as wire,
     v1::{DescribeRebuildRequest, RebuildVisibilityRequest, visibility_service_client::VisibilityServiceClient},
 };
 use reports::text::Text;
 use serde::Serialize;
-use system::Failed;
 
 use super::{CommandResult, Output, connection::Address};
 

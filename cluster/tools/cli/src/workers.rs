@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, fmt};
 
+use os::Failed;
 use proto::temporal::api::{
     namespace::v1::UpdateNamespaceInfo,
     workflowservice::v1::{
@@ -11,7 +12,6 @@ use proto::temporal::api::{
 use replicator_types::namespace::{WorkerSelection, workers::Exclusion};
 use reports::text::Text;
 use serde::Serialize;
-use system::Failed;
 
 use crate::{CommandResult, Output, connection::Address};
 

@@ -1,9 +1,9 @@
 //! `meridian workflow pending`: what a run waits for, and whether any worker polls for it. The console shows the same.
 
 use channel::Transport;
+use os::Failed;
 use proto::temporal::api::workflowservice::v1::DescribeWorkflowExecutionRequest;
 use reports::pending::{Client, Pending};
-use system::Failed;
 
 use crate::{CommandResult, Output, connection::Address, run_options::RunOptions};
 

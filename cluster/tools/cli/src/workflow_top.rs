@@ -1,8 +1,8 @@
 //! `meridian workflow top`: what uses the database.
 
+use os::Failed;
 use proto::meridian::timeline::v1::{GetUsageRequest, timeline_service_client::TimelineServiceClient};
 use reports::usage::Usage;
-use system::Failed;
 
 use crate::{CommandResult, Output, connection::Address};
 

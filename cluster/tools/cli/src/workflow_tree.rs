@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use os::Failed;
 use proto::{
     meridian::divergence::v1::DescribeDivergenceRequest,
     temporal::{
@@ -23,7 +24,6 @@ use reports::{
     tree::{Item, Tree, VersionHistory},
 };
 use serde::Serialize;
-use system::Failed;
 
 use super::{
     CommandResult, Output,

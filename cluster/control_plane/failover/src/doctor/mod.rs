@@ -7,6 +7,7 @@ mod process;
 use std::{collections::BTreeMap, time::Duration};
 
 use crate::drill_service::Drills;
+use adapters::Ports;
 use config::Config;
 use futures_util::{
     StreamExt,
@@ -14,9 +15,8 @@ use futures_util::{
     stream,
 };
 use health::{FORWARDING_KEY, Observations, Skew};
-use hosts::Hosts;
+use host_calls::Hosts;
 use metadata::PeerChannel;
-use ports::Ports;
 use proto::{
     grpc::Reply,
     meridian::{
@@ -29,13 +29,13 @@ use proto::{
     },
 };
 use quorum_driver::Transport;
-use readiness::Inspector;
 use replication_status::lags::Lags;
 use replicator::{
     namespace::Namespace,
     time::{Timestamp, duration},
     version::ClusterName,
 };
+use takeover_readiness::Inspector;
 use tokio::time::timeout;
 use tonic::{Request, Response, Status};
 

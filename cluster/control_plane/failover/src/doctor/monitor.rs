@@ -17,7 +17,6 @@ use futures_util::future::BoxFuture;
 use health::{Contact, Observations, OverdueMove, Route};
 use metadata::Metadata;
 use multi_host::missing_service;
-use persistence::writability::Writability;
 use proto::meridian::doctor::v1::{GetHeartbeatRequest, Heartbeat, WorkResults};
 use quorum_driver::Quorum;
 use replication_status::heartbeats::Heartbeats;
@@ -27,6 +26,7 @@ use replicator::{
     namespace::{Namespace, NamespaceState},
     placement::{IdSet, Placement},
 };
+use store_manager::writability::Writability;
 use tokio::{
     sync::Notify,
     time::{Instant, sleep, timeout},

@@ -1,6 +1,6 @@
 //! The facts that every process has, a witness too: its clock and its certificates.
 
-use ports::Ports;
+use adapters::Ports;
 use proto::{
     grpc::Reply,
     meridian::doctor::v1::{Facts, GetFactsRequest, doctor_service_server::DoctorService},

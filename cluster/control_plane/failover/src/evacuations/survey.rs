@@ -9,15 +9,15 @@ use std::{
 
 use futures_util::{StreamExt, stream};
 use proto::meridian::evacuation::v1::{EvacuationRequest, GetSurveyRequest, Selector, Survey, SurveyedNamespace};
-use readiness::{
-    requirements,
-    requirements::{Takeover, Waivers},
-};
 use replication_status::lags::PeerLag;
 use replicator::{
     namespace::{GroupMembership, Namespace, NamespaceState, workers::matches_pattern},
     placement::{IdSet, NamedPlacement},
     version::ClusterName,
+};
+use takeover_readiness::{
+    requirements,
+    requirements::{Takeover, Waivers},
 };
 use tokio::time::{sleep, timeout};
 

@@ -2,10 +2,10 @@
 
 use std::{fs, process::Stdio, time::Duration};
 
+use adapters::{web, web::Post};
 use aws_lc_rs::hmac;
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use config::NotificationTarget;
-use ports::{web, web::Post};
 use proto::meridian::persistence::v1::Notice;
 use replicator::time::Timestamp;
 use tokio::{io::AsyncWriteExt as _, process::Command, time::timeout};

@@ -11,7 +11,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use config::NotificationTarget;
 use environment::{Clock, Spawner};
 use futures_util::future::join_all;
-use hosts::Hosts;
+use host_calls::Hosts;
 use metadata::{Clusters, Namespaces};
 use prost::Message as _;
 use proto::meridian::{drill::v1::Drill, persistence::v1::Outbox};

@@ -9,7 +9,7 @@ use std::{
 
 use frontend::Sharing;
 use futures_util::future::join_all;
-use hosts::Hosts;
+use host_calls::Hosts;
 use proto::meridian::shares::v1::{
     CanaryState, GetWorkloadRequest, QueueName, Workload, share_service_client::ShareServiceClient,
 };

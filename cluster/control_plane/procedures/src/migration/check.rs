@@ -1,8 +1,8 @@
 //! Finds out, without changing anything, whether namespaces can move from Temporal.
 
+use os::Failed;
 use proto::temporal::server::api::adminservice::v1::{DescribeClusterRequest, DescribeClusterResponse};
 use replicator_types::version::TemporalServer;
-use system::Failed;
 use temporal_client::{OPEN_RUNS, runs_query, server_of};
 use tonic::Code;
 
@@ -94,7 +94,7 @@ impl Clusters {
 
     async fn survey(&self, name: &str, pace: &Pace) -> Result<NamespaceReport, Failed> {
         let (client, failed) = (&self.temporal.client, self.temporal.failed("count the runs"));
-        let query = runs_query(pace.closed_within.map(|within| system::wall_clock() - within));
+        let query = runs_query(pace.closed_within.map(|within| os::wall_clock() - within));
         let (open_runs, all) = (
             client.count_runs(name, OPEN_RUNS).await.map_err(&failed)?,
             client.count_runs(name, &query).await.map_err(&failed)?,

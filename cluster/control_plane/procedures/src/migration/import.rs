@@ -3,6 +3,7 @@
 use std::{fmt, path::Path, time::Duration};
 
 use channel::with_retries_for;
+use os::Failed;
 use proto::{
     meridian::migration::v1::{ImportNamespaceRequest, ImportRunRequest, Step, import_run_request::Events},
     temporal::api::{
@@ -18,7 +19,6 @@ use replicator_types::{
 };
 use reports::{text::Text, time::format_duration};
 use serde::Serialize;
-use system::Failed;
 use tokio::time::{Instant, sleep};
 
 use crate::migration::{
@@ -170,7 +170,7 @@ impl Import {
 
     /// A pass before the activation. Fails if a run was refused, so that the next one tries it again.
     async fn pass(&self, pass: Pass<'_>, earlier: &[Step], imported: &mut Imported) -> Result<String, Failed> {
-        let (Pass { temporal, meridian, namespace, .. }, began) = (&pass, system::wall_clock());
+        let (Pass { temporal, meridian, namespace, .. }, began) = (&pass, os::wall_clock());
         settings::copy_search_attributes(temporal, meridian, namespace).await?;
         let closed_since = self.closed_since(earlier);
         pass.update_open_runs().await?;
@@ -226,8 +226,7 @@ impl Import {
         let retention = duration(config.workflow_execution_retention_ttl.as_ref());
         pass.activated =
             earlier.last().and_then(|step| Some(Timestamp::from(step.time?) + duration(step.took.as_ref())));
-        let left =
-            pass.activated.map(|time| (time + retention).since(system::wall_clock())).filter(|left| !left.is_zero());
+        let left = pass.activated.map(|time| (time + retention).since(os::wall_clock())).filter(|left| !left.is_zero());
         let add = async {
             pass.round(self.closed_since(earlier)).await?;
             pass.copy_schedules().await
@@ -244,7 +243,7 @@ impl Import {
     /// From when on closed runs are listed; `None`: all.
     fn closed_since(&self, passes: &[Step]) -> Option<Timestamp> {
         let last = passes.iter().rfind(|step| !step.has_failed).and_then(|step| step.time);
-        let first_pass = || self.pace.closed_within.map(|within| system::wall_clock() - within);
+        let first_pass = || self.pace.closed_within.map(|within| os::wall_clock() - within);
         last.map(|time| Timestamp::from(time) - OVERLAP).or_else(first_pass)
     }
 

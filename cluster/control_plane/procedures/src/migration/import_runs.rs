@@ -12,6 +12,7 @@ use std::{
 use bytes::Bytes;
 use channel::{is_transient, with_retries_for};
 use futures_util::{StreamExt, TryStreamExt, stream};
+use os::Failed;
 use prost::Message as _;
 use proto::{
     meridian::migration::v1::{
@@ -32,7 +33,6 @@ use replicator_types::{
     search::{builtin, value},
     time::Timestamp,
 };
-use system::Failed;
 use temporal_client::is_missing_run;
 use tokio::time::{Instant, sleep_until};
 use tonic::{Code, Status};

@@ -3,6 +3,7 @@
 //! A schedule is stored as the run with which Temporal's worker would go on: its input is the whole state. The server adopts
 //! such a run once the namespace is active, as it does after a migration. So nothing is left to fail after the activation.
 
+use os::Failed;
 use prost::{Message as _, Name as _};
 use proto::{
     meridian::migration::v1::ImportRunRequest,
@@ -27,7 +28,6 @@ use replicator_types::{
     time::Timestamp,
     version::temporal::SYSTEM_TASK_QUEUE,
 };
-use system::Failed;
 use temporal_client::is_missing_run;
 use tonic::{Code, Status};
 
@@ -60,7 +60,7 @@ impl Pass<'_> {
 
     /// Returns its latest workflows, which may have started after the list was read.
     async fn copy_schedule(&self, id: &str) -> Result<Option<Vec<WorkflowExecution>>, Status> {
-        let (namespace, now) = (self.namespace.to_owned(), system::wall_clock());
+        let (namespace, now) = (self.namespace.to_owned(), os::wall_clock());
         if self.activated.is_some() {
             let execution = Some(WorkflowExecution { workflow_id: schedule::workflow_id(id), run_id: String::new() });
             let request = DescribeWorkflowExecutionRequest { namespace: namespace.clone(), execution };
@@ -111,7 +111,7 @@ impl Pass<'_> {
                 namespace: self.namespace.into(),
                 schedule_id: id.into(),
                 start_time: Some(last_time.into()),
-                end_time: Some(system::wall_clock().into()),
+                end_time: Some(os::wall_clock().into()),
             };
             let times = call!(self.temporal, workflows.list_schedule_matching_times(request))?.start_time.into_iter();
             for time in times

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use channel::Transport;
 use futures_util::future::LocalBoxFuture;
+use os::Failed;
 use proto::temporal::api::common::v1::WorkflowExecution;
 use reports::text::Text;
-use system::Failed;
 use tonic::Status;
 
 /// The operator's end of the connection to one cluster.

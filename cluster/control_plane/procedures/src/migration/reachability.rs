@@ -1,8 +1,8 @@
 //! Checks that the two servers can call each other. The command's own connections say little about that: the servers have
 //! their own routes and credentials.
 
+use os::Failed;
 use proto::meridian::migration::v1::{DescribeSourceRequest, describe_source_response::Outcome};
-use system::Failed;
 use tonic::Code;
 
 use crate::migration::{

@@ -2,6 +2,7 @@
 
 use std::{fmt, time::Duration};
 
+use os::Failed;
 use proto::meridian::migration::{
     v1 as wire,
     v1::{GetMigrationRequest, RecordStepRequest},
@@ -13,7 +14,6 @@ use reports::{
     time::{format_duration, format_timestamp},
 };
 use serde::Serialize;
-use system::Failed;
 use tonic::Code;
 
 use crate::migration::side::{Side, call};
@@ -98,7 +98,7 @@ pub async fn recorded(
     name: &str,
     work: impl Future<Output = Result<String, Failed>>,
 ) -> Step {
-    let (time, started) = (system::wall_clock(), tokio::time::Instant::now());
+    let (time, started) = (os::wall_clock(), tokio::time::Instant::now());
     let outcome = work.await;
     let step = wire::Step {
         name: name.into(),

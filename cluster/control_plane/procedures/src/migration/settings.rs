@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use os::Failed;
 use proto::{
     meridian::{
         migration::v1::ImportSettingsRequest,
@@ -16,7 +17,6 @@ use proto::{
         workflowservice::v1 as api,
     },
 };
-use system::Failed;
 use tonic::{Code, Status};
 
 use crate::migration::side::{Side, call};

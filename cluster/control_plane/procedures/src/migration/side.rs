@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use channel::with_retries;
+use os::Failed;
 use proto::{
     meridian::migration::v1::migration_service_client::MigrationServiceClient,
     temporal::api::{
@@ -13,7 +14,6 @@ use proto::{
         },
     },
 };
-use system::Failed;
 use temporal_client::{Client, Connection};
 use tonic::{Code, Status};
 

@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
+use os::Failed;
 use proto::{
     meridian::{
         migration::v1::{Copy, CopyNextRunsRequest, CopyRunsRequest, FailedRun},
@@ -15,7 +16,6 @@ use proto::{
 };
 use replicator_types::time::{duration, proto_duration};
 use reports::time::format_duration;
-use system::Failed;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::migration::{

@@ -2,6 +2,7 @@
 
 use std::{fmt, time::Duration};
 
+use os::Failed;
 use proto::{
     meridian::{
         failover::v1::{PlanFailoverRequest, failover_service_client::FailoverServiceClient},
@@ -13,7 +14,6 @@ use proto::{
 };
 use reports::text::{Text, shell_word};
 use serde::Serialize;
-use system::Failed;
 
 use crate::replacement::{
     operator::Address,

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use system::Failed;
+use os::Failed;
 
 use crate::replacement::{operator::Address, survey::Survey};
 

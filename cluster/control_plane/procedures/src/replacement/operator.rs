@@ -4,7 +4,7 @@ use std::{rc::Rc, time::Duration};
 
 use channel::Transport;
 use futures_util::future::LocalBoxFuture;
-use system::Failed;
+use os::Failed;
 use tonic::Status;
 
 /// The operator's credentials and terminal.

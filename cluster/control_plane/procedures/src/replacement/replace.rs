@@ -6,12 +6,12 @@
 use std::{collections::BTreeMap, fmt, time::Duration};
 
 use crate::policies::data_update;
+use os::Failed;
 use proto::temporal::api::operatorservice::v1::{
     RemoveRemoteClusterRequest, operator_service_client::OperatorServiceClient,
 };
 use reports::text::{Text, shell_word};
 use serde::Serialize;
-use system::Failed;
 
 use crate::replacement::{
     add::{connect, what_is_missing},

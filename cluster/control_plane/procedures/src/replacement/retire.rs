@@ -2,13 +2,13 @@
 
 use std::{fmt, time::Duration};
 
+use os::Failed;
 use proto::meridian::{
     lifecycle::v1::{RetireClusterRequest, lifecycle_service_client::LifecycleServiceClient},
     quorum::v1::{RemoveMemberRequest, quorum_service_client::QuorumServiceClient},
 };
 use reports::text::Text;
 use serde::Serialize;
-use system::Failed;
 
 use crate::replacement::{operator::Address, survey::Survey};
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use channel::Transport;
+use os::Failed;
 use proto::{
     meridian::{
         doctor::v1::{ClusterState, DiagnoseRequest, doctor_service_client::DoctorServiceClient},
@@ -26,7 +27,6 @@ use proto::{
     },
 };
 use replicator_types::namespace::Namespace;
-use system::Failed;
 use tonic::Code;
 
 use crate::replacement::operator::Address;

@@ -15,10 +15,10 @@ use std::{
     time::Duration,
 };
 
+use adapters::Ports;
 use futures_util::future::{BoxFuture, join_all};
-use hosts::Hosts;
+use host_calls::Hosts;
 use metadata::Metadata;
-use ports::Ports;
 use proto::meridian::{
     quorum::v1::{TellCheckpointRequest, TellCheckpointResponse, member_service_client::MemberServiceClient},
     replication::v1::Checkpoint,

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, convert::Infallible, future::pending, sync::Arc, time::Duration};
 
-use ports::Restart;
+use adapters::Restart;
 use prost::Message;
 use proto::meridian::replication::v1::{Checkpoint, CheckpointRecord};
 use replicator::{

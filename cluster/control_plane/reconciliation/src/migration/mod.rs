@@ -7,7 +7,7 @@ pub(super) mod verifying;
 
 use std::{sync::Arc, time::Duration};
 
-use hosts::is_moved;
+use host_calls::is_moved;
 use metadata::TemporalPeer;
 use multi_host::{
     operator_calls::{failure_status, named_namespace},

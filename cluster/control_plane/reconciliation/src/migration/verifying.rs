@@ -18,13 +18,13 @@ use proto::{
         server::api::{enums::v1::WorkflowExecutionState, persistence::v1::WorkflowMutableState},
     },
 };
-use readiness::Inspector;
 use replicator::{
     stream::{incoming::parse_versions, temporal::current_versions},
     time::{Timestamp, duration, proto_duration},
     version::VersionHistory,
     workflow::{MutableState, state::execution::Phase},
 };
+use takeover_readiness::Inspector;
 use temporal_client::runs_query;
 use tokio::{sync::mpsc, time::sleep};
 use tonic::Status;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use hosts::is_moved;
+use host_calls::is_moved;
 use metadata::PeerChannel;
 use multi_host::{
     operator_calls::{failure_status, named_namespace},

@@ -12,7 +12,7 @@
 use std::{collections::BTreeSet, sync::atomic::Ordering::Relaxed, time::Duration};
 
 use documents::scrubs::subject;
-use hosts::is_moved;
+use host_calls::is_moved;
 use integrity::{Fault, Inspection, inspect};
 use multi_host::{operator_calls::failure_status, workflow_routes::host_response};
 use proto::meridian::verification::v1::{

@@ -1,10 +1,10 @@
 //! The client of the operator's external authorization service.
 
+use adapters::{web, web::call};
 use authorization::{Decision, DecisionCache, DecisionRequest};
 use environment::Clock;
 use frontend::Authorizer;
 use futures_util::{FutureExt as _, future::BoxFuture};
-use ports::{web, web::call};
 use tracing::warn;
 
 /// The service's configuration, and its cached decisions.

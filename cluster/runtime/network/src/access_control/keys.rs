@@ -2,12 +2,12 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use authorization::{Guard, KeyFetch};
-use environment::Clock;
-use ports::{
+use adapters::{
     Ports,
     web::{fetch, redacted},
 };
+use authorization::{Guard, KeyFetch};
+use environment::Clock;
 use tokio::time::sleep;
 use tracing::{info, warn};
 

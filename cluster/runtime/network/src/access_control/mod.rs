@@ -7,12 +7,12 @@ pub mod secrets;
 
 use std::sync::Arc;
 
+use adapters::Ports;
 use authorization::Guard;
 use config::{Config, Problem};
 use frontend::{AccessControl, Origin, OriginResolver};
 use metadata::Clusters;
-use ports::Ports;
-use system::Failed;
+use os::Failed;
 use tonic::transport::server::TcpConnectInfo;
 
 use self::{audit::AuditLog, authorizer::HttpAuthorizer};

@@ -7,9 +7,9 @@ use std::{
     time::Duration,
 };
 
+use adapters::Ports;
 use authorization::{ApiKeys, ClusterTokens};
 use config::Problem;
-use ports::Ports;
 use tokio::time::sleep;
 use tracing::{info, warn};
 

@@ -3,7 +3,7 @@
 use std::{pin::pin, time::Duration};
 
 use bytes::Bytes;
-use hosts::{HostCallError, Hosts, Owner, wire};
+use host_calls::{HostCallError, Hosts, Owner, wire};
 use matching::{DispatchedTask, Match, MatchedTask, PollRefused, Poller, QueueKey, QueueKind};
 use prost::Message;
 use proto::{

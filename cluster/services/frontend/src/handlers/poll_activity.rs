@@ -1,7 +1,7 @@
 //! Polls for activities.
 
 use bytes::Bytes;
-use hosts::Hosts;
+use host_calls::Hosts;
 use matching::{Match, MatchedTask, Poller, QueueKey, QueueKind};
 use prost::Message;
 use proto::{

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use hosts::Hosts;
+use host_calls::Hosts;
 use matching::{DispatchedTask, Match, MatchedTask, Poller, QueryTask, QueueKey, QueueKind, WorkerQuery};
 use prost::Message;
 use proto::{

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use hosts::{Host, HostCallError, Owner};
+use host_calls::{Host, HostCallError, Owner};
 use matching::{QueryError, QueryId, QueryTaskResponse, QueueKey, QueueKind, WorkerQuery};
 use prost::Message;
 use proto::{

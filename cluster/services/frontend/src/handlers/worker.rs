@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use config::Setting;
 use futures_util::future::join_all;
-use hosts::Service;
+use host_calls::Service;
 use prost::Message;
 use proto::temporal::api::{
     worker::v1::{WorkerHeartbeat, WorkerInfo, WorkerListInfo},

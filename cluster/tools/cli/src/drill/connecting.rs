@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use channel::Transport;
+use os::Failed;
 use procedures::drills::sites::{CLUSTER_TIMEOUT, Sites};
 use proto::temporal::api::{
     operatorservice::v1::{ListClustersRequest, operator_service_client::OperatorServiceClient},
     workflowservice::v1::{GetClusterInfoRequest, workflow_service_client::WorkflowServiceClient},
 };
-use system::Failed;
 use tokio::time::timeout;
 
 use crate::connection::Address;

@@ -6,6 +6,7 @@ pub mod schedules;
 mod run;
 use std::{fmt, fs, path::PathBuf, time::Duration};
 
+use os::Failed;
 use procedures::drills::evidence::{Evidence, State};
 use proto::meridian::drill::v1::{
     AbortDrillRequest, Drill as Kept, GetDrillRequest, ListDrillsRequest, State as KeptState,
@@ -14,7 +15,6 @@ use proto::meridian::drill::v1::{
 use replicator_types::time::Timestamp;
 use reports::{table::Table, text::Text, time};
 use serde::Serialize;
-use system::Failed;
 
 use self::run::Run;
 use super::{CommandResult, Output, connection::Address, output::write_note};

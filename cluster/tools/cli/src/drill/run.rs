@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use os::Failed;
 use procedures::drills::{
     evidence::{Evidence, State},
     execution::{INTERRUPTED, new_id},
@@ -11,7 +12,6 @@ use procedures::drills::{
 use proto::meridian::drill::v1::DrillPlan;
 use replicator_types::time::proto_duration;
 use reports::{time, time::format_duration};
-use system::Failed;
 use tokio::time::{Instant, sleep};
 
 use crate::{

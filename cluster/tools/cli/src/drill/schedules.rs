@@ -2,13 +2,13 @@
 
 use std::{fmt, io, io::IsTerminal, time::Duration};
 
+use os::Failed;
 use proto::meridian::drill::v1::{
     DeleteDrillScheduleRequest, DrillSchedule, ListDrillSchedulesRequest, drill_service_client::DrillServiceClient,
 };
 use replicator_types::time::proto_duration;
 use reports::{drill_schedules::Row, table::Table, text::Text, time};
 use serde::Serialize;
-use system::Failed;
 
 use super::run::Run;
 use crate::{

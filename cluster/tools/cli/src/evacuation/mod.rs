@@ -2,6 +2,7 @@
 
 use std::{process::ExitCode, time::Duration};
 
+use os::Failed;
 use proto::meridian::evacuation::v1::{
     AbortEvacuationRequest, Evacuation, EvacuationRequest, ListEvacuationsRequest, Selector,
     evacuation_service_client::EvacuationServiceClient,
@@ -11,7 +12,6 @@ use reports::{
     evacuation::{Progress, Report, is_running, label, total_loss},
     text::{plural, shell_word},
 };
-use system::Failed;
 use tokio::time::{Instant, sleep};
 
 use crate::{

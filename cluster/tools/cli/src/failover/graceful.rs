@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use failover_client::{Client, Handover, NotMoved};
+use os::Failed;
 use proto::meridian::failover::v1::{HandOverRequest, HandoverEnded, HandoverResult};
 use replicator_types::time::{duration, proto_duration};
 use reports::{handover::progress, time::format_duration};
-use system::Failed;
 use tonic::Code;
 
 use super::{Failover, FailoverResult};

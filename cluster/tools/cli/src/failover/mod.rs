@@ -8,6 +8,7 @@ mod shares;
 use std::{fmt, process::ExitCode, time::Duration};
 
 use failover_client::{Client, Group, Move};
+use os::Failed;
 use proto::{
     meridian::{
         failover::v1::{PlanFailoverRequest, failover_service_client::FailoverServiceClient},
@@ -22,7 +23,6 @@ use reports::{
     time::format_duration,
 };
 use serde::Serialize;
-use system::Failed;
 use tonic::Status;
 
 use self::plan::Unreplicated;

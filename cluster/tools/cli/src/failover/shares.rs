@@ -3,6 +3,7 @@
 use std::{process::ExitCode, time::Duration};
 
 use failover_client::Move;
+use os::Failed;
 use proto::{
     meridian::shares::v1::{
         AbortCanaryRequest, CanaryState, StartCanaryRequest, share_service_client::ShareServiceClient,
@@ -14,7 +15,6 @@ use replicator_types::{
     placement::{BUCKETS, IdSet, NamedPlacement},
     time::proto_duration,
 };
-use system::Failed;
 
 use super::{EXIT_UNSAFE, Failover};
 use crate::{CommandResult as _, Output, connection::Connection, output::write_note, placement, placement::Canary};

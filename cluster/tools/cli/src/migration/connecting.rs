@@ -4,13 +4,13 @@ use std::time::Duration;
 
 use channel::Transport;
 use futures_util::future::LocalBoxFuture;
+use os::Failed;
 use procedures::migration::{
     operator::{Comparison, HandoverLimits, Operator},
     side::{Pace, Side},
 };
 use proto::temporal::api::common::v1::WorkflowExecution;
 use reports::time;
-use system::Failed;
 use temporal_client::Client;
 use tonic::Status;
 

@@ -2,9 +2,9 @@
 
 use std::{fs, path::PathBuf, time::Duration};
 
+use os::Failed;
 use procedures::migration::import;
 use reports::time;
-use system::Failed;
 
 use super::connecting::{Source, connect_to_meridian};
 use crate::{CommandResult as _, Output, connection::Address};

@@ -2,6 +2,7 @@
 
 use std::{fs, path::PathBuf, process::ExitCode};
 
+use os::Failed;
 use procedures::migration::{
     check::Clusters,
     reachability::PeerAddresses,
@@ -10,7 +11,6 @@ use procedures::migration::{
     side::Side,
     steps::known_address,
 };
-use system::Failed;
 
 use super::connecting::{Source, connect_to_meridian};
 use crate::{CommandResult, Output, connection::Address, failover::HandoverLimits, output::confirm, progress::note};

@@ -3,6 +3,7 @@
 use std::{fmt, time::Duration};
 
 use config::{Durability, Mode, Policy};
+use os::Failed;
 use proto::{
     meridian::{
         doctor::v1::{DiagnoseRequest, doctor_service_client::DoctorServiceClient},
@@ -19,7 +20,6 @@ use replicator_types::{
 use reports::text::line;
 use scenario::{Cluster, Deployment, manual_policy};
 use serde::Serialize;
-use system::Failed;
 
 use crate::{
     connection::Address,

@@ -8,10 +8,10 @@ use std::{
     process::ExitCode,
 };
 
+use os::Failed;
 use reports::text::plural;
 use scenario::{CommandLine, SCHEMA, Scenario};
 use serde::Serialize;
-use system::Failed;
 
 use crate::{
     interpreter::Interpreter,

@@ -2,11 +2,11 @@
 
 use std::{fs, path::Path, time::Duration};
 
+use os::Failed;
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
     KeyUsagePurpose, PublicKeyData,
 };
-use system::Failed;
 use x509_parser::{parse_x509_certificate, pem::parse_x509_pem};
 
 pub(super) struct Authority {
@@ -86,7 +86,7 @@ fn params(name: &str, hosts: Vec<String>, validity: Duration) -> Result<Certific
     let mut params = CertificateParams::new(hosts).map_err(failed)?;
     params.distinguished_name = DistinguishedName::new();
     params.distinguished_name.push(DnType::CommonName, name);
-    let now = rcgen::date_time_ymd(1970, 1, 1) + Duration::from_secs(system::wall_clock().seconds().unsigned_abs());
+    let now = rcgen::date_time_ymd(1970, 1, 1) + Duration::from_secs(os::wall_clock().seconds().unsigned_abs());
     (params.not_before, params.not_after) = (now - CLOCK_SKEW, now + validity);
     Ok(params)
 }

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, fs, fs::OpenOptions, io, io::Write, os::unix::fs::OpenOptionsExt, path::Path};
 
-use system::Failed;
+use os::Failed;
 
 /// The files of each folder: name, permissions and content.
 #[derive(Default)]

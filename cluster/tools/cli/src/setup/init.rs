@@ -4,10 +4,10 @@ use std::{collections::BTreeSet, fmt, net::SocketAddr, path::PathBuf, time::Dura
 
 use askama::Template;
 use clap::ValueEnum;
+use os::Failed;
 use reports::{table::Table, time};
 use serde::Serialize;
 use serde_json::Value;
-use system::Failed;
 
 use super::{
     certificates::{Authority, Identity},

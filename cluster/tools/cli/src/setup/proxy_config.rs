@@ -3,13 +3,13 @@
 use std::fmt;
 
 use config::Redirection;
+use os::Failed;
 use proto::meridian::{
     doctor::v1::{DiagnoseRequest, doctor_service_client::DoctorServiceClient},
     status::v1::{GetReplicationStatusRequest, status_service_client::StatusServiceClient},
 };
 use replicator_types::time::duration;
 use serde::Serialize;
-use system::Failed;
 
 use super::{
     haproxy::ProxyOptions,

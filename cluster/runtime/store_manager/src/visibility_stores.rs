@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
+use adapters::Ports;
 use config::{Config, VisibilityLocation};
 use environment::Clock;
 use observability::{metrics, metrics::Metrics};
-use ports::Ports;
 use prometheus::{GaugeVec, IntCounterVec};
 use proto::{
     grpc::Reply,

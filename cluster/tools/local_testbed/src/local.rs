@@ -180,7 +180,7 @@ impl Local {
 
 impl Testbed for Local {
     fn endpoints(&self) -> Vec<Endpoint> {
-        let connect = system::dial::tls_connector(|_| None);
+        let connect = os::dial::tls_connector(|_| None);
         self.deployment
             .cluster_names()
             .map(|name| Endpoint { cluster: name.into(), channel: connect(&dialled(self.sockets[name].grpc)) })
@@ -319,7 +319,7 @@ async fn meridian(arguments: &[&OsStr]) -> Result<String, String> {
 
 impl TemporaryFolder {
     fn create() -> Result<Self, String> {
-        let path = env::temp_dir().join(format!("meridian-testbed-{}-{}", std::process::id(), system::wall_clock().0));
+        let path = env::temp_dir().join(format!("meridian-testbed-{}-{}", std::process::id(), os::wall_clock().0));
         fs::DirBuilder::new()
             .mode(0o700)
             .create(&path)

@@ -6,9 +6,9 @@ use bytes::Bytes;
 use http::uri::PathAndQuery;
 use hyper::{body::Incoming, server::conn::http2, service::service_fn};
 use hyper_util::rt::{TokioExecutor, TokioIo};
+use os::dial::MAX_HEADER_BYTES;
 use proto::grpc::BytesCodec;
 use scenario_runner::{Balancer, Gateway};
-use system::dial::MAX_HEADER_BYTES;
 use tonic::{Request, Response, Status, body::Body, codec::CompressionEncoding, server::Grpc};
 use tower::ServiceExt;
 

@@ -5,8 +5,7 @@ use std::{
     sync::{Arc, Mutex, PoisonError},
 };
 
-use membership::Service;
-use membership::{Member, Membership, View};
+use membership::{Member, Membership, Service, View};
 use replicator_types::ids::{NamespaceId, ShardId, WorkflowKey, shard_of};
 use tonic::transport::Channel;
 use uuid::Uuid;

@@ -20,13 +20,13 @@ use authorization::ApiKeys;
 use environment::{Clock, MonotonicClock, Spawner};
 use frontend::{AccessControl, AllowedDestinations, Limits};
 use membership::Socket;
+use os::wall_clock;
 use replicator::{time::Timestamp, workflow::transaction::limits};
 use rustix::time::{ClockId, clock_gettime};
 use store::release::Release;
-use system::wall_clock;
 use tracing::{Instrument, Span};
 
-pub use system::dial::{
+pub use os::dial::{
     CONNECTION_WINDOW_BYTES, Connector, MAX_HEADER_BYTES, STREAM_WINDOW_BYTES, endpoint, tls_connector,
 };
 

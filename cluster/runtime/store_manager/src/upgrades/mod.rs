@@ -11,7 +11,7 @@ mod service;
 use std::{sync::Arc, time::Duration};
 
 use futures_util::future::{BoxFuture, join_all};
-use hosts::Hosts;
+use host_calls::Hosts;
 use membership::{Member, Membership};
 use metadata::Metadata;
 use proto::meridian::{

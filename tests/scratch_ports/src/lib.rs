@@ -4,7 +4,7 @@
 //! | Ports from | Used by |
 //! | --- | --- |
 //! | 10,000 | [`free_port`] |
-//! | 30,100 | Cassandra, OpenSearch and S3 (`tests/servers`), and the Python suites (`tests/harness`) |
+//! | 30,100 | Cassandra, OpenSearch and S3 (`tests/scratch_servers`), and the Python suites (`tests/harness`) |
 //! | 32,768 | The system, for binds to port 0 |
 
 use std::{

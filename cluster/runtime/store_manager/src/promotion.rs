@@ -7,10 +7,10 @@
 
 use std::{env, sync::Arc, time::Duration};
 
+use adapters::process::restart;
 use config::Config;
 use environment::Spawner;
 use futures_util::future::BoxFuture;
-use ports::process::restart;
 use store::{Fence, Store};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
