@@ -124,7 +124,8 @@ impl fmt::Display for Diagnosis {
             0 if self.namespaces.is_empty() => write!(f, "No namespace is replicated, so none can fail over."),
             0 => write!(f, "No findings: a failover would work for {checked}."),
             count => {
-                write!(f, "{findings}{}. Of {checked}, {} without any.", plural(count, "finding"), self.ready.len())
+                let named = self.namespaces.len() - self.ready.len();
+                write!(f, "{findings}{}, naming {named} of {checked}.", plural(count, "finding"))
             }
         }
     }
