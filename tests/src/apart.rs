@@ -3,14 +3,10 @@
 use std::{fs, net::TcpStream};
 
 use scratch_ports::free_port;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use crate::{
-    certificates::Authority,
-    cli,
-    pages::Metrics,
-    server::Server,
-    stores::{self, Datastore},
+    certificates::Authority, cli, config::Config, launch::Launch, pages::Metrics, server::Server, stores::Datastore,
     wait, written,
 };
 
@@ -119,7 +115,7 @@ impl Apart {
     /// Start a process for each of these services, on these stores.
     #[must_use]
     pub fn start_on(name: &str, stores: &[&Datastore], services: &[&'static str]) -> Self {
-        Start::of("a", name, services).each(&stores[0].name, |_| String::new(), |config| stores::with(&config, stores))
+        Start::of("a", name, services).each(&stores[0].name, |config, _| config.stores(stores))
     }
 
     /// The database that all hosts share.
@@ -241,15 +237,17 @@ impl<'a> Start<'a> {
                 "{{pluginName: postgres12, databaseName: {database}, connectProtocol: unix, connectAddr: '{socket}', user: {user}, maxConns: 8}}"
             )
         };
-        self.each(&database, sql, |config| config)
+        self.each(&database, |config, host| config.set("sql", sql(host)))
     }
 
-    fn each(self, database: &str, sql: impl Fn(u16) -> String, change: impl Fn(String) -> String) -> Apart {
+    /// `with_stores` gives the configuration of the host with this number its stores.
+    fn each(self, database: &str, with_stores: impl Fn(Config, u16) -> Config) -> Apart {
         let Self { cluster, name, services, global, base, is_probed } = self;
         let hosts = services.iter().zip(0..).map(|(service, number)| {
-            let config = change(config(cluster, service, &sql(number), base, base + PORTS * number) + global);
-            let port = (service.contains("frontend") && is_probed).then_some(base + PORTS * number);
-            (*service, Server::meridian_service(&format!("{name}-{number}-{service}"), &config, service, port))
+            let config = with_stores(config(cluster, service, base, base + PORTS * number).global(global), number);
+            let launch = Launch::server(&config).arguments(["--services", service]);
+            let launch = if service.contains("frontend") && is_probed { launch } else { launch.without_clients() };
+            (*service, Server::start(&format!("{name}-{number}-{service}"), launch))
         });
         Apart { hosts: hosts.collect(), database: database.to_owned(), base }
     }
@@ -275,38 +273,19 @@ fn internode(authority: &Authority) -> String {
 const REFRESH: &str = "    refreshInterval: 200ms\n";
 
 /// The configuration file of a process whose ports start at `port`, in a cluster whose first process is at `first`.
-fn config(cluster: &str, service: &str, sql: &str, first: u16, port: u16) -> String {
-    let version = if cluster == "a" { 1 } else { 2 };
-    let (internal, gossip, metrics, http) = (port + INTERNAL, port + 20, port + METRICS, port + HTTP);
+fn config(cluster: &str, service: &str, first: u16, port: u16) -> Config {
+    let (internal, gossip, http) = (port + INTERNAL, port + 20, port + HTTP);
+    let mut services = json!({});
+    services["frontend"]["rpc"] =
+        json!({"grpcPort": port, "httpPort": http, "membershipPort": gossip, "bindOnLocalHost": true});
     // A process with several services listens on the ports of the first.
-    let own = match service.split(',').next().unwrap_or(service) {
-        "frontend" => format!("  internal-frontend: {{rpc: {{grpcPort: {internal}, bindOnLocalHost: true}}}}"),
+    match service.split(',').next().unwrap_or(service) {
+        "frontend" => services["internal-frontend"]["rpc"] = json!({"grpcPort": internal, "bindOnLocalHost": true}),
         other => {
-            format!("  {other}: {{rpc: {{grpcPort: {internal}, membershipPort: {gossip}, bindOnLocalHost: true}}}}")
+            services[other]["rpc"] = json!({"grpcPort": internal, "membershipPort": gossip, "bindOnLocalHost": true})
         }
-    };
-    format!(
-        "log: {{stdout: true, level: info}}
-persistence:
-  defaultStore: default
-  visibilityStore: default
-  numHistoryShards: 16
-  datastores: {{default: {{sql: {sql}}}}}
-services:
-  frontend: {{rpc: {{grpcPort: {port}, httpPort: {http}, membershipPort: {gossip}, bindOnLocalHost: true}}}}
-{own}
-clusterMetadata:
-  enableGlobalNamespace: true
-  failoverVersionIncrement: 10
-  masterClusterName: {cluster}
-  currentClusterName: {cluster}
-  clusterInformation:
-    {cluster}: {{enabled: true, initialFailoverVersion: {version}, rpcName: frontend, rpcAddress: \"127.0.0.1:{first}\"}}
-dcRedirectionPolicy: {{policy: all-apis-forwarding}}
-global:
-  metrics: {{prometheus: {{listenAddress: \"127.0.0.1:{metrics}\"}}}}
-"
-    )
+    }
+    Config::host(cluster, first, &services, port + METRICS).shards(16)
 }
 
 fn user(database: &str, host: u16) -> String {

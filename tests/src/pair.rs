@@ -1,15 +1,14 @@
 //! Two `meridian server` processes, from the example files that operators start from.
 
-use std::{fs, path::Path};
-
-use scratch_ports::free_port;
 use scratch_postgres::link::Link;
 
 use crate::{
+    certificates::Environment,
     cli,
+    config::{Config, address},
     proxy::Proxy,
     server::Server,
-    stores::{self, Datastore},
+    stores::Datastore,
 };
 
 /// Where the clusters keep their data.
@@ -28,7 +27,7 @@ pub enum Keep {
 /// When an example cannot be read, or its cluster does not start.
 #[must_use]
 pub fn start(name: &str, keep: Keep) -> [Server; 2] {
-    start_as(name, |cluster| example(cluster, keep))
+    start_as(name, |config| selective(kept(config, keep)))
 }
 
 /// Like [`start`], but with the examples unchanged except for their ports.
@@ -38,7 +37,7 @@ pub fn start(name: &str, keep: Keep) -> [Server; 2] {
 /// As [`start`].
 #[must_use]
 pub fn start_as_deployed(name: &str) -> [Server; 2] {
-    start_as(name, |cluster| deployed(&format!("cluster-{cluster}.yaml")))
+    start_as(name, |config| config)
 }
 
 /// Like [`start`], with `more` appended to both configurations.
@@ -48,7 +47,7 @@ pub fn start_as_deployed(name: &str) -> [Server; 2] {
 /// As [`start`].
 #[must_use]
 pub fn start_with(name: &str, keep: Keep, more: &str) -> [Server; 2] {
-    start_as(name, |cluster| format!("{}{more}\n", example(cluster, keep)))
+    start_as(name, |config| selective(kept(config, keep)).append(more))
 }
 
 /// Like [`start`], with `more` added to the `global` section of both configurations.
@@ -58,7 +57,7 @@ pub fn start_with(name: &str, keep: Keep, more: &str) -> [Server; 2] {
 /// As [`start`].
 #[must_use]
 pub fn start_with_global(name: &str, keep: Keep, more: &str) -> [Server; 2] {
-    start_as(name, |cluster| example(cluster, keep).replace("global:\n", &format!("global:\n  {more}\n")))
+    start_as(name, |config| selective(kept(config, keep)).global(more))
 }
 
 /// Like [`start`], but each cluster forwards all APIs to the active cluster, as needed with workers in both.
@@ -68,7 +67,7 @@ pub fn start_with_global(name: &str, keep: Keep, more: &str) -> [Server; 2] {
 /// As [`start`].
 #[must_use]
 pub fn start_forwarding_all(name: &str, keep: Keep) -> [Server; 2] {
-    start_as(name, |cluster| forwarding_all(&example(cluster, keep)))
+    start_as(name, |config| forwarding_all(kept(config, keep)))
 }
 
 /// Like [`start_with`] on disk, with this many shards in each cluster.
@@ -78,25 +77,7 @@ pub fn start_forwarding_all(name: &str, keep: Keep) -> [Server; 2] {
 /// As [`start`].
 #[must_use]
 pub fn start_with_shards(name: &str, shards: usize, more: &str) -> [Server; 2] {
-    let (usual, base) = ("numHistoryShards: 4", free_port(4));
-    [("a", 33), ("b", 133)].map(|(cluster, port)| {
-        let text = moved(&example(cluster, Keep::OnDisk), base).replace(usual, &format!("numHistoryShards: {shards}"));
-        Server::meridian_from_file(&format!("{name}-{cluster}"), &format!("{text}{more}\n"), base + port)
-    })
-}
-
-fn forwarding_all(config: &str) -> String {
-    let (some, all) = ("policy: selected-apis-forwarding", "policy: all-apis-forwarding");
-    assert!(config.contains(some), "the example forwards something else: {config}");
-    config.replace(some, all)
-}
-
-fn start_as(name: &str, config: impl Fn(&str) -> String) -> [Server; 2] {
-    let base = free_port(4);
-    [("a", 33), ("b", 133)].map(|(cluster, port)| {
-        let text = moved(&config(cluster), base);
-        Server::meridian_from_file(&format!("{name}-{cluster}"), &text, base + port)
-    })
+    start_as(name, |config| selective(config).shards(shards).append(more))
 }
 
 /// Start the cluster `b` alone.
@@ -106,8 +87,7 @@ fn start_as(name: &str, config: impl Fn(&str) -> String) -> [Server; 2] {
 /// As [`start`].
 #[must_use]
 pub fn second(name: &str, keep: Keep) -> Server {
-    let base = free_port(4);
-    Server::meridian_from_file(&format!("{name}-b"), &moved(&example("b", keep), base), base + 133)
+    Server::with_config(&format!("{name}-b"), &example("b", keep))
 }
 
 /// Starts only cluster `a`, with `more` appended to its configuration.
@@ -117,9 +97,7 @@ pub fn second(name: &str, keep: Keep) -> Server {
 /// As [`start`].
 #[must_use]
 pub fn alone(name: &str, keep: Keep, more: &str) -> Server {
-    let base = free_port(4);
-    let text = format!("{}{more}\n", moved(&example("a", keep), base));
-    Server::meridian_from_file(name, &text, base + 33)
+    Server::with_config(name, &example("a", keep).append(more))
 }
 
 /// Starts only cluster `a`, with `more` added to its `global` section.
@@ -129,9 +107,7 @@ pub fn alone(name: &str, keep: Keep, more: &str) -> Server {
 /// As [`start`].
 #[must_use]
 pub fn alone_with_global(name: &str, keep: Keep, more: &str) -> Server {
-    let base = free_port(4);
-    let text = moved(&example("a", keep), base).replace("global:\n", &format!("global:\n  {more}\n"));
-    Server::meridian_from_file(name, &text, base + 33)
+    Server::with_config(name, &example("a", keep).global(more))
 }
 
 /// Starts only cluster `a`, with the given number of shards.
@@ -141,11 +117,7 @@ pub fn alone_with_global(name: &str, keep: Keep, more: &str) -> Server {
 /// As [`start`].
 #[must_use]
 pub fn alone_with_shards(name: &str, keep: Keep, shards: usize) -> Server {
-    let (base, usual) = (free_port(4), "numHistoryShards: 4");
-    let text = example("a", keep);
-    assert!(text.contains(usual), "the example has other shards: {text}");
-    let text = moved(&text, base).replace(usual, &format!("numHistoryShards: {shards}"));
-    Server::meridian_from_file(name, &text, base + 33)
+    Server::with_config(name, &example("a", keep).shards(shards))
 }
 
 /// Sets up a database and starts only cluster `a` on it, with `more` appended to its configuration.
@@ -175,12 +147,12 @@ pub fn third(name: &str, keep: Keep) -> Server {
 /// As [`third`].
 #[must_use]
 pub fn third_with_shards(name: &str, keep: Keep, shards: usize) -> Server {
-    let base = free_port(4);
-    let text = moved(&example("b", keep), base).replace("numHistoryShards: 4", &format!("numHistoryShards: {shards}"));
-    let text = text.replace("cluster-b.db", "cluster-c.db").replace("ClusterName: b", "ClusterName: c");
-    let text =
-        text.replace("b: {enabled: true, initialFailoverVersion: 2", "c: {enabled: true, initialFailoverVersion: 3");
-    Server::meridian_from_file(&format!("{name}-c"), &text, base + 133)
+    let config = example("b", keep)
+        .shards(shards)
+        .replace("cluster-b.db", "cluster-c.db")
+        .replace("ClusterName: b", "ClusterName: c")
+        .replace("b: {enabled: true, initialFailoverVersion: 2", "c: {enabled: true, initialFailoverVersion: 3");
+    Server::with_config(&format!("{name}-c"), &config)
 }
 
 /// Register a namespace that is in both clusters, and active in `a`.
@@ -192,18 +164,6 @@ pub fn register(a: &Server, name: &str) {
     let command = "operator namespace create --global --cluster a --cluster b --active-cluster a --retention 3d -n";
     let words: Vec<_> = command.split(' ').chain([name]).collect();
     let _ = cli::temporal(a.address(0), &words).ok();
-}
-
-fn example(cluster: &str, keep: Keep) -> String {
-    // Most tests need to see each cluster's own state.
-    let text = deployed(&format!("cluster-{cluster}.yaml")).replace("all-apis-forwarding", "selected-apis-forwarding");
-    if keep == Keep::InMemory { text.replace("mode: rwc", "mode: memory") } else { text }
-}
-
-/// Reads a file from `deploy`.
-pub(crate) fn deployed(name: &str) -> String {
-    let example = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy").join(name);
-    fs::read_to_string(&example).unwrap_or_else(|error| panic!("{}: {error}", example.display()))
 }
 
 /// Sets up a database and starts cluster `a` or `b` on it.
@@ -223,9 +183,7 @@ pub fn on_postgres(name: &str, cluster: &str, server: &scratch_postgres::Server,
 /// As [`on_postgres`].
 #[must_use]
 pub fn on_linked_postgres(name: &str, link: &Link, server: &scratch_postgres::Server, database: &str) -> Server {
-    let place = format!("connectAddr: '127.0.0.1:{}', user: meridian", link.port());
-    let sql = format!("pluginName: postgres12, databaseName: {database}, connectProtocol: tcp, {place}");
-    on_database(name, "a", &server.url(database), &sql, "")
+    on_database(name, "a", &server.url(database), &linked_postgres(link, database), "")
 }
 
 /// Starts both clusters like [`start_forwarding_all`], with `a` on PostgreSQL through `link` and `b` on disk.
@@ -240,17 +198,10 @@ pub fn start_forwarding_all_on_linked_postgres(
     server: &scratch_postgres::Server,
     database: &str,
 ) -> [Server; 2] {
-    let place = format!("connectAddr: '127.0.0.1:{}', user: meridian", link.port());
-    let sql = format!("pluginName: postgres12, databaseName: {database}, connectProtocol: tcp, {place}");
-    let a = start_on_database(name, "a", &server.url(database), &sql, &forwarding_all(&example("a", Keep::OnDisk)));
-    let base = free_port(4);
-    let b = moved(&forwarding_all(&example("b", Keep::OnDisk)), base);
-    [a, Server::meridian_from_file(&format!("{name}-b"), &b, base + 133)]
-}
-
-fn postgres(server: &scratch_postgres::Server, database: &str) -> String {
-    let place = format!("connectAddr: '{}', user: meridian", server.folder().display());
-    format!("pluginName: postgres12, databaseName: {database}, connectProtocol: unix, {place}")
+    set_up(&server.url(database));
+    let a = forwarding_all(Config::example("a")).set("sql", linked_postgres(link, database));
+    let a = Server::with_config(&format!("{name}-a"), &a);
+    [a, Server::with_config(&format!("{name}-b"), &forwarding_all(Config::example("b")))]
 }
 
 /// Starts cluster `a` on MariaDB, connected through `link`.
@@ -260,9 +211,7 @@ fn postgres(server: &scratch_postgres::Server, database: &str) -> String {
 /// As [`on_postgres`].
 #[must_use]
 pub fn on_linked_mariadb(name: &str, link: &Link, server: &scratch_mariadb::Server, database: &str) -> Server {
-    let place = format!("connectAddr: '127.0.0.1:{}', user: root", link.port());
-    let sql = format!("pluginName: mysql8, databaseName: {database}, connectProtocol: tcp, {place}");
-    on_database(name, "a", &server.url(database), &sql, "")
+    on_database(name, "a", &server.url(database), &sql("mysql8", database, "tcp", &address(link.port()), "root"), "")
 }
 
 /// Like [`on_postgres`], on MariaDB.
@@ -272,34 +221,16 @@ pub fn on_linked_mariadb(name: &str, link: &Link, server: &scratch_mariadb::Serv
 /// As [`on_postgres`].
 #[must_use]
 pub fn on_mariadb(name: &str, cluster: &str, server: &scratch_mariadb::Server, database: &str) -> Server {
-    let place = format!("connectAddr: '{}', user: root", server.socket().display());
-    let sql = format!("pluginName: mysql8, databaseName: {database}, connectProtocol: unix, {place}");
+    let sql = sql("mysql8", database, "unix", &server.socket().display().to_string(), "root");
     on_database(name, cluster, &server.url(database), &sql, "")
 }
 
-fn on_database(name: &str, cluster: &str, url: &str, sql: &str, more: &str) -> Server {
-    start_on_database(name, cluster, url, sql, &format!("{}\n{more}", example(cluster, Keep::OnDisk)))
-}
-
-fn start_on_database(name: &str, cluster: &str, url: &str, sql: &str, config: &str) -> Server {
-    let _ = cli::meridian(&["schema", "setup", "--store", url]).ok();
-    let base = free_port(4);
-    let port = if cluster == "a" { 33 } else { 133 };
-    let sql = format!("      sql: {{{sql}}}");
-    let text = moved(config, base);
-    let lines = text.lines().map(|line| if line.trim_start().starts_with("sql:") { sql.as_str() } else { line });
-    let text = format!("{}\n", lines.collect::<Vec<_>>().join("\n"));
-    assert!(text.contains("connectProtocol"), "the example of {cluster} has no line for sql: {text}");
-    Server::meridian_from_file(&format!("{name}-{cluster}"), &text, base + port)
-}
-
-/// Starts one of the clusters on these stores (see [`stores::with`]), with `more` appended to its configuration. It
+/// Starts one of the clusters on these stores (see [`crate::stores::with`]), with `more` appended to its configuration. It
 /// forwards all APIs to the active cluster.
 #[must_use]
 pub fn on_stores(name: &str, cluster: &str, stores: &[&Datastore], more: &str) -> Server {
-    let base = free_port(4);
-    let text = stores::with(&moved(&forwarding_all(&example(cluster, Keep::OnDisk)), base), stores) + more;
-    Server::meridian_from_file(&format!("{name}-{cluster}"), &text, base + if cluster == "a" { 33 } else { 133 })
+    let config = forwarding_all(Config::example(cluster)).stores(stores).append(more);
+    Server::with_config(&format!("{name}-{cluster}"), &config)
 }
 
 /// Adds each cluster to the other as a peer, as an operator does.
@@ -331,47 +262,56 @@ pub fn join_by_links(a: &Server, b: &Server) -> [Proxy; 2] {
 ///
 /// When it refuses.
 pub fn introduce(address: &str, peer: &str) {
+    introduce_as(&Environment::default(), address, peer);
+}
+
+/// Like [`introduce`], with an operator's credentials.
+pub(crate) fn introduce_as(operator: &Environment, address: &str, peer: &str) {
     let frontend = format!("--frontend-address={peer}");
     let command = ["operator", "cluster", "upsert", &frontend, "--enable-connection", "--enable-replication"];
-    let _ = cli::temporal(address, &command).ok();
+    let _ = cli::temporal_with(operator, &[&command[..], &["--address", address]].concat()).ok();
 }
 
-/// Returns the text with its ports (69xx and 72xx for `a`, 79xx and 82xx for `b`) moved to the blocks starting at
-/// `base`.
-pub(crate) fn moved(text: &str, base: u16) -> String {
-    let place = |word: &str| match word.parse::<u16>() {
-        Ok(port) => match port / 100 {
-            72 => (base + port % 100).to_string(),
-            82 => (base + 100 + port % 100).to_string(),
-            69 => (base + 200 + port % 100).to_string(),
-            79 => (base + 300 + port % 100).to_string(),
-            _ => word.to_owned(),
-        },
-        Err(_) => word.to_owned(),
-    };
-    let mut moved = String::new();
-    let mut rest = text;
-    while !rest.is_empty() {
-        let digits = rest.starts_with(|first: char| first.is_ascii_digit());
-        let end = rest.find(|next: char| next.is_ascii_digit() != digits).unwrap_or(rest.len());
-        moved += &place(&rest[..end]);
-        rest = &rest[end..];
-    }
-    moved
+fn start_as(name: &str, change: impl Fn(Config) -> Config) -> [Server; 2] {
+    let [a, b] = Config::examples(".");
+    [("a", a), ("b", b)].map(|(cluster, config)| Server::with_config(&format!("{name}-{cluster}"), &change(config)))
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+fn example(cluster: &str, keep: Keep) -> Config {
+    selective(kept(Config::example(cluster), keep))
+}
 
-    #[test]
-    fn only_ports_move() {
-        check("grpcPort: 7233, x: \"127.0.0.1:8243\", y: 6933", "grpcPort: 20033, x: \"127.0.0.1:20143\", y: 20233");
-        check("30s 172800 10", "30s 172800 10");
-    }
+fn kept(config: Config, keep: Keep) -> Config {
+    if keep == Keep::InMemory { config.replace("mode: rwc", "mode: memory") } else { config }
+}
 
-    #[track_caller]
-    fn check(text: &str, expected: &str) {
-        assert_eq!(moved(text, 20_000), expected);
-    }
+/// Forwards only some APIs, because most tests need to see each cluster's own state.
+fn selective(config: Config) -> Config {
+    config.set("dcRedirectionPolicy", "{policy: selected-apis-forwarding}")
+}
+
+fn forwarding_all(config: Config) -> Config {
+    config.set("dcRedirectionPolicy", "{policy: all-apis-forwarding}")
+}
+
+fn on_database(name: &str, cluster: &str, url: &str, sql: &str, more: &str) -> Server {
+    set_up(url);
+    Server::with_config(&format!("{name}-{cluster}"), &example(cluster, Keep::OnDisk).set("sql", sql).append(more))
+}
+
+fn set_up(url: &str) {
+    let _ = cli::meridian(&["schema", "setup", "--store", url]).ok();
+}
+
+fn postgres(server: &scratch_postgres::Server, database: &str) -> String {
+    sql("postgres12", database, "unix", &server.folder().display().to_string(), "meridian")
+}
+
+fn linked_postgres(link: &Link, database: &str) -> String {
+    sql("postgres12", database, "tcp", &address(link.port()), "meridian")
+}
+
+fn sql(plugin: &str, database: &str, protocol: &str, address: &str, user: &str) -> String {
+    let place = format!("connectProtocol: {protocol}, connectAddr: '{address}', user: {user}");
+    format!("{{pluginName: {plugin}, databaseName: {database}, {place}}}")
 }

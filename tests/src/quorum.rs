@@ -1,14 +1,10 @@
 //! Two clusters and a witness that decide together where a namespace is active.
 
-use std::{fs, path::PathBuf, process::Command};
-
-use scratch_ports::free_port;
-
 use crate::{
     cli,
+    config::Config,
+    launch::Launch,
     pair::{self, Keep},
-    process::Process,
-    provision,
     proxy::Proxy,
     server::Server,
     wait,
@@ -27,11 +23,10 @@ pub struct Quorum {
 
 /// A process of `meridian witness`.
 #[derive(Debug)]
-pub struct Witness {
-    folder: PathBuf,
-    address: String,
-    process: Process,
-}
+pub struct Witness(Server);
+
+/// The database of a witness, in the witness's folder.
+const WITNESS_DATABASE: &str = "w.db";
 
 impl Quorum {
     /// Starts the clusters and the witness, and forms a quorum.
@@ -105,8 +100,7 @@ impl Quorum {
 
     /// Kills cluster `a`, and removes its database.
     pub fn lose_disk_of_a(&mut self) {
-        self.a.kill();
-        remove_database(&self.a.folder().join("cluster-a.db"));
+        self.a.lose_database("cluster-a.db");
     }
 
     /// Waits until cluster `b` reports `cluster` as the namespace's active cluster.
@@ -138,60 +132,39 @@ impl Witness {
     /// As [`Self::start`].
     #[must_use]
     pub fn start_with(name: &str, more: &str) -> Self {
-        let (folder, port) = (provision::scratch(name), free_port(1));
-        let address = format!("127.0.0.1:{port}");
-        let place = format!("name: w, rpcAddress: '{address}', grpcPort: {port}, bindOnLocalHost: true, file: w.db");
-        fs::write(folder.join("witness.yaml"), format!("witness: {{{place}}}\n{more}\n"))
-            .expect("write the configuration");
-        let process = launch(&folder);
-        Self { folder, address, process }
+        Self(Server::start(name, Launch::witness(&Config::witness(WITNESS_DATABASE).append(more))))
     }
 
     /// The listen address.
     #[must_use]
     pub fn address(&self) -> &str {
-        &self.address
+        self.0.address(0)
     }
 
     /// Its process id.
     #[must_use]
     pub fn id(&self) -> u32 {
-        self.process.id()
+        self.0.process().id()
     }
 
     /// The witness's log.
     #[must_use]
     pub fn log(&self) -> String {
-        fs::read_to_string(self.folder.join("log")).unwrap_or_default()
+        self.0.log()
     }
 
     /// `kill -9`.
     pub fn kill(&mut self) {
-        self.process.kill();
+        self.0.kill();
     }
 
     /// Restarts the witness with its stored state.
     pub fn restart(&mut self) {
-        self.process = launch(&self.folder);
+        self.0.restart();
     }
 
     /// Kills it, and removes its file.
     pub fn lose_disk(&mut self) {
-        self.kill();
-        remove_database(&self.folder.join("w.db"));
-    }
-}
-
-fn launch(folder: &PathBuf) -> Process {
-    let mut command = Command::new(provision::meridian());
-    command.args(["witness", "--config", "witness.yaml"]).current_dir(folder);
-    Process::start(command, &folder.join("log"), false)
-}
-
-fn remove_database(file: &std::path::Path) {
-    fs::remove_file(file).expect("the database exists");
-    for suffix in ["-wal", "-shm"] {
-        // They exist only after a crash.
-        let _ = fs::remove_file(format!("{}{suffix}", file.display()));
+        self.0.lose_database(WITNESS_DATABASE);
     }
 }

@@ -1,19 +1,17 @@
 //! Two `meridian server` processes that authenticate callers, from the example files that operators start from.
 
 use std::{
-    fs,
     path::{Path, PathBuf},
     process::Command,
 };
 
-use scratch_ports::free_port;
-
 use crate::{
     certificates::{Authority, Environment},
     cli,
+    config::{Config, address},
+    launch::{Launch, Readiness},
     pages::Metrics,
-    pair::{deployed, moved},
-    provision,
+    pair, provision,
     server::Server,
     wait,
 };
@@ -22,7 +20,6 @@ use crate::{
 #[derive(Debug)]
 pub struct Secured {
     server: Server,
-    address: String,
     metrics: String,
     certificates: PathBuf,
 }
@@ -52,17 +49,16 @@ pub fn pair_with(name: &str, authority: Option<&Authority>, more: &str) -> [Secu
         }
         None => made_by_the_example(name),
     };
-    let base = free_port(4);
-    [("a", 33), ("b", 133)].map(|(cluster, port)| {
-        let text = moved(&deployed(&format!("tls/cluster-{cluster}.yaml")), base);
-        let text = text.replace("refreshInterval: 10s", "refreshInterval: 200ms");
-        let text = ["ca.pem", &format!("{cluster}.pem"), &format!("{cluster}.key")].iter().fold(text, |text, file| {
-            let [list, value] = ["[", " "].map(|before| (format!("{before}{file}"), before));
-            [list, value].iter().fold(text, |text, (from, before)| {
-                text.replace(from, &format!("{before}{}", certificates.join(file).display()))
-            })
-        });
-        Secured::start(&format!("{name}-{cluster}"), &text, more, base + port, certificates.clone())
+    let [a, b] = Config::examples("tls");
+    [("a", a), ("b", b)].map(|(cluster, config)| {
+        let path = |file: &str| certificates.join(file).display().to_string();
+        let (certificate, key) = (format!("{cluster}.pem"), format!("{cluster}.key"));
+        let config = config
+            .replace("refreshInterval: 10s", "refreshInterval: 200ms")
+            .replace("[ca.pem", &format!("[{}", path("ca.pem")))
+            .replace(&format!(" {certificate}"), &format!(" {}", path(&certificate)))
+            .replace(&format!(" {key}"), &format!(" {}", path(&key)));
+        Secured::start(&format!("{name}-{cluster}"), &config.global(more), certificates.clone())
     })
 }
 
@@ -73,11 +69,9 @@ pub fn pair_with(name: &str, authority: Option<&Authority>, more: &str) -> [Secu
 /// As [`pair`].
 #[must_use]
 pub fn pair_without_tls(name: &str, more: &str) -> [Secured; 2] {
-    let base = free_port(4);
-    [("a", 33), ("b", 133)].map(|(cluster, port)| {
-        let text = moved(&deployed(&format!("cluster-{cluster}.yaml")), base);
-        Secured::start(&format!("{name}-{cluster}"), &text, more, base + port, PathBuf::new())
-    })
+    let [a, b] = Config::examples(".");
+    [("a", a), ("b", b)]
+        .map(|(cluster, config)| Secured::start(&format!("{name}-{cluster}"), &config.global(more), PathBuf::new()))
 }
 
 /// The cluster `a` alone, without TLS.
@@ -87,8 +81,7 @@ pub fn pair_without_tls(name: &str, more: &str) -> [Secured; 2] {
 /// As [`pair`].
 #[must_use]
 pub fn alone_without_tls(name: &str, more: &str) -> Secured {
-    let base = free_port(4);
-    Secured::start(name, &moved(&deployed("cluster-a.yaml"), base), more, base + 33, PathBuf::new())
+    Secured::start(name, &Config::example("a").global(more), PathBuf::new())
 }
 
 /// Runs `deploy/tls/certificates.sh` and returns its output folder.
@@ -106,11 +99,8 @@ fn made_by_the_example(name: &str) -> PathBuf {
 ///
 /// When one refuses.
 pub fn join(a: &Secured, b: &Secured, operator: &Environment) {
-    for (here, there) in [(a, b), (b, a)] {
-        let frontend = format!("--frontend-address={}", there.address);
-        let command = ["operator", "cluster", "upsert", &frontend, "--enable-connection", "--enable-replication"];
-        let _ = cli::temporal_with(operator, &[&command[..], &["--address", &here.address]].concat()).ok();
-    }
+    pair::introduce_as(operator, a.address(), b.address());
+    pair::introduce_as(operator, b.address(), a.address());
 }
 
 /// Create the namespace `default`, active in `a`, and wait until `b` knows it.
@@ -121,8 +111,8 @@ pub fn join(a: &Secured, b: &Secured, operator: &Environment) {
 pub fn register(a: &Secured, b: &Secured, operator: &Environment) {
     let create = ["operator", "namespace", "create", "--namespace=default", "--global", "--cluster=a", "--cluster=b"];
     let _ =
-        cli::temporal_with(operator, &[&create[..], &["--active-cluster=a", "--address", &a.address]].concat()).ok();
-    let describe = ["operator", "namespace", "describe", "--namespace=default", "--address", &b.address];
+        cli::temporal_with(operator, &[&create[..], &["--active-cluster=a", "--address", a.address()]].concat()).ok();
+    let describe = ["operator", "namespace", "describe", "--namespace=default", "--address", b.address()];
     wait::until("the namespace on b", || {
         let described = cli::temporal_with(operator, &describe);
         if described.success { Ok(()) } else { Err(described.err) }
@@ -144,20 +134,15 @@ pub fn replace(servers: [&Secured; 2], change: impl FnOnce()) {
 }
 
 impl Secured {
-    /// Starts a server with a configuration, with `more` added to its `global` section.
-    fn start(name: &str, text: &str, more: &str, port: u16, certificates: PathBuf) -> Self {
-        let text = text.replace("global:\n", &format!("global:\n  {more}\n"));
-        let server = Server::meridian_without_probe(name, &text);
-        let at = |port: u16| format!("127.0.0.1:{port}");
-        let started = Self { server, address: at(port), metrics: at(port + 20), certificates };
-        started.until_logged(r#""message":"started""#);
-        started
+    fn start(name: &str, config: &Config, certificates: PathBuf) -> Self {
+        let server = Server::start(name, Launch::server(config).ready_when(Readiness::LogsStart));
+        Self { server, metrics: address(config.port() + 20), certificates }
     }
 
     /// The gRPC address.
     #[must_use]
     pub fn address(&self) -> &str {
-        &self.address
+        self.server.address(0)
     }
 
     /// The process id.
@@ -175,17 +160,13 @@ impl Secured {
 
     /// Waits until the log contains a text.
     pub fn until_logged(&self, needle: &str) {
-        wait::until(&format!("{needle} in the log"), || match self.count(needle) {
-            0 => Err(self.server.process().log_tail()),
-            _ => Ok(()),
-        });
+        self.server.until_logged(needle);
     }
 
     /// The number of log lines that contain a text.
     #[must_use]
     pub fn count(&self, needle: &str) -> usize {
-        let text = fs::read_to_string(self.server.folder().join("log")).unwrap_or_default();
-        text.lines().filter(|line| line.contains(needle)).count()
+        self.server.count_logged(needle)
     }
 
     /// A metric from `/metrics`, summed over all labels.
@@ -201,8 +182,6 @@ impl Secured {
     /// Restarts the server, which loads the current certificates.
     pub fn restart(&mut self) {
         assert!(self.server.stop().success(), "{}", self.server.process().log_tail());
-        let before = self.count(r#""message":"started""#);
         self.server.restart();
-        wait::until_eq(&(before + 1), || self.count(r#""message":"started""#));
     }
 }

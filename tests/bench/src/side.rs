@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clap::ValueEnum;
 use serde::Serialize;
-use tests::server::{ON_DISK, Server};
+use tests::{dev::ON_DISK, server::Server};
 
 use crate::{
     Options, checkpoint,

@@ -53,7 +53,7 @@ async fn limits_follow_their_file() {
     assert_eq!(refused("other").await, None);
 
     write("frontend.namespaceRPS: [{value: several}]");
-    let log = || fs::read_to_string(server.folder().join("log")).unwrap_or_default();
+    let log = || server.log();
     wait::until("a line about the file", || {
         match log().contains("invalid dynamic configuration; keeping the previous one") {
             true => Ok(()),
@@ -134,7 +134,7 @@ impl Limited {
     }
 
     fn log(&self) -> String {
-        fs::read_to_string(self.server.folder().join("log")).unwrap_or_default()
+        self.server.log()
     }
 
     /// Wait until a line of the log has all these words.

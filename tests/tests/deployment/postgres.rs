@@ -5,6 +5,7 @@ use serde_json::json;
 use tests::{
     certificates::Environment,
     cli::{meridian, meridian_with},
+    config::Config,
     provision,
 };
 
@@ -55,19 +56,12 @@ fn a_server_refuses_a_database_that_is_not_prepared() {
     let name = server.create();
     let folder = provision::scratch("unprepared");
     let file = folder.join("cluster.yaml");
-    let example = include_str!("../../../deploy/cluster-a.yaml");
     let sql = format!(
-        "      sql: {{pluginName: postgres12, databaseName: {name}, connectProtocol: unix, connectAddr: '{}', \
+        "{{pluginName: postgres12, databaseName: {name}, connectProtocol: unix, connectAddr: '{}', \
          user: meridian, password: hunter2}}",
         server.folder().display()
     );
-    let lines = example.lines().map(|line| if line.trim_start().starts_with("sql:") { sql.as_str() } else { line });
-    let text = lines.collect::<Vec<_>>().join("\n");
-    // Any ports will do: the server refuses the database before it serves anything.
-    let base = scratch_ports::free_port(1);
-    let text = text.replace(": 7233", &format!(": {base}")).replace(": 7243", &format!(": {}", base + 10));
-    let text = text.replace("\"127.0.0.1:7253\"", &format!("\"127.0.0.1:{}\"", base + 20));
-    std::fs::write(&file, text).expect("write the configuration");
+    std::fs::write(&file, Config::example("a").set("sql", sql).text()).expect("write the configuration");
     let refused = meridian(&["server", "--config", file.to_str().expect("a path in UTF-8")]);
     assert_eq!(refused.code, Some(1), "{refused:?}");
     let said = format!("{}{}", refused.out, refused.err);

@@ -194,7 +194,7 @@ async fn hosts_reach_each_other_by_tls_alone() {
     RetryingClient::new(addresses.clone()).call("RegisterNamespace", request).await.expect("registered");
     let load = Load::on(&addresses);
     load.more(ACKS_PER_STEP).await;
-    let log = |server: &tests::server::Server| fs::read_to_string(server.folder().join("log")).unwrap_or_default();
+    let log = tests::server::Server::log;
 
     // An outsider's gossip is ignored, and its calls are refused.
     let port: u16 = addresses[0].rsplit_once(':').expect("a port").1.parse().expect("a number");
@@ -287,7 +287,7 @@ fn clusters_of_several_processes_reach_each_other_by_tls_alone() {
     fail_over_to("b", &a);
     fail_over_to("a", &b);
 
-    let log = |server: &tests::server::Server| fs::read_to_string(server.folder().join("log")).unwrap_or_default();
+    let log = tests::server::Server::log;
     let next = Authority::in_folder(ca.folder(), "next");
     let (old, new) = (ca.pem(), next.pem());
     for change in 0..3 {

@@ -184,7 +184,7 @@ fn moves(regions: &Regions, cluster: usize) -> Vec<Value> {
 /// The hosts of `a` that run the member, according to their logs.
 fn member_hosts(regions: &Regions) -> Vec<usize> {
     let runs_member = |host: &usize| {
-        let log = fs::read_to_string(regions.clusters[0].hosts[*host].1.folder().join("log")).unwrap_or_default();
+        let log = regions.clusters[0].hosts[*host].1.log();
         let last = log.lines().rfind(|line| line.contains("the cluster's quorum member"));
         last.is_some_and(|line| line.contains("this process runs"))
     };

@@ -46,7 +46,7 @@ async fn a_cluster_gets_more_and_fewer_shards_under_load() {
     until_equal(&servers[0]);
     for server in &servers {
         ledger.check(&Client::connect(server.address(0)).await.expect("connect").without_redirection()).await;
-        let log = std::fs::read_to_string(server.folder().join("log")).expect("read the log");
+        let log = server.log();
         assert!(!log.contains("quarantin") && !log.contains("panicked"), "{log}");
     }
     let _ = cli::meridian(&["failover", "default", "--to", "b", "--address", servers[0].address(0)]).ok();

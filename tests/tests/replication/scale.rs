@@ -122,7 +122,7 @@ async fn clusters_with_many_shards_stay_connected_and_fail_over() {
     });
     assert_eq!(BTreeSet::from_iter(work(&b, 20).await).len(), 20);
     for server in [a, b] {
-        let log = fs::read_to_string(server.folder().join("log")).expect("the log");
+        let log = server.log();
         assert!(!log.contains("transport error"), "a connection broke: {log}");
     }
 }

@@ -1,17 +1,21 @@
 //! One or two clusters of Meridian or of Temporal, from the same configuration, on one PostgreSQL server.
 
-use std::{
-    fs,
-    process::Command,
-    time::{Duration, Instant},
-};
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow, ensure};
 use clap::ValueEnum;
 use scratch_ports::free_port;
 use serde::Serialize;
 use serde_json::{Map, Value, json};
-use tests::{cli, pair, process::Process, provision, quorum::Witness, raw::Client};
+use tests::{
+    cli,
+    config::Config,
+    launch::{Launch, Readiness},
+    pair,
+    quorum::Witness,
+    raw::Client,
+    server::Server,
+};
 use tokio::task::block_in_place;
 
 use super::{database::Database, temporal};
@@ -44,7 +48,7 @@ pub(super) struct Deployment {
 }
 
 pub(super) struct Cluster {
-    pub(super) processes: Vec<Process>,
+    pub(super) processes: Vec<Server>,
     /// The frontend of each process.
     pub(super) addresses: Vec<String>,
     pub(super) database: String,
@@ -55,7 +59,7 @@ impl Deployment {
     pub(super) async fn start(side: Side, shape: Shape, replication: Replication) -> anyhow::Result<Self> {
         let mut deployment = Self { clusters: Vec::new(), witness: None, database: Database::start() };
         for name in &NAMES[..if replication == Replication::None { 1 } else { 2 }] {
-            deployment.clusters.push(Cluster::start(name, side, shape, &deployment.database).await?);
+            deployment.clusters.push(block_in_place(|| Cluster::start(name, side, shape, &deployment.database))?);
         }
         if let [a, b] = &deployment.clusters[..] {
             pair::introduce(&a.addresses[0], &b.addresses[0]);
@@ -131,7 +135,7 @@ impl Deployment {
 }
 
 impl Cluster {
-    async fn start(name: &str, side: Side, shape: Shape, database: &Database) -> anyhow::Result<Self> {
+    fn start(name: &str, side: Side, shape: Shape, database: &Database) -> anyhow::Result<Self> {
         let (databases, settings) = match side {
             Side::Temporal => (temporal::create_databases(database)?.to_vec(), temporal::settings()),
             Side::Meridian => {
@@ -145,63 +149,39 @@ impl Cluster {
         let first = free_port(shape.processes);
         let mut cluster = Self { processes: Vec::new(), addresses: Vec::new(), database: databases[0].clone() };
         for number in 0..shape.processes {
-            let (port, folder) = (first + 100 * number, provision::scratch(&format!("production-{name}-{number}")));
-            let mut config = configuration(name, first, port);
-            config["persistence"] = persistence(side, shape, database, &databases);
-            fs::write(folder.join("cluster.yaml"), config.to_string())?;
-            fs::write(folder.join("dynamic.yaml"), serde_json::to_string(&settings)?)?;
-            let mut command =
-                Command::new(if side == Side::Temporal { temporal::binary()? } else { provision::meridian() });
-            match side {
-                Side::Temporal => {
-                    command.args(["--config-file=cluster.yaml", "--allow-no-auth", "start"]).envs(temporal::VARIABLES)
-                }
-                Side::Meridian if shape.processes == 1 => command.args(["server", "--config=cluster.yaml"]),
-                Side::Meridian => command.args(["server", "--config=cluster.yaml", "--services", &SERVICES.join(",")]),
+            let config = configuration(name, first, first + 100 * number)
+                .set("persistence", persistence(side, shape, database, &databases));
+            let launch = match side {
+                Side::Temporal => Launch::configured(temporal::binary()?, &config)
+                    .arguments(["--config-file=cluster.yaml", "--allow-no-auth", "start"])
+                    .variables(temporal::VARIABLES),
+                Side::Meridian if shape.processes == 1 => Launch::server(&config),
+                Side::Meridian => Launch::server(&config).arguments(["--services", &SERVICES.join(",")]),
             };
-            command.current_dir(&folder);
-            let (mut process, address) =
-                (Process::start(command, &folder.join("log"), false), format!("127.0.0.1:{port}"));
-            let is_running = retry(async || match process.ended() {
-                Some(_) => Ok(false),
-                None => call(&address, "GetClusterInfo", json!({})).await.map(|_| true),
-            });
-            ensure!(is_running.await?, "a process has ended: {}", process.log_tail());
-            cluster.processes.push(process);
-            cluster.addresses.push(address);
+            let launch = launch
+                .file("dynamic.yaml", &serde_json::to_string(&settings)?)
+                .ready_when(Readiness::Answers("GetClusterInfo"));
+            let server = Server::start(&format!("production-{name}-{number}"), launch);
+            cluster.addresses.push(server.address(0).to_owned());
+            cluster.processes.push(server);
         }
         Ok(cluster)
     }
 
     /// The sum of a figure over the processes.
     pub(super) fn usage(&self, figure: fn(Usage) -> f64) -> anyhow::Result<f64> {
-        self.processes.iter().map(|process| Usage::of(process.id()).map(figure)).sum()
+        self.processes.iter().map(|server| Usage::of(server.process().id()).map(figure)).sum()
     }
 }
 
 /// The configuration of the process at `port`, in a cluster whose first process is at `first`.
-fn configuration(cluster: &str, first: u16, port: u16) -> Value {
+fn configuration(cluster: &str, first: u16, port: u16) -> Config {
     let rpc = |port: u16| json!({"rpc": {"grpcPort": port, "membershipPort": port + 10, "bindOnLocalHost": true}});
     let services = Map::from_iter(SERVICES.into_iter().zip(0..).map(|(name, at)| (name.into(), rpc(port + 20 * at))));
-    let version = if cluster == NAMES[0] { 1 } else { 2 };
-    let own = json!({"enabled": true, "initialFailoverVersion": version, "rpcAddress": format!("127.0.0.1:{first}")});
-    json!({
-        "log": {"stdout": true, "level": "warn"},
-        "global": {
-            "membership": {"broadcastAddress": "127.0.0.1"},
-            "metrics": {"prometheus": {"listenAddress": format!("127.0.0.1:{}", port + 80)}},
-        },
-        "services": services,
-        "clusterMetadata": {
-            "enableGlobalNamespace": true,
-            "failoverVersionIncrement": 10,
-            "masterClusterName": cluster,
-            "currentClusterName": cluster,
-            "clusterInformation": {cluster: own},
-        },
-        "dcRedirectionPolicy": {"policy": "all-apis-forwarding"},
-        "dynamicConfigClient": {"filepath": "dynamic.yaml", "pollInterval": "60s"},
-    })
+    Config::host(cluster, first, &services.into(), port + 80)
+        .set("log", "{stdout: true, level: warn}")
+        .global("membership: {broadcastAddress: 127.0.0.1}")
+        .append("dynamicConfigClient: {filepath: dynamic.yaml, pollInterval: 60s}")
 }
 
 /// The last of the databases has the visibility records.

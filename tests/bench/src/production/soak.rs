@@ -100,8 +100,8 @@ fn sample(deployment: &Deployment) -> anyhow::Result<[(&'static str, f64); 3]> {
     for cluster in &deployment.clusters {
         bytes += cluster.usage(|usage| usage.resident_bytes)?;
         rows += deployment.database.rows(&cluster.database)?;
-        for process in &cluster.processes {
-            files += fs::read_dir(format!("/proc/{}/fd", process.id()))?.count();
+        for server in &cluster.processes {
+            files += fs::read_dir(format!("/proc/{}/fd", server.process().id()))?.count();
         }
     }
     Ok([("megabytes", bytes / 1e6), ("open_files", files as f64), ("rows", rows)])

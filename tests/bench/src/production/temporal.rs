@@ -55,7 +55,7 @@ pub(super) fn settings() -> Value {
 }
 
 /// Trades memory for less garbage collection.
-pub(super) const VARIABLES: [(&str, &str); 2] = [("GOGC", "400"), ("GOMEMLIMIT", "2GiB")];
+pub(super) const VARIABLES: [&str; 2] = ["GOGC=400", "GOMEMLIMIT=2GiB"];
 
 fn output(command: &mut Command) -> anyhow::Result<Vec<u8>> {
     let output = command.current_dir("/").output().context("Temporal's server is built with Go")?;

@@ -10,12 +10,7 @@ use std::{
 };
 
 use serde_json::Value;
-use tests::{
-    provision,
-    raw::Refusal,
-    relay::Arrangement,
-    server::{Server, arrangement},
-};
+use tests::{dev::arrangement, provision, raw::Refusal, relay::Arrangement, server::Server};
 
 use super::{
     known, normal,

@@ -4,8 +4,8 @@
 
 use serde_json::{Map, Value, json};
 use tests::{
+    dev::arrangement,
     raw::{self, Refusal},
-    server::arrangement,
 };
 
 use super::side::Step;
