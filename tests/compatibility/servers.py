@@ -169,7 +169,7 @@ class Cluster(Server, Frontend):
 
     def set_dynamic(self, values: Json) -> None:
         """Give the cluster a dynamic configuration, before it starts."""
-        (self.folder / "dynamic.yaml").write_text(json.dumps({key: [{"value": values[key]}] for key in values}))
+        harness.write_config(self.folder / "dynamic.yaml", harness.dynamic_config(values))
         self.config["dynamicConfigClient"] = {"filepath": "dynamic.yaml"}
 
     def is_ready(self) -> bool:

@@ -11,7 +11,16 @@ import os
 
 from .cleanup import temporary_folder
 from .commands import capture, capture_async, describe, output, release_of, run
-from .configuration import VERSION_INCREMENT, Json, cluster_config, sqlite_store, witness_config, write_config
+from .configuration import (
+    VERSION_INCREMENT,
+    Json,
+    cluster_config,
+    dynamic_config,
+    example_config,
+    sqlite_store,
+    witness_config,
+    write_config,
+)
 from .databases import mariadb, postgres, postgres_on_socket
 from .network import Network
 from .ports import RECORDED_PORTS, free_port, free_ports, reserve_ports
@@ -23,10 +32,10 @@ from .waiting import DEADLINE, PATIENCE, Failed, eventually, expect, poll, until
 __all__ = [
     "DEADLINE", "Failed", "Json", "Network", "PATIENCE", "PROVISIONED", "Process", "RECORDED_PORTS", "REPOSITORY",
     "TESTS", "VERSION_INCREMENT", "capture", "capture_async", "clock_library", "cluster_config", "connect", "describe",
-    "earlier_meridian", "eventually", "expect", "free_port", "free_ports", "is_listening", "is_ready", "kill_piped",
-    "mariadb", "meridian", "output", "page", "poll", "postgres", "postgres_on_socket", "release_of", "reserve_ports",
-    "run", "sqlite_store", "start", "start_meridian", "start_piped", "temporary_folder", "tool", "until",
-    "witness_config", "write_config",
+    "dynamic_config", "earlier_meridian", "eventually", "example_config", "expect", "free_port", "free_ports",
+    "is_listening", "is_ready", "kill_piped", "mariadb", "meridian", "output", "page", "poll", "postgres",
+    "postgres_on_socket", "release_of", "reserve_ports", "run", "sqlite_store", "start", "start_meridian",
+    "start_piped", "temporary_folder", "tool", "until", "witness_config", "write_config",
 ]  # fmt: skip
 
 for _name in [name for name in os.environ if name.startswith("TEMPORAL_") or name.endswith("_STORE")]:

@@ -3,14 +3,23 @@
 Temporal's development server can do neither, so this runs its production server, built from the Go module.
 """
 
-import json
 import os
 
 from google.protobuf.duration_pb2 import Duration
 from temporalio.api.workflowservice.v1 import RegisterNamespaceRequest
 from temporalio.service import RPCError, RPCStatusCode
 
-from harness import PROVISIONED, expect, free_port, free_ports, output, until
+from harness import (
+    PROVISIONED,
+    cluster_config,
+    dynamic_config,
+    expect,
+    free_port,
+    free_ports,
+    output,
+    until,
+    write_config,
+)
 
 from . import temporal
 from .credentials import Credentials
@@ -32,9 +41,8 @@ class SecuredTemporal(temporal.Temporal):
         if not PROGRAM.exists():
             variables = os.environ | {"GOBIN": str(PROGRAM.parent), "CGO_ENABLED": "0"}
             await output("go", "install", f"go.temporal.io/server/cmd/server@v{VERSION}", cwd="/", env=variables)
-        settings = {key: [{"value": value}] for key, value in self.settings().items()}
-        (self.folder / "temporal-dynamic.yaml").write_text(json.dumps(settings))
-        (self.folder / "temporal.yaml").write_text(json.dumps(self.configuration(is_global)))
+        write_config(self.folder / "temporal-dynamic.yaml", dynamic_config(self.settings()))
+        write_config(self.folder / "temporal.yaml", self.configuration(is_global))
         self.launch([PROGRAM, "--config-file=temporal.yaml", "start", *(f"--service={it}" for it in SERVICES)])
         client = await until("Temporal", lambda: temporal.connect(self.address, **self.credentials.for_sdk()))
         request = RegisterNamespaceRequest(
@@ -54,30 +62,20 @@ class SecuredTemporal(temporal.Temporal):
         attributes = {"setup": "true", "cache": "private", "journal_mode": "wal", "synchronous": "0"}
         sql = {"pluginName": "sqlite", "databaseName": self.database.name, "connectAttributes": attributes}
         sql |= {"connectAddr": "localhost", "connectProtocol": "tcp", "maxConns": 1, "maxIdleConns": 1}
-        own = {"enabled": True, "initialFailoverVersion": 1, "rpcAddress": self.address}
         security = self.credentials.server(TEMPORAL)
         mutual = {**security["tls"]["frontend"], "client": {"rootCaFiles": ["ca.pem"], "serverName": TEMPORAL}}
         security["tls"]["internode"] = mutual
         # Without this, Temporal presents no client certificate.
         security["tls"]["remoteClusters"]["127.0.0.1"]["server"]["requireClientAuth"] = True
-        return {
+        config = cluster_config(
+            TEMPORAL, 1, self.port, self.address, {"sql": sql}, shards=self.options.shards, forwarding=self.forwarding
+        )
+        config["clusterMetadata"]["enableGlobalNamespace"] = is_global
+        config["clusterMetadata"]["clusterInformation"][TEMPORAL]["httpAddress"] = f"127.0.0.1:{self.http_port}"
+        return config | {
             "log": {"stdout": True, "level": "warn"},
             "global": {**security, "membership": {"broadcastAddress": "127.0.0.1"}},
-            "persistence": {
-                "defaultStore": "sql",
-                "visibilityStore": "sql",
-                "numHistoryShards": self.options.shards,
-                "datastores": {"sql": {"sql": sql}},
-            },
             "services": services,
-            "clusterMetadata": {
-                "enableGlobalNamespace": is_global,
-                "failoverVersionIncrement": 10,
-                "masterClusterName": TEMPORAL,
-                "currentClusterName": TEMPORAL,
-                "clusterInformation": {TEMPORAL: {**own, "httpAddress": f"127.0.0.1:{self.http_port}"}},
-            },
-            "dcRedirectionPolicy": {"policy": self.forwarding},
             "dynamicConfigClient": {"filepath": "temporal-dynamic.yaml", "pollInterval": "10s"},
         }
 

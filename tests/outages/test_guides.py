@@ -9,7 +9,6 @@ import itertools
 import logging
 import re
 import shlex
-import socket
 import time
 from dataclasses import dataclass, field
 
@@ -17,7 +16,7 @@ from temporalio import activity
 from temporalio.exceptions import ApplicationError
 from temporalio.worker import Worker
 
-from harness import TESTS, expect
+from harness import TESTS, expect, is_listening
 
 from .deployment import Deployment
 from .share_workflows import Order, echo
@@ -129,8 +128,7 @@ class Guide(Deployment):
 
     async def until_listening(self, name):
         async def connect():
-            with socket.socket() as probe:
-                expect(probe.connect_ex(("127.0.0.1", self.ports[name][0])) == 0, f"{name} does not listen")
+            expect(is_listening(self.ports[name][0]), f"{name} does not listen")
 
         await self.eventually(name, connect)
 

@@ -1,12 +1,10 @@
 """Two clusters of the real binary, started as operators start them."""
 
-import json
-import re
 from pathlib import Path
 
 from machine import tool
 
-from harness import REPOSITORY, free_ports, is_ready, meridian, poll, run, start_meridian
+from harness import example_config, free_ports, is_ready, meridian, poll, run, start_meridian, write_config
 
 
 class Cluster:
@@ -17,15 +15,7 @@ class Cluster:
         self.command = command or [meridian()]
         self.folder.mkdir()
         self.grpc, self.http, self.metrics = free_ports(test, 3)
-        text = (REPOSITORY / f"deploy/cluster-{name}.yaml").read_text()
-        first = {"a": 7233, "b": 8233}[name]
-        for port, own in [(first, self.grpc), (first + 10, self.http), (first + 20, self.metrics)]:
-            assert str(port) in text, f"the example of {name} has another port than {port}"
-            text = text.replace(str(port), str(own))
-        # What a worker began in one cluster, it may complete there after a failover.
-        if sql:
-            text = re.sub(r"sql: .*", lambda _: f"sql: {json.dumps(sql)}", text)
-        (self.folder / "cluster.yaml").write_text(text)
+        write_config(self.folder / "cluster.yaml", example_config(name, [self.grpc, self.http, self.metrics], sql))
         self.address = f"127.0.0.1:{self.grpc}"
         self.start()
 
