@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use simulations::{
+    durations::parse_key,
     plan::{Plan, StepKind},
     swarm,
-    written::{duration, read, write},
+    written::{read, write},
 };
 
 #[test]
@@ -43,12 +44,12 @@ fn an_invalid_plan_is_rejected_with_its_field_name() {
 
 #[test]
 fn times_are_read_as_people_and_programs_write_them() {
-    for nanos in [0, 1, 999, 1_500, 1_000_001, 60_000_000_000, u64::MAX] {
+    for nanos in [0, 1, 999, 1_500, 1_000_001, 60_000_000_000, i64::MAX.unsigned_abs()] {
         let time = Duration::from_nanos(nanos);
-        assert_eq!(duration(&format!("{time:?}")), Some(time));
+        assert_eq!(parse_key(&format!("{time:?}")), Some(time));
     }
-    assert_eq!(duration("1.5m"), Some(Duration::from_secs(90)));
-    for bad in ["", "90", "s", "-1s", "1.2.3s", "1d", "99999999999999999999999h"] {
-        assert_eq!(duration(bad), None, "{bad}");
+    assert_eq!(parse_key("1.5m"), Some(Duration::from_secs(90)));
+    for bad in ["", "90", "s", "-1s", "1.2.3s", "1y", "99999999999999999999999h"] {
+        assert_eq!(parse_key(bad), None, "{bad}");
     }
 }

@@ -346,7 +346,7 @@ impl VisibilityReader for EmptyVisibility {
 }
 
 /// A clock that follows the runtime's clock.
-pub(crate) fn clock() -> crate::Clock {
+pub(crate) fn clock() -> environment::Clock {
     let start = tokio::time::Instant::now();
     Arc::new(move || Timestamp::from_millis(1_700_000_000_000) + start.elapsed())
 }

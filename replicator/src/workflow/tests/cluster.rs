@@ -581,7 +581,7 @@ pub(super) fn event_summary(closed: &ClosedDraft) -> String {
 #[derive(Debug)]
 struct Quiesced;
 
-impl crate::workflow::transaction::draft::Quiescence for Quiesced {
+impl crate::workflow::transaction::surroundings::Quiescence for Quiesced {
     fn is_quiesced(&self, _: crate::ids::ClusterId, _: &Namespace, _: &WorkflowId) -> bool {
         true
     }

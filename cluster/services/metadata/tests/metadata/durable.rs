@@ -11,7 +11,7 @@ use proto::temporal::api::workflowservice::v1::UpdateNamespaceRequest;
 use replicator_types::time::Timestamp;
 use store::{Store, sqlite, sqlite::Location};
 
-use crate::world::{dial, own, registration, serve};
+use crate::world::{dial, own, registration, serve, without_quorum};
 
 #[tokio::test]
 async fn two_clusters_on_files_survive_a_restart() {
@@ -23,7 +23,7 @@ async fn two_clusters_on_files_survive_a_restart() {
         let (a_address, b_address) = (serve(a.clone()).await.to_string(), serve(b.clone()).await.to_string());
         a.join(Join { address: b_address, connection: true, ..Default::default() }).await.unwrap();
         b.join(Join { address: a_address, connection: true, ..Default::default() }).await.unwrap();
-        b.start();
+        b.start(without_quorum());
         calls.register(registration("alpha", &["a", "b"])).await.unwrap();
         appeared(&b, "alpha").await;
         while a_store.published_acks().await.unwrap().get("b") != Some(&0) {
@@ -48,7 +48,7 @@ async fn two_clusters_on_files_survive_a_restart() {
     let (b, _) = open(folder.path(), "b", 2).await;
     let address = serve(a.clone()).await.to_string();
     b.join(Join { address, connection: true, ..Default::default() }).await.unwrap();
-    b.start();
+    b.start(without_quorum());
     appeared(&b, "beta").await;
     let alpha = b.namespaces().get("alpha").unwrap();
     let alpha = if alpha.home().version.0 == 2 { alpha } else { b.namespaces().changed(&alpha).await.unwrap() };

@@ -117,7 +117,7 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(3);
 
 #[cfg(test)]
 mod tests {
-    use proto::meridian::failover::v1::Waiting;
+    use proto::meridian::failover::v1::{Waiting, handover_progress::Stage};
 
     use super::*;
 

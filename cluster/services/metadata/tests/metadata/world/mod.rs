@@ -60,9 +60,7 @@ impl Node {
         let address = listener.local_addr().unwrap();
         let own = own(name, id, address);
         let metadata = Metadata::open(ports(store.clone(), id as u64), own).await.unwrap();
-        metadata.start(std::sync::Arc::new(|_, _| {
-            Box::pin(async { Ok(metadata::Ruling::Ungoverned) })
-        }));
+        metadata.start(without_quorum());
         let stop = CancellationToken::new();
         let server = tonic::transport::Server::builder()
             .add_service(admin_of(&metadata))
@@ -260,4 +258,9 @@ impl ReplicationEndpoint for NoRuns {
 /// A channel that connects when it is first used.
 pub fn dial(address: &str) -> Channel {
     Endpoint::from_shared(format!("http://{address}")).expect("an address").connect_lazy()
+}
+
+/// The arbiter of a deployment in which no quorum governs any namespace.
+pub fn without_quorum() -> metadata::Arbiter {
+    Arc::new(|_, _| Box::pin(async { Ok(metadata::Ruling::Ungoverned) }))
 }
