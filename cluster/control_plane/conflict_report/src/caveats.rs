@@ -3,7 +3,7 @@
 use proto::meridian::divergence::v1::{Caveat, CaveatKind};
 use replicator::{namespace::Namespace, time::Timestamp};
 
-use crate::ConflictReport;
+use crate::report::ConflictReport;
 
 impl ConflictReport {
     pub(super) async fn caveats(&self, namespace: &Namespace) -> Vec<Caveat> {

@@ -15,8 +15,10 @@ use replicator::{
 use tokio::time::Instant;
 use tonic::Status;
 
-use super::{PAGE_TIME, events::item};
-use crate::ConflictReport;
+use crate::{
+    events::item,
+    report::{ConflictReport, PAGE_TIME},
+};
 
 /// Where a page of expired branches starts.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -115,7 +117,7 @@ mod tests {
     fn a_token_is_told_from_that_of_a_page_of_runs() {
         let (shard, key) = (ShardId(3), TaskKey { fire_time: Timestamp(7), id: TaskId(9) });
         assert_eq!(Position::from_token(&token(shard, key)), Some(Position { shard, after: Some(key) }));
-        assert_eq!(Position::from_token(&crate::token(shard, key.id)), None);
+        assert_eq!(Position::from_token(&crate::service::token(shard, key.id)), None);
         assert_eq!(Position::from_token(&[]), None);
     }
 }

@@ -34,9 +34,9 @@ use tokio::time::{Instant, timeout_at};
 use tonic::{Code, Request, Response, Status};
 
 use crate::{
-    ConflictReport,
     effects::{Entry, explanation},
     pages::{EVENT_PAGE_SIZE, Pages, decode},
+    report::ConflictReport,
 };
 
 impl LookupService for ConflictReport {

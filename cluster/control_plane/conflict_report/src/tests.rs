@@ -2,27 +2,32 @@
 
 use proto::{
     meridian::{
-        divergence::v1::{DiscardCause, EffectState, EventClass, Fate as EventOutcome},
+        divergence::v1::{Conflict, DiscardCause, EffectState, EventClass, Fate as EventOutcome, RunDivergence},
         internal::v1::LostClose,
     },
     temporal::api::{
         common::v1::{Callback, Link, WorkflowExecution, callback, link},
-        enums::v1::{ParentClosePolicy, WorkflowTaskFailedCause},
-        history::v1::*,
+        enums::v1::{ParentClosePolicy, WorkflowExecutionStatus, WorkflowTaskFailedCause},
+        history::v1::{history_event::Attributes, *},
     },
 };
 use replicator::{
-    divergence::InputOutcome,
+    divergence::{InputOutcome, InputResolution},
     history::event::event_type,
-    ids::{NamespaceId, RunKey},
+    ids::{EventId, NamespaceId, RunId, RunKey, ShardId, TaskId, WorkflowKey},
+    task::TaskKey,
+    time::Timestamp,
     workflow::conflicts::reapplied::LOST_REASON,
 };
+use tokio::time::Instant;
+use tonic::Status;
 
-use super::{
-    effects::{Effects, MAX_LISTED_EFFECTS},
-    events::MAX_LISTED_EVENTS,
-    lookups::records,
-    *,
+use crate::{
+    effects::{Collector, Effects, Loser, MAX_LISTED_EFFECTS},
+    events::{MAX_LISTED_EVENTS, add_event},
+    lookups::{before, records},
+    report::LOOKUP_TIME,
+    service::{decode_token, filter_by_winner, token},
 };
 
 /// The attributes of an event, with defaults for the other fields.

@@ -10,7 +10,7 @@ use replicator::{divergence::Conflict, ids::EventId, io::RunView, time::Timestam
 use tonic::Status;
 
 use super::{lookups::MAX_SEARCHED_EVENTS, pages::Pages};
-use crate::ConflictReport;
+use crate::report::ConflictReport;
 
 /// The workers of a losing branch by identity, each with the start of its last workflow task there.
 #[derive(Default)]
