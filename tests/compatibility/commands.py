@@ -55,7 +55,7 @@ def _walk(line: str) -> Iterator[str]:
     if done.returncode != 0:
         return
     yield line
-    for title, body in re.findall(r"(?m)^(\w[\w ]*):\n((?:(?: .*)?\n)*)", done.stdout):
+    for body in re.findall(r"(?m)^\w[\w ]*:\n((?:(?: .*)?\n)*)", done.stdout):
         # The help of `meridian` itself lists its commands under several headings.
         if re.match(r"  [a-z]", body):
             for name in re.findall(r"(?m)^  (\S+)", body):

@@ -195,7 +195,9 @@ def java_server(name: str) -> int:
     if not is_installed:
         raise unittest.SkipTest(f"{name} is not installed: run tests/provision.sh")
     port, folder = harness.free_port(PROCESS), harness.temporary_folder(PROCESS)
-    process = harness.start(PROCESS, folder, REPOSITORY / "tests/scratch_servers" / name, "run", installed, port, "data")
+    process = harness.start(
+        PROCESS, folder, REPOSITORY / "tests/scratch_servers" / name, "run", installed, port, "data"
+    )
     eventually(name, lambda: process.poll() is not None or harness.is_listening(port), seconds=600)
     assert process.poll() is None, f"{name} does not start:\n{(folder / 'log').read_text()}"
     return port

@@ -108,7 +108,7 @@ mod tests {
             "meridian failover shop --to b --dry-run",
             "meridian failover shop --to b --forced --yes",
             "meridian failover shop --to b --max-pause 1.5s --catch-up 1h30m",
-            "meridian replication conflicts -n shop",
+            "meridian replication conflicts shop",
             "meridian upgrade finalize -o json",
             "meridian migrate --from t.example:7233 -n shop -n bank --rate 50 --closed-within 7d --report report.json",
             "meridian migrate check --from t.example:7233 --all --from-tls-ca-path ca.pem --tls -o json",

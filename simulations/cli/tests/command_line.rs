@@ -118,7 +118,7 @@ fn usage_errors_are_reported_and_exit_with_2() {
     fs::write(&plan, "{\"seed\": 1}").unwrap();
     let corpus = folder.path().join("corpus.txt");
     fs::write(&corpus, "7 fine\nseven\n").unwrap();
-    refused(&["run", "--for", "ten minutes"], "like 10m");
+    refused(&["run", "--for", "ten minutes"], "expected a duration");
     refused(&["run", "--scenario", "nothing"], "there is no scenario nothing");
     refused(&["run", "--corpus", path(&corpus)], "line 2 of the corpus");
     refused(

@@ -53,6 +53,7 @@ fn is_written(runs: &str) -> bool {
                 }
                 let loaded = draft.runs.get_mut(&run).unwrap();
                 // The row tests the state, not how the run reached it.
+                loaded.changes.finish_batch();
                 loaded.changes.make_passive();
                 loaded.state.execution.phase = phase(word.trim_end_matches('*'), &loaded.state.execution.start.time);
             }
