@@ -79,5 +79,5 @@ if has go; then once go go_sdk sdk/go/*; fi
 if has java; then once java java_sdk sdk/java/pom.xml sdk/java/*.java; fi
 for server in s3 $(has java && echo cassandra opensearch) $(has micromamba && echo mysql); do
     mkdir -p "$provision/$server"
-    flock "$provision/$server" "servers/$server" provision "$provision/$server"
+    flock "$provision/$server" "scratch_servers/$server" provision "$provision/$server"
 done

@@ -187,7 +187,7 @@ class Mariadb(Store):
 
 
 def java_server(name: str) -> int:
-    """Start a script of tests/servers. Returns its port."""
+    """Start a script of tests/scratch_servers. Returns its port."""
     installed = PROVISIONED / name
     is_installed = (installed / "version").exists()
     if not any(Path("/usr/lib/jvm").glob("*17*/bin/javac")) or not (is_installed or shutil.which("mvn")):

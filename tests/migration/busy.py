@@ -126,7 +126,7 @@ async def begin(pair):
     pair.temporal.more_settings = SETTINGS
     await pair.start()
     port = free_port(pair.cleanup)
-    words = [TESTS / "servers/proxy", pair.options.proxy, port, pair.temporal.address, pair.folder / "proxy"]
+    words = [TESTS / "scratch_servers/proxy", pair.options.proxy, port, pair.temporal.address, pair.folder / "proxy"]
     start(pair.cleanup, pair.folder, *words, log="proxy.log")
     await until("the proxy", lambda: temporal.connect(f"127.0.0.1:{port}"))
     shop = Shop(pair)

@@ -29,7 +29,7 @@ struct Proxy {
 impl Proxy {
     fn start(kind: &str, port: u16, target: &str) -> Self {
         let (folder, address) = (provision::scratch(&format!("{kind}-{port}")), format!("127.0.0.1:{port}"));
-        let mut command = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/servers/proxy"));
+        let mut command = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/scratch_servers/proxy"));
         command.args([kind, &port.to_string(), target]).arg(&folder);
         let _process = Process::start(command, &folder.join("log"), false);
         wait::until("the proxy", || TcpStream::connect(&address));
