@@ -15,7 +15,7 @@ mod labels;
 mod order;
 mod structure;
 
-/// The workspace packages that each package may depend on, for any purpose. ARCHITECTURE.md says why.
+/// The workspace packages that each package may depend on, for any purpose. `docs/internals/packages.md` says why.
 const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
     ("proto", &[]),
     ("replicator-types", &["proto"]),
@@ -386,7 +386,7 @@ fn packages_depend_only_on_those_below_them() {
     for (name, dependencies) in &packages {
         let Some(allowed) = allowed.get(name.as_str()) else {
             findings
-                .push(format!("package {name} is new: say in MAY_DEPEND_ON and in ARCHITECTURE.md where it stands"));
+                .push(format!("package {name} is new: say in MAY_DEPEND_ON and in docs/internals/packages.md where it stands"));
             continue;
         };
         // A package depends on itself to enable a feature for its own tests.
