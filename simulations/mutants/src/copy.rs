@@ -47,6 +47,10 @@ fn remove_others(copy: &Path, folder: &Path, files: &BTreeSet<PathBuf>) -> anyho
         let path = folder.join(entry.file_name());
         if entry.file_type()?.is_dir() {
             remove_others(copy, &path, files)?;
+            // Cargo takes an empty folder that matches a pattern of the workspace's members for a broken package.
+            if fs::read_dir(entry.path())?.next().is_none() {
+                fs::remove_dir(entry.path())?;
+            }
         } else if !files.contains(&path) {
             fs::remove_file(entry.path())?;
         }
@@ -78,6 +82,17 @@ fn git(root: &Path, arguments: &[&str]) -> anyhow::Result<Vec<u8>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_folder_of_a_removed_package_leaves_the_copy() {
+        let copy = tempfile::tempdir().unwrap();
+        for file in ["kept/src/lib.rs", "removed/src/lib.rs"] {
+            write(&copy.path().join(file), b"").unwrap();
+        }
+        remove_others(copy.path(), Path::new(""), &["kept/src/lib.rs".into()].into()).unwrap();
+        assert!(copy.path().join("kept/src/lib.rs").exists());
+        assert!(!copy.path().join("removed").exists());
+    }
 
     #[test]
     fn headers_of_hunks() {
