@@ -45,7 +45,7 @@ fn an_operator_fails_namespaces_over_and_handles_quarantine() {
     browser.open(&format!("{at_a}/namespaces/shop/workflows?id=order-1"));
     browser.reads(&["T, running", "1@1", "current"]);
     browser.open(&format!("{at_a}/namespaces/shop/diverged"));
-    browser.reads(&["No conflicts: no history diverged."]);
+    browser.reads(&["No conflicts."]);
 
     // Corrupt a row, as a bad disk would: replication tasks for that run are then quarantined.
     let _ = cli::meridian(&["failover", "shop", "--to", "a", "--address", a.address(0)]).ok();

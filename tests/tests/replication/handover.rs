@@ -309,7 +309,7 @@ async fn plan_says_what_would_be_lost() {
     assert!(stays.contains("stays in a: the target cluster was too far behind, or not connected"), "{stays}");
     let asks = world.failover(0, &["--to", "b", "--force", "--output", "json"]).refused();
     assert!(
-        asks.contains("3 events of 1 workflows") && asks.contains("the total is unknown") && asks.contains("--yes"),
+        asks.contains("3 events of 1 workflow,") && asks.contains("the total is unknown") && asks.contains("--yes"),
         "{asks}"
     );
     signal(&client, "run", "four").await.expect("served where it was");

@@ -319,7 +319,7 @@ fn quarantine(seen: &Observations) -> Vec<Finding> {
     let text = format!(
         "Cluster {} has {} in quarantine.",
         seen.here,
-        plural(seen.quarantined.values().sum(), "replication task")
+        plural(seen.quarantined.values().sum::<usize>(), "replication task")
     );
     let finding = warning(
         "quarantine",

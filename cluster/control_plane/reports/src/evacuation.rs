@@ -11,7 +11,7 @@ use serde::Serialize;
 
 use crate::{
     table::Table,
-    text::{Text, plural, some_names},
+    text::{Text, events_of_workflows, plural, some_names},
     time::{format_duration, format_timestamp},
 };
 
@@ -66,7 +66,7 @@ pub fn loss(planned: &Move) -> String {
         Some(it) if it.is_unconfirmed => "unknown".into(),
         Some(it) if it.events == 0 && !it.at_least => "nothing".into(),
         Some(it) => {
-            format!("{}{} events of {} workflows", if it.at_least { "at least " } else { "" }, it.events, it.workflows)
+            format!("{}{}", if it.at_least { "at least " } else { "" }, events_of_workflows(it.events, it.workflows))
         }
         None => "unknown".into(),
     }
@@ -104,8 +104,9 @@ pub fn total_loss(plan: &Evacuation) -> String {
         }
         (0, false) => "The targets have all data now, so only writes from now on could be lost.".into(),
         (_, at_least) => format!(
-            "The targets lack {}{events} events of {workflows} workflows, the oldest {oldest} old.",
-            if at_least { "at least " } else { "" }
+            "The targets lack {}{}, the oldest {oldest} old.",
+            if at_least { "at least " } else { "" },
+            events_of_workflows(events, workflows)
         ),
     }
 }
@@ -332,11 +333,11 @@ mod tests {
 
     #[test]
     fn a_plan_says_where_each_goes_and_what_is_lost() {
-        let expected = r"NAMESPACE  GROUP  FROM  TO  LOST IF FORCED           IN THE WAY
-shop       -      a     b   3 events of 1 workflows  -
-ma\nil     -      a     b   nothing                  -
+        let expected = r"NAMESPACE  GROUP  FROM  TO  LOST IF FORCED          IN THE WAY
+shop       -      a     b   3 events of 1 workflow  -
+ma\nil     -      a     b   nothing                 -
 
-A graceful move loses nothing. If forced: The targets lack 3 events of 1 workflows, the oldest 0 ms old.
+A graceful move loses nothing. If forced: The targets lack 3 events of 1 workflow, the oldest 0 ms old.
 These namespaces have no other cluster, and stay: own.
 ";
         assert_eq!(Report::of(&evacuation()).to_string(), expected);

@@ -53,8 +53,13 @@ impl fmt::Display for Text {
 }
 
 /// A count with its noun: `1 namespace`, `2 namespaces`.
-pub fn plural(count: usize, noun: &str) -> String {
-    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+pub fn plural<N: fmt::Display + From<u8> + PartialEq + Copy>(count: N, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == N::from(1) { "" } else { "s" })
+}
+
+/// What a cluster lacks: `3 events of 1 workflow`.
+pub fn events_of_workflows(events: i64, workflows: i64) -> String {
+    format!("{} of {}", plural(events, "event"), plural(workflows, "workflow"))
 }
 
 /// A name as one word of a command line that an operator may paste into a shell.

@@ -137,7 +137,7 @@ impl fmt::Display for Divergences {
 impl Divergences {
     fn write_conflicts(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.runs.iter().all(|run| run.conflicts.is_empty()) && self.expired_branches.is_empty() {
-            return f.write_str("No conflicts: no history diverged.");
+            return f.write_str("No conflicts.");
         }
         self.expired_branches.iter().try_for_each(|branch| writeln!(f, "{branch}\n"))?;
         for (index, run) in self.runs.iter().enumerate() {
@@ -331,6 +331,6 @@ EVENT  TYPE                         OUTCOME    REASON
         assert_eq!(divergences().render(Output::Text), expected);
         let value: serde_json::Value = serde_json::from_str(&divergences().render(Output::Json)).unwrap();
         assert_eq!(value["runs"][0]["conflicts"][0]["listed"][1]["fate"], "discarded");
-        assert_eq!(Divergences::new(Vec::new()).render(Output::Text), "No conflicts: no history diverged.\n");
+        assert_eq!(Divergences::new(Vec::new()).render(Output::Text), "No conflicts.\n");
     }
 }

@@ -16,7 +16,7 @@ use replicator_types::{
     io::active_cluster_in,
     time::{Timestamp, duration},
 };
-use reports::{table::Table, text::Text, time};
+use reports::{table::Table, text::{Text, plural}, time};
 use serde::Serialize;
 use tonic::{Code, Response, Status};
 
@@ -286,7 +286,7 @@ fn close_summary(closed: usize, found: usize) -> String {
 }
 
 fn runs(count: usize) -> String {
-    if count == 1 { "1 run".to_owned() } else { format!("{count} runs") }
+    plural(count, "run")
 }
 
 /// Format a timestamp, truncated to seconds.

@@ -32,7 +32,7 @@ use proto::{
 };
 use reports::{
     table::Table,
-    text::Text,
+    text::{Text, plural},
     time::{format_duration, format_timestamp},
 };
 use serde::Serialize;
@@ -515,7 +515,7 @@ impl fmt::Display for ClusterStatus {
         }
         let resyncs = Vec::from_iter(self.clusters.iter().filter_map(|it| Some((&it.name, it.resynced_runs?))));
         for (cluster, runs) in &resyncs {
-            writeln!(f, "Resyncing cluster {cluster}: {runs} runs sent.")?;
+            writeln!(f, "Resyncing cluster {cluster}: {} sent.", plural(*runs, "run"))?;
         }
         for CatchingUp { namespace, waits_for } in &self.catching_up {
             let others = Text::cells(waits_for, ", ");
@@ -523,7 +523,7 @@ impl fmt::Display for ClusterStatus {
             writeln!(f, "Resyncing after a restore: namespace {namespace}{others}.")?;
         }
         for Removal { namespace, runs } in &self.removals {
-            writeln!(f, "Being deleted: namespace {namespace}, about {runs} runs left.")?;
+            writeln!(f, "Being deleted: namespace {namespace}, about {} left.", plural(*runs, "run"))?;
         }
         if !(resyncs.is_empty() && self.catching_up.is_empty() && self.removals.is_empty()) {
             writeln!(f)?;

@@ -11,7 +11,7 @@ use proto::meridian::verification::{
     },
 };
 use replicator_types::time::{duration, proto_duration};
-use reports::{text::Text, time};
+use reports::{text::{Text, plural}, time};
 use serde::Serialize;
 use tonic::Status;
 
@@ -151,7 +151,7 @@ impl Verify {
                 Some(Found::Progress(next)) => {
                     verified.differences.append(&mut differences);
                     let (runs, different) = next.summary.as_ref().map_or((0, 0), |it| (it.runs_here, it.different));
-                    write_note(&format!("Compared {runs} runs so far; {different} differ."));
+                    write_note(&format!("Compared {} so far. Different: {different}.", plural(runs, "run")));
                     *progress = Some(next);
                 }
                 Some(Found::Summary(summary)) => {
@@ -261,9 +261,9 @@ impl fmt::Display for Verified {
         // A comparison with Temporal is not by shards.
         let shards = match shards {
             0 => String::new(),
-            _ => format!(" {shards} shards of which {different_shards} differed at first,"),
+            _ => format!(" Shards that differed at first: {different_shards} of {shards}."),
         };
-        writeln!(f, "{runs_here} runs here and {runs_there} there,{shards} in {seconds:.2} s.")?;
+        writeln!(f, "Runs compared in {seconds:.2} s: {runs_here} here, {runs_there} there.{shards}")?;
         match self.depth {
             DEEP => writeln!(f, "Depth: both clusters have read all stored data, and recomputed its checksums.")?,
             _ => writeln!(f, "Depth: the checksums in the runs' records. With --deep, all stored data is read.")?,
@@ -274,7 +274,7 @@ impl fmt::Display for Verified {
         if *different == 0 {
             return writeln!(f, "The clusters are consistent.");
         }
-        writeln!(f, "{different} runs differ; {moving} of them were still changing.")?;
+        writeln!(f, "Runs that differ: {different}. Still changing among them: {moving}.")?;
         if !self.caught_up {
             writeln!(f, "Replication has not caught up: try again, or increase --patience.")?;
         }
@@ -328,9 +328,9 @@ Workflow order-7, run r:
   events of [3@1] from event 2
   because in quarantine in b: events are missing
 
-9 runs here and 8 there, 4 shards of which 1 differed at first, in 0.00 s.
+Runs compared in 0.00 s: 9 here, 8 there. Shards that differed at first: 1 of 4.
 Depth: the checksums in the runs' records. With --deep, all stored data is read.
-1 runs differ; 0 of them were still changing.
+Runs that differ: 1. Still changing among them: 0.
 ";
         assert_eq!(verified.render(Output::Text), expected);
         let value: serde_json::Value = serde_json::from_str(&verified.render(Output::Json)).unwrap();

@@ -7,7 +7,7 @@ use proto::meridian::visibility::{
     v1 as wire,
     v1::{DescribeRebuildRequest, RebuildVisibilityRequest, visibility_service_client::VisibilityServiceClient},
 };
-use reports::text::Text;
+use reports::text::{Text, plural};
 use serde::Serialize;
 
 use super::{CommandResult, Output, connection::Address};
@@ -99,10 +99,10 @@ impl Progress {
 impl fmt::Display for RebuildStatus {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         for Progress { name, written, removed, shards_left, trouble } in &self.indexes {
-            write!(f, "{name}: {written} runs written, {removed} removed, ")?;
+            write!(f, "{name}: {} written, {removed} removed, ", plural(*written, "run"))?;
             match (shards_left, trouble) {
                 (0, _) => writeln!(f, "done")?,
-                (_, None) => writeln!(f, "{shards_left} shards left")?,
+                (_, None) => writeln!(f, "{} left", plural(*shards_left, "shard"))?,
                 (_, Some(trouble)) => writeln!(f, "waiting: {trouble}")?,
             }
         }

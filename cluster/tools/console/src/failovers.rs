@@ -134,11 +134,9 @@ fn describe_loss(plan: &FailoverPlan, to: &str) -> String {
         None if unreplicated.events == 0 && !unreplicated.at_least => format!("{to} has all data (RPO 0)"),
         None => {
             let age = format_duration(duration(unreplicated.age.as_ref()));
-            let more = if unreplicated.at_least { " at least" } else { "" };
-            format!(
-                "{to} lacks {} events{more} of {} workflows, the oldest {age} old",
-                unreplicated.events, unreplicated.workflows
-            )
+            let more = if unreplicated.at_least { "at least " } else { "" };
+            let lacking = reports::text::events_of_workflows(unreplicated.events, unreplicated.workflows);
+            format!("{to} lacks {more}{lacking}, the oldest {age} old")
         }
     }
 }

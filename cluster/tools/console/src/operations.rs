@@ -106,7 +106,7 @@ pub(super) async fn hosts(channel: UserChannel) -> Result<View, Status> {
     let orphans = if is_alone { 0 } else { shards.iter().filter(|shard| shard.address.is_empty()).count() };
     let members = members.into_iter().map(|member| (count(&member), member)).map(|(count, member)| (member, count));
     let page = Hosts { members: members.collect(), shards: shards.len(), orphans };
-    View::live("Hosts", &page)
+    View::live("Processes", &page)
 }
 
 #[cfg(test)]

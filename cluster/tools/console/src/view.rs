@@ -75,5 +75,5 @@ const LINKS: [(&str, &str); 9] = [
     ("/console/migrations", "Migrations"),
     ("/console/quarantine", "Quarantine"),
     ("/console/journal", "Journal"),
-    ("/console/hosts", "Hosts"),
+    ("/console/hosts", "Processes"),
 ];

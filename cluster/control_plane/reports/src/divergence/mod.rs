@@ -17,7 +17,7 @@ use self::effects::{Effect, LostRun, summary, word};
 use crate::{
     divergence::fields::{branch, item, text},
     table::Table,
-    text::Text,
+    text::{Text, plural},
 };
 
 /// A conflict that was not resolved, because one side had been removed.
@@ -317,8 +317,9 @@ impl fmt::Display for Conflict {
         };
         writeln!(
             f,
-            "{events} events of {bytes} bytes: {reapplied} reapplied, {known} known to the winner, {discarded} \
-             discarded{inputs}, {pending} pending.\n"
+            "{} of {bytes} bytes: {reapplied} reapplied, {known} known to the winner, {discarded} \
+             discarded{inputs}, {pending} pending.\n",
+            plural(*events, "event")
         )?;
         let mut table = Table::new(&["EVENT", "TYPE", "OUTCOME", "REASON"]);
         for event in &self.listed {

@@ -3,7 +3,7 @@
 use std::{fmt, time::Duration};
 
 use proto::meridian::failover::v1 as wire;
-use reports::{table::Table, text::Text, time::format_duration};
+use reports::{table::Table, text::{Text, events_of_workflows}, time::format_duration};
 use serde::Serialize;
 
 use super::Missing;
@@ -157,7 +157,8 @@ impl fmt::Display for Unreplicated {
         }
         let more = if *at_least { "at least " } else { "" };
         let age = format_duration(Duration::try_from_secs_f64(*age).unwrap_or_default());
-        write!(f, "{more}{events} events of {workflows} workflows, {bytes} bytes, the oldest {age} old")
+        let lacking = events_of_workflows(*events, *workflows);
+        write!(f, "{more}{lacking}, {bytes} bytes, the oldest {age} old")
     }
 }
 
