@@ -12,6 +12,7 @@ use environment::Spawner;
 use frontend::{AllowedDestinations, Limits};
 use history::History;
 use matching::Matching;
+use metadata::service::IsProtected;
 use observability::metrics::Metrics;
 use os::Failed;
 use replicator::workflow::transaction::{
@@ -80,6 +81,12 @@ impl DynamicConfig {
     pub(crate) fn allowed(&self) -> AllowedDestinations {
         let current = self.current.clone();
         Arc::new(move || lock(&current).destinations())
+    }
+
+    /// Returns a function that checks whether a namespace is currently protected from deletion.
+    pub(crate) fn protection(&self) -> IsProtected {
+        let current = self.current.clone();
+        Arc::new(move |namespace| lock(&current).protects(namespace))
     }
 
     /// The current settings by key, apart from those that depend on a cluster's addresses or machines.

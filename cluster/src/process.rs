@@ -205,6 +205,7 @@ impl Member {
         let mut ports = Ports::real(span.clone());
         (ports.limits, ports.run_limits) = (dynamic.limits(), dynamic.run_limits());
         ports.allowed = dynamic.allowed();
+        ports.is_protected = dynamic.protection();
         ports.memory = config.memory_limit.unwrap_or(ports.memory / clusters);
         let (settings, certificates) = (dynamic.clone(), security.clone());
         ports.settings = Arc::new(move || settings.portable_settings());

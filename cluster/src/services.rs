@@ -220,10 +220,13 @@ impl Services {
             lease: frontend.lease.clone(),
         });
         let operator = OperatorServiceServer::new(
-            Operator::new(metadata.clone()).with_confirmation(engine.confirm_settings.clone()).with_governed({
-                let quorum = engine.quorum.clone();
-                Arc::new(move |namespace| quorum.controls_failover(namespace))
-            }),
+            Operator::new(metadata.clone())
+                .with_protected(ports.is_protected.clone())
+                .with_confirmation(engine.confirm_settings.clone())
+                .with_governed({
+                    let quorum = engine.quorum.clone();
+                    Arc::new(move |namespace| quorum.controls_failover(namespace))
+                }),
         );
         let operator = operator.accept_compressed(Gzip).send_compressed(Gzip);
         let doors = AuthLayer::new(frontend.clone()).with_members(known_members(&quorum, config));

@@ -19,6 +19,7 @@ use proto::{
     },
 };
 use quorum_driver::Author;
+use replicator::namespace::removal::PROTECTED_KEY;
 use replicator::{history::content::content_hash, identity::Database, time::proto_duration};
 use serde::{Deserialize, Serialize};
 use store::Store;
@@ -254,7 +255,9 @@ impl Setup {
             }
         }
         let cluster = |it: &Place| ClusterReplicationConfig { cluster_name: it.name.clone(), ..Default::default() };
+        let protection = self.declared.protects_namespaces.then(|| (PROTECTED_KEY.to_owned(), true.to_string()));
         let request = RegisterNamespaceRequest {
+            data: protection.into_iter().collect(),
             namespace: policy.namespace.clone(),
             workflow_execution_retention_period: Some(proto_duration(self.declared.retention)),
             clusters: self.declared.clusters.iter().map(cluster).collect(),

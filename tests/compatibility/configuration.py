@@ -80,6 +80,7 @@ DYNAMIC: Json = {
 # These refuse a constraint, where others only have a notice about one that has no effect.
 WITHOUT_CONSTRAINTS: Json = {
     "frontend.httpAllowedHosts": ["a.example"],
+    "worker.protectedNamespaces": ["shop"],
     "system.namespaceMinRetentionGlobal": "1h",
     "system.namespaceMinRetentionLocal": "1h",
     "nexus.allowedPrivateAddresses": ["127.0.0.1:8080"],
@@ -194,7 +195,7 @@ def deployments() -> list[Json]:
     """The section `deployment`, with every key of a policy."""
     a, b, w = ({"name": name, "address": f"{name}.example:7233"} for name in "abw")
     base = below("deployment", clusters=[a, b], witnesses=[w], retention="72h", createSchema=True)
-    base |= {"deployment.policyFile": "policies.yaml"}
+    base |= {"deployment.policyFile": "policies.yaml", "deployment.protectNamespaces": True}
     automatic = {"mode": "automatic", "order": ["a", "b"], "detection": "fast", "minimumStay": "10m", "returns": True}
     placements = {"europe": {"prefix": "eu-", "order": ["b", "a"]}, "sample": {"percent": 5}}
     policies = [

@@ -35,6 +35,10 @@ class Setup(Deployment):
             self.spawn(folder.name, line, folder)
         operator = self.folder / check[1].split()[1]
         await self.eventually("the set-up", lambda: self.output(f"{check[0]} --exit-code", folder=operator))
+        refused = await self.command(
+            "temporal operator namespace delete -n shop -y --config-file temporal.toml", "a", operator
+        )
+        self.assertIn("namespace shop is protected from deletion", refused.stderr)
         self.variables["TEMPORAL_CONFIG_FILE"] = str(operator.parent / "application/temporal.toml")
         await self.eventually(
             "the proxy", lambda: self.output("temporal workflow start --type T --task-queue q -w one")

@@ -5,10 +5,11 @@ use std::fmt::Write;
 use clap::Command;
 
 /// The headings, and the commands under each.
-const GROUPS: [(&str, &[&str]); 8] = [
+const GROUPS: [(&str, &[&str]); 9] = [
     ("See what is going on", &["status", "doctor", "placement", "workflow", "replication"]),
     ("Move work to another cluster", &["failover", "evacuate", "failback", "workers"]),
     ("Prepare for an outage", &["policy", "apply", "group", "quorum", "drill"]),
+    ("Guard against mistakes", &["protect", "unprotect"]),
     ("Set up and run", &["init", "validate-config", "server", "witness", "proxy-config"]),
     ("Maintain", &["cluster", "upgrade", "schema", "store", "visibility"]),
     ("Move from Temporal", &["migrate", "import"]),

@@ -431,6 +431,7 @@ fn ports(network: &Network, site: Site, clock: &Arc<Clock>, background: &Backgro
         limits: Arc::new(|_, _| None),
         run_limits: Default::default(),
         allowed: Arc::new(Callbacks::allowed),
+        is_protected: Arc::new(|_| false),
         http: Arc::new(Callbacks::new(|_| {})),
         restart: Arc::new(|| {}),
         settings: Arc::new(Default::default),

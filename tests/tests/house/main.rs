@@ -385,8 +385,9 @@ fn packages_depend_only_on_those_below_them() {
     let mut findings = Vec::new();
     for (name, dependencies) in &packages {
         let Some(allowed) = allowed.get(name.as_str()) else {
-            findings
-                .push(format!("package {name} is new: say in MAY_DEPEND_ON and in docs/internals/packages.md where it stands"));
+            findings.push(format!(
+                "package {name} is new: say in MAY_DEPEND_ON and in docs/internals/packages.md where it stands"
+            ));
             continue;
         };
         // A package depends on itself to enable a feature for its own tests.

@@ -111,6 +111,60 @@ async fn a_deleted_namespace_is_gone_from_every_cluster() {
     until_counted(&b, "0").await;
 }
 
+/// The setting is replicated, so it still holds where the namespace is active after the loss of its first cluster.
+#[tokio::test]
+async fn a_protected_namespace_is_not_deleted_even_after_the_loss_of_a_region() {
+    let [mut a, b] = pair::start("protected", Keep::OnDisk);
+    pair::join(&a, &b);
+    pair::register(&a, "orders");
+    let unknown = cli::meridian_at(a.address(0), "protect orders bank").refused();
+    assert!(unknown.contains("there is no namespace bank"), "{unknown}");
+    let is_protected = |server: &Server| {
+        let listed = cli::meridian_at(server.address(0), "protect -o json").json();
+        let mut all = listed["namespaces"].as_array().into_iter().flatten();
+        all.any(|it| it["namespace"] == "orders" && it["protected"] == true)
+    };
+    assert!(!is_protected(&a), "a refused command changes nothing");
+    assert_eq!(cli::meridian_at(a.address(0), "protect orders").ok().trim(), "NAMESPACE  PROTECTED\norders     yes");
+    wait::until_eq(&true, || is_protected(&b));
+
+    a.kill();
+    let _ = cli::meridian_at(b.address(0), "failover orders --to b --force --yes").ok();
+    let client = Client::connect(b.address(0)).await.expect("connect").without_redirection();
+    let delete = json!({"namespace": "orders"});
+    let mark = json!({"namespace": "orders", "updateInfo": {"state": "NAMESPACE_STATE_DELETED"}});
+    for (method, request) in [("DeleteNamespace", delete.clone()), ("UpdateNamespace", mark)] {
+        let refusal = client.call(method, request).await.expect_err(method);
+        assert_eq!(refusal.code, Code::FailedPrecondition, "{refusal}");
+        assert!(refusal.message.contains("namespace orders is protected from deletion"), "{refusal}");
+    }
+
+    let _ = cli::meridian_at(b.address(0), "unprotect orders").ok();
+    client.call("DeleteNamespace", delete).await.expect("it is deleted");
+}
+
+#[tokio::test]
+async fn the_dynamic_configuration_protects_a_namespace_by_name_and_by_id() {
+    let file = provision::scratch("listed-settings").join("settings.yaml");
+    fs::write(&file, "worker.protectedNamespaces: [{value: [orders]}]").expect("write settings");
+    let server =
+        pair::alone("listed", Keep::InMemory, &format!("dynamicConfigClient: {{filepath: {}}}", file.display()));
+    let client = Client::connect(server.address(0)).await.expect("connect");
+    for name in ["orders", "scratch"] {
+        let register = json!({"namespace": name, "workflowExecutionRetentionPeriod": "86400s"});
+        client.call_with_retries("RegisterNamespace", register).await.expect("a namespace");
+    }
+    let described = client.call("DescribeNamespace", json!({"namespace": "orders"})).await.expect("it exists");
+    for request in
+        [json!({"namespace": "orders"}), json!({"namespace": "", "namespaceId": described["namespaceInfo"]["id"]})]
+    {
+        let refusal = client.call("DeleteNamespace", request).await.expect_err("it is protected");
+        assert_eq!(refusal.code, Code::FailedPrecondition, "{refusal}");
+        assert_eq!(refusal.message, "namespace orders is protected from deletion");
+    }
+    client.call("DeleteNamespace", json!({"namespace": "scratch"})).await.expect("another namespace is deleted");
+}
+
 /// A workflow in a namespace that is active in one cluster has a child in a namespace that is active in the other. Then
 /// both namespaces fail over, and the child completes.
 #[tokio::test]

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use crate::{report::Report, section::Section};
+use crate::{report::Report, section::Section, text_list};
 
 /// Host name patterns, in which `*` matches anything.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -11,22 +11,7 @@ pub(crate) struct AllowedHosts(Vec<String>);
 impl AllowedHosts {
     /// Reads one entry. The inner `None` means that its constraints never apply here.
     pub(crate) fn read(entry: Section<'_>, report: &mut Report) -> Option<Option<Self>> {
-        let mut entry = entry.case_insensitive(report);
-        // An empty list is a valid value: it rejects every request.
-        let has_value = entry.names().any(|name| name.eq_ignore_ascii_case("value"));
-        if !has_value {
-            report.problem(entry.path("value"), "is missing; a list of texts is required");
-        }
-        let texts = entry.texts("value", report);
-        let (is_limited, path) = (entry.is_set("constraints"), entry.path("constraints"));
-        let is_limited = is_limited && entry.section("constraints", report)?.names().next().is_some();
-        entry.finish_strictly(report);
-        let texts = texts.filter(|_| has_value)?;
-        if is_limited {
-            report.notice(path, "has no effect: the setting is looked up without constraints");
-            return Some(None);
-        }
-        Some(Some(Self(texts.into_iter().map(|(_, text)| text).collect())))
+        Some(text_list::read(entry, report)?.map(Self))
     }
 
     /// Whether a `Host` header matches one of the patterns, with or without its port.

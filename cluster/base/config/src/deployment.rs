@@ -22,6 +22,8 @@ pub struct Deployment {
     pub policy_file: Option<PathBuf>,
     /// The retention of a namespace that has to be registered.
     pub retention: Duration,
+    /// Whether a namespace that has to be registered is protected from deletion.
+    pub protects_namespaces: bool,
     /// Whether the server creates its tables in an empty SQL database.
     pub creates_schema: bool,
 }
@@ -55,6 +57,7 @@ impl Deployment {
         let retention =
             section.duration("retention", report).map(|it| if it.is_zero() { DEFAULT_RETENTION } else { it });
         let policy_file = section.text("policyFile", report).map(|it| (!it.is_empty()).then(|| it.into()));
+        let protects_namespaces = section.boolean("protectNamespaces", report);
         let creates_schema = section.boolean("createSchema", report);
         section.finish_strictly(report);
         let deployment = Self {
@@ -63,6 +66,7 @@ impl Deployment {
             policies: policies?,
             policy_file: policy_file?,
             retention: retention?,
+            protects_namespaces: protects_namespaces?,
             creates_schema: creates_schema?,
         };
         deployment.check(own?, report);

@@ -18,7 +18,7 @@ use crate::{
     retries::{RetryDefaults, RetryTarget},
     section::Section,
     spelling::nearest,
-    yaml,
+    text_list, yaml,
 };
 
 /// `dynamicConfigClient`: the location of the dynamic configuration file.
@@ -237,12 +237,16 @@ pub struct Dynamic {
     retries: BTreeMap<(RetryTarget, Option<String>), RetryDefaults>,
     /// The `Host` headers that the HTTP API accepts; `None` accepts any.
     hosts: Option<AllowedHosts>,
+    /// The names of the namespaces that cannot be deleted.
+    protected: Option<Vec<String>>,
     destinations: Arc<Destinations>,
 }
 
 impl Dynamic {
     /// The key of the `Host` headers that the HTTP API accepts.
     pub const HTTP_HOSTS_KEY: &str = HOSTS;
+    /// The key of the namespaces that cannot be deleted.
+    const PROTECTED_KEY: &str = "worker.protectedNamespaces";
 
     /// Reads a dynamic configuration file.
     ///
@@ -273,6 +277,7 @@ impl Dynamic {
 
     fn read(mut root: Section<'_>, report: &mut Report) -> Option<Self> {
         let (mut values, mut retries, mut hosts) = (BTreeMap::new(), BTreeMap::new(), None);
+        let mut protected = None;
         let mut destinations = Destinations::default();
         for name in root.names().collect::<Vec<_>>() {
             let entries = root.sections(name, report);
@@ -280,6 +285,13 @@ impl Dynamic {
                 for entry in entries? {
                     let found = AllowedHosts::read(entry, report)?;
                     hosts = hosts.or(found);
+                }
+                continue;
+            }
+            if name.eq_ignore_ascii_case(Self::PROTECTED_KEY) {
+                for entry in entries? {
+                    let found = text_list::read(entry, report)?;
+                    protected = protected.or(found);
                 }
                 continue;
             }
@@ -302,7 +314,11 @@ impl Dynamic {
                 continue;
             }
             let Some((_, setting)) = SETTINGS.iter().find(|(known, _)| known.eq_ignore_ascii_case(name)) else {
-                let known = SETTINGS.iter().map(|(known, _)| *known).chain([HOSTS]).chain(Destinations::KEYS);
+                let known = SETTINGS
+                    .iter()
+                    .map(|(known, _)| *known)
+                    .chain([HOSTS, Self::PROTECTED_KEY])
+                    .chain(Destinations::KEYS);
                 let known = known.chain(RetryTarget::ALL.map(RetryTarget::key));
                 let text = match nearest(name, known) {
                     Some(known) => format!("has no effect here; is {known} meant?"),
@@ -319,7 +335,7 @@ impl Dynamic {
             }
         }
         root.finish(report);
-        Some(Self { values, retries, hosts, destinations: Arc::new(destinations) })
+        Some(Self { values, retries, hosts, protected, destinations: Arc::new(destinations) })
     }
 
     /// Namespaces with settings of their own.
@@ -339,6 +355,9 @@ impl Dynamic {
         });
         let value_text = |dynamic: &Self| dynamic.hosts.as_ref().map(ToString::to_string);
         let of_hosts = Change { key: HOSTS, namespace: None, before: value_text(self), after: value_text(next) };
+        let names = |dynamic: &Self| dynamic.protected.as_ref().map(|names| format!("[{}]", names.join(", ")));
+        let of_protected =
+            Change { key: Self::PROTECTED_KEY, namespace: None, before: names(self), after: names(next) };
         let outward = self.destinations.log_values().into_iter().zip(next.destinations.log_values());
         let outward = outward.map(|((key, before), (_, after))| Change { key, namespace: None, before, after });
         let retries: BTreeSet<_> = self.retries.keys().chain(next.retries.keys()).collect();
@@ -346,13 +365,24 @@ impl Dynamic {
             let value_text = |dynamic: &Self| dynamic.retries.get(key).map(ToString::to_string);
             Change { key: key.0.key(), namespace: key.1.clone(), before: value_text(self), after: value_text(next) }
         });
-        change.chain(retries).chain([of_hosts]).chain(outward).filter(|change| change.before != change.after).collect()
+        change
+            .chain(retries)
+            .chain([of_hosts, of_protected])
+            .chain(outward)
+            .filter(|change| change.before != change.after)
+            .collect()
     }
 
     /// Whether the HTTP API accepts this `Host` header.
     #[must_use]
     pub fn allows_host(&self, host: &str) -> bool {
         self.hosts.as_ref().is_none_or(|hosts| hosts.allow(host))
+    }
+
+    /// Whether the file protects a namespace from deletion.
+    #[must_use]
+    pub fn protects(&self, namespace: &str) -> bool {
+        self.protected.iter().flatten().any(|name| name == namespace)
     }
 
     /// The allowed destinations of callbacks and Nexus operation requests.

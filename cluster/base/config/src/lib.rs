@@ -21,6 +21,7 @@ mod spelling;
 
 mod protection;
 mod template;
+mod text_list;
 mod yaml;
 
 mod allowed_hosts;

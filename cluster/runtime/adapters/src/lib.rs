@@ -56,6 +56,8 @@ pub struct Ports {
     pub run_limits: limits::Limits,
     /// The currently allowed destinations of callbacks and Nexus requests.
     pub allowed: AllowedDestinations,
+    /// Whether the dynamic configuration protects a namespace from deletion, by its name.
+    pub is_protected: Arc<dyn Fn(&str) -> bool + Send + Sync>,
     /// The dynamic settings that should be the same in all clusters, by key.
     pub settings: Arc<dyn Fn() -> BTreeMap<String, String> + Send + Sync>,
     /// When each certificate that the process presents expires, by its configuration key.
@@ -92,6 +94,7 @@ impl Ports {
             limits: Arc::new(|_, _| None),
             run_limits: limits::Limits::default(),
             allowed: Arc::new(Arc::default),
+            is_protected: Arc::new(|_| false),
             settings: Arc::new(BTreeMap::new),
             certificates: Arc::new(BTreeMap::new),
             host: host(),

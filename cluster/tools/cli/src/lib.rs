@@ -15,6 +15,7 @@ pub mod migration;
 pub mod placement;
 pub mod policy;
 pub mod profile;
+pub mod protection;
 pub mod quarantine;
 pub mod quorum;
 mod quorum_rebuild;
@@ -79,6 +80,10 @@ pub enum Remote {
     Failback(evacuation::Failback),
     /// Show or set whose workers get the tasks of a namespace.
     Workers(workers::Workers),
+    /// Protect namespaces from deletion, or show which are protected.
+    Protect(protection::Protect),
+    /// Allow the deletion of namespaces again.
+    Unprotect(protection::Unprotect),
     /// Manage groups of namespaces that fail over together.
     #[command(subcommand)]
     Group(group::Group),
@@ -135,6 +140,8 @@ impl Remote {
                 Self::Evacuate(command) => return command.run(output).await,
                 Self::Failback(command) => return command.run(output).await,
                 Self::Workers(command) => command.run(output).await?,
+                Self::Protect(command) => command.run(output).await?,
+                Self::Unprotect(command) => command.run(output).await?,
                 Self::Group(command) => command.run(output).await?,
                 Self::Failover(command) => return command.run(output).await,
                 Self::Placement(command) => command.run(output).await?,

@@ -16,7 +16,11 @@ use replicator_types::{
     io::active_cluster_in,
     time::{Timestamp, duration},
 };
-use reports::{table::Table, text::{Text, plural}, time};
+use reports::{
+    table::Table,
+    text::{Text, plural},
+    time,
+};
 use serde::Serialize;
 use tonic::{Code, Response, Status};
 

@@ -11,7 +11,10 @@ use proto::meridian::verification::{
     },
 };
 use replicator_types::time::{duration, proto_duration};
-use reports::{text::{Text, plural}, time};
+use reports::{
+    text::{Text, plural},
+    time,
+};
 use serde::Serialize;
 use tonic::Status;
 

@@ -31,7 +31,8 @@ deployment:
 {% endfor %}  witnesses:
 {% for place in init.witnesses %}    - {name: "{{ place.name }}", address: "{{ place.address() }}"}
 {% endfor %}  retention: {{ reports::time::format_option(*init.retention) }}
-  policies:
+{% if init.protect %}  protectNamespaces: true
+{% endif %}  policies:
 {% for namespace in init.namespaces %}    {{ self::quoted(namespace) }}: {{ init.policy() }}
 {% endfor %}{% else %}witness:
   name: "{{ own.name }}"

@@ -147,6 +147,7 @@ impl Deployment {
             policies: self.namespaces.clone(),
             policy_file: None,
             retention: Duration::from_secs(3 * 86_400),
+            protects_namespaces: false,
             creates_schema: false,
         });
     }

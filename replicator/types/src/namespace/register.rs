@@ -54,6 +54,7 @@ pub fn register(
     }
     federation.check_clusters(&namespace, None)?;
     ClosedRuns::check(&request.data)?;
+    super::removal::check_protection(&request.data)?;
     namespace.description.clone_from(&request.description);
     namespace.owner_email.clone_from(&request.owner_email);
     namespace.data.clone_from(&request.data);

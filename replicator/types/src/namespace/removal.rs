@@ -6,15 +6,22 @@
 //!
 //! The record of a namespace that other clusters may have is kept permanently. Otherwise a cluster that was
 //! disconnected would resurrect the namespace.
+//!
+//! A protected namespace is neither removed nor marked as deleted. The cluster that receives the call checks that. A peer
+//! follows a removal regardless, because the runs are already being erased where the removal began.
 
 use alloc::{
+    collections::BTreeMap,
     format,
     string::{String, ToString},
 };
 
 use proto::temporal::server::api::enums::v1::NamespaceOperation;
 
-use super::{Change, Federation, Namespace, NamespaceState, refusal::Refusal};
+use super::{
+    Change, Federation, Namespace, NamespaceState,
+    refusal::{Refusal, invalid},
+};
 use crate::{ids::NamespaceId, time::Timestamp};
 
 /// Removes a namespace. Returns `None` if it is already removed. `is_taken` returns whether another namespace has a
@@ -22,7 +29,7 @@ use crate::{ids::NamespaceId, time::Timestamp};
 ///
 /// # Errors
 ///
-/// If the namespace is active in another cluster, or is being handed over.
+/// If the namespace is protected, is active in another cluster, or is being handed over.
 pub fn remove(
     old: &Namespace,
     is_taken: impl Fn(&str) -> bool,
@@ -32,6 +39,7 @@ pub fn remove(
     if old.is_removed() {
         return Ok(None);
     }
+    require_unprotected(old)?;
     if old.is_global && old.home().cluster != *federation.topology.current() {
         return Err(Refusal::FailedPrecondition(format!(
             "namespace {} is active in cluster {}: delete it there, or fail it over to this cluster first",
@@ -55,6 +63,39 @@ pub fn remove(
     let publish = namespace.is_global.then_some(NamespaceOperation::Update);
     Ok(Some(Change { namespace, publish }))
 }
+
+/// Refuses the deletion of a protected namespace. The text begins as Temporal's does.
+///
+/// # Errors
+///
+/// If the namespace is protected.
+pub fn require_unprotected(namespace: &Namespace) -> Result<(), Refusal> {
+    if is_protected(&namespace.data) && !namespace.is_removed() {
+        return Err(Refusal::FailedPrecondition(format!(
+            "namespace {} is protected from deletion: end the protection with `meridian unprotect` first",
+            namespace.name
+        )));
+    }
+    Ok(())
+}
+
+/// Whether a namespace with this data is protected from deletion. An earlier release accepts any value for the entry, so an
+/// unknown value protects.
+#[must_use]
+pub fn is_protected(data: &BTreeMap<String, String>) -> bool {
+    data.get(PROTECTED_KEY).is_some_and(|value| !matches!(value.as_str(), "" | "false"))
+}
+
+/// Refuses a value of [`PROTECTED_KEY`] whose author may have meant either.
+pub(super) fn check_protection(data: &BTreeMap<String, String>) -> Result<(), Refusal> {
+    match data.get(PROTECTED_KEY).map(String::as_str) {
+        None | Some("" | "true" | "false") => Ok(()),
+        Some(_) => invalid(format!("data.{PROTECTED_KEY}: true or false is required")),
+    }
+}
+
+/// The entry of a namespace's data that protects the namespace from deletion: `true` or `false`.
+pub const PROTECTED_KEY: &str = "meridian.protected";
 
 /// Completes the `merged` record of a namespace that was removed here or at a peer.
 pub(super) fn merge_removed(old: &Namespace, merged: Namespace, is_taken: impl Fn(&str) -> bool) -> Namespace {
@@ -129,6 +170,16 @@ mod tests {
         marked.name = "n-deleted-12345".into();
         assert!(!marked.is_removed(), "the id is another one");
         assert!(removed(&marked).unwrap().unwrap().namespace.is_removed());
+    }
+
+    #[test]
+    fn only_the_end_of_a_protection_allows_the_removal() {
+        for (value, is_refused) in [("true", true), ("yes", true), ("false", false), ("", false)] {
+            let mut namespace = global(&["a", "b"], 1);
+            namespace.data.insert(PROTECTED_KEY.into(), value.into());
+            assert_eq!(removed(&namespace).is_err(), is_refused, "{value}");
+            assert_eq!(check_protection(&namespace.data).is_err(), value == "yes", "{value}");
+        }
     }
 
     #[test]

@@ -22,7 +22,7 @@ use super::{
     federation::distinct,
     moves,
     refusal::{Refusal, invalid},
-    settings, texts,
+    removal, settings, texts,
 };
 use crate::{
     placement::{IdSet, Placement},
@@ -70,6 +70,10 @@ pub fn update(
         failover = set_active(&mut new, config, now, federation)?;
     }
 
+    if new.state == NamespaceState::Deleted && old.state != NamespaceState::Deleted {
+        // Ending the protection takes a call of its own.
+        removal::require_unprotected(old)?;
+    }
     texts::check(Some(old), &new)?;
     federation.check_clusters(&new, Some(old))?;
     if new.is_global {
@@ -139,6 +143,7 @@ fn set_info(namespace: &mut Namespace, info: &UpdateNamespaceInfo) -> Result<boo
     }
     if !info.data.is_empty() {
         ClosedRuns::check(&info.data)?;
+        removal::check_protection(&info.data)?;
         namespace.data.extend(info.data.clone());
         namespace.data.remove(Namespace::SHARES_KEY);
         changed = true;

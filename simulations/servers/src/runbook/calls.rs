@@ -16,7 +16,7 @@ use proto::{
         },
     },
 };
-use replicator::{ids::RunKey, time::proto_duration};
+use replicator::{ids::RunKey, namespace::removal::PROTECTED_KEY, time::proto_duration};
 
 use super::{World, members::Member};
 use crate::{
@@ -95,12 +95,18 @@ impl World {
             clusters: listed(self.clusters()),
             active_cluster_name: at.name.into(),
             is_global_namespace: true,
+            data: [(PROTECTED_KEY.into(), true.to_string())].into(),
             ..Default::default()
         };
         change!(self, at, WorkflowServiceClient.register_namespace, request)?;
         self.change_search_attribute(at, &name).await?;
         self.change_endpoint(at, &name).await?;
-        let request = operator_api::DeleteNamespaceRequest { namespace: name, ..Default::default() };
+        let request = operator_api::DeleteNamespaceRequest { namespace: name.clone(), ..Default::default() };
+        let mut client = OperatorServiceClient::new(self.api(at).channel);
+        if with_timeout(client.delete_namespace(request.clone())).await.is_ok() {
+            self.ledger.report_violation("a protected namespace is not deleted", &name);
+        }
+        self.operator.change(at, &format!("unprotect {name}")).await?;
         change!(self, at, OperatorServiceClient.delete_namespace, request).map(drop)
     }
 

@@ -158,6 +158,7 @@ pub(super) fn declare(members: &[Member], plan: &Plan) {
         policies: policies.into(),
         policy_file: None,
         retention: Duration::from_secs(3 * 86_400),
+        protects_namespaces: false,
         creates_schema: false,
     };
     let declare = |config: &mut Config| {

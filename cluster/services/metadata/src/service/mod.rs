@@ -10,5 +10,5 @@ pub use crate::service::{
     admin::{Admin, ServerInfo},
     attributes::all_search_attributes,
     namespaces::{ClustersHandler, ConfirmSettings, FailoverHandler, NamespaceCalls, NamespaceFeatures},
-    operator::{IsGoverned, Operator, listed_cluster},
+    operator::{IsGoverned, IsProtected, Operator, listed_cluster},
 };

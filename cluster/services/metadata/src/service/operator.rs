@@ -14,7 +14,7 @@ use proto::{
 };
 use replicator_types::{
     ids::NamespaceId,
-    namespace::{Change, Federation, Namespace, Refusal, search_attributes},
+    namespace::{Change, Federation, Namespace, Refusal, removal, search_attributes},
     time::{Timestamp, duration},
 };
 use tonic::{Request, Response, Status};
@@ -28,7 +28,7 @@ use crate::{
         attributes::{registered, system_search_attributes},
         endpoints,
     },
-    status::namespace_not_found,
+    status::{namespace_not_found, refused},
 };
 
 /// Serves operators.
@@ -36,23 +36,33 @@ use crate::{
 pub struct Operator {
     metadata: Metadata,
     is_governed: IsGoverned,
+    is_protected: IsProtected,
     confirm: Option<super::ConfirmSettings>,
 }
 
 /// Returns whether the quorum governs a namespace.
 pub type IsGoverned = Arc<dyn Fn(NamespaceId) -> bool + Send + Sync>;
 
+/// Returns whether the configuration protects the namespace of this name from deletion.
+pub type IsProtected = Arc<dyn Fn(&str) -> bool + Send + Sync>;
+
 impl Operator {
     /// A service for `metadata`.
     #[must_use]
     pub fn new(metadata: Metadata) -> Self {
-        Self { metadata, confirm: None, is_governed: Arc::new(|_| false) }
+        Self { metadata, confirm: None, is_governed: Arc::new(|_| false), is_protected: Arc::new(|_| false) }
     }
 
     /// Refuses to delete the namespaces for which `is_governed` holds.
     #[must_use]
     pub fn with_governed(self, is_governed: IsGoverned) -> Self {
         Self { is_governed, ..self }
+    }
+
+    /// Refuses to delete the namespaces for which `is_protected` holds.
+    #[must_use]
+    pub fn with_protected(self, is_protected: IsProtected) -> Self {
+        Self { is_protected, ..self }
     }
 
     /// Makes changes of search attributes wait for the synchronous replica.
@@ -155,6 +165,14 @@ impl OperatorService for Operator {
                     return Err(Status::invalid_argument("Only one of namespace name or Id should be set on request."));
                 }
             };
+            if (self.is_protected)(&found.name) {
+                return Err(Status::failed_precondition(format!(
+                    "namespace {} is protected from deletion",
+                    found.name
+                )));
+            }
+            // Before the next refusal, whose advice would take the automatic failover away for nothing.
+            removal::require_unprotected(&found).map_err(|refusal| refused(&refusal))?;
             if (self.is_governed)(found.id) {
                 let text =
                     format!("the quorum decides where namespace {} is: set its policy to manual first", found.name);

@@ -3,7 +3,11 @@
 use std::{fmt, time::Duration};
 
 use proto::meridian::failover::v1 as wire;
-use reports::{table::Table, text::{Text, events_of_workflows}, time::format_duration};
+use reports::{
+    table::Table,
+    text::{Text, events_of_workflows},
+    time::format_duration,
+};
 use serde::Serialize;
 
 use super::Missing;

@@ -43,6 +43,9 @@ pub struct Init {
     /// How long the namespaces keep closed runs.
     #[arg(long, value_name = "TIME", default_value = "3d", value_parser = time::parse)]
     retention: Duration,
+    /// Protect the namespaces from deletion, as `meridian protect` does.
+    #[arg(long)]
+    protect: bool,
     /// As for `meridian policy`. [default: remote]
     #[arg(long, value_enum)]
     durability: Option<Durability>,
