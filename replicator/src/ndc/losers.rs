@@ -113,7 +113,7 @@ fn is_concurrent(draft: &Draft<'_>, run: &Run, current: &MutableState) -> bool {
 
 /// Whether one request started both chains, under different versions. That happens when both clusters fire a schedule for
 /// the same time.
-fn is_repeated_start(one: &MutableState, other: &MutableState) -> bool {
+pub(crate) fn is_repeated_start(one: &MutableState, other: &MutableState) -> bool {
     let first = &one.execution.start;
     let second = &other.execution.start;
     let is_same_request = !first.request_id.is_empty() && first.request_id == second.request_id;

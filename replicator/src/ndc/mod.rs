@@ -14,7 +14,7 @@
 pub(crate) mod chains;
 mod effects;
 mod inputs;
-mod losers;
+pub(crate) mod losers;
 pub mod placement;
 pub mod policy;
 mod predecessors;

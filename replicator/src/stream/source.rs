@@ -497,6 +497,13 @@ mod tests {
     }
 
     #[test]
+    fn a_quarantined_task_holds_back_only_what_includes_it() {
+        let key = StreamKey { cluster: ClusterId(2), shard: ShardId(1), role: StreamRole::Source };
+        let source = Source { first_quarantined: Some(TaskId(5)), ..Source::new(key, TaskId(9)) };
+        assert!(source.has_applied_below(TaskId(5)) && !source.has_applied_below(TaskId(6)));
+    }
+
+    #[test]
     fn an_ack_never_goes_back_and_never_beyond_what_was_sent() {
         let key = StreamKey { cluster: ClusterId(2), shard: ShardId(1), role: StreamRole::Source };
         let mut source = Source::new(key, TaskId(10));

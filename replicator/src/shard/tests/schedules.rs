@@ -115,6 +115,20 @@ fn a_schedule_starts_workflows_without_a_parent_and_tracks_their_close() {
     assert_eq!(actions(&world, A), actions(&world, B));
 }
 
+/// Temporal's worker could not replay the events of a call that is still pending.
+#[test]
+fn a_handover_takes_back_the_pending_calls_of_a_schedule_that_is_shared_with_temporal() {
+    let mut world = World::new(2);
+    super::temporal::declare_temporal(&mut world, A, B);
+    create(&mut world, A, Overlap::AllowAll);
+    world.clusters[A].drops_responses = true;
+    world.tick(12_000);
+    let has_pending_calls = |world: &World| !current(world, A, &key()).unwrap().pending_externals.table.is_empty();
+    assert!(has_pending_calls(&world));
+    world.pause(B, 15);
+    assert!(!has_pending_calls(&world));
+}
+
 #[test]
 fn an_action_whose_response_was_lost_counts_once() {
     for fails_over in [false, true] {

@@ -69,7 +69,7 @@ fn a_state_gives_the_heartbeat_that_no_event_has() {
 }
 
 /// Makes a cluster take its peer for a Temporal cluster.
-fn declare_temporal(world: &mut World, here: usize, peer: usize) {
+pub(super) fn declare_temporal(world: &mut World, here: usize, peer: usize) {
     let mut topology = topology(here, 2);
     let server =
         TemporalServer { version: "1.32.0".into(), visibility_store: "sqlite".into(), http_address: "a:7243".into() };

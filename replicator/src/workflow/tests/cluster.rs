@@ -60,6 +60,8 @@ pub(super) struct Cluster {
     /// The tasks in the queues.
     pub(super) tasks: BTreeMap<(Category, TaskKey), HistoryTask>,
     topology: Topology,
+    namespaces: crate::namespace::NamespaceSnapshot,
+    backlogs: crate::queue::Backlogs,
     pub(super) announced: AnnouncedFeatures,
     read: LoadedRanges,
     key: WorkflowKey,
@@ -83,6 +85,8 @@ impl Cluster {
             current: None,
             tasks: BTreeMap::new(),
             topology: topology(),
+            namespaces: Default::default(),
+            backlogs: Default::default(),
             announced: announced(),
             limits: RunLimits::default(),
             read: LoadedRanges::new(),
@@ -100,24 +104,37 @@ impl Cluster {
         for task in self.runs.values().flat_map(|run| &run.speculative_tasks) {
             self.tasks.remove(&(task.kind.category(), task.key));
         }
-        let mut draft = Draft {
+        let mut draft = self.draft();
+        work(&mut draft);
+        let closed = draft.close();
+        self.store(&closed);
+        closed
+    }
+
+    /// A draft whose result is not stored unless the caller stores it.
+    pub(super) fn draft(&mut self) -> Draft<'_> {
+        Draft {
             key: &self.key,
             namespace: &self.namespace,
             assignment: self.namespace.home(),
-            namespaces: &Default::default(),
+            namespaces: &self.namespaces,
             topology: &self.topology,
             peer_features: &self.announced,
             peers: &Quiesced,
             limits: &self.limits,
-            endpoints: &BTreeMap::new(),
+            endpoints: const { &BTreeMap::new() },
             routing: crate::routing::Routing::NONE,
-            backlogs: &crate::queue::Backlogs::default(),
+            backlogs: &self.backlogs,
             loaded_ranges: &self.read,
-            absent: &BTreeSet::new(),
+            absent: const { &BTreeSet::new() },
             version_floor: VersionFloor::At(Default::default()),
             horizon: crate::stability::Horizon::Untracked,
             erased: ErasedRuns::default(),
-            pending: PendingWork { unsettled_runs: &[], fetched_gaps: &BTreeMap::new(), quarantined: &BTreeSet::new() },
+            pending: PendingWork {
+                unsettled_runs: &[],
+                fetched_gaps: const { &BTreeMap::new() },
+                quarantined: const { &BTreeSet::new() },
+            },
             now: self.now,
             entropy: &mut self.entropy,
             task_ids: &mut self.task_ids,
@@ -126,11 +143,7 @@ impl Cluster {
             stored_current: self.pointer,
             replies: Vec::new(),
             reports: Vec::new(),
-        };
-        work(&mut draft);
-        let closed = draft.close();
-        self.store(&closed);
-        closed
+        }
     }
 
     /// Run one transaction on the current run.

@@ -4,6 +4,7 @@ mod cluster;
 mod convergence;
 mod flush;
 mod peers;
+mod rare_cases;
 mod refusals;
 mod requests;
 mod states;

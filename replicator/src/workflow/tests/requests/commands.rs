@@ -22,6 +22,18 @@ fn commands_are_carried_out_in_order() {
 }
 
 #[test]
+fn the_task_that_a_command_causes_is_returned_with_the_completion() {
+    let mut world = World::taken();
+    world
+        .complete_with(|completion| {
+            completion.commands = [activity("a"), cancel_activity(5)].into();
+            completion.return_new_workflow_task = true;
+        })
+        .unwrap();
+    world.check("Started WftScheduled WftStarted WftCompleted ActScheduled ActCancelRequested ActCanceled WftScheduled WftStarted");
+}
+
+#[test]
 fn invalid_activities_are_refused() {
     let bad = "BadScheduleActivityAttributes";
     check(
