@@ -77,7 +77,7 @@ fn unreachable(seen: &Observations, cluster: &str, contact: &Contact) -> Finding
             cluster,
             shared,
             text,
-            "Until it is back, it is no standby: bring it back, or repair the link.",
+            "Bring the cluster back, or repair the link. Until then the cluster is no standby.",
         );
     }
     let text = format!(
@@ -93,7 +93,13 @@ fn unreachable(seen: &Observations, cluster: &str, contact: &Contact) -> Finding
 fn faulty(seen: &Observations, cluster: &str) -> Finding {
     let (text, active) = (sentence(seen, cluster), active_in(seen, cluster));
     match active.is_empty() {
-        true => warning("store", cluster, seen.shared_by(&[cluster]), text, "Repair it; until then it is no standby."),
+        true => warning(
+            "store",
+            cluster,
+            seen.shared_by(&[cluster]),
+            text,
+            "Repair the store. Until then the cluster is no standby.",
+        ),
         // A graceful failover needs writes there.
         false => with_failover(
             seen,

@@ -270,7 +270,7 @@ fn reported_fault(seen: &Observations, member: &MemberStatus) -> Option<Finding>
     let text = format!("Cluster {name} reports a fault: {}.", member.trouble);
     let active = seen.names(|it| it.home().cluster.as_str() == name);
     Some(if active.is_empty() {
-        warning("quorum", name, active, text, "Repair it; until then it is no standby.")
+        warning("quorum", name, active, text, "Repair the cluster. Until then the cluster is no standby.")
     } else if seen.cluster_health(name).can_evacuate {
         let (command, remedy) = (format!("meridian evacuate {}", shell_word(name)), Remedy::Evacuate.into());
         Finding { command, remedy, ..critical("quorum", name, active, text, "Repair it, or evacuate it.") }

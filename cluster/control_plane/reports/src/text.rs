@@ -57,6 +57,14 @@ pub fn plural<N: fmt::Display + From<u8> + PartialEq + Copy>(count: N, noun: &st
     format!("{count} {noun}{}", if count == N::from(1) { "" } else { "s" })
 }
 
+/// A count with its noun and the verb that agrees with it: `1 run was`, `2 runs were`.
+pub fn subject<N: fmt::Display + From<u8> + PartialEq + Copy>(count: N, noun: &str, [one, many]: [&str; 2]) -> String {
+    format!("{} {}", plural(count, noun), if count == N::from(1) { one } else { many })
+}
+
+/// The verb for [`subject`] in the past tense.
+pub const WAS: [&str; 2] = ["was", "were"];
+
 /// What a cluster lacks: `3 events of 1 workflow`.
 pub fn events_of_workflows(events: i64, workflows: i64) -> String {
     format!("{} of {}", plural(events, "event"), plural(workflows, "workflow"))

@@ -24,7 +24,7 @@ use proto::{
     },
 };
 use replicator_types::time::{duration, proto_duration};
-use reports::time::format_duration;
+use reports::{text::subject, time::format_duration};
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, metadata::MetadataValue};
@@ -127,7 +127,9 @@ impl ActiveDrill<'_> {
         let signals = self.with_evidence(|evidence| evidence.namespaces[index].signals);
         match (signals.map_or((0, 0), |it| (it.lost, it.doubled)), compared.different) {
             ((0, 0), 0) => Ok(()),
-            ((0, 0), different) => Err(format!("{different} runs differ between the clusters")),
+            ((0, 0), different) => {
+                Err(format!("{} between the clusters", subject(different, "run", ["differs", "differ"])))
+            }
             ((lost, doubled), _) => Err(format!("{lost} acknowledged signals are lost, and {doubled} counted twice")),
         }
     }

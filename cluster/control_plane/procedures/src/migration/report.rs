@@ -10,7 +10,7 @@ use proto::meridian::migration::{
 use replicator_types::time::{Timestamp, duration, proto_duration};
 use reports::{
     table::Table,
-    text::Text,
+    text::{Text, plural},
     time::{format_duration, format_timestamp},
 };
 use serde::Serialize;
@@ -133,7 +133,7 @@ impl NamespaceReport {
 impl fmt::Display for Report {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if let Some(Temporal { cluster, version, shards }) = &self.temporal {
-            writeln!(f, "Cluster {cluster} is Temporal {version}, with {shards} shards.")?;
+            writeln!(f, "Cluster {cluster} is Temporal {version}, with {}.", plural(*shards, "shard"))?;
         }
         for Problem { text, configuration } in &self.problems {
             writeln!(f, "\nProblem: {text}.")?;

@@ -15,7 +15,10 @@ use proto::{
     },
 };
 use replicator_types::time::{duration, proto_duration};
-use reports::time::format_duration;
+use reports::{
+    text::{WAS, plural, subject},
+    time::format_duration,
+};
 use tokio::time::{Instant, sleep, sleep_until};
 
 use crate::migration::{
@@ -101,9 +104,9 @@ impl Clusters {
         check_copied(&copy.failed, copy.failed_runs)?;
         let rate = (copy.runs - before) as f64 / started.elapsed().as_secs_f64();
         Ok(match (copy.runs, before) {
-            (runs, 0) => format!("{runs} runs were copied, {rate:.0} a second"),
-            (runs, _) if runs == before => format!("{runs} runs had been copied before"),
-            (runs, _) => format!("{runs} runs were copied, {before} of them before; {rate:.0} a second"),
+            (runs, 0) => format!("{} copied, {rate:.0} a second", subject(runs, "run", WAS)),
+            (runs, _) if runs == before => format!("{} had been copied before", plural(runs, "run")),
+            (runs, _) => format!("{} were copied, {before} of them before; {rate:.0} a second", plural(runs, "run")),
         })
     }
 
@@ -176,13 +179,16 @@ impl Clusters {
             if different == repaired {
                 break;
             }
-            self.meridian.operator.note(&format!("{} runs differ, and are copied again or removed", different.len()));
+            self.meridian.operator.note(&format!(
+                "copying again, or removing, {}",
+                subject(different.len(), "run", ["that differs", "that differ"])
+            ));
             let failed = self.copy_runs(name, &different).await?;
             check_copied(&failed, failed.len() as i64)?;
             (repaired, verified) = (different, compare().await?);
         }
         let Some(failed) = verified.failure else {
-            return Ok(format!("{} runs are the same in both clusters", verified.runs));
+            return Ok(format!("{} the same in both clusters", subject(verified.runs, "run", ["is", "are"])));
         };
         let named: Vec<_> = verified.different.iter().take(5).map(|run| run.workflow_id.as_str()).collect();
         let cause = verified.cause.map(|cause| format!(" ({cause})")).unwrap_or_default();
@@ -336,7 +342,8 @@ fn check_copied(failed: &[FailedRun], count: i64) -> Result<(), Failed> {
     match count {
         0 => Ok(()),
         _ => Err(Failed(format!(
-            "{count} runs cannot be copied: {}",
+            "{} cannot be copied: {}",
+            plural(count, "run"),
             Vec::from_iter(failed.iter().take(5).map(describe)).join("; ")
         ))),
     }
