@@ -74,6 +74,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     for field in BOXED {
         config.boxed(format!(".temporal.server.api.replication.v1.{field}"));
     }
+    config.boxed(".meridian.batch.v1.Progress.rewind");
     config.service_generator(Box::new(services::Services)).include_file("packages.rs").compile_fds(files)?;
     for (module, messages) in [("tolerant", &TOLERANT[..]), ("owning", &OWNING)] {
         for (package, name) in messages {

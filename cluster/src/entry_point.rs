@@ -52,6 +52,7 @@ async fn run(cli: &Cli) -> Result<ExitCode, Failed> {
         Command::ValidateConfig(command) => command.run(cli.output)?,
         Command::Schema(command) => command.run(cli.output).await?,
         Command::Store(command) => command.run(cli.output).await?,
+        Command::ImportBackup(command) => command.run(cli.output).await?,
         Command::Remote(command) => return command.run(cli.output).await,
         Command::Completions(command) => command.run()?,
         Command::Manual(command) => command.run()?,

@@ -16,7 +16,7 @@ use failover::{
     shares::Shares,
     timeline::Timeline,
 };
-use frontend::{AuthLayer, AuthMiddleware, Frontend, InternalWorkflowService, WorkflowService};
+use frontend::{AuthLayer, AuthMiddleware, Frontend, InternalWorkflowService, RewindService, WorkflowService};
 use metadata::{
     ReplicationEndpoint,
     service::{Admin, NamespaceCalls, Operator},
@@ -239,6 +239,7 @@ impl Services {
         let nexus = NexusServiceServer::new(NexusService { frontend: frontend.clone(), metadata: metadata.clone() });
         let routings = RoutingServiceServer::new(metadata.routings().clone());
         let public = Routes::new(WorkflowService::new(frontend.clone()))
+            .add_service(RewindService::new(frontend.clone()))
             .add_service(doors.wrap(operator))
             .add_service(InterceptedService::new(of_peers, check))
             .add_service(doors.wrap(StatusServiceServer::new(lags)))

@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import Any
 
 import shares
+from backup_import import check_import
 from deployment import Deployment, kinds_of, unpack, version
 from scenario import (
     EVACUATED,
@@ -297,9 +298,13 @@ def for_every_release(kind: str) -> Callable[[type[unittest.TestCase]], type[uni
                     ways.append("recovery")
                 for way in ways:
                     setattr(case, f"test_{way}_of_{release.name.replace('.', '_')}", test_of(release, way))
+                setattr(case, f"test_import_of_{release.name.replace('.', '_')}", import_test_of(release))
         return case
 
     def test_of(release: Path, way: str) -> Callable[[unittest.TestCase], None]:
         return lambda test: Upgrade(test, release, kind, way).check()
+
+    def import_test_of(release: Path) -> Callable[[unittest.TestCase], None]:
+        return lambda test: check_import(test, release, kind)
 
     return add_tests

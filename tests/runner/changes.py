@@ -30,6 +30,7 @@ READERS = {
     "docs/guides/drills.md": ["outages guides"],
     "docs/guides/evacuation.md": ["outages guides"],
     "docs/guides/failover.md": ["outages guides"],
+    "docs/guides/undo.md": ["outages undo_guide"],
     "docs/guides/zero-rpo.md": ["outages guides"],
     "docs/start/production.md": ["config", "outages setup"],
     "tests/tests/api/request_fields.txt": ["tests"],
@@ -72,7 +73,9 @@ MIGRATIONS = [
     "compatibility migration",
     "compatibility interface",
     "tests api history_files",
+    "compatibility sqlite",
     "tests deployment authorization",
+    "tests replication import_backup",
     "tests replication restore",
 ]
 LOCAL_CLUSTERS = ["scenarios", "tests replication demo", "compatibility interface"]

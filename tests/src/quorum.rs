@@ -135,6 +135,17 @@ impl Witness {
         Self(Server::start(name, Launch::witness(&Config::witness(WITNESS_DATABASE).append(more))))
     }
 
+    /// Like [`Self::start`], for a further witness of a quorum.
+    ///
+    /// # Panics
+    ///
+    /// As [`Self::start`].
+    #[must_use]
+    pub fn start_named(name: &str, member: &str) -> Self {
+        let config = Config::witness(WITNESS_DATABASE).replace(r#""name":"w""#, &format!(r#""name":"{member}""#));
+        Self(Server::start(name, Launch::witness(&config)))
+    }
+
     /// The listen address.
     #[must_use]
     pub fn address(&self) -> &str {

@@ -9,7 +9,7 @@ const GROUPS: [(&str, &[&str]); 9] = [
     ("See what is going on", &["status", "doctor", "placement", "workflow", "replication"]),
     ("Move work to another cluster", &["failover", "evacuate", "failback", "workers"]),
     ("Prepare for an outage", &["policy", "apply", "group", "quorum", "drill"]),
-    ("Guard against mistakes", &["protect", "unprotect"]),
+    ("Prevent and undo mistakes", &["protect", "unprotect", "namespace", "hold", "rewind", "import-backup"]),
     ("Set up and run", &["init", "validate-config", "server", "witness", "proxy-config"]),
     ("Maintain", &["cluster", "upgrade", "schema", "store", "visibility"]),
     ("Move from Temporal", &["migrate", "import"]),

@@ -5,6 +5,7 @@ pub mod completions;
 pub mod demo;
 pub mod dev;
 pub mod fault;
+pub mod import_backup;
 pub mod manual;
 pub mod schema;
 pub mod server;
@@ -61,6 +62,11 @@ pub enum Command {
     /// Copy or back up a cluster's database.
     #[command(subcommand)]
     Store(stores::Stores),
+    /// Copy a namespace, or some of its workflows, from a backup into a running cluster.
+    ///
+    /// The copy is a new namespace with a new id. It runs nothing until a pass with --activate, and acts only on its own
+    /// workflows. An interrupted pass can be run again. Nothing is written to the backup.
+    ImportBackup(Box<import_backup::ImportBackup>),
     /// Commands that call a running server.
     #[command(flatten)]
     Remote(Box<cli::Remote>),
@@ -115,6 +121,7 @@ mod tests {
             "meridian migrate report --all",
             "meridian import --from t.example:7233 --from-tls --namespace shop --activate --force",
             "meridian import --file history.json --workflow-id copy",
+            "meridian import-backup --from a.db -n shop --as old --retention 30d --cluster a --cluster b --activate",
             "meridian store copy --from a.db --to b.db --shards 64",
             "meridian schema setup --store postgres://me@db/m",
             "meridian schema update --store postgres://me@db/m -o json",
@@ -200,6 +207,8 @@ mod tests {
             "meridian status --tls-cert-path c.pem",
             "meridian cluster drain",
             "meridian cluster move a",
+            "meridian import-backup --from a.db",
+            "meridian import-backup --from a.db -n shop --force",
             "meridian store copy --from a.db --to b.db --shards 0",
             "meridian store backup --from a.db --to b.db --shards 8",
             "meridian failover default",

@@ -57,6 +57,11 @@ impl Metadata {
         namespace.executes(assignment, self.topology.current()).then_some(assignment.version)
     }
 
+    /// Whether a namespace is soft-deleted.
+    pub(super) fn is_soft_deleted(&self, id: NamespaceId) -> bool {
+        self.namespaces.get(&id).is_some_and(|namespace| namespace.is_soft_deleted())
+    }
+
     /// A workflow's failover version; zero if its namespace is unknown.
     pub(super) fn version(&self, key: &WorkflowKey) -> FailoverVersion {
         self.namespaces.get(&key.namespace).map(|it| it.assignment(&key.workflow).version).unwrap_or_default()

@@ -31,6 +31,7 @@ mod decisions;
 mod in_flight;
 mod metadata;
 mod restore;
+mod soft_deletion;
 mod status;
 mod timers;
 mod work;

@@ -184,6 +184,11 @@ impl Shard {
     fn open_gate(&mut self, now: Timestamp, id: NamespaceId) {
         let Some(report) = self.gates.open(id) else { return };
         self.storage.report(report);
+        self.resume_work(now, id);
+    }
+
+    /// Takes up all work of a namespace that has waited, after a promotion or the end of a soft deletion.
+    pub(super) fn resume_work(&mut self, now: Timestamp, id: NamespaceId) {
         self.check_unquiesced_peers(id);
         self.reprocess_tasks(now, [id]);
         self.advance_namespace(now, id);

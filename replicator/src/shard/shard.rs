@@ -420,7 +420,9 @@ impl Shard {
             let is_resumed = self.update_pause(now, namespace);
             self.update_sync_replica(previous, namespace);
             self.update_active_cluster(now, previous, namespace);
-            if is_resumed {
+            if previous.is_some_and(Namespace::is_soft_deleted) && !namespace.is_soft_deleted() {
+                self.resume_work(now, id);
+            } else if is_resumed {
                 self.advance_namespace(now, id);
             }
             self.update_memberships(now, id);

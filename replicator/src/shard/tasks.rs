@@ -6,6 +6,7 @@ use super::{
     Shard,
     failover::{Gates, Handovers},
     metadata::Metadata,
+    soft_deletion,
     storage::ReadPurpose,
     timers::{RETRY_DELAY, Timer},
     work::Work,
@@ -65,17 +66,23 @@ impl Shard {
     /// A workflow task that was started before a failover cannot be completed, so it need not wait for its timeout.
     pub(super) fn find_lost_workflow_tasks(&mut self) {
         self.queues.find_lost_workflow_tasks(|key, version| {
-            Some(version) < self.meta.active_version(key)
-                && !(self.recoveries.is_recovering(key.namespace)
+            let must_wait = || {
+                self.recoveries.is_recovering(key.namespace)
                     || self.gates.is_closed(key)
-                    || self.handovers.is_paused(key))
-                && !self.gates.is_unanswered(key.namespace)
+                    || self.handovers.is_paused(key)
+                    || self.gates.is_unanswered(key.namespace)
+                    || self.meta.is_soft_deleted(key.namespace)
+            };
+            Some(version) < self.meta.active_version(key) && !must_wait()
         });
     }
 
     /// Routes a task to its workflow, if this cluster executes it now.
     pub(super) fn execute_task(&mut self, now: Timestamp, task: HistoryTask) {
         if self.defer_reapplication(now, &task) || !is_local(&task.kind) && !self.meta.is_active(&task.run.workflow) {
+            return;
+        }
+        if soft_deletion::holds_task(&task.kind) && self.meta.is_soft_deleted(task.run.workflow.namespace) {
             return;
         }
         self.run_in_background(now, task.run.workflow.clone(), Work::Task(Box::new(task)));
@@ -111,7 +118,7 @@ impl Shard {
             && self.has_capacity()
             && let Some(run) = self.queues.next_lost()
         {
-            if self.meta.is_active(&run.workflow) {
+            if self.meta.is_active(&run.workflow) && !self.meta.is_soft_deleted(run.workflow.namespace) {
                 self.run_in_background(now, run.workflow.clone(), Work::RetryLostTasks(run));
             }
         }
@@ -211,6 +218,7 @@ impl Shard {
 /// The workflows whose timers of a group would be decided without delay.
 fn runnable(group: TimerGroup, meta: &Metadata, gates: &Gates, handovers: &Handovers) -> IdSet {
     let ids = match meta.namespaces.get(&group.namespace) {
+        Some(namespace) if namespace.is_soft_deleted() => IdSet::NONE,
         Some(_) if group.class != TimerClass::Decision => IdSet::ALL,
         Some(namespace) if !namespace.is_removed() => namespace.executed_ids(meta.topology.current()),
         _ => IdSet::NONE,

@@ -137,7 +137,7 @@ impl Shard {
         turn.dispatches.retain(|it| slot.state(it.run.run).is_some_and(|state| dispatch::is_needed(state, it)));
         turn.completed_calls.drain(..).for_each(|id| self.outbound.end_call(&id));
         turn.completed_deliveries.drain(..).for_each(|id| self.outbound.end_request(&id));
-        if is_active && !self.recoveries.is_recovering(key.namespace) {
+        if is_active && !self.recoveries.is_recovering(key.namespace) && !namespace.is_soft_deleted() {
             turn.dispatches.extend(closed.speculative_tasks.iter().filter_map(Dispatch::of));
             turn.outbound = self.outbound.begin(now, slot.senders(stop.as_ref()), slot.current_state(), &self.meta);
         }

@@ -4,19 +4,25 @@
 //! all become 0. Its task ids are replaced by negative ones that count from the time at which the run was created: imported
 //! runs are then ordered among each other, and before everything that this cluster writes. The times of later events would not
 //! do, because a run can be closed after its successor was started, in the same transaction.
+//!
+//! A run of a backup comes with its [`StoredState`], which leaves less to infer.
 
 use alloc::{
     boxed::Box,
     format,
     string::{String, ToString},
+    vec,
     vec::Vec,
 };
 
 use proto::{
-    meridian::replication::v1::{ActivityControl, ActivityPause, TaskExtension},
+    meridian::{
+        migration::v1::StoredState,
+        replication::v1::{ActivityControl, ActivityPause, TaskExtension},
+    },
     temporal::{
         api::{
-            common::v1::{DataBlob, WorkflowExecution},
+            common::v1::{Callback, DataBlob, WorkflowExecution},
             enums::v1::{EncodingType, EventType, PendingActivityState},
             history::v1::HistoryEvent,
             workflow::v1::{PendingActivityInfo, pending_activity_info::pause_info::PausedBy},
@@ -54,6 +60,7 @@ pub struct ImportedRun {
     /// The request that started it, if that is known.
     pub start_request_id: String,
     events: Vec<HistoryEvent>,
+    stored: Option<StoredState>,
 }
 
 impl ImportedRun {
@@ -98,7 +105,30 @@ impl ImportedRun {
             (event.version, event.task_id) = (0, base + event.event_id);
             adapt(event, namespace, find);
         }
-        Ok(Self { run: RunKey { workflow, run }, first_run, start_request_id: String::new(), events })
+        Ok(Self { run: RunKey { workflow, run }, first_run, start_request_id: String::new(), events, stored: None })
+    }
+
+    /// Adds what a backup has of the run besides its events.
+    ///
+    /// # Errors
+    ///
+    /// A sentence that names the field that is wrong.
+    pub fn set_stored_state(&mut self, mut stored: StoredState) -> Result<(), String> {
+        let starts = &stored.batch_starts;
+        let is_within_history = starts.last().is_some_and(|last| *last < self.next_event_id().0);
+        if starts.first() != Some(&EventId::FIRST.0) || !starts.is_sorted_by(|a, b| a < b) || !is_within_history {
+            return Err("stored_state.batch_starts must be ascending ids of the history's events, from 1 on".into());
+        }
+        if stored.buffered_events.iter().any(|event| event.attributes.is_none()) {
+            return Err("stored_state.buffered_events has an event without attributes".into());
+        }
+        if stored.is_current {
+            // Times do not tell: the clocks of clusters differ, and a run that was started earlier can win a conflict.
+            self.events.iter_mut().for_each(|event| event.task_id = CURRENT_RUN_BASE + event.event_id);
+        }
+        stored.buffered_events.iter_mut().for_each(|event| (event.version, event.task_id) = (0, 0));
+        self.stored = Some(stored);
+        Ok(())
     }
 
     /// The id after its last event.
@@ -123,14 +153,19 @@ impl ImportedRun {
             encoding_type: EncodingType::Proto3.into(),
             data: HistoryBatch::from_events(events.to_vec()).bytes().clone(),
         };
+        let continues_batch = |before: &HistoryEvent, event: &HistoryEvent| match &self.stored {
+            Some(stored) => stored.batch_starts.binary_search(&event.event_id).is_err(),
+            None => is_same_batch(before, event),
+        };
         let start_request_id = self.start_request_id.clone();
-        let meridian = Some(TaskExtension { start_request_id, ..TaskExtension::default() });
+        let chain_record = self.stored.as_ref().map(|stored| stored.chain_record.clone()).unwrap_or_default();
+        let meridian = Some(TaskExtension { start_request_id, chain_record, ..TaskExtension::default() });
         let task = task(Task::HistoryTaskAttributes(HistoryTaskAttributes {
             namespace_id: self.run.workflow.namespace.to_string(),
             workflow_id: self.run.workflow.workflow.to_string(),
             run_id: self.run.run.to_string(),
             version_history_items: self.versions(),
-            events_batches: new.chunk_by(is_same_batch).map(blob).collect(),
+            events_batches: new.chunk_by(continues_batch).map(blob).collect(),
             ..Default::default()
         }));
         Some(ReplicationTask { meridian, ..task })
@@ -178,6 +213,31 @@ impl ImportedRun {
             version_history: Some(VersionHistory { items: self.versions(), ..Default::default() }),
             ..Default::default()
         }))))
+    }
+
+    /// The tasks that store the attempts and the buffered events of its [`StoredState`]. The events are kept like those that
+    /// a peer has buffered, so the cluster delivers them when it becomes active.
+    pub fn stored_state_tasks(&self) -> impl Iterator<Item = ReplicationTask> {
+        let attempts =
+            self.stored.iter().flat_map(|stored| &stored.attempts).map(|attempt| SyncActivityTaskAttributes {
+                meridian_callbacks: Vec::new(),
+                meridian_signals: Vec::new(),
+                ..attempt.clone()
+            });
+        let buffered = self.stored.iter().map(|stored| &stored.buffered_events).filter(|events| !events.is_empty());
+        let buffered = buffered
+            .map(|events| SyncActivityTaskAttributes { meridian_signals: events.clone(), ..Default::default() });
+        attempts.chain(buffered).map(|sync| {
+            task(Task::SyncActivityTaskAttributes(Box::new(SyncActivityTaskAttributes {
+                namespace_id: self.run.workflow.namespace.to_string(),
+                workflow_id: self.run.workflow.workflow.to_string(),
+                run_id: self.run.run.to_string(),
+                version: 0,
+                start_version: 0,
+                version_history: Some(VersionHistory { items: self.versions(), ..Default::default() }),
+                ..sync
+            })))
+        })
     }
 
     fn versions(&self) -> Vec<VersionHistoryItem> {
@@ -316,6 +376,24 @@ pub fn target_namespace(event: &mut HistoryEvent) -> Option<(&mut String, &mut S
     }
 }
 
+/// The lists of completion callbacks in an event.
+pub fn completion_callbacks(event: &mut HistoryEvent) -> Vec<&mut Vec<Callback>> {
+    match &mut event.attributes {
+        Some(Attributes::WorkflowExecutionStartedEventAttributes(it)) => vec![&mut it.completion_callbacks],
+        Some(Attributes::WorkflowExecutionOptionsUpdatedEventAttributes(it)) => {
+            let of_updates = it.workflow_update_options.iter_mut().map(|it| &mut it.attached_completion_callbacks);
+            of_updates.chain([&mut it.attached_completion_callbacks]).collect()
+        }
+        Some(Attributes::WorkflowExecutionUpdateAcceptedEventAttributes(it)) => {
+            it.accepted_request.iter_mut().map(|it| &mut it.completion_callbacks).collect()
+        }
+        Some(Attributes::WorkflowExecutionUpdateAdmittedEventAttributes(it)) => {
+            it.request.iter_mut().map(|it| &mut it.completion_callbacks).collect()
+        }
+        _ => Vec::new(),
+    }
+}
+
 /// Whether a server writes an event in the same transaction as the one before it.
 fn is_same_batch(before: &HistoryEvent, event: &HistoryEvent) -> bool {
     use EventType as E;
@@ -357,6 +435,8 @@ fn is_command(event: &HistoryEvent) -> bool {
 
 /// A time in the 22nd century, in nanoseconds.
 const MAX_TIME: i64 = 1 << 62;
+/// The task id before the first event of a run that is known to be current. It is above that of any [`task_id_base`].
+const CURRENT_RUN_BASE: i64 = i32::MIN as i64;
 /// The started event id of an attempt whose start has no event yet.
 const TRANSIENT_EVENT_ID: i64 = -124;
 
@@ -382,6 +462,31 @@ mod tests {
         assert!(!run(&[1, 2, 3, 4], false).diverges_from(&stored));
         assert!(run(&[1, 2, 4], false).diverges_from(&stored));
         assert!(run(&[1, 4], false).diverges_from(&stored));
+    }
+
+    #[test]
+    fn the_current_run_of_a_backup_is_ordered_after_one_that_was_started_later() {
+        let mut current = run(&[1, 1], false);
+        current.set_stored_state(StoredState { is_current: true, ..with_batches(&[1]) }).unwrap();
+        let [current, later] = [current, run(&[5, 6, 7], true)].map(|run| run.events.last().unwrap().task_id);
+        assert!(later < current && current < 0);
+    }
+
+    #[test]
+    fn a_run_of_a_backup_keeps_its_batches() {
+        let mut stored = run(&[1, 1, 1, 1], false);
+        for wrong in [&[][..], &[2], &[1, 3, 2], &[1, 1], &[1, 5]] {
+            assert!(stored.set_stored_state(with_batches(wrong)).unwrap_err().starts_with("stored_state.batch_starts"));
+        }
+        stored.set_stored_state(with_batches(&[1, 4])).unwrap();
+        let task = stored.events_task(EventId::FIRST).and_then(|task| task.attributes);
+        let Some(Task::HistoryTaskAttributes(task)) = task else { panic!("no task with events") };
+        let last = |blob: &DataBlob| HistoryBatch::from_bytes(blob.data.clone()).unwrap().last().0;
+        assert_eq!(Vec::from_iter(task.events_batches.iter().map(last)), [3, 4]);
+    }
+
+    fn with_batches(starts: &[i64]) -> StoredState {
+        StoredState { batch_starts: starts.to_vec(), ..StoredState::default() }
     }
 
     /// A run with an event at each of these seconds.

@@ -5,6 +5,8 @@ use alloc::{format, string::String};
 
 use proto::temporal::api::workflowservice::v1::{StartBatchOperationRequest, start_batch_operation_request::Operation};
 
+use crate::time::Timestamp;
+
 /// The workflow id prefix of batch jobs. The job id follows it.
 pub const PREFIX: &str = "temporal-sys-batcher:";
 
@@ -19,6 +21,22 @@ pub const QUEUE: &str = "/_sys/batcher";
 pub fn workflow_id(job: &str) -> String {
     format!("{PREFIX}{job}")
 }
+
+/// The request id of a reset that a rewind to the time `to` makes. `task_time`: when the workflow task at the reset point was
+/// scheduled. The new run keeps the id, in every cluster.
+#[must_use]
+pub fn rewind_request_id(task_time: Timestamp, to: Timestamp) -> String {
+    format!("{REWIND_PREFIX}{}:{}", task_time.0, to.0)
+}
+
+/// The `task_time` of [`rewind_request_id`]; `None` for any other request id.
+#[must_use]
+pub fn rewound_to(request_id: &str) -> Option<Timestamp> {
+    let (task_time, _) = request_id.strip_prefix(REWIND_PREFIX)?.split_once(':')?;
+    task_time.parse().ok().map(Timestamp)
+}
+
+const REWIND_PREFIX: &str = "meridian-rewind:";
 
 /// Who has started a job.
 #[must_use]

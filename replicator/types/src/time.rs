@@ -1,6 +1,7 @@
 //! Timestamps. Time is always passed in as an argument, so a timestamp is just a number that can be constructed,
 //! compared and printed.
 
+use alloc::string::{String, ToString};
 use core::{
     fmt,
     ops::{Add, Sub},
@@ -45,6 +46,14 @@ impl Timestamp {
 
 /// The maximum time until a clock jump is noticed.
 const MAX_SLEEP: Duration = Duration::from_secs(5);
+
+impl Timestamp {
+    /// The time in UTC, such as `2027-01-05T14:05:00Z`.
+    #[must_use]
+    pub fn to_rfc3339(self) -> String {
+        prost_types::Timestamp::from(self).to_string()
+    }
+}
 
 impl Add<Duration> for Timestamp {
     type Output = Self;

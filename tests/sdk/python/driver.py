@@ -51,6 +51,7 @@ from temporalio.worker import Replayer, UnsandboxedWorkflowRunner, Worker
 import activities
 import bank
 import ledger
+import orders
 import rollout
 import workflows
 
@@ -108,6 +109,13 @@ class Driver:
     async def work_on_ledgers(self, name: str, address: str, queue: str) -> None:
         worker = ledger.worker(await self.client(address), queue)
         self.workers[name] = (worker, asyncio.create_task(worker.run()))
+
+    async def work_in_shop(self, name: str, address: str, queue: str) -> None:
+        worker = orders.worker(await self.client(address), queue)
+        self.workers[name] = (worker, asyncio.create_task(worker.run()))
+
+    async def executions_in_shop(self) -> dict[str, dict[int, int]]:
+        return orders.executions()
 
     async def serve(self, name: str, address: str, queue: str) -> None:
         """Start a worker for the Nexus service `bank`, in the namespace `bank`."""

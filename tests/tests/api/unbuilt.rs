@@ -16,15 +16,12 @@ static SERVER: LazyLock<Server> = LazyLock::new(|| Server::meridian("server", 1,
 /// Unimplemented RPCs.
 pub(crate) const UNBUILT: &[&str] = &[
     "DescribeDeployment",
-    "DescribeNamespaceRestore",
     "FetchWorkerConfig",
     "GetCurrentDeployment",
     "GetDeploymentReachability",
     "ListDeployments",
     "PollWorkflowExecutionTimeSkipping",
-    "RestoreNamespace",
     "SetCurrentDeployment",
-    "SoftDeleteNamespace",
     "TriggerWorkflowRule",
     "UpdateWorkerConfig",
 ];

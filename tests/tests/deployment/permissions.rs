@@ -49,7 +49,8 @@ fn needed(service: &str, method: &str) -> (Scope, Role) {
             (Namespace, Read)
         }
         (WORKFLOW, _) => (Namespace, Write),
-        (OPERATOR, "ListSearchAttributes") => (Namespace, Read),
+        (OPERATOR, "ListSearchAttributes" | "DescribeNamespaceRestore") => (Namespace, Read),
+        (OPERATOR, "SoftDeleteNamespace" | "RestoreNamespace") => (Namespace, Admin),
         (OPERATOR, "AddSearchAttributes" | "RemoveSearchAttributes" | "DeleteNamespace") => (Namespace, Admin),
         (OPERATOR | ADMIN, _) => (Cluster, Admin),
         // Meridian's own services: reads require the role read, and cluster changes and failovers require admin.
@@ -62,6 +63,8 @@ fn needed(service: &str, method: &str) -> (Scope, Role) {
         ("meridian.divergence.v1.DivergenceService" | "meridian.verification.v1.VerificationService", _) => {
             (Namespace, Read)
         }
+        ("meridian.rewind.v1.RewindService", "PlanRewind" | "DescribeRewind") => (Namespace, Read),
+        ("meridian.rewind.v1.RewindService", _) => (Namespace, Write),
         ("meridian.nexus.v1.NexusService", "DispatchNexusTask" | "CompleteNexusOperation") => (Namespace, Write),
         ("meridian.doctor.v1.DoctorService", _) | ("meridian.evacuation.v1.EvacuationService", "PlanEvacuation") => {
             (Cluster, Read)

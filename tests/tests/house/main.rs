@@ -269,6 +269,7 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
             "tls",
         ],
     ),
+    ("backup-reader", &["integrity", "os", "procedures", "proto", "replicator", "reports", "store"]),
     ("scenario", &["config", "replicator-types"]),
     ("scenario-runner", &["config", "failover-client", "proto", "replicator-types", "reports", "scenario"]),
     (
@@ -281,6 +282,7 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
         &[
             "archive",
             "authorization",
+            "backup-reader",
             "channel",
             "cli",
             "config",

@@ -6,6 +6,7 @@ use proto::meridian::{
     doctor::v1::{Availability, ClusterState, Finding, NamespaceHealth},
     timeline::v1::FailoverEntry,
 };
+use replicator_types::namespace::{Holds, Namespace};
 use reports::{text::plural, time::format_duration};
 
 use crate::{
@@ -14,15 +15,27 @@ use crate::{
 };
 
 pub(crate) fn of(seen: &Observations, namespaces: &[NamespaceHealth], findings: &[Finding]) -> String {
+    let names_of = |is_included: &dyn Fn(&Namespace) -> bool| {
+        BTreeSet::from_iter(seen.all_namespaces().filter(|it| is_included(it)).map(|it| &it.name))
+    };
+    let soft_deleted = names_of(&Namespace::is_soft_deleted);
+    let held = names_of(&|it| Holds(&it.data).in_force(seen.now).next().is_some());
+    let stopped = [(&soft_deleted, "soft-deleted"), (&held, "held")].map(|(names, words)| {
+        (!names.is_empty()).then(|| format!("{words}: {}", few(&Vec::from_iter(names.iter().copied()))))
+    });
     let service = [(Availability::NotServed, "not served"), (Availability::Unspecified, "unknown")].map(
         |(availability, words)| {
-            let names =
-                Vec::from_iter(namespaces.iter().filter(|it| it.availability() == availability).map(|it| &it.name));
+            let names = namespaces.iter().filter(|it| it.availability() == availability).map(|it| &it.name);
+            let names = Vec::from_iter(names.filter(|name| !soft_deleted.contains(name)));
             (!names.is_empty()).then(|| format!("{words}: {}", few(&names)))
         },
     );
     let parts = Vec::from_iter(
-        clusters(seen).into_iter().chain(failovers(seen)).chain(unrecorded(seen)).chain(service.into_iter().flatten()),
+        clusters(seen)
+            .into_iter()
+            .chain(failovers(seen))
+            .chain(unrecorded(seen))
+            .chain(service.into_iter().chain(stopped).flatten()),
     );
     match (parts.is_empty(), findings.len()) {
         (true, 0) => format!("Nothing is down: {} served.", plural(namespaces.len(), "namespace")),

@@ -18,6 +18,7 @@ mod faults;
 
 mod damage;
 mod preparedness;
+mod stopped;
 mod verifications;
 mod workers;
 
@@ -45,6 +46,7 @@ pub fn diagnose(seen: &Observations) -> Diagnosis {
         damage::check(seen),
         verifications::check(seen),
         workers::check(seen),
+        stopped::check(seen),
     ]
     .concat();
     findings.extend(faults::refusals(seen, &findings));

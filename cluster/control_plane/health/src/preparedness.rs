@@ -6,7 +6,10 @@ use std::{
 };
 
 use proto::meridian::doctor::v1::Finding;
-use replicator_types::time::Timestamp;
+use replicator_types::{
+    namespace::{Holds, Namespace},
+    time::Timestamp,
+};
 use reports::{
     text::{plural, shell_word},
     time::{format_duration, format_timestamp},
@@ -80,10 +83,13 @@ fn standbys(seen: &Observations) -> Vec<Finding> {
 fn backlogs(seen: &Observations) -> Vec<Finding> {
     let unpolled = seen
         .all_namespaces()
-        .filter_map(|it| Some((&it.name, seen.facts.get(it.home().cluster.as_str())?.unpolled.get(&it.name)?)));
-    let queues = BTreeSet::from_iter(
-        unpolled.flat_map(|(namespace, queues)| queues.names.iter().map(move |it| (namespace, it))),
-    );
+        .filter_map(|it| Some((it, seen.facts.get(it.home().cluster.as_str())?.unpolled.get(&it.name)?)));
+    let queues = unpolled.flat_map(|(namespace, queues)| queues.names.iter().map(move |it| (namespace, it)));
+    // The polls of a stopped queue do not reach it.
+    let is_stopped =
+        |it: &Namespace, queue| it.is_soft_deleted() || Holds(&it.data).end_for(Some(queue), seen.now).is_some();
+    let queues = queues.filter(|(namespace, queue)| !is_stopped(namespace, queue.as_str()));
+    let queues = BTreeSet::from_iter(queues.map(|(namespace, queue)| (&namespace.name, queue)));
     let (listed, namespaces) = list_queues(&Vec::from_iter(queues));
     let text = format!("Tasks wait for a worker in {listed}.");
     Vec::from_iter((!namespaces.is_empty()).then(|| {

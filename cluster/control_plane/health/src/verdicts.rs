@@ -78,6 +78,7 @@ impl Observations {
         let is_fenced = || self.is_leased(namespace) && self.is_down(active);
         let obstacle = self.obstacle(namespace).or_else(|| self.partial_outage(&namespace.name));
         let (availability, reason) = match (obstacle, self.new_refusals.get(&namespace.name)) {
+            _ if namespace.is_soft_deleted() => (Availability::NotServed, "it is soft-deleted".into()),
             (Some(reason), _) if self.lacks_majority_for(namespace) => (Availability::Unspecified, reason),
             (Some(reason), _) if self.state(active) == ClusterState::Unspecified && !is_fenced() => {
                 (Availability::Unspecified, reason)

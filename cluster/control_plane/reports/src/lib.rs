@@ -8,6 +8,7 @@ pub mod handover;
 pub mod journal;
 pub mod pending;
 pub mod progress;
+pub mod rewind;
 pub mod shards;
 pub mod table;
 pub mod text;

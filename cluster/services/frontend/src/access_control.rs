@@ -147,11 +147,15 @@ mod tests {
             "AddOrUpdateRemoteCluster",
             "RemoveRemoteCluster",
             "DeleteNamespace",
+            "SoftDeleteNamespace",
+            "RestoreNamespace",
             "AddSearchAttributes",
             "RemoveSearchAttributes",
             "CreateNexusEndpoint",
             "UpdateNexusEndpoint",
             "DeleteNexusEndpoint",
+            "StartRewind",
+            "StopRewind",
             "DispatchNexusTask",
             "CompleteNexusOperation",
             "AddOrUpdateRemoteCluster",
@@ -200,6 +204,6 @@ mod tests {
         for quiet in ["PollWorkflowTaskQueue", "RespondWorkflowTaskCompleted", "RecordActivityTaskHeartbeatById"] {
             assert!(!is_mutation(quiet), "{quiet}");
         }
-        assert_eq!(path(mutations[13]), "meridian.membership.v1.MembershipService/SetDraining");
+        assert_eq!(path(mutations[17]), "meridian.membership.v1.MembershipService/SetDraining");
     }
 }

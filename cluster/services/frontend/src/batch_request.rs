@@ -1,13 +1,14 @@
 //! Accessors for the request that starts a batch job.
 
+use proto::meridian::rewind::v1::Rewind;
 use proto::temporal::api::{
     batch::v1::BatchOperationReset,
     common::v1::{ResetOptions, WorkflowExecution, reset_options::Target},
     enums::v1::{ExecutionType, ResetType, WorkflowExecutionStatus},
     workflowservice::v1::{StartBatchOperationRequest, start_batch_operation_request::Operation},
 };
-use replicator::search::Names;
-use store::visibility::filter::{self, Attribute, Column, Condition, Query, Value};
+use replicator::{namespace::Namespace, search::Names, time::Timestamp};
+use store::visibility::filter::{self, Attribute, Column, Comparison, Condition, Query, Value};
 
 use crate::errors::Error;
 
@@ -26,6 +27,25 @@ pub(crate) fn target_query(request: &StartBatchOperationRequest, names: Names<'_
         parsed.condition = Some(Condition::All(parsed.condition.into_iter().chain([is_open]).collect()));
     }
     Ok(parsed)
+}
+
+/// The runs that select the workflows of a rewind: those that match its query, and were open between its time and `until`.
+pub(crate) fn rewind_query(namespace: &Namespace, rewind: &Rewind, until: Timestamp) -> Result<Query, Error> {
+    let names = Names::new(&namespace.extra_config.search_attribute_aliases).at(until);
+    let given =
+        filter::parse(&rewind.query, names).map_err(|problem| Error::invalid(format!("rewind.query: {problem}")))?;
+    if given.group_by.is_some() || !given.order_by.is_empty() {
+        return Err(Error::invalid("rewind.query must have neither GROUP BY nor ORDER BY"));
+    }
+    let compare =
+        |column, how, time: Timestamp| Condition::Compare(Attribute::Column(column), how, Value::Number(time.0));
+    let closed_later = compare(Column::CloseTime, Comparison::Greater, rewind.to.map_or(until, Timestamp::from));
+    let was_open = Condition::Any(vec![Condition::IsNull(Attribute::Column(Column::CloseTime)), closed_later]);
+    // A query that names an ID would otherwise also find a schedule or a batch job.
+    let is_workflow = filter::only_workflows(Query::default()).condition;
+    let window = [was_open, compare(Column::StartTime, Comparison::LessOrEqual, until)];
+    let all = given.condition.into_iter().chain(is_workflow).chain(window);
+    Ok(Query { condition: Some(Condition::All(all.collect())), ..Query::default() })
 }
 
 fn applies_to_closed_runs(request: &StartBatchOperationRequest) -> bool {

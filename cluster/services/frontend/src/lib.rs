@@ -58,6 +58,7 @@ mod rpcs;
 
 pub mod redirection;
 
+mod batch_calls;
 mod batch_request;
 mod batches;
 pub mod capabilities;
@@ -89,7 +90,7 @@ pub use crate::{
     redirection_policy::Policy,
     routing::POLL_DRAIN_TIMEOUT,
     scheduled_drills::DRILL_HEADER,
-    service::{InternalWorkflowService, WorkflowService},
+    service::{InternalWorkflowService, RewindService, WorkflowService},
     shards::Shards,
     shares::name_of as queue_name,
     versions::{SERVER_VERSION, SUPPORTED_CLIENTS},

@@ -11,6 +11,7 @@ use tonic::metadata::MetadataMap;
 
 use crate::{
     access_control::{AuditEntry, Origin},
+    batch_calls::{self, BATCH_HEADER},
     caller::Caller,
     claim::undecodable,
     commands::target_namespace,
@@ -132,7 +133,8 @@ impl Frontend {
     }
 
     async fn decide(&self, call: &AuthRequest<'_>, role: Role, namespace: Option<&str>) -> (Known, Result<(), Error>) {
-        let guard = self.access_control.guard.as_ref().filter(|_| !self.is_scheduled_drill(call, namespace));
+        let is_of_peer = || self.is_scheduled_drill(call, namespace) || self.is_batch_job(call, namespace);
+        let guard = self.access_control.guard.as_ref().filter(|_| !is_of_peer());
         let Some(guard) = guard else { return (Known::default(), Ok(())) };
         let header = call.headers.get(HEADER).and_then(|value| value.to_str().ok());
         let principal = match guard.caller(header, &call.origin.certificate, self.now().seconds()) {
@@ -181,6 +183,13 @@ impl Frontend {
             && call.headers.contains_key(DRILL_HEADER)
             && namespace.and_then(|name| self.namespaces.by_name(name)).is_some_and(|it| it.is_replicated())
             && scheduled_drills::is_step(call.rpc, call.request)
+    }
+
+    fn is_batch_job(&self, call: &AuthRequest<'_>, namespace: Option<&str>) -> bool {
+        call.origin.is_peer
+            && call.headers.contains_key(BATCH_HEADER)
+            && namespace.and_then(|name| self.namespaces.by_name(name)).is_some_and(|it| it.placement.is_split())
+            && batch_calls::is_step(call.rpc)
     }
 }
 

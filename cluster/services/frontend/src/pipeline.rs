@@ -457,6 +457,7 @@ const LISTING_VERBS: [&str; 3] = ["List", "Count", "Scan"];
 /// Checks that the namespace's state allows the method.
 fn check_state(rpc: &Rpc, namespace: &Namespace) -> Result<(), Error> {
     let state = match namespace.state {
+        _ if namespace.is_soft_deleted() && !is_served_while_soft_deleted(rpc) => State::SoftDeleted,
         NamespaceState::Registered => State::Registered,
         NamespaceState::Deprecated => State::Deprecated,
         NamespaceState::Deleted => State::Deleted,
@@ -469,6 +470,12 @@ fn check_state(rpc: &Rpc, namespace: &Namespace) -> Result<(), Error> {
         return Ok(());
     }
     Err(Error::NamespaceInvalidState { namespace: namespace.name.clone(), state, allowed: allowed.to_vec() })
+}
+
+/// Operators can still read the runs, but a query needs a worker. Workers stay connected, and get no tasks.
+fn is_served_while_soft_deleted(rpc: &Rpc) -> bool {
+    let is_of_idle_worker = rpc.is_poll || ["RecordWorkerHeartbeat", "ShutdownWorker"].contains(&rpc.name);
+    is_of_idle_worker || rpc.is_read() && !["QueryWorkflow", "PollWorkflowExecutionUpdate"].contains(&rpc.name)
 }
 
 /// Records the metrics of one call. If it is dropped before `end`, the call counts as cancelled.

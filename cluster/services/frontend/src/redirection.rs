@@ -25,6 +25,7 @@ use tonic::{
 use tracing::Instrument;
 
 use crate::{
+    batch_calls::BATCH_HEADER,
     caller::{
         Caller, FORWARDED, FORWARDED_BY, FORWARDED_NAMESPACE, FORWARDED_VERSION, PROPAGATED_HEADERS, select_headers,
     },
@@ -118,9 +119,11 @@ impl Frontend {
         };
         let mut request = Request::new(caller.request.clone());
         *request.metadata_mut() = headers(&caller.headers, &self.cluster_info.cluster);
-        // Anybody can set this header, and the other cluster trusts this one.
-        if let Some(mark) = caller.headers.get(DRILL_HEADER).filter(|_| caller.origin.is_peer) {
-            request.metadata_mut().insert(DRILL_HEADER, mark.clone());
+        // Anybody can set these headers, and the other cluster trusts this one.
+        for name in [DRILL_HEADER, BATCH_HEADER] {
+            if let Some(mark) = caller.headers.get(name).filter(|_| caller.origin.is_peer) {
+                request.metadata_mut().insert(name, mark.clone());
+            }
         }
         caller.origin.forward_certificate(request.metadata_mut());
         if let Some(known) = self

@@ -11,7 +11,7 @@ use crate::{
     handlers::{
         Handler, archived, batch, build_ids, cancel, decode, delete, deployment, describe, describe_deployment,
         history, multi_operation, namespace, nexus, operate_activity, pause, poll_activity, poll_workflow_task, query,
-        reachability, reset, respond_activity, respond_workflow_task, schedule, signal, standalone_activity,
+        reachability, reset, respond_activity, respond_workflow_task, rewind, schedule, signal, standalone_activity,
         standalone_operation, start, system, task_queue, task_queue_config, task_queue_partitions, terminate, update,
         update_options, visibility, worker, workflow_rule,
     },
@@ -339,7 +339,7 @@ pub(crate) static WORKFLOW: Service = Service {
 };
 
 /// The services that operators and other clusters call.
-pub(crate) static OTHERS: [Service; 22] = {
+pub(crate) static OTHERS: [Service; 23] = {
     use Scope::{Cluster, Name};
     const fn shard_scoped(name: &'static str) -> Row {
         rpc(name, ClusterRouting::Local, ShareScope::CalledCluster, Scope::Cluster, HostRouting::Shard, ADMIN)
@@ -353,6 +353,9 @@ pub(crate) static OTHERS: [Service; 22] = {
                 local("RemoveRemoteCluster", Cluster, ADMIN),
                 local("ListClusters", Cluster, ADMIN),
                 local("DeleteNamespace", Name(1), ADMIN),
+                local("SoftDeleteNamespace", Name(1), ADMIN),
+                local("RestoreNamespace", Name(1), ADMIN),
+                local("DescribeNamespaceRestore", Name(1), READ),
                 local("AddSearchAttributes", Name(2), ADMIN),
                 local("RemoveSearchAttributes", Name(2), ADMIN),
                 local("ListSearchAttributes", Name(1), READ),
@@ -362,6 +365,21 @@ pub(crate) static OTHERS: [Service; 22] = {
                 local("GetNexusEndpoint", Cluster, ADMIN),
                 local("ListNexusEndpoints", Cluster, ADMIN),
             ],
+        },
+        Service {
+            name: REWIND,
+            rows: {
+                use ClusterRouting::Always;
+                use HostRouting::{Any, Batch};
+                use Scope::{Creates, Field};
+                use ShareScope::{Home, OneId};
+                &[
+                    rpc("PlanRewind", Always, Home, Field(1), Any, READ).by(handler!(rewind::plan)),
+                    rpc("StartRewind", Always, OneId, Creates(1), Batch(2), WRITE).by(handler!(rewind::start)),
+                    rpc("DescribeRewind", Always, OneId, Field(1), Batch(2), READ).by(handler!(rewind::describe)),
+                    rpc("StopRewind", Always, OneId, Field(1), Batch(2), WRITE).by(handler!(rewind::stop)),
+                ]
+            },
         },
         Service {
             name: NEXUS,
@@ -567,10 +585,12 @@ pub(crate) static OTHERS: [Service; 22] = {
 };
 
 const NEXUS: &str = "meridian.nexus.v1.NexusService";
+pub(crate) const REWIND: &str = "meridian.rewind.v1.RewindService";
 
 /// The method of this name, if the frontend has its handler.
 pub(crate) fn handled(name: &str) -> Option<&'static Rpc> {
-    WORKFLOW.find(name).or_else(|| service(NEXUS)?.find(name).filter(|rpc| handler_of(rpc).is_some()))
+    let of_other = |other| service(other)?.find(name).filter(|rpc| handler_of(rpc).is_some());
+    WORKFLOW.find(name).or_else(|| [NEXUS, REWIND].into_iter().find_map(of_other))
 }
 
 /// The method's path: the full name of its service, then its own name.
@@ -585,8 +605,10 @@ pub(crate) fn handler_of(rpc: &'static Rpc) -> Option<Handler> {
 
 /// Whom a method is for. Applications also reach the Nexus methods that have a handler here, over HTTP.
 pub(crate) fn api_of(rpc: &'static Rpc) -> Api {
-    let is_public = row_of(rpc).is_some_and(|(service, _)| service.name.starts_with("temporal.api."));
-    if is_public || handler_of(rpc).is_some() { Api::Temporal } else { Api::Meridian }
+    let is_for_applications = |(service, row): (&Service, &Row)| {
+        service.name.starts_with("temporal.api.") || service.name == NEXUS && row.handler.is_some()
+    };
+    if row_of(rpc).is_some_and(is_for_applications) { Api::Temporal } else { Api::Meridian }
 }
 
 /// Finds a method in the table. Compares addresses, because different services have methods with the same name.

@@ -29,7 +29,7 @@ use crate::{
     errors::{Error, unimplemented},
     frontend::Frontend,
     rpc::Rpc,
-    rpcs::{WORKFLOW, handled},
+    rpcs::{self, REWIND, WORKFLOW, handled},
 };
 
 /// `temporal.api.workflowservice.v1.WorkflowService`
@@ -63,21 +63,56 @@ impl Service<Request<Body>> for WorkflowService {
     }
 
     fn call(&mut self, request: Request<Body>) -> ResponseFuture {
-        let Some(rpc) = WORKFLOW.find(method(&request)) else {
-            return refuse(unimplemented(method(&request)), request);
-        };
-        let (head, body) = request.into_parts();
-        let (body, received) = self.frontend.count_body(body);
-        let request = Request::from_parts(head, body);
-        let unary = Unary { frontend: self.frontend.clone(), rpc, is_internal: false, received: Some(received) };
-        Box::pin(async move {
-            let mut server = Grpc::new(BytesCodec)
-                .accept_compressed(CompressionEncoding::Gzip)
-                .send_compressed(CompressionEncoding::Gzip)
-                .max_decoding_message_size(MAX_REQUEST);
-            Ok(hold_response(rewrite_size_error(server.unary(unary, request).await)))
-        })
+        serve_public(&self.frontend, WORKFLOW.find(method(&request)), request)
     }
+}
+
+/// `meridian.rewind.v1.RewindService`. Its calls are authorized and routed like those of the public API.
+#[derive(Clone)]
+pub struct RewindService {
+    frontend: Frontend,
+}
+
+impl RewindService {
+    /// The service of this frontend.
+    #[must_use]
+    pub fn new(frontend: Frontend) -> Self {
+        Self { frontend }
+    }
+}
+
+impl NamedService for RewindService {
+    const NAME: &'static str = REWIND;
+}
+
+impl Service<Request<Body>> for RewindService {
+    type Response = Response<Body>;
+    type Error = Infallible;
+    type Future = ResponseFuture;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, request: Request<Body>) -> ResponseFuture {
+        serve_public(&self.frontend, rpcs::service(REWIND).and_then(|it| it.find(method(&request))), request)
+    }
+}
+
+/// Serves a call on the public port. `rpc` is `None` if the method is not implemented.
+fn serve_public(frontend: &Frontend, rpc: Option<&'static Rpc>, request: Request<Body>) -> ResponseFuture {
+    let Some(rpc) = rpc else { return refuse(unimplemented(method(&request)), request) };
+    let (head, body) = request.into_parts();
+    let (body, received) = frontend.count_body(body);
+    let request = Request::from_parts(head, body);
+    let unary = Unary { frontend: frontend.clone(), rpc, is_internal: false, received: Some(received) };
+    Box::pin(async move {
+        let mut server = Grpc::new(BytesCodec)
+            .accept_compressed(CompressionEncoding::Gzip)
+            .send_compressed(CompressionEncoding::Gzip)
+            .max_decoding_message_size(MAX_REQUEST);
+        Ok(hold_response(rewrite_size_error(server.unary(unary, request).await)))
+    })
 }
 
 /// The same methods for the other hosts of the cluster. Forwarded calls are served here or rejected.

@@ -261,6 +261,11 @@ impl Clusters {
         self.put(&view, &record).await
     }
 
+    /// Whether a peer has described fewer features than this release has.
+    pub(crate) fn lacks_features(&self, name: &ClusterName) -> bool {
+        self.view().records.get(name).is_some_and(|record| !peer_tags::has_all_features(record))
+    }
+
     /// Asks a peer for its shard count and its release in the background, and records them if they have changed.
     pub(crate) fn refresh_peer(&self, name: &ClusterName) {
         if !self.asking.lock().unwrap_or_else(PoisonError::into_inner).insert(name.clone()) {

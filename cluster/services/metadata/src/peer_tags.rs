@@ -32,6 +32,11 @@ pub(crate) fn features(record: &ClusterMetadata) -> Option<BTreeSet<Feature>> {
     Some(Feature::from_numbers(&Vec::from_iter(numbers)))
 }
 
+/// Whether a peer has described every feature of this release.
+pub(crate) fn has_all_features(record: &ClusterMetadata) -> bool {
+    features(record).is_some_and(|features| features.len() == Feature::ALL.len())
+}
+
 const FEATURES: &str = "meridian.features";
 const VERSION: &str = "meridian.temporal-version";
 const VISIBILITY_STORE: &str = "meridian.temporal-visibility-store";

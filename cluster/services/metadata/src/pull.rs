@@ -148,6 +148,10 @@ impl Puller {
                     if !is_long_poll && (0 < failures || snapshot_from == Some(SNAPSHOT_POSITION)) {
                         self.shared.clusters.refresh_peer(&self.peer.name);
                     }
+                    // A Meridian cluster gains features when its upgrade is finalized, which restarts nothing.
+                    if is_long_poll && self.shared.clusters.lacks_features(&self.peer.name) {
+                        self.shared.clusters.refresh_peer(&self.peer.name);
+                    }
                     (backoff, failures) = (Duration::ZERO, 0);
                     if snapshot_from == Some(SNAPSHOT_POSITION) && !is_long_poll {
                         // A Temporal cluster has nothing at that position. Reading from position 0 gets what it has

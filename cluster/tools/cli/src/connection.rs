@@ -48,8 +48,13 @@ impl From<&str> for Address {
 impl Address {
     /// Connect to the server. Times out after [`REQUEST_TIMEOUT`].
     pub(crate) async fn connect(&self) -> Result<Connection, Failed> {
+        self.connect_for(REQUEST_TIMEOUT).await
+    }
+
+    /// Like [`Self::connect`], for requests that may take as long as `timeout`.
+    pub(crate) async fn connect_for(&self, timeout: Duration) -> Result<Connection, Failed> {
         let operator = OperatorInterceptor { token: self.token()? };
-        Ok(InterceptedService::new(self.open(Some(REQUEST_TIMEOUT)).await?, operator))
+        Ok(InterceptedService::new(self.open(Some(timeout)).await?, operator))
     }
 
     /// A client for the calls of a migration, which carry these headers. Their timeouts are those of the retry policy.

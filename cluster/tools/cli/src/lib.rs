@@ -23,9 +23,11 @@ pub mod repair;
 mod replacement;
 pub mod replication;
 pub mod returned;
+pub mod rewind;
 pub mod scenarios;
 pub mod setup;
 pub mod status;
+pub mod stopping;
 pub mod terminal;
 pub mod upgrade;
 pub mod verify;
@@ -84,6 +86,13 @@ pub enum Remote {
     Protect(protection::Protect),
     /// Allow the deletion of namespaces again.
     Unprotect(protection::Unprotect),
+    /// Soft-delete a namespace, or restore it.
+    #[command(subcommand)]
+    Namespace(stopping::NamespaceCommand),
+    /// Stop the dispatch of tasks, while starts and signals are still accepted.
+    Hold(stopping::SetHold),
+    /// Reset the workflows of a namespace to where they were at an earlier time.
+    Rewind(Box<rewind::Rewind>),
     /// Manage groups of namespaces that fail over together.
     #[command(subcommand)]
     Group(group::Group),
@@ -142,6 +151,9 @@ impl Remote {
                 Self::Workers(command) => command.run(output).await?,
                 Self::Protect(command) => command.run(output).await?,
                 Self::Unprotect(command) => command.run(output).await?,
+                Self::Namespace(command) => command.run(output).await?,
+                Self::Hold(command) => command.run(output).await?,
+                Self::Rewind(command) => return command.run(output).await,
                 Self::Group(command) => command.run(output).await?,
                 Self::Failover(command) => return command.run(output).await,
                 Self::Placement(command) => command.run(output).await?,

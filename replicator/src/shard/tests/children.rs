@@ -1,5 +1,7 @@
 //! A workflow starts a child, signals it, and is notified of its close: exactly once, despite failures.
 
+mod rewinds;
+
 use std::{format, string::String, vec, vec::Vec};
 
 use proto::temporal::api::{

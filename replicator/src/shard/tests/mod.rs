@@ -32,6 +32,7 @@ mod resync;
 mod schedule_conflicts;
 mod schedules;
 mod shard_counts;
+mod soft_deletion;
 mod store;
 mod tables;
 mod tasks;

@@ -18,6 +18,7 @@ use proto::temporal::api::{
 };
 
 use crate::{
+    batch,
     divergence::Origin,
     history::{
         EventRange, HistoryBatch, event,
@@ -88,7 +89,9 @@ pub fn reset(draft: &mut Draft<'_>, params: ResetParams<'_>, id: RunId) -> Resul
     let current = current.filter(|current| current.is_same_chain(&base.state));
     run.state.chain.set_replaced(current.and_then(MutableState::runs_replaced_by_reset));
     if base.state.execution.start.attributes.parent_workflow_execution.is_some() {
-        let running = current.filter(|current| current.execution.is_running());
+        // A rewind also undoes a parent close policy that has not closed the child.
+        let is_rewind = batch::rewound_to(params.request_id).is_some();
+        let running = current.filter(|current| current.execution.is_running() && !is_rewind);
         run.state.chain.set_reopen_time(running.map_or(Some(draft.now), |current| current.chain.reopen_time()));
     }
     run.state.reset_request_id = params.request_id.to_string();
@@ -225,6 +228,10 @@ fn reapply_external_event(
     event: HistoryEvent,
 ) {
     let mut transition = draft.transition(id).expect("the reset created the run");
+    // The rewind may have reopened the child. Otherwise the child reports its close again when the run asks.
+    if kind == ExternalEvent::ChildClosed && transition.run.state.rewound_to().is_some() {
+        return;
+    }
     let Some(external) = transition.run.state.pending_externals.table.get(&initiated) else { return };
     let started = match &external.kind {
         ExternalKind::Child(child) => child.started,

@@ -27,6 +27,7 @@ use proto::{
                 ExternalWorkflowExecutionCancelRequestedEventAttributes,
                 ExternalWorkflowExecutionSignaledEventAttributes,
                 RequestCancelExternalWorkflowExecutionFailedEventAttributes,
+                RequestCancelExternalWorkflowExecutionInitiatedEventAttributes,
                 SignalExternalWorkflowExecutionFailedEventAttributes, StartChildWorkflowExecutionFailedEventAttributes,
                 StartChildWorkflowExecutionInitiatedEventAttributes,
             },
@@ -78,7 +79,7 @@ pub fn build_request(
     external: &PendingExternal,
 ) -> Request {
     let writer = state.lineage.original_run(state.run.run, event);
-    let from = sender(state, namespace, event, external.version);
+    let mut from = sender(state, namespace, event, external.version);
     let request_id = request_id(writer, event, external.version);
     let (namespace_id, name) = target_namespace(state, namespace, &external.kind);
     let (to, body) = match &external.kind {
@@ -88,13 +89,20 @@ pub fn build_request(
         }
         ExternalKind::Child(child) if external.is_after_close => {
             let may_move_alone = namespace_id != namespace.id || namespace.was_split_since(external.version);
-            close_child(state, namespace, child, may_move_alone)
+            match current.is_some_and(|current| current.has_taken_over_child(state, event)) {
+                true => spare_child(child),
+                false => close_child(state, namespace, child, may_move_alone),
+            }
         }
         ExternalKind::Child(child @ Child { attributes, started: Some((_, run)), restart: None, .. }) => {
             let ask = AskChild { parent_history: history_for_adoption(state, child) };
             (execution(&attributes.workflow_id, &run.to_string()), errand::What::AskChild(ask))
         }
-        ExternalKind::Child(child) => start_child(state, child, name, request_id, namespace_id == namespace.id),
+        ExternalKind::Child(child) => {
+            // The start would take the other pending child for one that the rewind has discarded, and replace it.
+            from.rewound_to.take_if(|_| shares_workflow_id(state, child));
+            start_child(state, child, name, request_id, namespace_id == namespace.id)
+        }
         ExternalKind::Signal(signal, _)
             if signal.control == schedules::REQUEST_CLOSE_REPORT
                 && schedules::is_initiated_by_schedule(signal.workflow_task_completed_event_id) =>
@@ -123,19 +131,7 @@ pub fn build_request(
             let to = cancel.workflow_execution.clone().unwrap_or_default();
             (to, errand::What::CloseChild(CloseChild { asks: false, parent_close_time: None }))
         }
-        ExternalKind::Cancel(cancel) => {
-            let to = cancel.workflow_execution.clone().unwrap_or_default();
-            let request = RequestCancelWorkflowExecutionRequest {
-                namespace: name.into(),
-                workflow_execution: Some(to.clone()),
-                identity: SERVER.into(),
-                request_id,
-                reason: cancel.reason.clone(),
-                ..RequestCancelWorkflowExecutionRequest::default()
-            };
-            let child_only = cancel.child_workflow_only;
-            (to, errand::What::Cancel(Cancel { request: Some(request), child_only }))
-        }
+        ExternalKind::Cancel(cancel) => request_cancel(cancel, name, request_id),
         ExternalKind::NotifyParent(closed) if state.execution.start.attributes.parent_workflow_execution.is_none() => {
             notify_schedule(state, closed, name, request_id)
         }
@@ -171,6 +167,7 @@ pub(in crate::workflow) fn sender(
         execution: Some(execution(state.run.workflow.workflow.as_str(), &writer.to_string())),
         event_id: event.0,
         version: version.0,
+        rewound_to: state.rewound_to().map(Into::into),
     }
 }
 
@@ -239,9 +236,40 @@ fn ancestors(state: &MutableState) -> Vec<String> {
 /// another pending start of that id may have adopted it.
 fn history_for_adoption(state: &MutableState, child: &Child) -> Vec<history::VersionHistoryItem> {
     let current = state.histories.current();
-    let mut same_id =
-        state.pending_externals.children_with_id(&child.attributes.namespace_id, &child.attributes.workflow_id);
-    if current.versions.items().len() < 2 || same_id.nth(1).is_some() { Vec::new() } else { current.to_wire().items }
+    if current.versions.items().len() < 2 || shares_workflow_id(state, child) {
+        Vec::new()
+    } else {
+        current.to_wire().items
+    }
+}
+
+/// Whether another pending child has the workflow id of this one.
+fn shares_workflow_id(state: &MutableState, child: &Child) -> bool {
+    let Child { attributes, .. } = child;
+    state.pending_externals.children_with_id(&attributes.namespace_id, &attributes.workflow_id).nth(1).is_some()
+}
+
+/// A rewound parent waits for the child again. The question has no effect, and its response ends the pending external.
+fn spare_child(child: &Child) -> TargetAndBody {
+    (execution(&child.attributes.workflow_id, ""), errand::What::AskChild(AskChild::default()))
+}
+
+fn request_cancel(
+    cancel: &RequestCancelExternalWorkflowExecutionInitiatedEventAttributes,
+    name: &str,
+    request_id: String,
+) -> TargetAndBody {
+    let to = cancel.workflow_execution.clone().unwrap_or_default();
+    let request = RequestCancelWorkflowExecutionRequest {
+        namespace: name.into(),
+        workflow_execution: Some(to.clone()),
+        identity: SERVER.into(),
+        request_id,
+        reason: cancel.reason.clone(),
+        ..RequestCancelWorkflowExecutionRequest::default()
+    };
+    let child_only = cancel.child_workflow_only;
+    (to, errand::What::Cancel(Cancel { request: Some(request), child_only }))
 }
 
 fn notify_schedule(state: &MutableState, closed: &HistoryEvent, name: &str, request_id: String) -> TargetAndBody {
@@ -277,6 +305,7 @@ fn notify_parent(
         first_run_id: start.first_run.to_string(),
         is_revocable: revocation::is_revocable(state, current.map(|it| it.run.run), namespace, closed),
         initiated_event_version: start.attributes.parent_initiated_event_version,
+        is_superseded: current.is_some_and(|current| current.run != state.run && current.is_same_chain(state)),
     };
     let parent = start.attributes.parent_workflow_execution.clone().unwrap_or_default();
     (parent, errand::What::ChildClosed(closed))

@@ -5,4 +5,5 @@ pub mod lost_children;
 mod orphans;
 pub mod pending;
 pub mod revocation;
+mod rewinds;
 pub mod signal_ids;

@@ -7,7 +7,7 @@ use proto::{
         AskChild, Cancel, ChildClosed, CloseChild, Errand as ExternalRequest, Sender, Signal, StartChild, errand,
     },
     temporal::api::{
-        enums::v1::{RetryState, WorkflowIdReusePolicy},
+        enums::v1::{RetryState, WorkflowIdConflictPolicy, WorkflowIdReusePolicy},
         history::v1::{
             ChildWorkflowExecutionCanceledEventAttributes, ChildWorkflowExecutionCompletedEventAttributes,
             ChildWorkflowExecutionFailedEventAttributes, ChildWorkflowExecutionTerminatedEventAttributes,
@@ -113,6 +113,14 @@ fn start_child(
     }
     // A workflow started by a schedule is not a child.
     let parent = (!is_schedule(from)).then_some(start::Parent { run: from, child: body });
+    if draft.resolve(None).is_some_and(|run| draft.runs[&run].state.is_discarded_by(from)) {
+        let replacing = StartWorkflowExecutionRequest {
+            workflow_id_reuse_policy: WorkflowIdReusePolicy::AllowDuplicate.into(),
+            workflow_id_conflict_policy: WorkflowIdConflictPolicy::TerminateExisting.into(),
+            ..request.clone()
+        };
+        return start::start(draft, &replacing, parent);
+    }
     let Some(orphan) = compensation::find_orphan(draft, from, &body.parent_history) else {
         return match start::start(draft, request, parent) {
             Err(Failure::AlreadyStarted { .. }) if compensation::may_be_vacated(draft, message, from, body) => {
@@ -189,6 +197,10 @@ fn target_run(draft: &Draft<'_>, request: &Request, from: &Sender, child_only: b
     if is_schedule(from) {
         return scheduled_run(draft, from).ok_or_else(|| find::missing(request));
     }
+    // A rewound parent and its child are new runs, and the parent's history still names the old ones.
+    if let Some(child) = draft.resolve(None).filter(|run| draft.runs[run].state.is_child_of_run_before(from)) {
+        return Ok(child);
+    }
     let run = find::run(draft, request)?;
     if child_only && !is_parent(&draft.runs[&run].state, from) {
         return Err(Failure::NotFound("the workflow is not a child of the sender".into()));
@@ -249,6 +261,9 @@ fn close_child(
     if body.parent_close_time.is_some_and(|closed| Some(closed.into()) <= draft.runs[&run].state.chain.reopen_time()) {
         return Ok(Response::Done);
     }
+    if draft.runs[&run].state.awaits_rewind_of(from, draft.now) && !is_schedule(from) {
+        return Err(Failure::Unavailable("the child was rewound, and its parent may follow".into()));
+    }
     if body.asks {
         let attributes = WorkflowExecutionCancelRequestedEventAttributes {
             external_workflow_execution: from.execution.clone(),
@@ -275,7 +290,9 @@ fn handle_recheck(
     from: &Sender,
     body: &AskChild,
 ) -> Result<Handled, Failure> {
-    let named = scheduled_run(draft, from).map_or_else(|| find::run(draft, request), Ok);
+    // A rewind may have continued the child from any run of its chain, also after a result.
+    let after_rewind = from.rewound_to.and_then(|_| current_child(draft, from));
+    let named = scheduled_run(draft, from).or(after_rewind).map_or_else(|| find::run(draft, request), Ok);
     let has_open_twin = compensation::find_orphan(draft, from, &body.parent_history)
         .is_some_and(|twin| draft.runs[&twin].state.execution.is_running());
     match (named.and_then(|first| report_close(draft, request, from, first)), current_child(draft, from)) {
@@ -388,8 +405,9 @@ fn child_closed(
     };
     let is_same_namespace = NamespaceId::parse(&from.namespace_id).is_ok_and(|id| id == draft.key.namespace);
     let parent = &draft.runs[&run].state;
-    if closed.event.is_none() || is_same_namespace && is_from_losing_twin(parent, initiated, initiated_at, from, closed)
-    {
+    let is_undone = closed.is_superseded && parent.rewound_to().is_some();
+    let is_lost = is_same_namespace && is_from_losing_twin(parent, initiated, initiated_at, from, closed);
+    if closed.event.is_none() || is_undone || is_lost {
         draft.runs.get_mut(&run).expect("the run is loaded").recheck_child(initiated);
         return Ok(Response::Done);
     }

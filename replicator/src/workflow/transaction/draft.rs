@@ -36,7 +36,7 @@ use crate::{
     stability::Horizon,
     task::HistoryTask,
     time::Timestamp,
-    version::{AnnouncedFeatures, ClusterName, FailoverVersion, Feature, TemporalServer, Topology},
+    version::{AnnouncedFeatures, FailoverVersion, Feature, Topology},
     workflow::{MutableState, messages::updates_in_memory::UpdatesInMemory, state::size::StoredRows},
 };
 
@@ -184,7 +184,7 @@ impl Transition<'_> {
     /// sentence for callers. While there is one, the feature's events must not be written.
     #[must_use]
     pub fn cluster_lacking(&self, feature: Feature) -> Option<String> {
-        cluster_lacking(self.namespace, self.topology, self.peer_features, feature)
+        self.topology.cluster_lacking(self.namespace.members(), self.peer_features, feature)
     }
 }
 
@@ -193,41 +193,6 @@ impl Transition<'_> {
 pub fn was_restored(namespace: &Namespace, topology: &Topology) -> bool {
     let lowest = topology.version_after_restore(topology.current(), FailoverVersion::EMPTY);
     namespace.resumed_in.is_some() || lowest.is_some_and(|lowest| lowest.0 / 2 < namespace.version_step_bound())
-}
-
-fn cluster_lacking(
-    namespace: &Namespace,
-    topology: &Topology,
-    peer_features: &AnnouncedFeatures,
-    feature: Feature,
-) -> Option<String> {
-    if topology.withheld().contains(&feature) {
-        let here = topology.current();
-        return Some(format!("cluster {here} does not support {feature} until its upgrade is finalized"));
-    }
-    let supports = |id| match topology.temporal(id) {
-        Some(temporal) => temporal.supports(feature),
-        None => topology.features_of(id, peer_features).is_some_and(|features| features.contains(&feature)),
-    };
-    let mut others = namespace.members().filter(|name| *name != topology.current());
-    let cluster = others.find(|name| !topology.id_of(name).is_some_and(supports))?;
-    Some(if let Some((_, server)) = topology.find_temporal([cluster]) {
-        cannot_run(cluster, server, &feature)
-    } else if topology.id_of(cluster).is_some_and(|id| topology.features_of(id, peer_features).is_some()) {
-        format!("cluster {cluster} of the namespace does not support {feature} yet: upgrade it")
-    } else {
-        format!(
-            "cluster {cluster} of the namespace has not announced whether it supports {feature}: connect it, or remove \
-             it from the namespace"
-        )
-    })
-}
-
-fn cannot_run(cluster: &ClusterName, server: &TemporalServer, what: &dyn core::fmt::Display) -> String {
-    let version = &server.version;
-    format!(
-        "cluster {cluster} of the namespace is Temporal {version}, which cannot take over {what}: finish the migration"
-    )
 }
 
 impl<'a> Draft<'a> {
@@ -262,7 +227,7 @@ impl<'a> Draft<'a> {
     /// [`Failure::FailedPrecondition`], naming that cluster.
     pub fn require_no_temporal(&self, what: &str) -> Result<(), Failure> {
         let temporal = self.topology.find_temporal(self.namespace.members());
-        temporal.map_or(Ok(()), |(name, server)| Err(Failure::FailedPrecondition(cannot_run(name, server, &what))))
+        temporal.map_or(Ok(()), |(name, server)| Err(Failure::FailedPrecondition(server.cannot_take_over(name, &what))))
     }
 
     /// Require that every cluster of the namespace supports a feature ([`Transition::cluster_lacking`]).
@@ -271,7 +236,7 @@ impl<'a> Draft<'a> {
     ///
     /// [`Failure::FailedPrecondition`], naming a cluster that does not.
     pub fn require_feature(&self, feature: Feature) -> Result<(), Failure> {
-        let refusal = cluster_lacking(self.namespace, self.topology, self.peer_features, feature);
+        let refusal = self.topology.cluster_lacking(self.namespace.members(), self.peer_features, feature);
         refusal.map_or(Ok(()), |text| Err(Failure::FailedPrecondition(text)))
     }
 

@@ -8,7 +8,7 @@ use super::{
     archival::ArchivalSupport,
     refusal::{Refusal, invalid},
 };
-use crate::version::{ClusterName, Topology};
+use crate::version::{AnnouncedFeatures, ClusterName, Feature, Topology};
 
 /// One cluster's view of all clusters, against which it validates namespace changes.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -79,6 +79,16 @@ impl Federation {
             false if new.clusters != [new.home().cluster.clone()] => invalid("Invalid local namespace clusters"),
             _ => Ok(()),
         }
+    }
+
+    /// Refuses a setting that one of these clusters would ignore, by the features that each had when it last described itself.
+    pub(super) fn require_feature<'a>(
+        &self,
+        clusters: impl Iterator<Item = &'a ClusterName>,
+        feature: Feature,
+    ) -> Result<(), Refusal> {
+        let refusal = self.topology.cluster_lacking(clusters, &AnnouncedFeatures::default(), feature);
+        refusal.map_or(Ok(()), |text| Err(Refusal::FailedPrecondition(text)))
     }
 
     fn check_cluster(&self, name: &ClusterName) -> Result<(), Refusal> {

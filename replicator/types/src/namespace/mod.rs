@@ -12,6 +12,8 @@ pub mod workers;
 pub mod record;
 pub mod refusal;
 
+pub mod holds;
+
 pub mod archival;
 pub mod federation;
 pub mod settings;
@@ -22,6 +24,7 @@ pub mod collision;
 pub mod moves;
 pub mod register;
 pub mod removal;
+pub mod soft_deletion;
 pub mod update;
 
 pub mod search_attributes;
@@ -38,9 +41,11 @@ pub use collision::Collision;
 pub use federation::Federation;
 pub use group::GroupMembership;
 pub use handover::{AbandonReason, Handover, HandoverParams, Outcome, Step};
+pub use holds::{Hold, Holds};
 pub use record::{Archival, ExtraConfig, Namespace, NamespaceState, Pause, ReplicationState};
 pub use refusal::Refusal;
 pub use snapshot::NamespaceSnapshot;
+pub use soft_deletion::SoftDeletion;
 pub use stamps::Stamps;
 pub use workers::WorkerSelection;
 

@@ -3,14 +3,15 @@
 use proto::temporal::{api::workflowservice::v1::RegisterNamespaceRequest, server::api::enums::v1::NamespaceOperation};
 
 use super::{
-    Change, ClosedRuns, Federation, Namespace,
+    Change, ClosedRuns, Federation, Holds, Namespace,
     federation::distinct,
     refusal::{Refusal, invalid},
 };
 use crate::{
     ids::NamespaceId,
     placement::Placement,
-    version::{ClusterName, FailoverVersion},
+    time::Timestamp,
+    version::{ClusterName, FailoverVersion, Feature},
 };
 
 /// Registers a namespace under `id`. `taken` is whether its name is already in use.
@@ -55,6 +56,11 @@ pub fn register(
     federation.check_clusters(&namespace, None)?;
     ClosedRuns::check(&request.data)?;
     super::removal::check_protection(&request.data)?;
+    super::soft_deletion::check_unchanged(None, &request.data)?;
+    Holds(&request.data).check()?;
+    if Holds(&request.data).in_force(Timestamp::ZERO).next().is_some() {
+        federation.require_feature(namespace.members(), Feature::SoftDeletion)?;
+    }
     namespace.description.clone_from(&request.description);
     namespace.owner_email.clone_from(&request.owner_email);
     namespace.data.clone_from(&request.data);

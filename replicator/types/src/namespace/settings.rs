@@ -100,6 +100,13 @@ pub(super) fn stamp_changes(old: &Namespace, new: &mut Namespace, now: Timestamp
     trim_tombstones(new);
 }
 
+/// Stamps an entry of the data as changed by `cluster`, even if its value is the same as before.
+pub(super) fn stamp_entry(namespace: &mut Namespace, key: &str, now: Timestamp, cluster: &ClusterName) {
+    let stamp = namespace.stamps.next(now, cluster);
+    namespace.stamps.seen.insert(cluster.clone(), stamp.time);
+    namespace.stamps.fields.insert(Field::Data(key.into()), stamp);
+}
+
 /// Merges the fields of two records of the same base. Everything else is that of `old`. Also returns the changes of
 /// either record that are overridden.
 pub(super) fn merge(old: &Namespace, received: &Namespace) -> (Namespace, Vec<Overridden>) {

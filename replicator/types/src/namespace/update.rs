@@ -18,16 +18,16 @@ use proto::temporal::{
 };
 
 use super::{
-    Change, ClosedRuns, Federation, Namespace, NamespaceState, Pause, ReplicationState,
+    Change, ClosedRuns, Federation, Holds, Namespace, NamespaceState, Pause, ReplicationState,
     federation::distinct,
-    moves,
+    holds, moves,
     refusal::{Refusal, invalid},
-    removal, settings, texts,
+    removal, settings, soft_deletion, texts,
 };
 use crate::{
     placement::{IdSet, Placement},
     time::Timestamp,
-    version::ClusterName,
+    version::{ClusterName, Feature},
 };
 
 /// Applies an update request to a namespace.
@@ -76,6 +76,7 @@ pub fn update(
     }
     texts::check(Some(old), &new)?;
     federation.check_clusters(&new, Some(old))?;
+    check_stops_are_heeded(old, &new, now, federation)?;
     if new.is_global {
         if !federation.global_namespaces {
             return invalid(format!(
@@ -104,6 +105,25 @@ pub fn update(
     }
     let publish = publish(&new, clusters_changed);
     Ok(Change { namespace: new, publish })
+}
+
+/// A cluster that knows neither holds nor soft deletions would run the workflows after a failover. So every cluster must know a new
+/// hold, and a new cluster must know what is in force.
+fn check_stops_are_heeded(
+    old: &Namespace,
+    new: &Namespace,
+    now: Timestamp,
+    federation: &Federation,
+) -> Result<(), Refusal> {
+    let holds = || Holds(&new.data).in_force(now);
+    if holds().any(|hold| Holds(&old.data).in_force(now).all(|known| known != hold)) {
+        return federation.require_feature(new.members(), Feature::SoftDeletion);
+    }
+    let mut added = new.members().filter(|cluster| !old.is_on(cluster)).peekable();
+    if added.peek().is_some() && (new.is_soft_deleted() || holds().next().is_some()) {
+        return federation.require_feature(added, Feature::SoftDeletion);
+    }
+    Ok(())
 }
 
 /// Deprecates a namespace: open runs may finish, and no new ones start. The change must be replicated: otherwise the
@@ -144,7 +164,10 @@ fn set_info(namespace: &mut Namespace, info: &UpdateNamespaceInfo) -> Result<boo
     if !info.data.is_empty() {
         ClosedRuns::check(&info.data)?;
         removal::check_protection(&info.data)?;
+        soft_deletion::check_unchanged(Some(namespace), &info.data)?;
+        Holds(&info.data).check()?;
         namespace.data.extend(info.data.clone());
+        holds::remove_released(&mut namespace.data);
         namespace.data.remove(Namespace::SHARES_KEY);
         changed = true;
     }

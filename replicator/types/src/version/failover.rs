@@ -5,6 +5,7 @@
 
 use alloc::{
     collections::{BTreeMap, BTreeSet},
+    format,
     string::String,
     sync::Arc,
     vec::Vec,
@@ -143,6 +144,35 @@ impl Topology {
         announced: &'a AnnouncedFeatures,
     ) -> Option<&'a BTreeSet<Feature>> {
         announced.of(peer).or_else(|| self.described_features.get(&peer))
+    }
+
+    /// Why a namespace with these members cannot use a feature, naming the first cluster that is not known to support it.
+    #[must_use]
+    pub fn cluster_lacking<'a>(
+        &self,
+        mut members: impl Iterator<Item = &'a ClusterName>,
+        announced: &AnnouncedFeatures,
+        feature: Feature,
+    ) -> Option<String> {
+        let here = self.current();
+        if self.withheld.contains(&feature) {
+            return Some(format!("cluster {here} does not support {feature} until its upgrade is finalized"));
+        }
+        let supports = |id| match self.temporal(id) {
+            Some(temporal) => temporal.supports(feature),
+            None => self.features_of(id, announced).is_some_and(|features| features.contains(&feature)),
+        };
+        let cluster = members.find(|name| *name != here && !self.id_of(name).is_some_and(supports))?;
+        Some(if let Some((_, server)) = self.find_temporal([cluster]) {
+            server.cannot_take_over(cluster, &feature)
+        } else if self.id_of(cluster).is_some_and(|id| self.features_of(id, announced).is_some()) {
+            format!("cluster {cluster} of the namespace does not support {feature} yet: upgrade it")
+        } else {
+            format!(
+                "cluster {cluster} of the namespace has not announced whether it supports {feature}: connect it, or remove \
+                 it from the namespace"
+            )
+        })
     }
 
     /// Records that a peer is a Temporal cluster.

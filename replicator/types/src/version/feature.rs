@@ -48,11 +48,15 @@ pub enum Feature {
     Shares = 17,
     /// Lists of clusters, old sides and temporary moves in the quorum's log.
     PlannedChanges = 18,
+    /// Namespaces that are soft-deleted, and holds on tasks.
+    SoftDeletion = 19,
+    /// Batch jobs that reset workflows to a time.
+    Rewind = 20,
 }
 
 impl Feature {
     /// The features that this release supports.
-    pub const ALL: [Self; 18] = [
+    pub const ALL: [Self; 20] = [
         Self::OtherWorkflows,
         Self::Updates,
         Self::ActivityControl,
@@ -71,6 +75,8 @@ impl Feature {
         Self::CausalStability,
         Self::Shares,
         Self::PlannedChanges,
+        Self::SoftDeletion,
+        Self::Rewind,
     ];
 
     /// The features of Temporal, which announces none.
@@ -119,6 +125,8 @@ impl fmt::Display for Feature {
             Self::CausalStability => "causal stability",
             Self::Shares => "split namespaces",
             Self::PlannedChanges => "planned changes in the quorum's log",
+            Self::SoftDeletion => "soft deletions and holds",
+            Self::Rewind => "rewinds",
         })
     }
 }

@@ -1,6 +1,7 @@
 //! What has to be known of a peer that is a Temporal cluster. It announces nothing, so this follows from its release.
 
-use alloc::string::String;
+use alloc::{format, string::String};
+use core::fmt::Display;
 
 use super::feature::Feature;
 
@@ -36,8 +37,19 @@ impl TemporalServer {
             | Feature::InSyncSets
             | Feature::CausalStability
             | Feature::Shares
-            | Feature::PlannedChanges => false,
+            | Feature::PlannedChanges
+            | Feature::SoftDeletion
+            | Feature::Rewind => false,
         }
+    }
+
+    /// Why a namespace cannot have something while this server, called `cluster`, is one of its clusters.
+    #[must_use]
+    pub fn cannot_take_over(&self, cluster: &dyn Display, what: &dyn Display) -> String {
+        let version = &self.version;
+        format!(
+            "cluster {cluster} of the namespace is Temporal {version}, which cannot take over {what}: finish the migration"
+        )
     }
 
     /// Whether its events name a custom search attribute by its field, such as `Keyword01`, instead of its alias.

@@ -6,10 +6,13 @@ use tonic::Code;
 
 use super::compare::compare;
 
+/// The public API declares these methods, and Temporal's server does not implement them yet. `replication/soft_deletion.rs` tests them.
+const ONLY_IN_MERIDIAN: [&str; 3] = ["SoftDeleteNamespace", "RestoreNamespace", "DescribeNamespaceRestore"];
+
 #[test]
 fn both_servers_serve_the_same_methods() {
     compare("every method", async |side| {
-        for method in raw::rpcs() {
+        for method in raw::rpcs().into_iter().filter(|method| !ONLY_IN_MERIDIAN.contains(&method.name())) {
             // Other scripts need `default` unchanged.
             let namespace = if method.name().ends_with("Namespace") { "" } else { "default" };
             let request =

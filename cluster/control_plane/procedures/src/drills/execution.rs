@@ -3,11 +3,12 @@
 use std::{collections::BTreeSet, future::pending, time::Duration};
 
 use futures_util::future::{BoxFuture, join_all};
-use proto::meridian::drill::v1::{
-    DrillPlan, GetDrillRequest, State as KeptState, drill_service_client::DrillServiceClient,
+use proto::{
+    meridian::drill::v1::{DrillPlan, GetDrillRequest, State as KeptState, drill_service_client::DrillServiceClient},
+    temporal::api::enums::v1::NamespaceState,
 };
 use replicator_types::{
-    namespace::{GroupMembership, Namespace},
+    namespace::{GroupMembership, Holds, Namespace},
     placement::BUCKETS,
     time::Timestamp,
 };
@@ -66,6 +67,18 @@ pub async fn clean_up(sites: &Sites, evidence: Evidence, why: &str) -> Evidence 
     ActiveDrill::new(sites, &DrillPlan::default(), began, evidence).end(State::Aborted, Some(why.into())).await.0
 }
 
+/// A drill proves its failover with a workflow, which could not run in a namespace that an operator has stopped.
+async fn require_running(sites: &Sites, namespace: &str) -> Result<(), Status> {
+    let info = sites.describe(namespace).await?.namespace_info.unwrap_or_default();
+    if info.state() == NamespaceState::SoftDeleted {
+        return Err(Status::failed_precondition(format!("namespace {namespace} is soft-deleted")));
+    }
+    if Holds(&info.data).in_force(sites.now()).any(|hold| hold.task_queue.is_none()) {
+        return Err(Status::failed_precondition(format!("the tasks of namespace {namespace} are held")));
+    }
+    Ok(())
+}
+
 fn finding(evidence: &Evidence) -> String {
     evidence.finding.as_ref().map(|finding| finding.as_str().to_owned()).unwrap_or_default()
 }
@@ -74,6 +87,9 @@ impl<'a> ActiveDrill<'a> {
     /// Find the namespaces, and record the drill. Nothing moves yet.
     pub async fn start(sites: &'a Sites, plan: &'a DrillPlan, id: String, by: String) -> Result<Self, Status> {
         let (began, namespaces) = (sites.now(), trials(sites, plan).await?);
+        for trial in &namespaces {
+            require_running(sites, trial.namespace.as_str()).await?;
+        }
         let targets = Vec::from_iter(BTreeSet::from_iter(namespaces.iter().map(|trial| trial.to.as_str())));
         let evidence = Evidence {
             id,

@@ -17,7 +17,10 @@ use replicator_types::{
     namespace::{Namespace as Record, federation::RetentionBounds},
     time::{Timestamp, duration, proto_duration},
 };
-use reports::{text::Text, time::format_duration};
+use reports::{
+    text::{Text, WAS, plural, subject},
+    time::format_duration,
+};
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
 
@@ -196,9 +199,8 @@ impl Import {
         }
         imported.not_carried = not_carried.into_iter().map(Into::into).collect();
         match imported.add(&pass) {
-            0 => {
-                Ok(format!("{} runs were copied, and {} were unchanged", imported.copied_runs, imported.unchanged_runs))
-            }
+            0 => Ok(imported.counts()),
+            1 => Err(Failed("1 run or schedule cannot be carried".into())),
             refused => Err(Failed(format!("{refused} runs or schedules cannot be carried"))),
         }
     }
@@ -262,6 +264,11 @@ impl Import {
 }
 
 impl Imported {
+    fn counts(&self) -> String {
+        let (copied, unchanged) = (subject(self.copied_runs, "run", WAS), subject(self.unchanged_runs, "run", WAS));
+        format!("{copied} copied, and {unchanged} unchanged")
+    }
+
     /// Takes over what a pass has found. Returns how many things it has refused.
     fn add(&mut self, pass: &Pass<'_>) -> i64 {
         let tally = pass.tally.take();
@@ -275,20 +282,16 @@ impl Imported {
 
 impl fmt::Display for Imported {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { namespace, copied_runs, unchanged_runs, schedules, .. } = self;
-        writeln!(
-            f,
-            "Namespace {}: {copied_runs} runs were copied, and {unchanged_runs} were unchanged.",
-            Text::from(namespace.as_str())
-        )?;
+        writeln!(f, "Namespace {}: {}.", Text::from(self.namespace.as_str()), self.counts())?;
         if 0 < self.removed_runs {
-            writeln!(f, "{} open runs were removed, because Temporal no longer has them.", self.removed_runs)?;
+            writeln!(f, "Removed {} that Temporal no longer has.", plural(self.removed_runs, "open run"))?;
         }
         self.caveat.iter().try_for_each(|caveat| writeln!(f, "{caveat}."))?;
         self.not_carried.iter().try_for_each(|what| writeln!(f, "Not carried: {what}."))?;
         match self.is_active {
             true => {
-                writeln!(f, "It is active, and {schedules} schedules were created. Send its clients and workers here.")
+                let schedules = subject(self.schedules, "schedule", WAS);
+                writeln!(f, "It is active, and {schedules} created. Send its clients and workers here.")
             }
             false => writeln!(
                 f,
@@ -316,14 +319,14 @@ impl fmt::Display for Loaded {
             writeln!(f, "Callbacks that would complete Nexus operations were left out: {dropped_callbacks}.")?;
         }
         let state = if *is_open { "It is open, and goes on here" } else { "It is closed" };
-        write!(f, "Imported workflow {workflow_id}, run {run_id}, with {events} events. {state}.")
+        write!(f, "Imported workflow {workflow_id}, run {run_id}, with {}. {state}.", plural(*events, "event"))
     }
 }
 
 /// The name of a pass in the namespace's report.
 const PASS: &str = "import";
 /// The state of an import after its activation.
-const FINISHED: &str = "finished";
+pub(crate) const FINISHED: &str = "finished";
 const LIST_MAY_LAG: &str = "Temporal's public API cannot prove that its list is complete. Before you terminate the runs there, \
     run this again: it adds those that were listed late";
 const TOO_LATE: &str = "No more runs are added: the retention period has passed since the activation, so one that is missing \

@@ -98,7 +98,8 @@ pub(crate) async fn copy_definitions(from: &Side, to: &Side, namespace: &str) ->
     Ok(denied)
 }
 
-async fn set_rules(to: &Side, namespace: &str, wanted: Vec<WorkflowRule>) -> Result<(), Failed> {
+/// Makes these the workflow rules of a namespace.
+pub(crate) async fn set_rules(to: &Side, namespace: &str, wanted: Vec<WorkflowRule>) -> Result<(), Failed> {
     let known = rules(to, namespace).await.map_err(to.failed("list the workflow rules"))?;
     let is_in = |rules: &[WorkflowRule], rule: &WorkflowRule| rules.iter().any(|other| other.spec == rule.spec);
     for spec in known.iter().filter(|rule| !is_in(&wanted, rule)).filter_map(|rule| rule.spec.as_ref()) {

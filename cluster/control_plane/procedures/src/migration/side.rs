@@ -118,16 +118,19 @@ impl Side {
     }
 
     pub(crate) async fn set_clusters(&self, namespace: &str, clusters: Vec<&str>) -> Result<(), Failed> {
-        let cluster = |name: &str| ClusterReplicationConfig { cluster_name: name.into(), ..Default::default() };
-        let config =
-            NamespaceReplicationConfig { clusters: clusters.into_iter().map(cluster).collect(), ..Default::default() };
         let request = UpdateNamespaceRequest {
             namespace: namespace.into(),
-            replication_config: Some(config),
+            replication_config: Some(replication_config(clusters)),
             ..Default::default()
         };
         self.update_namespace(request).await
     }
+}
+
+/// The part of an update that gives a namespace these clusters.
+pub(crate) fn replication_config<'a>(clusters: impl IntoIterator<Item = &'a str>) -> NamespaceReplicationConfig {
+    let cluster = |name: &str| ClusterReplicationConfig { cluster_name: name.into(), ..Default::default() };
+    NamespaceReplicationConfig { clusters: clusters.into_iter().map(cluster).collect(), ..Default::default() }
 }
 
 /// A namespace, as one cluster describes it.
@@ -141,6 +144,11 @@ impl Namespace {
 
     pub(crate) fn id(&self) -> &str {
         self.0.namespace_info.as_ref().map_or("", |info| &info.id)
+    }
+
+    /// An entry of its data; empty if it has none.
+    pub(crate) fn data(&self, key: &str) -> &str {
+        self.0.namespace_info.as_ref().and_then(|info| info.data.get(key)).map_or("", String::as_str)
     }
 
     pub(crate) fn active(&self) -> &str {

@@ -11,7 +11,9 @@ use proto::temporal::api::{
     history::v1::HistoryEvent,
 };
 use replicator::{
-    history::event::Attributes, ids::NamespaceId, namespace::Namespace, stream::import::target_namespace,
+    ids::NamespaceId,
+    namespace::Namespace,
+    stream::import::{completion_callbacks, target_namespace},
 };
 use tonic::Status;
 
@@ -52,7 +54,7 @@ pub(super) async fn confine(
     }
     // Only its opaque token says which namespace such a callback goes to.
     if !(is_enabled && may_write(rights, None).await?) {
-        for callbacks in events.iter_mut().flat_map(callbacks) {
+        for callbacks in events.iter_mut().flat_map(completion_callbacks) {
             confined.callbacks += callbacks.extract_if(.., |callback| completes_operation(callback)).count();
         }
     }
@@ -84,24 +86,6 @@ async fn may_write(rights: Option<&Rights>, namespace: Option<&str>) -> Result<b
     match rights {
         Some(rights) => rights.may_write(namespace).await,
         None => Ok(true),
-    }
-}
-
-/// The lists of completion callbacks in an event.
-fn callbacks(event: &mut HistoryEvent) -> Vec<&mut Vec<Callback>> {
-    match &mut event.attributes {
-        Some(Attributes::WorkflowExecutionStartedEventAttributes(it)) => vec![&mut it.completion_callbacks],
-        Some(Attributes::WorkflowExecutionOptionsUpdatedEventAttributes(it)) => {
-            let of_updates = it.workflow_update_options.iter_mut().map(|it| &mut it.attached_completion_callbacks);
-            of_updates.chain([&mut it.attached_completion_callbacks]).collect()
-        }
-        Some(Attributes::WorkflowExecutionUpdateAcceptedEventAttributes(it)) => {
-            it.accepted_request.iter_mut().map(|it| &mut it.completion_callbacks).collect()
-        }
-        Some(Attributes::WorkflowExecutionUpdateAdmittedEventAttributes(it)) => {
-            it.request.iter_mut().map(|it| &mut it.completion_callbacks).collect()
-        }
-        _ => Vec::new(),
     }
 }
 

@@ -1,4 +1,4 @@
-//! Stores a run from a history that the public API has returned.
+//! Stores a run from a history that the public API has returned, or from a backup.
 
 use multi_host::operator_calls::named_namespace;
 use proto::{
@@ -37,6 +37,9 @@ pub(super) async fn import(
         );
         return Err(Status::failed_precondition(text));
     }
+    if request.stored_state.is_some() && !namespace.is_importing() {
+        return Err(Status::failed_precondition(format!("namespace {} is not being imported", namespace.name)));
+    }
     let (mut events, omitted_fields) = match request.events.take() {
         Some(Events::History(history)) => (history.events, Vec::new()),
         Some(Events::Json(json)) => {
@@ -58,6 +61,9 @@ pub(super) async fn import(
     let find = |name: &str| here.metadata.namespaces().get(name).map(|namespace| namespace.id);
     let mut run = ImportedRun::new(&namespace, &execution, events, &find).map_err(Status::invalid_argument)?;
     run.start_request_id.clone_from(&request.start_request_id);
+    if let Some(stored) = &request.stored_state {
+        run.set_stored_state(stored.clone()).map_err(Status::invalid_argument)?;
+    }
     let request = &request;
     let store_here = || store(here, &namespace, &run, request);
     let stored =
@@ -115,6 +121,7 @@ async fn store(
         .events_task(first)
         .into_iter()
         .chain(attempts.filter_map(|activity| run.activity_task(activity, before.as_ref())))
+        .chain(run.stored_state_tasks())
     {
         here.history.apply(&key.workflow, own, task).await.map_err(not_applied)?;
     }
@@ -128,6 +135,7 @@ async fn store(
         }),
         new_events: (run.next_event_id().0 - first.0).max(0),
         is_open: stored.is_open(),
+        has_stored_state: request.stored_state.is_some(),
         ..ImportRunResponse::default()
     })
 }

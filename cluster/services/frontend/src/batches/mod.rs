@@ -2,6 +2,9 @@
 //! job's progress is stored in its run, so after a crash or a failover another host resumes it.
 
 mod operations;
+mod pace;
+mod rewind;
+mod setback;
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -32,11 +35,14 @@ use store::visibility::{
     filter::{Attribute, Column, Comparison, Condition, Order, Value},
 };
 use tokio::{select, sync::mpsc, time::sleep};
-use tonic::Code;
 
+use self::{
+    pace::{pause_after, per_second},
+    setback::Setback,
+};
 use crate::{
     batch_request::{explicit_targets, target_query, target_type},
-    errors::{Error, reported_active_cluster},
+    errors::Error,
     frontend::Frontend,
 };
 
@@ -118,6 +124,13 @@ impl Frontend {
         if !namespace.is_active_for(&key.workflow, &self.cluster_info.cluster) {
             return Ok(Step::NotActive);
         }
+        if job.progress.rewind.is_some() {
+            let rewind = rewind::Job { key, request: &job.request, start_time: job.start_time };
+            return match Box::pin(self.advance_rewind(&namespace, rewind, job.progress)).await? {
+                Some((progress, is_done)) => self.report_progress(key, progress, is_done).await,
+                None => Ok(Step::Finished),
+            };
+        }
         if explicit_targets(&job.request).is_empty() && !self.has_other_shares_until(&namespace, job.start_time).await {
             return Err(
                 Failure::Unavailable("the runs of another share have not been replicated here yet".into()).into()
@@ -145,6 +158,10 @@ impl Frontend {
             }
             sleep(pause).await;
         }
+        self.report_progress(key, progress, is_done).await
+    }
+
+    async fn report_progress(&self, key: &WorkflowKey, progress: Progress, is_done: bool) -> Result<Step, Error> {
         self.execute(key.clone(), None, Call::ReportBatchProgress { progress, is_done }).await?;
         Ok(if is_done { Step::Finished } else { Step::Continue })
     }
@@ -204,7 +221,6 @@ impl Frontend {
 
     /// Applies the job's operation to one workflow. A workflow that is not found counts as complete.
     ///
-    /// Only a refusal that concerns the run is a failure. A failover, an outage or overload holds the job, for however long it lasts.
     /// The error means that this host no longer executes the job.
     async fn process_target(
         &self,
@@ -221,12 +237,11 @@ impl Frontend {
             let Err(error) = self.apply_batch_operation(&namespace, request, target).await else {
                 return Ok(Outcome::Complete);
             };
-            let (is_elsewhere, status) = (reported_active_cluster(&error).is_some(), tonic::Status::from(error));
-            match status.code() {
-                Code::NotFound => return Ok(Outcome::Complete),
-                Code::Unavailable | Code::ResourceExhausted | Code::DeadlineExceeded => {}
-                _ if is_elsewhere => {}
-                _ => return Ok(Outcome::Failed),
+            let status = tonic::Status::from(error);
+            match Setback::of(&status) {
+                Setback::RunNotFound => return Ok(Outcome::Complete),
+                Setback::RunRefused => return Ok(Outcome::Failed),
+                Setback::Transient => {}
             }
             sleep(backoff).await;
             backoff = RETRY_INTERVAL.min(2 * backoff);
@@ -237,24 +252,8 @@ impl Frontend {
     }
 }
 
-fn per_second(request: &StartBatchOperationRequest) -> f64 {
-    match f64::from(request.max_operations_per_second) {
-        requested if requested > 0.0 => requested.min(MAX_RPS),
-        _ => DEFAULT_RPS,
-    }
-}
-
-/// The pause after a number of operations. Saturates, because the caller may choose any positive rate.
-fn pause_after(operations: usize, per_second: f64) -> Duration {
-    Duration::try_from_secs_f64(operations as f64 / per_second).unwrap_or(Duration::MAX)
-}
-
 /// Minimum page size: the number of workflows processed between two progress reports.
 const MIN_PAGE_SIZE: usize = 200;
-
-/// The default and the maximum rate of a job, in operations per second.
-const DEFAULT_RPS: f64 = 500.0;
-const MAX_RPS: f64 = 10_000.0;
 
 /// How often per second a fast job checks whether it was stopped.
 const STOP_CHECKS_PER_SECOND: f64 = 50.0;
@@ -265,22 +264,3 @@ const MAX_NOT_ACTIVE_RETRIES: u32 = 60;
 
 /// Delay before retrying a job that could not proceed.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn every_requested_rate_has_a_pause() {
-        let pause = |max_operations_per_second| {
-            let request = StartBatchOperationRequest { max_operations_per_second, ..Default::default() };
-            pause_after(10, per_second(&request))
-        };
-        assert_eq!(pause(5.0), Duration::from_secs(2));
-        assert_eq!(pause(1e-30), Duration::MAX);
-        assert_eq!(pause(f32::INFINITY), pause_after(10, MAX_RPS));
-        for unset in [0.0, -1.0, f32::NAN] {
-            assert_eq!(pause(unset), pause_after(10, DEFAULT_RPS), "{unset}");
-        }
-    }
-}

@@ -15,11 +15,11 @@ use proto::temporal::api::{
     },
 };
 use replicator::namespace::Namespace;
-use tonic::metadata::MetadataMap;
+use tonic::metadata::{MetadataMap, MetadataValue};
 
 use crate::{
-    access_control::Origin, batch_request::reset_options, caller::Caller, errors::Error, frontend::Frontend,
-    rpcs::WORKFLOW,
+    access_control::Origin, batch_calls::BATCH_HEADER, batch_request::reset_options, caller::Caller, errors::Error,
+    frontend::Frontend, rpcs::WORKFLOW,
 };
 
 impl Frontend {
@@ -191,9 +191,15 @@ impl Frontend {
     }
 
     /// Calls a method as a client of this cluster would, but without authorization.
-    async fn call_as_client(&self, namespace: &Arc<Namespace>, method: &str, request: Bytes) -> Result<Bytes, Error> {
+    pub(super) async fn call_as_client(
+        &self,
+        namespace: &Arc<Namespace>,
+        method: &str,
+        request: Bytes,
+    ) -> Result<Bytes, Error> {
         let rpc = WORKFLOW.find(method).ok_or_else(|| Error::Internal(format!("{method} is not implemented")))?;
-        let (headers, origin) = (MetadataMap::new(), Origin::default());
+        let (mut headers, origin) = (MetadataMap::new(), Origin { is_peer: true, ..Origin::default() });
+        headers.insert(BATCH_HEADER, MetadataValue::from_static("true"));
         let deadline = Some(self.now() + CALL_TIMEOUT);
         let caller = Caller { rpc, request, headers, origin, deadline, is_internal: false };
         match namespace.placement.is_split() {

@@ -36,7 +36,7 @@ use crate::{
     frontend::{Frontend, unexpected},
 };
 
-fn job(call: Call<'_>, id: &str) -> Result<WorkflowKey, Error> {
+pub(super) fn job(call: Call<'_>, id: &str) -> Result<WorkflowKey, Error> {
     if id.is_empty() {
         return Err(Error::invalid("JobId is not set on request."));
     }
@@ -81,7 +81,18 @@ pub(crate) async fn start(
     } else {
         i64::try_from(targets.len()).unwrap_or(i64::MAX)
     };
-    if frontend.visibility.count(call.id(), &filter::batches(true)).await.map_err(visibility_error)?.total
+    begin(frontend, job, request, Progress { total, ..Progress::default() }).await?;
+    Ok(StartBatchOperationResponse::default())
+}
+
+/// Creates the run of a job that was validated.
+pub(super) async fn begin(
+    frontend: &Frontend,
+    job: WorkflowKey,
+    request: StartBatchOperationRequest,
+    progress: Progress,
+) -> Result<(), Error> {
+    if frontend.visibility.count(job.namespace, &filter::batches(true)).await.map_err(visibility_error)?.total
         >= MAX_OPEN_JOBS
     {
         let cause = ResourceExhaustedCause::ConcurrentLimit.into();
@@ -89,9 +100,7 @@ pub(crate) async fn start(
             Failure::ResourceExhausted { message: "Max concurrent batch operations is reached".into(), cause }.into()
         );
     }
-    let progress = Progress { total, ..Progress::default() };
-    frontend.execute(job, None, io::Call::StartBatch(Box::new(request), progress)).await?;
-    Ok(StartBatchOperationResponse::default())
+    frontend.execute(job, None, io::Call::StartBatch(Box::new(request), progress)).await
 }
 
 fn check(operation: Option<&Operation>) -> Result<(), Error> {

@@ -25,6 +25,7 @@ pub(crate) mod reachability;
 pub(crate) mod reset;
 pub(crate) mod respond_activity;
 pub(crate) mod respond_workflow_task;
+pub(crate) mod rewind;
 pub(crate) mod schedule;
 pub(crate) mod signal;
 mod standalone;

@@ -22,7 +22,7 @@ use uuid::Uuid;
 
 use super::{
     Call, build_ids, deployment, worker,
-    worker_selection::{is_admitted, until_admission_is},
+    worker_selection::{Asker, is_admitted, until_admission_is},
 };
 use crate::{
     caller::{Caller, FORWARDED_BY_HOST},
@@ -81,8 +81,8 @@ pub(super) async fn wait(
     instance: &str,
     until: Timestamp,
 ) -> Result<PollOutcome, Error> {
-    if !is_admitted(frontend, call, &poller.identity) {
-        return Ok(Box::pin(wait_while_excluded(frontend, call, &queue, &poller.identity, until)).await);
+    if !is_admitted(frontend, call, asker(&queue, &poller)) {
+        return Ok(Box::pin(wait_while_excluded(frontend, call, &queue, &poller, until)).await);
     }
     let queue = queue.for_version(Version::from_poller(poller.deployment.as_ref(), poller.version.as_ref()));
     match &queue.version {
@@ -99,7 +99,7 @@ pub(super) async fn wait(
         }
         _ => {}
     }
-    let wait_here = || wait_locally(frontend, call, queue.clone(), poller.clone(), instance, until);
+    let wait_here = || wait_locally(frontend, call, &queue, &poller, instance, until);
     if !frontend.may_forward(call.caller, call.namespace) {
         return wait_here().await;
     }
@@ -117,12 +117,17 @@ pub(super) async fn wait(
     Ok(response.map_or(PollOutcome::Empty, PollOutcome::Forwarded))
 }
 
+fn asker<'a>(queue: &'a QueueKey, poller: &'a Poller) -> Asker<'a> {
+    let task_queue = if queue.kind == QueueKind::Sticky { poller.normal.as_deref() } else { Some(&*queue.name) };
+    Asker { identity: &poller.identity, task_queue }
+}
+
 /// The poll of a worker that may get no task. It ends when that changes, so that the worker's next poll is an ordinary one.
 async fn wait_while_excluded(
     frontend: &Frontend,
     call: Call<'_>,
     queue: &QueueKey,
-    identity: &str,
+    poller: &Poller,
     until: Timestamp,
 ) -> PollOutcome {
     // The tasks in its sticky queue would wait for their timeouts. That queue is in the active cluster.
@@ -138,7 +143,7 @@ async fn wait_while_excluded(
     if !call.caller.was_forwarded() {
         select! {
             biased;
-            () = until_admission_is(frontend, call, identity, true) => {}
+            () = until_admission_is(frontend, call, asker(queue, poller), true) => {}
             () = frontend.wait_after_stop(Duration::ZERO) => {}
             () = frontend.outlooks.until_unavailable(call.id()) => {}
             () = sleep(until.since(frontend.now())) => {}
@@ -156,8 +161,8 @@ pub(super) fn is_in_vain(frontend: &Frontend, call: Call<'_>) -> bool {
 async fn wait_locally(
     frontend: &Frontend,
     call: Call<'_>,
-    queue: QueueKey,
-    poller: Poller,
+    queue: &QueueKey,
+    poller: &Poller,
     instance: &str,
     until: Timestamp,
 ) -> Result<PollOutcome, Error> {
@@ -165,11 +170,10 @@ async fn wait_locally(
         until_split_is(frontend, call, true).await;
         sleep(LOAN_TIME).await;
     };
-    let identity = poller.identity.clone();
     let ended = async {
         select! {
             biased;
-            () = until_admission_is(frontend, call, &identity, false), if call.namespace.is_global => {}
+            () = until_admission_is(frontend, call, asker(queue, poller), false) => {}
             () = wait_for_forwarder_shutdown(frontend, call) => {}
             () = wait_for_worker_shutdown(frontend, call, instance) => {}
             () = frontend.outlooks.until_unavailable(call.id()) => {}
@@ -177,7 +181,7 @@ async fn wait_locally(
             () = loan, if call.caller.was_forwarded() => {}
         }
     };
-    match frontend.matching.poll(queue, poller, until, ended).await {
+    match frontend.matching.poll(queue.clone(), poller.clone(), until, ended).await {
         Ok(Some(found)) => {
             if let Match::Task(task) = &found {
                 frontend

@@ -11,7 +11,12 @@ use replicator::{
     io::{self, Response, TaskClaim},
 };
 
-use super::{Call, poll_activity::activity_task, poll_workflow_task::workflow_task, worker_selection::is_admitted};
+use super::{
+    Call,
+    poll_activity::activity_task,
+    poll_workflow_task::workflow_task,
+    worker_selection::{Asker, is_admitted},
+};
 use crate::{
     commands::target_namespace,
     errors::Error,
@@ -33,17 +38,7 @@ pub(crate) async fn completed(
     if let Some(unknown) = names.find(|name| frontend.namespaces.by_name(name).is_none()) {
         return Err(Error::NamespaceNotFound(unknown.to_owned()));
     }
-    let is_excluded = !is_admitted(frontend, call, &request.identity);
-    if is_excluded {
-        (request.sticky_attributes, request.return_new_workflow_task) = (None, false);
-    }
-    if is_excluded || versions::mishandles_eager_activities(call.caller) {
-        for command in &mut request.commands {
-            if let Some(Attributes::ScheduleActivityTaskCommandAttributes(activity)) = &mut command.attributes {
-                activity.request_eager_execution = false;
-            }
-        }
-    }
+    drop_refused_requests_for_tasks(frontend, call, &mut request);
     let call = io::Call::CompleteWorkflowTask(claim, Box::new(request));
     let key = RunKey { workflow: workflow.clone(), run };
     match frontend.call_shard(workflow, Some(run), call).await? {
@@ -59,6 +54,30 @@ pub(crate) async fn completed(
             Ok(WorkflowTaskCompleted { next, reset_to: reset_to.unwrap_or_default(), activities })
         }
         other => Err(unexpected(&other)),
+    }
+}
+
+/// A completion may ask for further tasks without a poll. The worker gets only those that a poll would get it.
+fn drop_refused_requests_for_tasks(
+    frontend: &Frontend,
+    call: Call<'_>,
+    request: &mut RespondWorkflowTaskCompletedRequest,
+) {
+    let may_get =
+        |task_queue: Option<&str>| is_admitted(frontend, call, Asker { identity: &request.identity, task_queue });
+    let sticky = request.sticky_attributes.as_ref().and_then(|it| it.worker_task_queue.as_ref());
+    let workflow_queue = sticky.map(|it| it.normal_name.as_str()).filter(|name| !name.is_empty());
+    for command in &mut request.commands {
+        if let Some(Attributes::ScheduleActivityTaskCommandAttributes(activity)) = &mut command.attributes
+            && activity.request_eager_execution
+        {
+            let own_queue = activity.task_queue.as_ref().map(|it| it.name.as_str()).filter(|name| !name.is_empty());
+            activity.request_eager_execution =
+                may_get(own_queue.or(workflow_queue)) && !versions::mishandles_eager_activities(call.caller);
+        }
+    }
+    if !may_get(workflow_queue) {
+        (request.sticky_attributes, request.return_new_workflow_task) = (None, false);
     }
 }
 

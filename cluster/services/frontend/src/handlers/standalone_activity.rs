@@ -49,7 +49,8 @@ pub(crate) async fn start(
     }
     let activity_id = request.activity_id.clone();
     let workflow = workflow(call, &activity_id);
-    request.request_eager_execution &= may_execute_eagerly(frontend, call, &request.identity);
+    request.request_eager_execution &=
+        may_execute_eagerly(frontend, call, &request.identity, request.task_queue.as_ref());
     let request = io::Call::StartActivityExecution(Box::new(request));
     let response = frontend.call_shard(workflow.clone(), None, request).await.map_err(Error::for_activity)?;
     let (run_id, started, eager_activity_task) = match response {

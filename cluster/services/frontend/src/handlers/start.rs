@@ -1,14 +1,22 @@
 //! Starts runs.
 
-use proto::temporal::api::workflowservice::v1::{
-    SignalWithStartWorkflowExecutionRequest, SignalWithStartWorkflowExecutionResponse, StartWorkflowExecutionRequest,
+use proto::temporal::api::{
+    taskqueue::v1::TaskQueue,
+    workflowservice::v1::{
+        SignalWithStartWorkflowExecutionRequest, SignalWithStartWorkflowExecutionResponse,
+        StartWorkflowExecutionRequest,
+    },
 };
 use replicator::{
     ids::WorkflowKey,
     io::{self, Response},
 };
 
-use super::{Call, poll_workflow_task::workflow_task, worker_selection::is_admitted};
+use super::{
+    Call,
+    poll_workflow_task::workflow_task,
+    worker_selection::{Asker, is_admitted},
+};
 use crate::{
     errors::Error,
     frontend::{Frontend, unexpected},
@@ -22,8 +30,8 @@ pub(crate) async fn start(
     mut request: StartWorkflowExecutionRequest,
 ) -> Result<StartResponse, Error> {
     validation::start(&mut request, call.sizes)?;
-    request.request_eager_execution =
-        request.request_eager_execution && may_execute_eagerly(frontend, call, &request.identity);
+    request.request_eager_execution = request.request_eager_execution
+        && may_execute_eagerly(frontend, call, &request.identity, request.task_queue.as_ref());
     validation::callbacks(&mut request.completion_callbacks, &frontend.allowed_destinations, &call.namespace.name)?;
     // SDKs send a callback's links twice, for servers that read only one of the two fields.
     request.links.retain(|link| !request.completion_callbacks.iter().any(|callback| callback.links.contains(link)));
@@ -42,9 +50,15 @@ pub(crate) async fn start(
 }
 
 /// Whether the caller of a start may get its first task with the response. A share's tasks are for its own workers first.
-pub(super) fn may_execute_eagerly(frontend: &Frontend, call: Call<'_>, identity: &str) -> bool {
+pub(super) fn may_execute_eagerly(
+    frontend: &Frontend,
+    call: Call<'_>,
+    identity: &str,
+    queue: Option<&TaskQueue>,
+) -> bool {
     let is_from_other_share = call.namespace.placement.is_split() && call.caller.was_forwarded();
-    !is_from_other_share && is_admitted(frontend, call, identity)
+    !is_from_other_share
+        && is_admitted(frontend, call, Asker { identity, task_queue: queue.map(|it| it.name.as_str()) })
 }
 
 pub(crate) async fn signal_with_start(

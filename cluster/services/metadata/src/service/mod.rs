@@ -5,6 +5,7 @@ mod attributes;
 mod endpoints;
 mod namespaces;
 mod operator;
+mod soft_deletion;
 
 pub use crate::service::{
     admin::{Admin, ServerInfo},

@@ -3,6 +3,7 @@
 use std::{cmp::Ordering, pin::Pin, sync::Arc};
 
 use proto::temporal::api::{
+    enums::v1 as enums,
     namespace::v1::{NamespaceInfo, namespace_info},
     workflowservice::v1::{
         DeprecateNamespaceRequest, DeprecateNamespaceResponse, DescribeNamespaceRequest, DescribeNamespaceResponse,
@@ -295,6 +296,9 @@ impl NamespaceCalls {
 
     fn info(&self, namespace: &Namespace) -> NamespaceInfo {
         let mut info = info(namespace);
+        if namespace.is_soft_deleted() {
+            info.set_state(enums::NamespaceState::SoftDeleted);
+        }
         if namespace.placement.is_split() {
             let shares = Vec::from_iter(
                 namespace.placement.shares_of(&IdSet::ALL).map(|(cluster, ids)| format!("{cluster} has {ids}")),

@@ -1,4 +1,4 @@
-//! OperatorService: clusters, search attributes, Nexus endpoints, and the removal of namespaces.
+//! OperatorService: clusters, search attributes, Nexus endpoints, and the deletion of namespaces.
 
 use std::sync::Arc;
 
@@ -14,7 +14,10 @@ use proto::{
 };
 use replicator_types::{
     ids::NamespaceId,
-    namespace::{Change, Federation, Namespace, Refusal, removal, search_attributes},
+    namespace::{
+        Change, Federation, Namespace, Refusal, removal, search_attributes,
+        soft_deletion::{self, Action},
+    },
     time::{Timestamp, duration},
 };
 use tonic::{Request, Response, Status};
@@ -27,6 +30,7 @@ use crate::{
         admin::cluster_page,
         attributes::{registered, system_search_attributes},
         endpoints,
+        soft_deletion::describe_restore,
     },
     status::{namespace_not_found, refused},
 };
@@ -84,6 +88,48 @@ impl Operator {
         if let Some((confirm, known)) = self.confirm.as_ref().zip(self.metadata.namespaces().get(&namespace)) {
             confirm(known.id).await?;
         }
+        Ok(())
+    }
+
+    /// The namespace that a request names, by exactly one of its name and its ID.
+    fn find(&self, name: &str, id: &str) -> Result<Arc<Namespace>, Status> {
+        let namespaces = self.metadata.namespaces();
+        match (name, id) {
+            ("", "") => Err(Status::invalid_argument("Namespace not set on request.")),
+            (name, "") => namespaces.resolve(name),
+            ("", id) => {
+                let found = NamespaceId::parse(id).ok().and_then(|id| namespaces.get_by_id(id));
+                found.ok_or_else(|| namespace_not_found(id))
+            }
+            _ => Err(Status::invalid_argument("Only one of namespace name or Id should be set on request.")),
+        }
+    }
+
+    /// Like [`Self::find`], unless the configuration protects the namespace.
+    fn find_deletable(&self, name: &str, id: &str) -> Result<Arc<Namespace>, Status> {
+        if (name, id) == (SYSTEM_NAMESPACE, "") {
+            return Err(Status::failed_precondition("unable to delete system namespace"));
+        }
+        let found = self.find(name, id)?;
+        if (self.is_protected)(&found.name) {
+            return Err(Status::failed_precondition(format!("namespace {} is protected from deletion", found.name)));
+        }
+        Ok(found)
+    }
+
+    /// Soft-deletes or restores a namespace. A cluster that is cut off is not waited for, unless it is the synchronous replica.
+    async fn change_soft_deletion(&self, namespace: &Namespace, action: Action) -> Result<(), Status> {
+        let namespaces = self.metadata.namespaces();
+        let decide = move |old: &_, now, federation: &_| soft_deletion::change(old, action, now, federation);
+        let new = namespaces.change(namespace.name.clone(), decide).await?;
+        match action {
+            Action::Delete => tracing::info!(namespace = new.name, "namespace soft-deleted"),
+            Action::Restore => tracing::info!(namespace = new.name, "namespace restored"),
+        }
+        if let Some(confirm) = &self.confirm {
+            confirm(new.id).await?;
+        }
+        namespaces.await_peers(&new).await;
         Ok(())
     }
 }
@@ -153,24 +199,7 @@ impl OperatorService for Operator {
         Box::pin(async move {
             let DeleteNamespaceRequest { namespace, namespace_id, namespace_delete_delay } = request.into_inner();
             let namespaces = self.metadata.namespaces();
-            let found = match (namespace.as_str(), namespace_id.as_str()) {
-                (SYSTEM_NAMESPACE, "") => return Err(Status::failed_precondition("unable to delete system namespace")),
-                ("", "") => return Err(Status::invalid_argument("Namespace not set on request.")),
-                (name, "") => namespaces.resolve(name)?,
-                ("", id) => {
-                    let found = NamespaceId::parse(id).ok().and_then(|id| namespaces.get_by_id(id));
-                    found.ok_or_else(|| namespace_not_found(id))?
-                }
-                _ => {
-                    return Err(Status::invalid_argument("Only one of namespace name or Id should be set on request."));
-                }
-            };
-            if (self.is_protected)(&found.name) {
-                return Err(Status::failed_precondition(format!(
-                    "namespace {} is protected from deletion",
-                    found.name
-                )));
-            }
+            let found = self.find_deletable(&namespace, &namespace_id)?;
             // Before the next refusal, whose advice would take the automatic failover away for nothing.
             removal::require_unprotected(&found).map_err(|refusal| refused(&refusal))?;
             if (self.is_governed)(found.id) {
@@ -184,6 +213,38 @@ impl OperatorService for Operator {
             tracing::info!(namespace = found.name, id = %found.id, now_called = removed.name, "namespace removed");
             namespaces.await_peers(&found).await;
             Ok(Response::new(DeleteNamespaceResponse { deleted_namespace: removed.name.clone() }))
+        })
+    }
+
+    fn soft_delete_namespace(
+        &self,
+        request: Request<api::SoftDeleteNamespaceRequest>,
+    ) -> Reply<'_, api::SoftDeleteNamespaceResponse> {
+        Box::pin(async move {
+            let found = self.find_deletable(&request.get_ref().namespace, &request.get_ref().namespace_id)?;
+            self.change_soft_deletion(&found, Action::Delete).await?;
+            Ok(Response::new(Default::default()))
+        })
+    }
+
+    fn restore_namespace(
+        &self,
+        request: Request<api::RestoreNamespaceRequest>,
+    ) -> Reply<'_, api::RestoreNamespaceResponse> {
+        Box::pin(async move {
+            let found = self.find(&request.get_ref().namespace, &request.get_ref().namespace_id)?;
+            self.change_soft_deletion(&found, Action::Restore).await?;
+            Ok(Response::new(Default::default()))
+        })
+    }
+
+    fn describe_namespace_restore(
+        &self,
+        request: Request<api::DescribeNamespaceRestoreRequest>,
+    ) -> Reply<'_, api::DescribeNamespaceRestoreResponse> {
+        Box::pin(async move {
+            let found = self.find(&request.get_ref().namespace, &request.get_ref().namespace_id)?;
+            describe_restore(&self.metadata, &found).await.map(Response::new)
         })
     }
 

@@ -83,6 +83,24 @@ pub fn open<'a>(options: &'a Options, spawner: &'a Spawner) -> StoreFuture<'a, R
     })
 }
 
+/// Open a keyspace to read it. Unlike [`open`], this does not record that it is a copy, does not sweep it, and starts no
+/// writer. It may have the schema of an earlier release.
+///
+/// # Errors
+///
+/// The keyspace is unreachable, or its schema is missing, belongs to another application, or is too new.
+pub fn open_read_only<'a>(
+    options: &'a Options,
+    spawner: &'a Spawner,
+) -> StoreFuture<'a, Result<CassandraStore, Failed>> {
+    Box::pin(async move {
+        let tables = Arc::new(Tables::open_for_reading(options).await?);
+        let number = shared::value(&tables.counters().await?, Counter::StoreIncarnation);
+        let store_incarnation = StoreIncarnation::from_number(number);
+        Ok(CassandraStore { tables, store_incarnation, spawner: spawner.clone(), writers: Mutex::new(None) })
+    })
+}
+
 type Jobs = mpsc::Sender<Job<Never>>;
 
 /// The store.

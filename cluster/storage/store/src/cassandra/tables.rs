@@ -9,6 +9,7 @@ use crate::{
     Failed, Unavailable,
     cassandra::{nodes::Nodes, options::Options, records::Records},
     server,
+    server::schema::SchemaState,
 };
 
 /// The tables of a keyspace.
@@ -23,10 +24,28 @@ pub(crate) struct Tables {
 
 impl Tables {
     pub(crate) async fn open(options: &Options) -> Result<Self, Failed> {
+        Self::open_if(options, |found| {
+            server::schema::check_version(options, found, crate::cassandra::schema::latest())
+        })
+        .await
+    }
+
+    /// Opens them in any schema version that can be read.
+    pub(crate) async fn open_for_reading(options: &Options) -> Result<Self, Failed> {
+        Self::open_if(options, |found| {
+            server::schema::check_readable(options, found, 1, crate::cassandra::schema::latest())
+        })
+        .await
+    }
+
+    async fn open_if(
+        options: &Options,
+        check: impl FnOnce(SchemaState) -> Result<i64, Failed>,
+    ) -> Result<Self, Failed> {
         let failed = |cause: Unavailable| Failed(format!("{options} cannot be opened: {cause}"));
         let session = Arc::new(crate::cassandra::session::connect_to_one_datacenter(options).await?);
         let (found, fingerprint) = crate::cassandra::schema::read_state(&session, options).await?;
-        server::schema::check_version(options, found, crate::cassandra::schema::latest())?;
+        check(found)?;
         session
             .use_keyspace(&options.keyspace, true)
             .await

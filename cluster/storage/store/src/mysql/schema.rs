@@ -34,6 +34,12 @@ pub fn latest() -> i64 {
     Release::current().schema_version(VERSION)
 }
 
+/// The version of release 0.1.
+pub(super) const FIRST_RELEASED: i64 = 2;
+
+/// From this version on, there is a table of documents.
+pub(super) const WITH_DOCUMENTS: i64 = 4;
+
 /// From this version on, search attributes have a table of their own.
 const INDEXED: i64 = 3;
 

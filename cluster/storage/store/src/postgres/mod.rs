@@ -31,7 +31,7 @@ use crate::{
     Failed, StoreFuture,
     copy::CopyableStore,
     server,
-    server::{CONNECT_TIMEOUT, ServerStore, primary::Primary, shared, writer::Writers},
+    server::{CONNECT_TIMEOUT, ServerStore, primary::Primary, read_only::ReadOnly, shared, writer::Writers},
 };
 
 /// The store.
@@ -73,6 +73,21 @@ pub fn snapshot(options: &Options) -> StoreFuture<'_, Result<Arc<dyn CopyableSto
         let primary = Primary::new(None);
         let pool = connections(options, &primary).await?;
         Ok(server::snapshot::snapshot(pool, &primary, &begin).await?)
+    })
+}
+
+/// Open a database without ever writing to it. It may be a standby, and have the schema of an earlier release.
+///
+/// # Errors
+///
+/// The database is unreachable, or its schema is missing, belongs to another application, or is too new.
+pub fn open_read_only(options: &Options) -> StoreFuture<'_, Result<Arc<dyn CopyableStore>, Failed>> {
+    Box::pin(async move {
+        let found = schema::inspect(options).await?;
+        let version = server::schema::check_readable(options, found, schema::FIRST_RELEASED, schema::latest())?;
+        let database = connections(options, &Primary::or_standby()).await?;
+        let database = ReadOnly { database, has_documents: schema::WITH_DOCUMENTS <= version };
+        Ok(server::read_only::open(database, options.pool_size()).await?)
     })
 }
 

@@ -22,6 +22,12 @@ use crate::{
     upgrade,
 };
 
+/// The version of release 0.1.
+pub(super) const FIRST_RELEASED: i64 = 3;
+
+/// From this version on, there is a table of documents.
+pub(super) const WITH_DOCUMENTS: i64 = 5;
+
 /// From this version on, search attributes have a table of their own.
 const INDEXED: i64 = 4;
 

@@ -24,7 +24,11 @@ pub(super) const NEXT: Release = Release {
     formats: &[
         Format { number: 1, features: &[], backfills: &[] },
         Format { number: 2, features: &[Feature::InSyncSets, Feature::CausalStability], backfills: &[] },
-        Format { number: 3, features: &[Feature::PlannedChanges], backfills: &[] },
+        Format {
+            number: 3,
+            features: &[Feature::PlannedChanges, Feature::SoftDeletion, Feature::Rewind],
+            backfills: &[],
+        },
         Format {
             number: 4,
             features: &[Feature::WorkflowPause],

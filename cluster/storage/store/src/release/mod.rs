@@ -81,7 +81,11 @@ const THIS: Release = Release {
             features: &[Feature::InSyncSets, Feature::CausalStability, Feature::Shares],
             backfills: &[],
         },
-        Format { number: 3, features: &[Feature::PlannedChanges], backfills: &[] },
+        Format {
+            number: 3,
+            features: &[Feature::PlannedChanges, Feature::SoftDeletion, Feature::Rewind],
+            backfills: &[],
+        },
     ],
 };
 

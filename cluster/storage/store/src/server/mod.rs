@@ -12,6 +12,7 @@ pub(crate) mod connections;
 mod options;
 pub(crate) mod primary;
 mod read;
+pub(crate) mod read_only;
 mod run_reads;
 pub(crate) mod schema;
 pub(crate) mod shared;
@@ -58,6 +59,11 @@ pub(crate) trait Database: Clone + Send + Sync + 'static {
     const DIALECT: &'static Dialect;
     /// The statement that reads the size of the database, in bytes.
     const SIZE: &'static str;
+
+    /// Whether it has the table of documents. A backup of release 0.1 does not.
+    fn has_documents(&self) -> bool {
+        true
+    }
 
     /// Read rows with one statement, which sees a consistent snapshot.
     fn query<T: Send>(

@@ -60,6 +60,7 @@ pub(crate) fn is_copy(fingerprints: &[Fingerprint], before: impl Fn(Counter) -> 
 pub(crate) struct Primary {
     state: Arc<Mutex<State>>,
     fence: Option<Fence>,
+    admits_standby: bool,
 }
 
 #[derive(Default)]
@@ -75,12 +76,17 @@ struct State {
 
 impl Primary {
     pub(crate) fn new(fence: Option<Fence>) -> Self {
-        Self { state: Arc::default(), fence }
+        Self { state: Arc::default(), fence, admits_standby: false }
+    }
+
+    /// For a store that only reads. A point-in-time recovery may leave its server a standby.
+    pub(crate) fn or_standby() -> Self {
+        Self { admits_standby: true, ..Self::new(None) }
     }
 
     /// Check a new connection.
     pub(crate) fn admit(&self, found: ServerInfo) -> Result<(), &'static str> {
-        if found.is_standby {
+        if found.is_standby && !self.admits_standby {
             return Err(STANDBY);
         }
         let mut state = self.lock();

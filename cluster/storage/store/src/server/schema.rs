@@ -66,6 +66,20 @@ pub(crate) fn in_use(options: &impl fmt::Display, found: i64) -> Failed {
     ))
 }
 
+/// Like [`check_version`], for a store that only reads runs and namespaces. Their tables are the same from version `oldest` on.
+pub(crate) fn check_readable(
+    options: &impl fmt::Display,
+    found: SchemaState,
+    oldest: i64,
+    version: i64,
+) -> Result<i64, Failed> {
+    match found {
+        SchemaState::Ours(found) if (oldest..version).contains(&found) => Ok(found),
+        SchemaState::Empty => Err(Failed(format!("{options} has no tables"))),
+        found => check_version(options, found, version),
+    }
+}
+
 /// Returns the schema's version if a binary of `version` can use it, and otherwise the reason.
 pub(crate) fn check_version(options: &impl fmt::Display, found: SchemaState, version: i64) -> Result<i64, Failed> {
     match found {

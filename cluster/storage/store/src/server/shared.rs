@@ -255,6 +255,9 @@ pub(crate) async fn size<D: Database>(database: &D) -> Result<Option<i64>, Unava
 
 /// One document.
 pub(crate) async fn document<D: Database>(database: &D, name: &str) -> Result<Option<(i64, Bytes)>, Unavailable> {
+    if !database.has_documents() {
+        return Ok(None);
+    }
     let mut values = Values::default();
     values.add(name);
     let text = "SELECT name, version, record FROM document WHERE name = $1";

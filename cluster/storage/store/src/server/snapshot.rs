@@ -23,8 +23,11 @@ impl<D: Database> CopyableStore for ServerStore<D> {
             });
             let identity = identity.await?.pop();
             let shards = self.database.query(copy::SHARDS, Values::default(), copy::shard).await?;
-            let names =
-                self.database.query("SELECT name FROM document", Values::default(), |row| column(row, 0)).await?;
+            let names = if self.database.has_documents() {
+                self.database.query("SELECT name FROM document", Values::default(), |row| column(row, 0)).await?
+            } else {
+                Vec::new()
+            };
             Ok(Inventory {
                 identity,
                 shards: shards.into_iter().collect(),

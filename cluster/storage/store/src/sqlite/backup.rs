@@ -1,6 +1,9 @@
-//! Whole-file operations: support for copies, and online backup.
+//! Whole-file operations: support for copies, online backup, and duplicates of a backup.
 
-use std::path::Path;
+use std::{
+    fs, io,
+    path::{Path, PathBuf},
+};
 
 use sqlx::{ConnectOptions as _, Connection as _, sqlite::SqliteConnectOptions};
 use uuid::Uuid;
@@ -61,4 +64,46 @@ pub fn back_up<'a>(from: &'a Path, to: &'a Path) -> StoreFuture<'a, Result<(), F
             .map_err(failed)?;
         connection.close().await.map_err(failed)
     })
+}
+
+/// Copy the bytes of a file that no server is using, and of its WAL. Even a read by SQLite would create files beside it,
+/// and would stop at the first damaged page.
+///
+/// # Errors
+///
+/// A server is using the file, it is not ours, or the new one cannot be written.
+pub fn duplicate<'a>(from: &'a Path, to: &'a Path) -> StoreFuture<'a, Result<(), Failed>> {
+    Box::pin(async move {
+        let failed =
+            |error: io::Error| Failed(format!("{} cannot be copied to {}: {error}", from.display(), to.display()));
+        let source = from.canonicalize().map_err(failed)?;
+        // While this is held, no server starts on the file.
+        let lock = fs::File::open(with_suffix(&source, ".lock")).ok();
+        if lock.as_ref().is_some_and(|lock| matches!(lock.try_lock_shared(), Err(fs::TryLockError::WouldBlock))) {
+            return Err(Failed(format!(
+                "{} is in use by a server: back it up with meridian store backup",
+                from.display()
+            )));
+        }
+        // `fs::copy` would make the duplicate of a read-only file read-only too.
+        let copy = |suffix| {
+            let mut bytes = fs::File::open(with_suffix(&source, suffix))?;
+            io::copy(&mut bytes, &mut fs::File::create_new(with_suffix(to, suffix))?)
+        };
+        copy("").map_err(failed)?;
+        if with_suffix(&source, "-wal").exists() {
+            copy("-wal").map_err(failed)?;
+        }
+        let unreadable = |error: sqlx::Error| Failed(format!("{} cannot be read: {error}", from.display()));
+        let options = SqliteConnectOptions::new().filename(to).disable_statement_logging();
+        let mut connection = options.connect().await.map_err(unreadable)?;
+        schema::inspect(&mut connection, from).await?;
+        connection.close().await.map_err(unreadable)
+    })
+}
+
+fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
+    let mut name = path.as_os_str().to_owned();
+    name.push(suffix);
+    name.into()
 }

@@ -47,7 +47,10 @@ use sqlx::{
 use tokio::sync::{Mutex, Semaphore, mpsc, oneshot};
 use uuid::Uuid;
 
-pub use self::{backup::back_up, tuning::Tuning};
+pub use self::{
+    backup::{back_up, duplicate},
+    tuning::Tuning,
+};
 use self::{
     file_identity::FileIdentity,
     read::{READERS, Readers},

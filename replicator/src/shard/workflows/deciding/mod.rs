@@ -16,6 +16,7 @@ use crate::{
     shard::{
         decisions::{Decisions, Deletion, StopReason},
         erasure::RemovalReason,
+        soft_deletion,
         work::Work,
     },
     stream::{relay::Relay, whole_run},
@@ -150,6 +151,9 @@ impl Turn {
     }
 
     fn decide_request(&mut self, draft: &mut Draft<'_>, id: RequestId, request: Box<Request>) {
+        if let Err(failure) = soft_deletion::check_call(draft.namespace, &request.call) {
+            return self.decisions.replies.push((id, Err(failure)));
+        }
         if let Some(run) = request::quietly_deleted(draft, &request) {
             self.decisions.deletions.push(Deletion {
                 run,

@@ -7,7 +7,7 @@ use crate::{
     ids::RunKey,
     io::Report,
     ndc::{reapplication, reapplication::ReapplyOutcome, zombies},
-    shard::{decisions::Deletion, erasure::RemovalReason, work::Work},
+    shard::{decisions::Deletion, erasure::RemovalReason, soft_deletion, work::Work},
     stability::Horizon,
     stream::whole_run,
     task::{Category, HistoryTask, TaskKind, TimerTask, TransferTask},
@@ -26,6 +26,9 @@ use crate::{
 
 impl Turn {
     pub(super) fn decide_task(&mut self, draft: &mut Draft<'_>, task: Box<HistoryTask>) {
+        if soft_deletion::holds_task(&task.kind) && draft.namespace.is_soft_deleted() {
+            return;
+        }
         // Each cluster removes runs by its own clock when their retention expires.
         let is_local = matches!(
             task.kind,

@@ -19,6 +19,7 @@ use crate::{
     history::event::Attributes,
     io::{Failure, Request, Response},
     search::value::keyword,
+    version::Feature,
     workflow::{
         api_values::normal_queue,
         kinds::definition::KindState,
@@ -42,6 +43,9 @@ pub(in crate::workflow) fn begin(
         });
     }
     draft.require_no_temporal("batch jobs")?;
+    if progress.rewind.is_some() {
+        draft.require_feature(Feature::Rewind)?;
+    }
     let job = BatchJobState { request: params.clone(), progress: progress.clone() };
     let request = StartWorkflowExecutionRequest {
         workflow_id: batch::workflow_id(&params.job_id),
@@ -72,7 +76,7 @@ pub(in crate::workflow) fn record_progress(
     let run = find::open_run(draft, request)?;
     // Another host may have continued the job and made more progress.
     let before = draft.runs[&run].state.batch_progress().unwrap_or_default();
-    if progress.complete + progress.failed < before.complete + before.failed {
+    if is_outdated(progress, &before) {
         return Ok(Response::Done);
     }
     let mut transition = draft.transition(run).expect("the run is loaded");
@@ -82,4 +86,12 @@ pub(in crate::workflow) fn record_progress(
         transition.record(Attributes::WorkflowExecutionCompletedEventAttributes(completed));
     }
     Ok(Response::Done)
+}
+
+fn is_outdated(reported: &Progress, stored: &Progress) -> bool {
+    match (&reported.rewind, &stored.rewind) {
+        // A second plan of a page lacks what was done according to the first.
+        (Some(reported), Some(stored)) => reported.pages <= stored.pages,
+        _ => reported.complete + reported.failed < stored.complete + stored.failed,
+    }
 }

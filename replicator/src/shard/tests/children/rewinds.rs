@@ -1,0 +1,177 @@
+//! After a rewind, a parent counts only on the current runs of its children.
+
+use std::{boxed::Box, vec};
+
+use proto::{
+    meridian::{batch::v1::Progress, rewind::v1::Checkpoint},
+    temporal::api::{
+        command::v1::command::Attributes,
+        enums::v1::{ParentClosePolicy, WorkflowIdReusePolicy},
+        workflowservice::v1 as api,
+    },
+};
+
+use super::{child_key, current, external_events, signal_child, start_child, work_on};
+use crate::{
+    batch,
+    ids::{RunId, WorkflowKey},
+    io::{Call, Failure, Reply, Request},
+    shard::tests::world::{A, B, World, continue_as_new, done, workflow},
+    time::Timestamp,
+    version::Feature,
+};
+
+fn call(world: &mut World, workflow: WorkflowKey, run: Option<RunId>, call: Call) -> Reply {
+    let request_id = world.send(A, Request { workflow, run, call });
+    world.reply(A, request_id).expect("it is answered")
+}
+
+/// Resets a run as a rewind does. `task_time`: when the task at the reset point was scheduled.
+fn rewind(world: &mut World, workflow: WorkflowKey, run: RunId, finish: i64, task_time: Timestamp) {
+    let request = api::ResetWorkflowExecutionRequest {
+        workflow_task_finish_event_id: finish,
+        request_id: batch::rewind_request_id(task_time, task_time),
+        ..Default::default()
+    };
+    call(world, workflow, Some(run), Call::Reset(request.into())).expect("the run is reset");
+}
+
+/// A parent that waits for its child. Its second task ends with event 9. Returns the runs of both.
+fn family() -> (World, RunId, RunId) {
+    let mut world = World::new(2);
+    let parent = world.start(A, 0);
+    world.work(A, vec![start_child(ParentClosePolicy::Terminate)]);
+    world.tick(100);
+    world.work(A, vec![]);
+    let child = current(&world, A, &child_key()).expect("the child").run.run;
+    (world, parent, child)
+}
+
+fn is_child_running(world: &World, cluster: usize) -> bool {
+    current(world, cluster, &child_key()).is_some_and(|child| child.execution.is_running())
+}
+
+/// The child has completed in its second run, and the parent has recorded that. After a failover, that run reports its close again.
+#[test]
+fn a_rewound_parent_waits_for_the_new_result_of_its_child() {
+    let (mut world, parent, child) = family();
+    let to = world.now;
+    work_on(&mut world, A, &child_key(), vec![continue_as_new()]);
+    world.tick(2_000);
+    work_on(&mut world, A, &child_key(), vec![done()]);
+    world.tick(100);
+    assert!(external_events(&world, A).ends_with("Completed"), "{}", external_events(&world, A));
+    rewind(&mut world, child_key(), child, 4, to);
+    rewind(&mut world, workflow(), parent, 9, to);
+    world.tick(100);
+    world.deliver_all();
+    world.failover(B, &[A, B]);
+    world.tick_far(200);
+    assert!(external_events(&world, B).ends_with("Started"), "{}", external_events(&world, B));
+    work_on(&mut world, B, &child_key(), vec![done()]);
+    world.tick(100);
+    assert!(external_events(&world, B).ends_with("ChildWorkflowExecutionStarted ChildWorkflowExecutionCompleted"));
+    world.deliver_all();
+    world.assert_converged();
+}
+
+/// The parent's old run closes between the reset of the child and its own. The policy applies only if the parent is not rewound.
+#[test]
+fn the_close_of_an_old_run_does_not_close_a_rewound_child() {
+    for is_parent_rewound in [true, false] {
+        let (mut world, parent, child) = family();
+        let to = world.now;
+        work_on(&mut world, A, &child_key(), vec![]);
+        rewind(&mut world, child_key(), child, 4, to);
+        world.tick(100);
+        world.terminate(A);
+        world.tick(1_000);
+        assert!(is_child_running(&world, A));
+        if is_parent_rewound {
+            rewind(&mut world, workflow(), parent, 9, to);
+        }
+        (0..3).for_each(|_| world.tick_far(60));
+        assert_eq!(is_child_running(&world, A), is_parent_rewound);
+        assert!(world.state(A, parent).pending_externals.table.is_empty());
+    }
+}
+
+/// The child's history names the parent's old run.
+#[test]
+fn a_rewound_parent_can_signal_its_child() {
+    let (mut world, parent, child) = family();
+    let to = world.now;
+    work_on(&mut world, A, &child_key(), vec![]);
+    rewind(&mut world, child_key(), child, 4, to);
+    rewind(&mut world, workflow(), parent, 9, to);
+    world.tick(100);
+    world.work(A, vec![signal_child("go on")]);
+    world.tick(100);
+    let events = external_events(&world, A);
+    assert!(events.ends_with("ExternalWorkflowExecutionSignaled"), "{events}");
+}
+
+#[test]
+fn the_close_of_a_rewound_parent_closes_its_rewound_child_at_once() {
+    let (mut world, parent, child) = family();
+    let to = world.now;
+    work_on(&mut world, A, &child_key(), vec![]);
+    rewind(&mut world, child_key(), child, 4, to);
+    rewind(&mut world, workflow(), parent, 9, to);
+    world.tick(100);
+    world.terminate(A);
+    world.tick(100);
+    assert!(!is_child_running(&world, A));
+}
+
+/// Whether the discarded child runs or has completed, and although its ID may be used only once.
+#[test]
+fn a_rewound_parent_replaces_a_child_that_it_has_discarded() {
+    let mut start_once = start_child(ParentClosePolicy::Abandon);
+    if let Some(Attributes::StartChildWorkflowExecutionCommandAttributes(child)) = &mut start_once.attributes {
+        child.workflow_id_reuse_policy = WorkflowIdReusePolicy::RejectDuplicate.into();
+    }
+    for last_commands in [vec![], vec![done()]] {
+        let mut world = World::new(2);
+        let (to, parent) = (world.now, world.start(A, 0));
+        world.work(A, vec![start_once.clone()]);
+        world.tick(100);
+        work_on(&mut world, A, &child_key(), last_commands);
+        rewind(&mut world, workflow(), parent, 4, to);
+        world.work(A, vec![start_once.clone()]);
+        world.tick(100);
+        assert!(is_child_running(&world, A));
+        assert_eq!(external_events(&world, A), "StartChildWorkflowExecutionInitiated ChildWorkflowExecutionStarted");
+    }
+}
+
+fn job() -> WorkflowKey {
+    WorkflowKey { workflow: batch::workflow_id("job").as_str().into(), ..workflow() }
+}
+
+fn progress(pages: i64, total: i64) -> Progress {
+    Progress { total, rewind: Some(Box::new(Checkpoint { pages, ..Checkpoint::default() })), ..Progress::default() }
+}
+
+fn start_job(world: &mut World) -> Reply {
+    let request = api::StartBatchOperationRequest { job_id: "job".into(), ..Default::default() };
+    call(world, job(), None, Call::StartBatch(Box::new(request), progress(0, 0)))
+}
+
+#[test]
+fn a_job_keeps_the_first_plan_of_a_page() {
+    let mut world = World::new(2);
+    start_job(&mut world).expect("it starts");
+    for progress in [progress(1, 7), progress(1, 8)] {
+        call(&mut world, job(), None, Call::ReportBatchProgress { progress, is_done: false }).expect("it is taken");
+    }
+    assert_eq!(current(&world, A, &job()).and_then(|job| job.batch_progress()), Some(progress(1, 7)));
+}
+
+#[test]
+fn a_rewind_is_refused_until_it_is_supported() {
+    let mut world = World::new(2);
+    world.clusters[A].shard.meta.topology.withhold([Feature::Rewind].into());
+    let refusal = "cluster a does not support rewinds until its upgrade is finalized";
+    assert_eq!(start_job(&mut world), Err(Failure::FailedPrecondition(refusal.into())));
+}
