@@ -14,6 +14,7 @@ SEEDS = 2_000
 SPLIT_SEEDS = 500
 QUORUM_SPLIT_SEEDS = 200
 DAMAGED_SEEDS = 500
+FIRST_UNDO_SEED = 5_000_000_000_000_000
 OPEN_FAILURES = Path("simulations/open-failures")
 # An open failure counts as skipped, and the default set skips nothing.
 OPEN_FAILURES_SET = TestSet.INTEGRATION
@@ -70,6 +71,8 @@ def search(property_tests: Iterable[Step]) -> Iterator[Step]:
     """The seeds come from the clock, so these steps can fail on code that has passed before."""
     yield Step("search of worlds", [SIMULATE, "run", "--for=5m", "--keep-going"], read, is_alone=True)
     yield Step("search of servers", [SIMULATE, "servers", "--seeds=100"], read, is_alone=True)
+    undo: list[Word] = [SIMULATE, "servers", f"--from={FIRST_UNDO_SEED + int(time.time())}", "--seeds=100"]
+    yield Step("search of undos", undo, read, is_alone=True)
     yield Step("search of quorums", [SIMULATE, "servers", "--quorum", "--for=5m"], read, is_alone=True)
     yield Step(
         "search of runbooks", [SIMULATE, "servers", "--runbook", "--for=5m", "--keep-going"], read, is_alone=True

@@ -21,6 +21,14 @@ fn a_few_seeds_violate_no_invariant() {
 }
 
 #[test]
+fn a_few_worlds_with_soft_deletions_holds_and_rewinds_violate_no_invariant() {
+    let text = passed(&simulate(&["--from", "5000000000000001", "--seeds", "6"]));
+    for what in ["undo: soft deletion", "undo: restore", "undo: hold", "undo: rewind", "caller: soft-deleted"] {
+        assert!(text.contains(what), "{what}: {text}");
+    }
+}
+
+#[test]
 fn a_few_worlds_with_a_split_namespace_violate_no_invariant() {
     let text = passed(&simulate(&["--from", "7500000000000001", "--seeds", "5"]));
     for what in ["operator: canary", "operator: forced a share", "operator: handed over"] {

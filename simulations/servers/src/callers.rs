@@ -19,6 +19,8 @@ pub(crate) struct Callers {
     pub(crate) ledger: Ledger,
     /// From each region, to each cluster.
     channels: Vec<Vec<Channel>>,
+    /// Whether the operator of this world soft-deletes the namespace.
+    expects_soft_deletions: bool,
 }
 
 /// The errors that a call tolerates besides those that every SDK retries.
@@ -68,13 +70,13 @@ enum Attempt<T> {
 }
 
 impl Callers {
-    pub(crate) fn new(network: &Network, ledger: &Ledger, addresses: &[String]) -> Self {
+    pub(crate) fn new(network: &Network, ledger: &Ledger, addresses: &[String], expects_soft_deletions: bool) -> Self {
         let background = Background::new(ledger);
         let channels = |region| {
             let channel = |address: &String| network.channel(Site::Callers(region), address, background.clone());
             addresses.iter().map(channel).collect()
         };
-        Self { ledger: ledger.clone(), channels: (0..CLUSTERS).map(channels).collect() }
+        Self { ledger: ledger.clone(), channels: (0..CLUSTERS).map(channels).collect(), expects_soft_deletions }
     }
 
     /// The channel from a region to a cluster.
@@ -136,6 +138,7 @@ impl Callers {
             Err(_) => self.ledger.count("caller: timed out"),
             Ok(Ok(response)) => return Attempt::Succeeded(response.into_inner()),
             Ok(Err(status)) if tolerance.is_already_applied(&status) => return Attempt::AlreadyApplied,
+            Ok(Err(status)) if self.is_soft_deletion(&status) => self.ledger.count("caller: soft-deleted"),
             Ok(Err(status)) => {
                 if !tolerance.is_retryable(&status) {
                     self.report_unexpected(method, &status);
@@ -144,6 +147,13 @@ impl Callers {
             }
         }
         Attempt::Retry
+    }
+
+    /// Whether a call was refused because the operator has soft-deleted the namespace. An application makes it again later.
+    pub(crate) fn is_soft_deletion(&self, status: &Status) -> bool {
+        self.expects_soft_deletions
+            && status.code() == Code::FailedPrecondition
+            && status.message().starts_with("Namespace has invalid state: SoftDeleted.")
     }
 
     /// Reports a violation: a caller got an error that no SDK retries.

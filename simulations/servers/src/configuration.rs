@@ -55,7 +55,7 @@ fn single_process(name: &str, number: usize, shards: u32, grpc: SocketAddr) -> C
         cluster: config::Cluster {
             name: name.into(),
             master: "a".into(),
-            failover_version_increment: 10,
+            failover_version_increment: VERSION_INCREMENT,
             initial_failover_version: number as i64 + 1,
             enable_global_namespace: true,
             rpc_address: address(name),
@@ -65,3 +65,6 @@ fn single_process(name: &str, number: usize, shards: u32, grpc: SocketAddr) -> C
         redirection: Redirection::AllApis,
     }
 }
+
+/// Each cluster owns one remainder of the failover versions: its index plus one.
+pub(crate) const VERSION_INCREMENT: i64 = 10;

@@ -30,11 +30,12 @@ mod worker;
 mod machines;
 mod maintenance;
 mod quiescence;
+mod shell;
+mod undo;
 mod world;
 
 mod quorum;
 pub mod runbook;
-mod shell;
 mod testbed;
 
 pub mod methods;

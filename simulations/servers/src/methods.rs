@@ -59,8 +59,6 @@ const OF_OPERATORS: [&str; 6] = [
 const EXCEPTIONS: &[(&str, &str)] = &[
     ("MigrationService/", "a migration needs a Temporal server; tests/migration has real ones"),
     ("VisibilityService/RebuildVisibility", "simulated clusters have no separate visibility store"),
-    ("OperatorService/SoftDeleteNamespace", "the server refuses it"),
-    ("OperatorService/RestoreNamespace", "the server refuses it"),
     ("QuarantineService/", NO_DAMAGE),
     ("ShardService/RetryKept", NO_DAMAGE),
     ("ShardService/SkipKept", NO_DAMAGE),

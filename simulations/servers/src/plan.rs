@@ -9,7 +9,7 @@ use simulations::{
     swarm::{DAMAGE, SPLITS, SWARM},
 };
 
-use crate::store::DiskProfile;
+use crate::{store::DiskProfile, undo::Undo};
 
 /// The plan of a world.
 #[derive(Clone, Debug)]
@@ -44,6 +44,8 @@ pub struct Plan {
     pub damage: Vec<(Duration, usize, Damage)>,
     /// Upgrades and changes of the shard count, one after the other, each at its time or later.
     pub maintenance: Vec<(Duration, Maintenance)>,
+    /// Soft deletions, holds and rewinds.
+    pub undos: Vec<Undo>,
     /// Whether the standby is retired at the end, and how.
     pub retirement: Option<Retirement>,
     /// When faults end. Everything is then repaired, and must become quiescent.
@@ -180,13 +182,20 @@ impl Plan {
             faults: faults(&mut random, duration, hosts),
             damage: Vec::new(),
             maintenance: maintenance(&mut random, duration),
+            undos: Vec::new(),
             retirement: random
                 .chance(250_000)
                 .then(|| Retirement { is_lost: random.chance(500_000), is_interrupted: random.chance(500_000) }),
             duration,
         };
-        if SPLITS <= seed {
+        let has_undos = (UNDO..DAMAGE).contains(&seed);
+        if SPLITS <= seed || has_undos && seed.is_multiple_of(3) {
             plan.split(&mut random);
+        }
+        if has_undos {
+            plan.undos = Undo::draw_all(&mut random, duration);
+            // A worker's answer is refused during a soft deletion, so its task times out.
+            plan.is_calm = false;
         }
         if (DAMAGE..SWARM).contains(&seed) && !seed.is_multiple_of(2) {
             let count = 1 + random.below(8);
@@ -242,6 +251,9 @@ impl Plan {
         self.failovers.iter().any(|failover| failover.is_forced)
     }
 }
+
+/// The seeds from here up to [`DAMAGE`] generate worlds with soft deletions, holds and rewinds. Every third has a split namespace.
+pub const UNDO: u64 = 5_000_000_000_000_000;
 
 /// The first move has ended by then.
 const CALM_FROM: Duration = Duration::from_secs(6);

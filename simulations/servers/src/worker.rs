@@ -26,7 +26,7 @@ use proto::temporal::api::{
 };
 use replicator::{
     ids::{EventId, NamespaceId, RunId, RunKey, WorkflowKey},
-    time::proto_duration,
+    time::{Timestamp, proto_duration},
 };
 use simulations::{
     checkers::Fact,
@@ -56,6 +56,8 @@ pub(crate) struct Worker {
     /// Tasks per million that are dropped or failed.
     pub(crate) task_fault_rate: Arc<AtomicU32>,
     pub(crate) cache: Cache,
+    /// Gets the start time of each activity attempt, for the checks.
+    pub(crate) on_activity: Arc<dyn Fn(Timestamp) + Send + Sync>,
 }
 
 impl Worker {
@@ -253,6 +255,7 @@ impl Worker {
     }
 
     async fn do_activity(&mut self, task: PollActivityTaskQueueResponse) {
+        (self.on_activity)(task.started_time.unwrap_or_default().into());
         if self.should_inject_fault() {
             return self.callers.ledger.count("worker: activity dropped");
         }
@@ -312,6 +315,7 @@ impl Worker {
                 Ok(Ok(_)) => return true,
                 // The task no longer exists, or its run has received new events since.
                 Ok(Err(status)) if status.code() == Code::NotFound || is_unhandled_command(&status) => return false,
+                Ok(Err(status)) if self.callers.is_soft_deletion(&status) => return false,
                 Ok(Err(status)) if !is_retried(status.code()) => self.callers.report_unexpected(method, &status),
                 _ => {}
             }

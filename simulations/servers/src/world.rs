@@ -28,6 +28,7 @@ use crate::{
     plan::{CLUSTERS, Plan},
     quiescence,
     store::{DiskProfile, Storage},
+    undo::{self, Stops},
     worker::{Cache, Worker},
 };
 
@@ -42,23 +43,25 @@ pub(crate) struct World {
     callers: Callers,
     background: Background,
     task_fault_rate: Arc<AtomicU32>,
+    stops: Stops,
 }
 
 impl World {
     pub(crate) fn new(plan: Plan) -> Self {
         let ledger = Ledger::new(plan.may_conflict());
         let network = Network::new(Random::of(plan.seed, "network", 0), plan.near, plan.far);
-        let disks: Vec<_> = (0..CLUSTERS).map(|cluster| Arc::new(disk(&plan, cluster, &ledger))).collect();
+        let stops = Stops::new(&ledger);
+        let disks: Vec<_> = (0..CLUSTERS).map(|cluster| Arc::new(disk(&plan, cluster, &ledger, &stops))).collect();
         let of = |cluster: usize| {
             let numbers = 0..plan.hosts[cluster];
             numbers.map(|number| host(&plan, cluster, number, &disks[cluster], &network, &ledger)).collect()
         };
         let hosts: Vec<Vec<Host>> = (0..CLUSTERS).map(of).collect();
-        let callers = Callers::new(&network, &ledger, &addresses());
+        let callers = Callers::new(&network, &ledger, &addresses(), !plan.undos.is_empty());
         let background = Background::new(&ledger);
         let task_fault_rate = Arc::new(AtomicU32::new(plan.task_fault_rate));
         let (hosts, disks) = (Arc::new(hosts), Arc::new(disks));
-        Self { plan, ledger, network, hosts, disks, callers, background, task_fault_rate }
+        Self { plan, ledger, network, hosts, disks, callers, background, task_fault_rate, stops }
     }
 
     /// Runs the world until it ends or violates an invariant.
@@ -87,7 +90,7 @@ impl World {
         self.schedule_faults(begin);
         let clients: Vec<_> = self.start_clients(begin, namespace);
         let operator = maintenance::Operator { machines: self.machines(), callers: self.callers.clone() };
-        tokio::join!(biased; operator.maintain(begin, &self.plan.maintenance), async {
+        tokio::join!(biased; operator.maintain(begin, &self.plan.maintenance), self.undo_mistakes(begin), async {
             sleep_until(begin + self.plan.duration).await;
             self.heal();
         });
@@ -134,6 +137,25 @@ impl World {
         }
     }
 
+    /// Carries out the plan's soft deletions, holds and rewinds. When the faults have ended, `status` must lead out of all that is left.
+    async fn undo_mistakes(&self, begin: Instant) {
+        if self.plan.undos.is_empty() {
+            return;
+        }
+        self.background.spawn(self.stops.clone().watch(self.disks.clone()));
+        let operator = undo::Operator::new(&self.network, &self.ledger);
+        operator.carry_out(begin, &self.plan.undos).await;
+        sleep_until(begin + self.plan.duration).await;
+        let resumed = async {
+            while !operator.resume().await {
+                sleep(Duration::from_secs(1)).await;
+            }
+        };
+        if timeout(QUIESCENCE_TIMEOUT, resumed).await.is_err() {
+            self.ledger.report_violation(QUIESCENCE_INVARIANT, "the advice of `status` leaves the namespace stopped");
+        }
+    }
+
     /// A run that was rolled back cannot be told from an intact one when it is loaded, so that waits until nothing writes any more.
     async fn roll_back_and_check(&self) {
         let mut random = Random::of(self.plan.seed, "rollbacks", 0);
@@ -158,6 +180,10 @@ impl World {
                     random: random(kind),
                     task_fault_rate: self.task_fault_rate.clone(),
                     cache: cache.clone(),
+                    on_activity: {
+                        let (stops, disks) = (self.stops.clone(), self.disks.clone());
+                        Arc::new(move |started| stops.check_activity(started, &disks))
+                    },
                 };
                 self.background.spawn(worker("workflows").run_workflows(false));
                 self.background.spawn(worker("sticky workflows").run_workflows(true));
@@ -253,9 +279,12 @@ impl World {
     }
 }
 
-fn disk(plan: &Plan, cluster: usize, ledger: &Ledger) -> Storage {
-    let ledger = ledger.clone();
-    let observer = move |transaction: &_, tables: &_| ledger.committed(cluster, transaction, tables);
+fn disk(plan: &Plan, cluster: usize, ledger: &Ledger, stops: &Stops) -> Storage {
+    let (ledger, stops) = (ledger.clone(), stops.clone());
+    let observer = move |transaction: &_, tables: &_| {
+        ledger.committed(cluster, transaction, tables);
+        stops.check_commit(cluster, transaction, tables);
+    };
     Storage::new(Random::of(plan.seed, "disk", cluster as u64), Box::new(observer))
 }
 

@@ -176,6 +176,10 @@ pub(super) enum Procedure {
     ChangeWorkflows,
     /// Creates, changes and deletes a namespace, a search attribute and a Nexus endpoint.
     ChangeSettings,
+    /// `namespace soft-delete`, and later `namespace restore` in the standby.
+    SoftDelete,
+    /// `hold`, a `rewind` that is stopped, another one, and the release of the hold in the standby.
+    Rewind,
     /// Drains and resumes a process, and finalizes an upgrade.
     Maintain,
 }
@@ -312,6 +316,8 @@ impl Procedure {
             (1, Self::ChangeWorkflows),
             (1, Self::ChangeSettings),
             (1, Self::Maintain),
+            (1, Self::SoftDelete),
+            (1, Self::Rewind),
         ];
         weighted(random, &procedures)
     }
@@ -334,7 +340,7 @@ impl Procedure {
     pub(super) fn keeps_protection(self) -> bool {
         match self {
             Self::FailOver(_, manner) | Self::ScheduleDrill(_, manner) => manner != Manner::Forced,
-            Self::Canary(_) | Self::Drill(_) | Self::Coalesce => true,
+            Self::Canary(_) | Self::Drill(_) | Self::Coalesce | Self::Rewind => true,
             Self::SetGroup | Self::DeleteGroup | Self::ChangeWorkflows | Self::ChangeSettings | Self::Maintain => true,
             _ => false,
         }

@@ -93,6 +93,24 @@ impl World {
             Procedure::FollowAdvice => self.follow_advice_during_faults().await,
             Procedure::ChangeWorkflows => self.change_workflows(active).await,
             Procedure::ChangeSettings => self.change_settings(active).await,
+            Procedure::SoftDelete => {
+                operator.change(active, &format!("namespace soft-delete {NAMESPACE}")).await?;
+                sleep(pace.pause()).await;
+                operator.change(standby, &format!("namespace restore {NAMESPACE}")).await
+            }
+            Procedure::Rewind => {
+                let (rewind, stop) = (format!("rewind {NAMESPACE} --to 3s"), format!("rewind {NAMESPACE} --stop"));
+                operator.change(active, &format!("hold {NAMESPACE}")).await?;
+                let slow_rewind = format!("{rewind} --yes --rate 1");
+                let _stopped = join(operator.change(active, &slow_rewind), async {
+                    sleep(Duration::from_secs(1)).await;
+                    operator.change(active, &stop).await
+                })
+                .await;
+                operator.change(active, &rewind).await?;
+                sleep(pace.pause()).await;
+                operator.change(standby, &format!("hold {NAMESPACE} --release")).await
+            }
             Procedure::Maintain => self.maintain(active).await,
         }
     }
@@ -314,6 +332,8 @@ fn counter(procedure: Procedure) -> &'static str {
         Procedure::FollowAdvice => "procedure: follow advice",
         Procedure::ChangeWorkflows => "procedure: change workflows",
         Procedure::ChangeSettings => "procedure: change settings",
+        Procedure::SoftDelete => "procedure: soft-delete",
+        Procedure::Rewind => "procedure: rewind",
         Procedure::Maintain => "procedure: maintain",
     }
 }

@@ -6,6 +6,7 @@ use replicator::{history::Branch, ids::EventId};
 use replicator::{
     ids::{NamespaceId, RunId, RunKey, ShardId, WorkflowId, WorkflowKey},
     io::{CommitOutcome, Load, Loaded, RunChange, Transaction, VisibilityWrite},
+    namespace::{Namespace, stored},
 };
 use simulations::damage::{Damage, changed};
 use simulations::store::Store as Rows;
@@ -39,6 +40,13 @@ impl Tables {
     #[must_use]
     pub fn document(&self, name: &str) -> Option<bytes::Bytes> {
         self.shared.document(name).map(|(_, bytes)| bytes)
+    }
+
+    /// The stored record of a namespace.
+    #[must_use]
+    pub fn namespace(&self, name: &str) -> Option<Namespace> {
+        let records = self.shared.namespaces().namespaces.into_iter();
+        records.filter_map(|it| stored::decode(&it.record).ok()).find(|it| it.name == name)
     }
 
     /// A page of a branch as a reader gets it, if the branch's first batch is damaged.

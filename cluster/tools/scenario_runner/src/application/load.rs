@@ -9,7 +9,7 @@ use tokio::{
     time::{Instant, sleep, sleep_until, timeout},
 };
 use tokio_util::task::TaskTracker;
-use tonic::Code;
+use tonic::{Code, Status};
 
 use super::calls;
 use crate::{
@@ -102,7 +102,7 @@ impl Clients {
             if matches!(status.code(), Code::NotFound | Code::AlreadyExists) {
                 break;
             }
-            if !is_retryable(&status) {
+            if !is_retryable(&status) && !is_soft_deletion(&status) {
                 let found = format!("a call about {} got {:?}: {}", key.id, status.code(), status.message());
                 self.context.fail(Failure::invariant("a fault causes only errors that SDKs retry", found));
                 break;
@@ -116,6 +116,11 @@ impl Clients {
             *waits = Waits { longest: waits.longest.max(Some(begin.elapsed())), unanswered: waits.unanswered - 1 };
         }
     }
+}
+
+/// No SDK retries this refusal, but a step has asked for it. The load waits for the restore, as its users would.
+fn is_soft_deletion(status: &Status) -> bool {
+    status.code() == Code::FailedPrecondition && status.message().contains("invalid state: SoftDeleted")
 }
 
 const INPUT_INTERVAL: Duration = Duration::from_millis(500);
