@@ -17,11 +17,11 @@ GOBIN=$provision/go go install github.com/compose-spec/compose-go/v2/cmd@v2.14.0
 mv "$provision/go/cmd" "$provision/go/compose-spec"
 (cd dockerfile && go build -buildvcs=false -mod=readonly -o "$provision/go/dockerfile" .)
 
-# Helm, and the control plane of Kubernetes.
+# Helm, the control plane of Kubernetes, and the checks of a release.
 if command -v micromamba >/dev/null; then
     rm -rf "$provision/kubernetes"
     micromamba create --quiet --yes --root-prefix "$provision/cache" --prefix "$provision/kubernetes" --channel conda-forge \
-        kubernetes-helm=4.2 kubernetes-server=1.34 etcd=3.4
+        kubernetes-helm=4.2 kubernetes-server=1.34 etcd=3.4 actionlint=1.7 cargo-deny=0.19
     rm -rf "$provision/cache"
 fi
 
@@ -30,7 +30,7 @@ fi
 
 if command -v apt-get >/dev/null; then
     if [ "$(id -u)" = 0 ]; then apt-get update -q; fi
-    (cd "$provision/debs" && apt-get download -q debootstrap fish libpcre2-32-0 libunwind8 mandoc prometheus shellcheck strace zsh)
+    (cd "$provision/debs" && apt-get download -q debootstrap docker-registry fish libpcre2-32-0 libunwind8 mandoc prometheus shellcheck strace zsh)
     for package in "$provision"/debs/*.deb; do dpkg-deb --extract "$package" "$provision/debian"; done
     rm -r "$provision/debs"
     # A fresh Debian, in which a package is installed.
