@@ -5,7 +5,9 @@ use std::{collections::BTreeSet, future::ready, sync::Arc};
 use futures_util::{FutureExt, future::BoxFuture};
 use health::Route;
 use http::StatusCode;
+use observability::metrics::Metrics;
 use percent_encoding::percent_decode_str;
+use quorum_driver::Quorum;
 use replicator::version::ClusterName;
 
 use crate::{
@@ -114,7 +116,29 @@ pub(crate) fn metrics_pages(cluster: &Arc<Cluster>) -> Pages {
     let cluster = Arc::clone(cluster);
     Arc::new(move |path| {
         let cluster = Arc::clone(&cluster);
-        let page = async move { (StatusCode::OK, "text/plain; version=0.0.4", cluster.metrics().await) };
+        let page = async move { (StatusCode::OK, PROMETHEUS_TEXT, cluster.metrics().await) };
         (path == "/metrics").then(|| page.boxed())
     })
 }
+
+/// The metrics and the health checks of a witness. A witness is ready without a quorum, because the other members must
+/// reach the witness to form one.
+pub(crate) fn witness_pages(metrics: &Metrics, quorum: Quorum) -> Pages {
+    let metrics = metrics.clone();
+    Arc::new(move |path| match path {
+        "/health/live" | "/health/ready" | "/healthz" | "/readyz" => {
+            Some(ready((StatusCode::OK, TEXT, "ok\n".to_owned())).boxed())
+        }
+        "/metrics" => Some(witness_metrics_page(metrics.clone(), quorum.clone()).boxed()),
+        _ => None,
+    })
+}
+
+async fn witness_metrics_page(metrics: Metrics, quorum: Quorum) -> Page {
+    let (has_leader, spare) = quorum.status().await.map_or((false, 0), |status| (status.has_leader, status.spare));
+    metrics.families().quorum_leader.set(has_leader.into());
+    metrics.families().quorum_spare_members.set(i64::try_from(spare).unwrap_or(i64::MAX));
+    (StatusCode::OK, PROMETHEUS_TEXT, observability::witness::render(&metrics))
+}
+
+const PROMETHEUS_TEXT: &str = "text/plain; version=0.0.4";

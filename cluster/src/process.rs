@@ -245,6 +245,7 @@ impl Member {
             let nexus = NexusService { frontend: cluster.frontend.clone(), metadata: cluster.metadata.clone() };
             Api { nexus, methods: HttpApi::new(cluster.routes(), policy), tls, calls: calls.clone(), console }
         });
+        observability::process::register(cluster.counters());
         let sites = [
             (listeners.http, Site { pages: health_pages(&cluster, config.authorization.is_some()), api }),
             (listeners.metrics, Site { pages: metrics_pages(&cluster), api: None }),

@@ -1,12 +1,12 @@
 //! A quorum member without a cluster. Two regions and a small third site then make three members.
 
-use std::sync::Arc;
+use std::{future::pending, sync::Arc};
 
 use adapters::Ports;
 use authorization::ClusterTokens;
 use config::Witness;
 use failover::doctor::WitnessFacts;
-use futures_util::future::BoxFuture;
+use futures_util::{FutureExt as _, TryFutureExt as _, future::BoxFuture};
 use network::{access_control::secrets, security, security::Security};
 use observability::metrics::Metrics;
 use os::{Failed, Signals};
@@ -14,7 +14,7 @@ use proto::meridian::{
     doctor::v1::doctor_service_server::DoctorServiceServer, quorum::v1::member_service_server::MemberServiceServer,
 };
 use quorum::{MemberId, Peer};
-use quorum_driver::{Parts, Service, Transport, recognition::WitnessCallers, rollback::RollbackDetector};
+use quorum_driver::{Parts, Quorum, Service, Transport, recognition::WitnessCallers, rollback::RollbackDetector};
 use replicator::entropy::Entropy;
 use store::{Store, Unavailable, sqlite};
 use tokio::net::TcpListener;
@@ -28,14 +28,19 @@ use tonic::{
 use tonic_health::ServingStatus;
 use tracing::{Instrument, info, info_span};
 
-use crate::{dev::Overrides, process};
+use crate::{dev::Overrides, http_server, http_server::Site, pages::witness_pages, process};
 
-/// Run a witness until the system asks the process to stop.
+/// Run a witness until the system asks the process to stop. `monitoring`: the socket for metrics and health checks.
 ///
 /// # Errors
 ///
 /// [`Failed`] when it cannot start.
-pub async fn run(witness: Witness, listener: TcpListener, overrides: &Overrides) -> Result<(), Failed> {
+pub async fn run(
+    witness: Witness,
+    listener: TcpListener,
+    monitoring: Option<TcpListener>,
+    overrides: &Overrides,
+) -> Result<(), Failed> {
     let mut signals = Signals::listen();
     let span = info_span!("witness", witness = witness.name);
     let security = Security::of(&witness.tls, None).map_err(|problems| {
@@ -51,12 +56,18 @@ pub async fn run(witness: Witness, listener: TcpListener, overrides: &Overrides)
         secrets::load_and_watch(&witness.cluster_tokens, &ports).map_err(|problem| Failed(problem.to_string()))?;
     let store = sqlite::open(&sqlite::Location::File(witness.file.clone()), &ports.spawn).await;
     let store = store.map_err(|failed| Failed(failed.to_string()))?;
-    let routes =
-        start_on(Arc::new(store), &witness.name, &witness.rpc_address, tokens, witness.members.clone(), &ports);
-    let routes = routes.instrument(span.clone()).await;
-    let routes = routes.map_err(|cause| Failed(format!("cannot start witness {}: {cause}", witness.name)))?;
+    let started =
+        start_member(Arc::new(store), &witness.name, &witness.rpc_address, tokens, witness.members.clone(), &ports);
+    let started = started.instrument(span.clone()).await;
+    let (routes, quorum) =
+        started.map_err(|cause| Failed(format!("cannot start witness {}: {cause}", witness.name)))?;
     let (closing, metrics) = (CancellationToken::new(), Metrics::new(&witness.name));
     span.in_scope(|| security.watch(&ports, &metrics));
+    if let Some(listener) = monitoring {
+        observability::process::register(&metrics);
+        let site = Site { pages: witness_pages(&metrics, quorum), api: None };
+        (ports.spawn)(Box::pin(http_server::serve(listener, site, ports.spawn.clone(), pending())));
+    }
     let stop = closing.clone();
     let serving = async {
         match security.frontend.clone() {
@@ -93,6 +104,18 @@ pub fn start_on<'a>(
     members: Vec<String>,
     ports: &'a Ports,
 ) -> BoxFuture<'a, Result<Routes, Unavailable>> {
+    start_member(store, name, address, tokens, members, ports).map_ok(|(routes, _)| routes).boxed()
+}
+
+/// Like [`start_on`], and also returns the witness's member of the quorum.
+fn start_member<'a>(
+    store: Arc<dyn Store>,
+    name: &'a str,
+    address: &'a str,
+    tokens: ClusterTokens,
+    members: Vec<String>,
+    ports: &'a Ports,
+) -> BoxFuture<'a, Result<(Routes, Quorum), Unavailable>> {
     Box::pin(async move {
         let mut entropy = Entropy::new(ports.seed);
         let id = MemberId(entropy.next_u64() | 1);
@@ -127,10 +150,11 @@ pub fn start_on<'a>(
         health.set_service_status("", ServingStatus::Serving).await;
         let callers = WitnessCallers::load(name, members, service.quorum.clone(), store, ports.spawn.clone()).await?;
         let guard = RequireMember { tokens, callers: Arc::new(callers), name: name.to_owned() };
+        let quorum = service.quorum.clone();
         let members = MemberServiceServer::new(service).max_decoding_message_size(proto::grpc::MAX_MESSAGE_BYTES);
         let members = InterceptedService::new(members, guard.clone());
         let doctor = InterceptedService::new(DoctorServiceServer::new(WitnessFacts(ports.clone())), guard);
-        Ok(Routes::new(members).add_service(doctor).add_service(health_service))
+        Ok((Routes::new(members).add_service(doctor).add_service(health_service), quorum))
     })
 }
 

@@ -1,8 +1,8 @@
 //! `meridian witness`: a quorum member without a cluster.
 
-#![allow(clippy::disallowed_methods, reason = "a witness has one socket, which is opened here")]
+#![allow(clippy::disallowed_methods, reason = "the sockets of a witness are opened here")]
 
-use std::path::PathBuf;
+use std::{net::SocketAddr, path::PathBuf};
 
 use cli::write_note;
 use observability::logs;
@@ -30,10 +30,16 @@ impl Witness {
         for notice in notices {
             write_note(&format!("{}: {notice}", self.config.display()));
         }
-        let listener = TcpListener::bind(witness.grpc).await;
-        let listener =
-            listener.map_err(|error| Failed(format!("cannot listen on {} for the witness: {error}", witness.grpc)))?;
+        let bind = async |address: SocketAddr, purpose: &str| {
+            let listener = TcpListener::bind(address).await;
+            listener.map_err(|error| Failed(format!("cannot listen on {address} for {purpose}: {error}")))
+        };
+        let listener = bind(witness.grpc, "the witness").await?;
+        let monitoring = match witness.metrics {
+            Some(address) => Some(bind(address, "the metrics of the witness").await?),
+            None => None,
+        };
         logs::init(&witness.log);
-        crate::witness::run(witness, listener, &Overrides::default()).await
+        crate::witness::run(witness, listener, monitoring, &Overrides::default()).await
     }
 }

@@ -31,6 +31,36 @@ fn a_policy_that_the_active_cluster_has_not_accepted_comes_with_a_warning() {
 }
 
 #[test]
+fn a_witness_has_health_checks_and_reports_a_lost_majority() {
+    let address = format!("127.0.0.1:{}", scratch_ports::free_port(1));
+    let settings = format!("global: {{metrics: {{prometheus: {{listenAddress: '{address}'}}}}}}");
+    let witness = Witness::start_with("witness-metrics-witness", &settings);
+    wait::until("the witness to listen", || std::net::TcpStream::connect(&address).map(drop));
+    for path in ["/health/live", "/health/ready", "/healthz", "/readyz"] {
+        assert_eq!(pages::page(&address, path), (200, "ok\n".to_owned()), "{path}, before there is a quorum");
+    }
+    let [a, b] = pair::start_forwarding_all("witness-metrics", Keep::OnDisk);
+    pair::join(&a, &b);
+    pair::register(&a, "shop");
+    let mut quorum = Quorum::found(a, b, witness);
+    let until = |what: &str, expected: [f64; 2]| {
+        wait::until(what, || {
+            let metrics = pages::Metrics::read(&address);
+            let found = ["quorum_leader", "quorum_spare_members"].map(|name| metrics.sum(name, &[("cluster", "w")]));
+            if found == expected { Ok(metrics) } else { Err(metrics) }
+        })
+    };
+    let metrics = until("a leader and a spare member", [1.0, 1.0]);
+    assert!(0.0 < metrics.sum("process_resident_memory_bytes", &[]), "{}", metrics.text());
+    assert!(!metrics.text().contains("quorum_lease_seconds"), "a witness has no lease: {}", metrics.text());
+
+    quorum.a.kill();
+    quorum.b.kill();
+    until("the loss of the majority", [0.0, 0.0]);
+    assert_eq!(pages::page(&address, "/health/live").0, 200, "a restart of the witness would not help");
+}
+
+#[test]
 fn a_cluster_that_dies_is_replaced_and_comes_back_as_the_standby() {
     let mut quorum = Quorum::start("quorum-replaces");
     let _ = quorum.at_a(&["policy", "shop", "--mode", "automatic"]).ok();

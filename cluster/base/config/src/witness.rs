@@ -23,6 +23,8 @@ pub struct Witness {
     pub name: String,
     /// The listen address.
     pub grpc: SocketAddr,
+    /// The listen address for metrics and health checks, if there is one.
+    pub metrics: Option<SocketAddr>,
     /// The address at which clusters reach the witness: `host:port`.
     pub rpc_address: String,
     /// The file that holds the witness's state.
@@ -56,7 +58,7 @@ impl Witness {
     fn read(mut root: Section<'_>, report: &mut Report) -> Option<Self> {
         let log = root.section("log", report).and_then(|log| Log::read(log, report));
         let global = root.section("global", report).and_then(|mut global| {
-            for key in ["authorization", "audit", "metrics", "notifications", "temporalAPIKeys"] {
+            for key in ["authorization", "audit", "notifications", "temporalAPIKeys"] {
                 global.refused(key, "a witness does not have this", report);
             }
             Global::read(global, None, report)
@@ -81,9 +83,13 @@ impl Witness {
             Some((name?, SocketAddr::new(ip?, port?), address?, PathBuf::from(file?), members?))
         });
         root.finish(report);
-        let (log, Global { tls, cluster_tokens, .. }, (name, grpc, rpc_address, file, members)) =
+        let (log, Global { tls, cluster_tokens, metrics, .. }, (name, grpc, rpc_address, file, members)) =
             (log?, global?, witness?);
-        Some(Self { log, name, grpc, rpc_address, file, tls, cluster_tokens, members })
+        if metrics.is_some_and(|metrics| address::collide(metrics, grpc)) {
+            let path = "global.metrics.prometheus.listenAddress".to_owned();
+            report.problem(path, "is the port of witness.grpcPort; each needs its own");
+        }
+        Some(Self { log, name, grpc, metrics, rpc_address, file, tls, cluster_tokens, members })
     }
 }
 
@@ -99,6 +105,19 @@ mod tests {
         let (witness, notices) = parse_witness(MINIMAL).unwrap();
         assert_eq!((notices, witness.name.as_str(), witness.rpc_address.as_str()), (vec![], "w", "w:7300"));
         assert_eq!((witness.grpc.to_string(), witness.file), ("0.0.0.0:7300".into(), PathBuf::from("w.db")));
+    }
+
+    #[test]
+    fn metrics_need_a_port_of_their_own() {
+        let with = |address: &str| {
+            parse_witness(&format!("{MINIMAL}global: {{metrics: {{prometheus: {{listenAddress: '{address}'}}}}}}"))
+        };
+        assert_eq!(parse_witness(MINIMAL).unwrap().0.metrics, None);
+        assert_eq!(with("127.0.0.1:7320").unwrap().0.metrics, "127.0.0.1:7320".parse().ok());
+        assert_eq!(
+            without_lines(with("127.0.0.1:7300")),
+            "! global.metrics.prometheus.listenAddress: is the port of witness.grpcPort; each needs its own"
+        );
     }
 
     #[test]

@@ -2,6 +2,8 @@
 
 pub mod logs;
 pub mod metrics;
+pub mod process;
 mod repeats;
 pub mod telemetry;
 pub mod usage;
+pub mod witness;

@@ -125,6 +125,8 @@ pub struct Families {
     pub health_namespaces: IntGaugeVec,
     /// The size of the database, once it has told it.
     pub database_size_bytes: IntGaugeVec,
+    /// When the last recorded backup of the database began. Absent if none is recorded.
+    pub last_backup_timestamp_seconds: IntGaugeVec,
     /// Task queues in which tasks wait and that no worker polls.
     pub task_queue_without_workers: IntGaugeVec,
     /// Tasks of peers that became durable here.
@@ -587,6 +589,12 @@ impl Families {
                 &["state"],
             ),
             database_size_bytes: gauge(registry, "database_size_bytes", "The size of the database", &[]),
+            last_backup_timestamp_seconds: gauge(
+                registry,
+                "last_backup_timestamp_seconds",
+                "When the last recorded backup of the database began, in seconds since the Unix epoch",
+                &[],
+            ),
             task_queue_without_workers: gauge(
                 registry,
                 "task_queue_without_workers",

@@ -57,8 +57,19 @@ impl Member {
             .map_err(|error| Failed(format!("cannot listen on {grpc} for the witness: {error}")))?;
         let (tls, cluster_tokens, members) = Default::default();
         witness::run(
-            Witness { log, name, grpc, rpc_address: grpc.to_string(), file, tls, cluster_tokens, members },
+            Witness {
+                log,
+                name,
+                grpc,
+                metrics: None,
+                rpc_address: grpc.to_string(),
+                file,
+                tls,
+                cluster_tokens,
+                members,
+            },
             listener,
+            None,
             &overrides,
         )
         .await

@@ -52,6 +52,7 @@ impl Member {
                 Witness {
                     log,
                     grpc,
+                    metrics: None,
                     rpc_address: address(&name),
                     name,
                     file,
@@ -60,6 +61,7 @@ impl Member {
                     members: Vec::new(),
                 },
                 listener,
+                None,
                 &overrides,
             )
             .await;
