@@ -341,6 +341,7 @@ impl Recovery {
             transport: base.transport.clone(),
             drills: drills.clone(),
             settings: failover::doctor::static_settings(config),
+            store: base.store.clone(),
             ports: ports.clone(),
         };
         let evacuator = Evacuator {

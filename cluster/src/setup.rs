@@ -285,7 +285,7 @@ impl Setup {
 }
 
 fn signed<T>(message: T) -> Request<T> {
-    Author::named(Some("the configuration".into())).attach_to(Request::new(message))
+    Author::configuration().attach_to(Request::new(message))
 }
 
 const DOCUMENT: &str = "deployment";

@@ -30,13 +30,19 @@ def postgres_on_socket(owner: Owner, folder: Path) -> None:
     defer(owner, start(owner, folder, *_init_postgres(folder, "-A", "trust"), "-h", "", "-k", folder, "-N", 200).stop)
 
 
-def _init_postgres(folder: Path, *options: str) -> list[object]:
-    """Creates the data directory, and returns the command that serves it."""
+def postgres_programs() -> Path:
+    """The folder of the newest PostgreSQL's programs. Without one the test is skipped."""
     # The client's package has such a folder too, without initdb.
     folders = [initdb.parent for initdb in Path("/usr/lib/postgresql").glob("*/bin/initdb")]
     programs = max((found for found in folders if float(found.parent.name) >= 15), default=None)
     if not programs:
         raise unittest.SkipTest(f"needs {POSTGRESQL}")
+    return programs
+
+
+def _init_postgres(folder: Path, *options: str) -> list[object]:
+    """Creates the data directory, and returns the command that serves it."""
+    programs = postgres_programs()
     user = []
     if not os.geteuid():
         run("chown", "-R", "postgres", folder)

@@ -1,19 +1,17 @@
 //! `meridian store`: copies a cluster's database to another one, backs it up, and checks it.
 
-use std::{
-    fmt, fs, io,
-    io::Write as _,
-    path::{Path, PathBuf},
-    sync::Arc,
-    time::Duration,
-};
+use std::{fmt, io, io::Write as _, path::Path, sync::Arc, time::Duration};
 
 use adapters::Ports;
 use cli::{CommandResult, Output};
-use reports::text::Text;
+use replicator::time::Timestamp;
+use reports::{text::Text, time};
 use serde::Serialize;
 use store::{Failed, cassandra, copy::CopyableStore, mysql, postgres, sqlite};
-use store_manager::copying::copy_store;
+use store_manager::{
+    backups::{self, Taken},
+    copying::copy_store,
+};
 use tokio::time::Instant;
 use tracing::Span;
 
@@ -36,10 +34,27 @@ pub enum Stores {
     },
     /// Write a point-in-time snapshot of a database to a new SQLite file. Servers may keep running.
     ///
-    /// The snapshot is then checked. If it has damaged runs, the file is kept, and the command exits with 1.
+    /// Only the file's owner may read it. The snapshot is then checked, and recorded in the source for `meridian doctor`. If it
+    /// has damaged runs, the file is kept, and the command exits with 1.
     Backup(SourceAndTarget),
+    /// Record that another tool has backed up a database, for `meridian doctor` and the metrics. Servers may keep running.
+    RecordBackup(OtherBackup),
     /// Compare every run of a backup, or of a stopped cluster's database, with its checksums. Exits with 1 if any is damaged.
     Check(Checkable),
+}
+
+/// A backup that another tool has taken.
+#[derive(Debug, clap::Args)]
+pub struct OtherBackup {
+    /// The database that was backed up: a URL as for `meridian schema`, or the path of a SQLite file.
+    #[arg(long, env = "MERIDIAN_STORE", hide_env_values = true, value_name = "URL")]
+    store: StoreUrl,
+    /// What took the backup, such as `pg_basebackup`.
+    #[arg(long, value_name = "NAME")]
+    tool: String,
+    /// When the backup began, such as 2027-01-05T03:00:00Z. [default: now]
+    #[arg(long, value_parser = time::parse_timestamp)]
+    time: Option<Timestamp>,
 }
 
 /// The database to check.
@@ -73,6 +88,14 @@ struct Copied {
     shards: Option<u32>,
 }
 
+/// The output of `record-backup`.
+#[derive(Debug, Serialize)]
+struct Recorded {
+    store: Text,
+    tool: Text,
+    time: String,
+}
+
 impl Stores {
     /// Runs the command.
     ///
@@ -84,9 +107,21 @@ impl Stores {
         match self {
             Self::Copy { ends, .. } => self.copied(ends).await.map_err(failed)?.write(output),
             Self::Backup(ends) => {
+                let began = os::wall_clock();
                 self.copied(ends).await.map_err(failed)?.write(output)?;
                 let verdict = check(&ends.to).await.and_then(|checked| checked.verdict());
-                verdict.map_err(|why| os::Failed(format!("the backup is written, but {why}")))
+                verdict.map_err(|why| os::Failed(format!("the backup is written, but {why}")))?;
+                if let Err(why) = record(&ends.from, "meridian store backup", began).await {
+                    let why = Text::from(why.0);
+                    let _ = writeln!(
+                        io::stderr(),
+                        "The backup is complete, but could not be recorded: {why}\n{RECORD_LATER}"
+                    );
+                }
+                Ok(())
+            }
+            Self::RecordBackup(OtherBackup { store, tool, time }) => {
+                record(store, tool, time.unwrap_or_else(os::wall_clock)).await.map_err(failed)?.write(output)
             }
             Self::Check(Checkable { store }) => {
                 let checked = check(store).await.map_err(failed)?;
@@ -155,33 +190,42 @@ async fn copy(from: Arc<dyn CopyableStore>, to: &StoreTarget, shards: Option<u32
     runs
 }
 
-/// Writes a backup under a temporary name, and renames it to `file` once it is complete.
 async fn back_up(from: &StoreTarget, file: &Path) -> Result<(), Failed> {
-    let failed = |error: io::Error| Failed(format!("{} cannot be written: {error}", file.display()));
-    if file.exists() {
-        return Err(Failed(format!("{} already exists", file.display())));
-    }
-    let folder = PathBuf::from(format!("{}.{}.partial", file.display(), std::process::id()));
-    fs::create_dir(&folder).map_err(failed)?;
-    let written = async {
-        let partial = folder.join("backup");
-        let target = StoreTarget::File(partial.clone());
-        match from {
-            StoreTarget::File(path) => sqlite::back_up(path, &partial).await?,
-            StoreTarget::Postgres(options) => _ = copy(postgres::snapshot(options).await?, &target, None).await?,
-            StoreTarget::Mysql(options) => _ = copy(mysql::snapshot(options).await?, &target, None).await?,
-            _ => {
-                return Err(Failed(format!("{from} has no point-in-time reads: use its server's own snapshots")));
-            }
-        }
-        // A cluster that starts from the backup must fetch later writes from its peers.
-        sqlite::restored(&partial).await?;
-        fs::File::open(&partial).and_then(|partial| partial.sync_all()).map_err(failed)?;
-        fs::rename(partial, file).and_then(|()| fs::File::open(folder.join(".."))?.sync_all()).map_err(failed)
+    let write = async |partial: &Path| {
+        let snapshot = match from {
+            StoreTarget::File(path) => return sqlite::back_up(path, partial).await,
+            StoreTarget::Postgres(options) => postgres::snapshot(options).await?,
+            StoreTarget::Mysql(options) => mysql::snapshot(options).await?,
+            _ => return Err(Failed(format!("{from} has no point-in-time reads: use its server's own snapshots"))),
+        };
+        sqlite::create_private(partial)
+            .map_err(|error| Failed(format!("{} cannot be written: {error}", file.display())))?;
+        copy(snapshot, &StoreTarget::File(partial.into()), None).await.map(drop)
     };
-    let written = written.await;
-    let _ = fs::remove_dir_all(folder);
-    written
+    backups::write_file(file, write).await
+}
+
+/// Records a backup in the database that was backed up.
+async fn record(store: &StoreUrl, tool: &str, time: Timestamp) -> Result<Recorded, Failed> {
+    let (store, taken) = (store.read()?, Taken::new(tool, time, os::wall_clock())?);
+    match &store {
+        StoreTarget::File(path) if !path.exists() => return Err(Failed("--store is neither a URL nor a file".into())),
+        StoreTarget::File(path) => taken.record_in_file(path).await?,
+        StoreTarget::Postgres(options) => taken.record(&*postgres::open_documents(options).await?).await?,
+        StoreTarget::Mysql(options) => taken.record(&*mysql::open_documents(options).await?).await?,
+        StoreTarget::Cassandra(_) => taken.record(&*open(&store).await?).await?,
+        StoreTarget::Search(_) => return Err(Failed("--store is an index, not the database of a cluster".into())),
+    }
+    Ok(Recorded { store: store.to_string().into(), tool: tool.into(), time: time::format_timestamp(time) })
+}
+
+const RECORD_LATER: &str =
+    "For `meridian doctor` to know of it, run `meridian store record-backup` as a user who may write to the primary.";
+
+impl fmt::Display for Recorded {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "Recorded that {} backed up {} at {}.", self.tool, self.store, self.time)
+    }
 }
 
 impl fmt::Display for Copied {

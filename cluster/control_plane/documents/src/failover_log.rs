@@ -47,6 +47,7 @@ pub fn merge(one: FailoverEntry, other: &FailoverEntry) -> FailoverEntry {
         last_late_write: times([one.last_late_write, other.last_late_write]).max().map(Into::into),
         from_cluster: one.from_cluster.clone().max(other.from_cluster.clone()),
         from_database: one.from_database.clone().max(other.from_database.clone()),
+        author: one.author.clone().max(other.author.clone()),
         ..one
     }
 }

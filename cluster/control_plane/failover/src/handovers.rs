@@ -85,7 +85,7 @@ impl Driver {
         (self.spawn)(Box::pin(async move {
             let outcome = driver.drive(handover, &context, events, &stage).await;
             let (namespace, to) = (&context.namespace, &context.terms.to);
-            driver.log.on_handover(namespace, &context.terms.ids, to, &outcome);
+            driver.log.on_handover(namespace, &context.terms.ids, to, &outcome, &context.author);
             driver.running.end(namespace.id);
             tracing::info!(namespace = namespace.name, %to, outcome = crate::wire::describe_outcome(&outcome), "handover finished");
             driver.metrics.handover(&namespace.name, to, &outcome);

@@ -197,6 +197,11 @@ impl Failovers {
             return self.take_over(source, request).await.map(Response::new);
         }
         if let Some(mut active) = elsewhere {
+            // The leader asks the cluster that it takes for the active one, and asks again. A peer that cannot authenticate this
+            // cluster would record the handover as an operator's.
+            if author == Author::quorum() {
+                return Err(Status::failed_precondition(format!("namespace {} is not active here", namespace.name)));
+            }
             self.driver.metadata.check_name(&namespace, &namespace.home().cluster).await?;
             let stream = active
                 .hand_over(author.attach_to(forwarded(request)))

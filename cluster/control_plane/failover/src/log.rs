@@ -19,7 +19,10 @@ use proto::meridian::{
     doctor::v1::ClusterState,
     timeline::v1::{FailoverEntry, FailoverLog},
 };
-use quorum::{Decisions, Governed, journal::Kind};
+use quorum::{
+    Decisions, Governed,
+    journal::{Kind, MOVED},
+};
 use quorum_driver::{Author, Quorum};
 use replication_status::lags::Lags;
 use replicator::{
@@ -32,11 +35,12 @@ use replicator::{
 };
 use tokio::{
     sync::Notify,
-    time::{sleep, timeout},
+    time::{Instant, sleep, timeout},
 };
 use tracing::warn;
 
-/// Notes whether the quorum made a failover because of a fault, and whether its rules excluded a loss.
+/// Notes who ordered a failover that the quorum decided, whether the quorum made it because of a fault, and whether its
+/// rules excluded a loss.
 fn add_decision(entry: &mut FailoverEntry, decisions: &Decisions) {
     let is_this = |kind: &Kind| matches!(kind, Kind::FailedOver { version, .. } if version.0 == entry.failover_version);
     let ids = IdSet::from_wire(&entry.ids).unwrap_or_default();
@@ -44,6 +48,9 @@ fn add_decision(entry: &mut FailoverEntry, decisions: &Decisions) {
         .journal
         .iter()
         .rfind(|it| it.subject == entry.namespace && is_this(&it.kind) && it.ids.overlaps(&ids));
+    if let Some(decided) = decided.filter(|it| it.reason != MOVED) {
+        entry.author.clone_from(&decided.requester);
+    }
     let governed = decisions.namespaces.values().find(|it| it.name == entry.namespace);
     if let Some(governed @ Governed { policy, .. }) =
         decided.filter(|it| it.requester == Author::quorum().as_str()).and(governed)
@@ -74,6 +81,26 @@ struct State {
     unstored: Vec<FailoverEntry>,
     /// The failovers to this cluster whose source may still send tasks. Each counts those that are not stored yet.
     unsettled: BTreeMap<(NamespaceId, Option<ClusterId>), FailoverEntry>,
+    /// The forced failovers that were ordered here, and whose entries lack the author yet.
+    forced: Vec<Forced>,
+}
+
+/// A failover that the quorum did not decide. Its target writes the entry, but only the cluster that got the command knows
+/// the author.
+#[derive(Clone, PartialEq)]
+struct Forced {
+    namespace: String,
+    version: i64,
+    ids: IdSet,
+    author: Author,
+    since: Instant,
+}
+
+impl Forced {
+    fn is_logged_as(&self, entry: &FailoverEntry) -> bool {
+        (&entry.namespace, entry.failover_version) == (&self.namespace, self.version)
+            && IdSet::from_wire(&entry.ids).is_some_and(|ids| ids.overlaps(&self.ids))
+    }
 }
 
 impl FailoverRecorder {
@@ -104,6 +131,19 @@ impl FailoverRecorder {
     pub async fn start(&self, lags: Lags, quorum: Quorum, spawn: &Spawner) {
         let recorder = self.clone();
         self.metadata.namespaces().listen(Box::new(move |namespace| recorder.on_namespace(namespace))).await;
+        let (state, has_news) = (self.state.clone(), self.has_news.clone());
+        self.metadata.namespaces().listen_to_forced(Box::new(move |namespace, ids, by| {
+            let forced = &mut state.lock().unwrap_or_else(PoisonError::into_inner).forced;
+            forced.push(Forced {
+                namespace: namespace.name.clone(),
+                version: namespace.placement.version_of(ids).0,
+                ids: ids.clone(),
+                author: Author::named(by),
+                since: Instant::now(),
+            });
+            forced.drain(..forced.len().saturating_sub(MAX_ENTRIES));
+            has_news.notify_one();
+        }));
         let recorder = self.clone();
         spawn(Box::pin(async move {
             loop {
@@ -113,6 +153,7 @@ impl FailoverRecorder {
                 // An evacuation brings hundreds.
                 sleep(BATCH_DELAY).await;
                 recorder.store(&lags, &quorum.decisions()).await;
+                recorder.name_forced().await;
             }
         }));
     }
@@ -128,11 +169,19 @@ impl FailoverRecorder {
     }
 
     /// Records a handover from this cluster.
-    pub(crate) fn on_handover(&self, namespace: &Namespace, ids: &IdSet, to: &ClusterName, outcome: &Outcome) {
+    pub(crate) fn on_handover(
+        &self,
+        namespace: &Namespace,
+        ids: &IdSet,
+        to: &ClusterName,
+        outcome: &Outcome,
+        author: &Author,
+    ) {
         let Outcome::Completed { version, paused } = outcome else { return };
         self.lock().unstored.push(FailoverEntry {
             failover_version: version.0,
             writes_paused: Some(proto_duration(*paused)),
+            author: author.as_str().into(),
             is_settled: true,
             ..self.entry(namespace, ids, &namespace.home().cluster, to)
         });
@@ -256,9 +305,24 @@ impl FailoverRecorder {
         }
     }
 
+    /// Adds the authors to the entries of forced failovers, once those entries have arrived.
+    async fn name_forced(&self) {
+        let (log, mut logged) = (self.document.get(), self.lock().forced.clone());
+        logged.retain(|forced| log.entries.iter().rev().any(|entry| forced.is_logged_as(entry)));
+        let name = |log: &mut FailoverLog| {
+            for entry in log.entries.iter_mut().filter(|entry| entry.author.is_empty()) {
+                let forced = logged.iter().find(|forced| forced.is_logged_as(entry));
+                entry.author = forced.map_or("", |forced| forced.author.as_str()).into();
+            }
+            Ok(())
+        };
+        let is_stored = !logged.is_empty() && self.document.change(name).await.is_ok();
+        self.lock().forced.retain(|it| !(is_stored && logged.contains(it)) && it.since.elapsed() < MAX_WAIT_FOR_ENTRY);
+    }
+
     fn is_idle(&self) -> bool {
         let state = self.lock();
-        state.unstored.is_empty() && state.unsettled.is_empty()
+        state.unstored.is_empty() && state.unsettled.is_empty() && state.forced.is_empty()
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
@@ -269,6 +333,9 @@ impl FailoverRecorder {
 const BATCH_DELAY: Duration = Duration::from_millis(500);
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
+
+/// How long the author of a forced failover is kept while the target has not logged the failover.
+const MAX_WAIT_FOR_ENTRY: Duration = Duration::from_secs(600);
 
 #[cfg(test)]
 mod tests {

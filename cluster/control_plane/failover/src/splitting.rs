@@ -93,7 +93,11 @@ impl Failovers {
         self.driver.metadata.check_name(&namespace, &to).await?;
         tracing::info!(namespace = name, %ids, %to, "moving workflows by force");
         if !quorum.controls_failover(namespace.id) {
-            return namespaces.change(name.into(), move |old, now, all| moves::force(old, &ids, &to, now, all)).await;
+            let moving = ids.clone();
+            let moved =
+                namespaces.change(name.into(), move |old, now, all| moves::force(old, &moving, &to, now, all)).await?;
+            namespaces.report_forced(&namespace, &moved, &ids, Some(author.as_str().into()));
+            return Ok(moved);
         }
         quorum.fail_over((&namespace, &ids), &to, (author.as_str(), purpose), FailoverKind::Forced).await?;
         self.until_recorded(namespace).await

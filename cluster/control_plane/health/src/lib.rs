@@ -16,6 +16,7 @@ mod clusters;
 
 mod faults;
 
+mod backups;
 mod damage;
 mod preparedness;
 mod stopped;
@@ -70,6 +71,7 @@ pub fn diagnose(seen: &Observations) -> Diagnosis {
         headline: headline::of(seen, &namespaces, &findings),
         replicated_namespaces: seen.names(|_| true),
         clusters: seen.cluster_names().map(|name| seen.cluster_health(name)).collect(),
+        backups: backups::list(seen),
         namespaces,
         findings,
     }

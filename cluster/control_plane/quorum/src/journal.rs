@@ -8,6 +8,10 @@ use replicator_types::{
     version::{ClusterName, FailoverVersion},
 };
 
+/// The reason of an entry about a failover that bypassed the quorum. Unless the member that reports it knows who ordered
+/// it, the requester is that member.
+pub const MOVED: &str = "it was moved without the quorum";
+
 /// A decision that is of interest to operators.
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct JournalEntry {

@@ -132,6 +132,8 @@ pub struct Member {
     stepped_down: BTreeMap<NamespaceId, (StepDown, MonotonicTime)>,
     /// Namespaces that an operator made active in this cluster without the quorum, with their failover versions.
     forced: BTreeMap<NamespaceId, FailoverVersion>,
+    /// Who ordered such a failover, with the highest version of the namespace before it. A restart forgets the names.
+    force_requesters: BTreeMap<NamespaceId, (FailoverVersion, String)>,
     /// The state of synchronous replication, by namespace.
     sync_replica_states: BTreeMap<NamespaceId, SyncReplicaState>,
     proposals: BTreeMap<u64, Proposal>,
@@ -204,6 +206,7 @@ impl Member {
             unlogged_since: BTreeMap::new(),
             stepped_down: stepped_down.into_iter().map(|(namespace, it)| (namespace, (it, now))).collect(),
             forced,
+            force_requesters: BTreeMap::new(),
             sync_replica_states: BTreeMap::new(),
             proposals: BTreeMap::new(),
             pending_failovers: Vec::new(),
@@ -351,6 +354,15 @@ impl Member {
         self.forced.insert(namespace, version);
         self.stepped_down.remove(&namespace);
         self.outbox.mark_changed();
+    }
+
+    /// Notes, for the journal, who is about to make this cluster active for a namespace, bypassing the quorum.
+    pub fn set_force_requester(&mut self, namespace: NamespaceId, name: Option<String>) {
+        let before = self.records.get(&namespace).map(|record| record.highest().version);
+        match before.zip(name) {
+            Some(requester) => self.force_requesters.insert(namespace, requester),
+            None => self.force_requesters.remove(&namespace),
+        };
     }
 
     /// Records that the backup's group has since removed this cluster, which will therefore not be readmitted.
@@ -552,6 +564,7 @@ impl Member {
             let version =
                 |id: &NamespaceId| decisions.namespaces.get(id).map(|governed| governed.placement.lowest().version);
             self.forced.retain(|id, forced| version(id) < Some(*forced));
+            self.force_requesters.retain(|id, (before, _)| version(id).is_some_and(|it| it <= *before));
         }
         Some(output)
     }

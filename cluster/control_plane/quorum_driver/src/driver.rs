@@ -220,6 +220,7 @@ impl Driver {
             Event::Inspect(reply) => _ = reply.send(self.group_view()),
             Event::Record(namespace, placement) => self.member.handle_record(namespace, Some(placement)),
             Event::Force(namespace, version) => self.member.handle_force(namespace, version),
+            Event::ForceRequester(namespace, name) => self.member.set_force_requester(namespace, name),
             Event::Removed => self.member.handle_removal(),
             Event::Renew(host, known, reply) => {
                 _ = reply.send(self.member.handle_host(MonotonicTime((self.parts.monotonic)()), host, known));

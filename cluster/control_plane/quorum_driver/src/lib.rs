@@ -382,7 +382,12 @@ impl Quorum {
     /// # Errors
     ///
     /// If the namespace record cannot be changed.
-    async fn force(&self, namespaces: &Namespaces, namespace: &Namespace) -> Result<FailoverVersion, Status> {
+    async fn force(
+        &self,
+        namespaces: &Namespaces,
+        namespace: &Namespace,
+        author: &Author,
+    ) -> Result<FailoverVersion, Status> {
         let (here, member) = (self.cluster.clone(), self.local_member()?);
         let take = move |old: &Namespace, now, federation: &Federation| {
             let next = federation.topology.next_version(&here, FailoverVersion(old.placement.highest().version.0 + 1));
@@ -390,7 +395,11 @@ impl Quorum {
             change::quorum_failover(old, &Placement::whole(here.clone(), version), now, federation)
                 .ok_or_else(|| Refusal::InvalidArgument("another failover happened in the meantime".into()))
         };
-        let taken = namespaces.change(namespace.name.clone(), take).await?;
+        // The member may propose the failover as soon as it sees the changed record, so it learns the name first.
+        member.send(Event::ForceRequester(namespace.id, Some(author.as_str().into())));
+        let taken = namespaces.change(namespace.name.clone(), take).await;
+        let taken = taken.inspect_err(|_| member.send(Event::ForceRequester(namespace.id, None)))?;
+        namespaces.report_forced(namespace, &taken, &IdSet::ALL, Some(author.as_str().into()));
         member.send(Event::Force(taken.id, taken.home().version));
         Ok(taken.home().version)
     }

@@ -45,6 +45,8 @@ pub(crate) enum Event {
     Record(NamespaceId, Placement),
     /// An operator forced a namespace to this cluster without the quorum.
     Force(NamespaceId, FailoverVersion),
+    /// Who is about to do that; `None`: the attempt has failed.
+    ForceRequester(NamespaceId, Option<String>),
     /// The cluster was restored, and has been removed from the group that its backup belonged to.
     Removed,
     /// A host of this cluster renews its copy of the lease state.

@@ -343,9 +343,11 @@ impl QuorumService for Service {
 
     fn take_over(&self, request: Request<TakeOverRequest>) -> Reply<'_, TakeOverResponse> {
         Box::pin(async move {
+            let author = Author::of(&request);
             if let Some(host) = self.member_host().await? {
                 let mut client = QuorumServiceClient::new(host.channel());
-                return response_of(&host, client.take_over(request.into_inner())).await.map(Response::new);
+                let request = author.attach_to(Request::new(request.into_inner()));
+                return response_of(&host, client.take_over(request)).await.map(Response::new);
             }
             let metadata = self.metadata()?;
             let namespace = metadata.namespaces().resolve(&request.into_inner().namespace)?;
@@ -365,7 +367,7 @@ impl QuorumService for Service {
                 );
                 return Err(Status::failed_precondition(text));
             }
-            let version = self.quorum.force(metadata.namespaces(), &namespace).await?;
+            let version = self.quorum.force(metadata.namespaces(), &namespace, &author).await?;
             Ok(Response::new(TakeOverResponse { failover_version: version.0 }))
         })
     }

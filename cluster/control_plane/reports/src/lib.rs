@@ -1,6 +1,7 @@
 //! How the state of a deployment is put into words. The command line, the console and the findings of `health` share these
 //! descriptions. Nothing here prints.
 
+pub mod backups;
 pub mod divergence;
 pub mod drill_schedules;
 pub mod evacuation;

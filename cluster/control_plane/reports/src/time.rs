@@ -15,6 +15,16 @@ pub fn format_option(time: Duration) -> String {
     format!("{}{unit}", milliseconds / length)
 }
 
+/// Parse a timestamp in RFC 3339.
+///
+/// # Errors
+///
+/// What was expected.
+pub fn parse_timestamp(text: &str) -> Result<Timestamp, &'static str> {
+    let parsed = text.parse::<prost_types::Timestamp>();
+    parsed.map(Timestamp::from).map_err(|_| "expected a time such as 2027-01-05T03:00:00Z")
+}
+
 /// Format a timestamp as RFC 3339, truncated to seconds.
 pub fn format_timestamp(at: Timestamp) -> String {
     prost_types::Timestamp { nanos: 0, ..at.into() }.to_string()

@@ -1,5 +1,6 @@
 //! The stores of a running cluster: opening, measuring, copying and upgrading them, and removing namespaces from them.
 
+pub mod backups;
 pub mod copying;
 pub mod counted_store;
 mod password;

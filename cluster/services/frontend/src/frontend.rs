@@ -225,6 +225,11 @@ impl Frontend {
         if !self.access_control.is_enabled() {
             return Origin::default();
         }
+        self.identify(extensions, headers, is_internal)
+    }
+
+    /// Determines the origin of a call even without access control, for a command that is recorded under its caller's name.
+    pub(crate) fn identify(&self, extensions: &Extensions, headers: &MetadataMap, is_internal: bool) -> Origin {
         let mut origin = (self.origins)(extensions);
         origin.is_peer |= self.check_peer_secret(headers) == Some(true) || extensions.get::<OwnCall>().is_some();
         origin.with_forwarded_certificate(headers, is_internal)

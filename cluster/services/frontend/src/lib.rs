@@ -85,7 +85,7 @@ pub use crate::{
     namespaces::{Namespaces, Registry},
     nexus::NexusCaller,
     outlook::{Outlook, Outlooks},
-    permission::{Rights, Subject},
+    permission::{AUTHOR_HEADER, Rights, Subject},
     rates::Limits,
     redirection_policy::Policy,
     routing::POLL_DRAIN_TIMEOUT,

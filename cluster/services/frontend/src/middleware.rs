@@ -18,7 +18,7 @@ use crate::{
     claim::{Claim, undecodable},
     errors::{Error, unimplemented},
     frontend::Frontend,
-    permission::{AuthRequest, Rights},
+    permission::{AUTHOR_HEADER, AuthRequest, Rights},
     rpc::{Rpc, Scope},
     rpcs,
     service::{MAX_REQUEST, ResponseFuture, drain, method, refuse},
@@ -87,7 +87,7 @@ where
         self.service.poll_ready(context)
     }
 
-    fn call(&mut self, request: Request<Body>) -> ResponseFuture {
+    fn call(&mut self, mut request: Request<Body>) -> ResponseFuture {
         let name = method(&request);
         let Some(rpc) = rpcs::service(S::NAME).and_then(|service| service.find(name)) else {
             return refuse(unimplemented(name), request);
@@ -98,6 +98,7 @@ where
                 false => refuse(unimplemented(name), request),
             };
         };
+        name_caller(&layer.frontend, rpc, &mut request);
         // Replication and the quorum must go on, however full the budget is.
         if rpc.is_for_peers && !layer.frontend.access_control.is_enabled() {
             return Box::pin(self.service.call(request));
@@ -110,6 +111,21 @@ where
                 Err(status) => Ok(status.into_http()),
             }
         })
+    }
+}
+
+/// Notes who gives a command. Only a peer may name somebody else: the caller whose command it forwards.
+fn name_caller(frontend: &Frontend, rpc: &Rpc, request: &mut Request<Body>) {
+    if !rpc.is_mutation() && !request.headers().contains_key(AUTHOR_HEADER) {
+        return;
+    }
+    let headers = MetadataMap::from_headers(request.headers().clone());
+    let origin = frontend.identify(request.extensions(), &headers, false);
+    if !origin.is_peer {
+        request.headers_mut().remove(AUTHOR_HEADER);
+    }
+    if let Some(subject) = frontend.subject(&headers, &origin) {
+        request.extensions_mut().insert(subject);
     }
 }
 
@@ -147,9 +163,6 @@ async fn admit(
     }
     if rpc.role.is_none() || !frontend.access_control.is_enabled() {
         return Ok(request);
-    }
-    if let Some(subject) = frontend.subject(&headers, &origin) {
-        request.extensions_mut().insert(subject);
     }
     let to_authorize = |request| AuthRequest { rpc, headers: &headers, origin: &origin, request };
     if rpc.scope == Scope::Cluster {

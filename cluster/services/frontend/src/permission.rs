@@ -23,9 +23,14 @@ use crate::{
     scheduled_drills::{self, DRILL_HEADER},
 };
 
-/// The caller's identity, from its token or certificate. Requests that pass a [`crate::AuthMiddleware`] carry it as an extension.
+/// The caller's identity, from its token or certificate. A request that changes state carries it as an extension once it has
+/// passed a [`crate::AuthMiddleware`].
 #[derive(Clone, Debug, Eq, PartialEq)]
 pub struct Subject(pub String);
+
+/// The header of a forwarded command that names who gave the command. A [`crate::AuthMiddleware`] removes it, unless the caller
+/// has proved to be a peer.
+pub const AUTHOR_HEADER: &str = "meridian-author-bin";
 
 /// Asks what else the caller of a request may do. A request that names a namespace carries it as an extension once it has passed a
 /// [`crate::AuthMiddleware`], unless authorization is off or the caller is a peer.
@@ -91,11 +96,12 @@ impl Frontend {
         Ok(())
     }
 
-    /// The caller's identity, from its token or certificate; `None` if authentication is not required.
+    /// The caller's identity, from its verified token, or else from its certificate; `None` if it has neither.
     pub(crate) fn subject(&self, headers: &MetadataMap, origin: &Origin) -> Option<Subject> {
         let header = headers.get(HEADER).and_then(|value| value.to_str().ok());
-        let principal = self.access_control.guard.as_ref()?.caller(header, &origin.certificate, self.now().seconds());
-        Some(Subject(principal.ok()?.subject().to_owned()))
+        let guard = self.access_control.guard.as_ref();
+        let principal = guard.and_then(|guard| guard.caller(header, &origin.certificate, self.now().seconds()).ok());
+        principal.map(|it| it.subject().to_owned()).or_else(|| origin.certificate.first().cloned()).map(Subject)
     }
 
     /// Whether the caller has authenticated itself, and is nothing but an application.

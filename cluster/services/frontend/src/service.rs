@@ -9,6 +9,7 @@ use std::{
     time::Duration,
 };
 
+use authorization::Role;
 use bytes::Bytes;
 use history::Reservation;
 use http::{Request, Response};
@@ -177,7 +178,10 @@ impl UnaryService<Bytes> for Unary {
                 received.grow(request.len().saturating_sub(received.bytes())).map_err(Error::from)?;
             }
             let deadline = caller::timeout(&headers).map(|timeout| frontend.now() + timeout);
-            let origin = frontend.origin(&extensions, &headers, is_internal);
+            let origin = match rpc.role {
+                Some(Role::ADMIN) => frontend.identify(&extensions, &headers, is_internal),
+                _ => frontend.origin(&extensions, &headers, is_internal),
+            };
             let caller = Caller { rpc, request, headers, origin, deadline, is_internal };
             if is_internal {
                 return frontend.serve_internal(&caller).await.map(tonic::Response::new);

@@ -3,7 +3,7 @@
 use std::{
     collections::{BTreeMap, HashMap},
     ops::Bound,
-    sync::{Arc, Mutex as SyncMutex, PoisonError},
+    sync::{Arc, Mutex as SyncMutex, OnceLock, PoisonError},
     time::Duration,
 };
 
@@ -20,6 +20,7 @@ use replicator_types::{
         settings::{Cause, Overridden},
         stored,
     },
+    placement::IdSet,
     time::Timestamp,
     version::{ClusterName, FailoverVersion},
 };
@@ -37,6 +38,10 @@ use crate::{
 
 /// Receives every namespace, and then every change as soon as it is durable, in order.
 pub type Listener = Box<dyn Fn(&Arc<Namespace>) + Send + Sync>;
+
+/// Receives a namespace whose workflow IDs a command to this process has moved by force, those IDs, and the name of the
+/// caller, if known.
+pub type ForceListener = Box<dyn Fn(&Namespace, &IdSet, Option<String>) + Send + Sync>;
 
 /// The namespaces of this cluster, all in memory. Clones share them.
 ///
@@ -57,6 +62,7 @@ struct Shared {
     entropy: SyncMutex<Entropy>,
     /// Changes whenever a message for peers is published.
     published: watch::Sender<u64>,
+    force_listener: OnceLock<ForceListener>,
 }
 
 /// The state behind the write lock.
@@ -106,6 +112,7 @@ impl Namespaces {
             writer: Mutex::new(Writer { notification, listeners: Vec::new() }),
             entropy: SyncMutex::new(Entropy::new(ports.seed)),
             published: watch::Sender::new(0),
+            force_listener: OnceLock::new(),
             ports,
         };
         Ok(Self { shared: Arc::new(shared) })
@@ -188,6 +195,18 @@ impl Namespaces {
             listener(&namespace);
         }
         writer.listeners.push(listener);
+    }
+
+    /// Sets the one listener for [`Self::report_forced`].
+    pub fn listen_to_forced(&self, listener: ForceListener) {
+        _ = self.shared.force_listener.set(listener);
+    }
+
+    /// Tells the listener who gave a command that the quorum did not decide, if the command has moved workflow IDs.
+    pub fn report_forced(&self, before: &Namespace, after: &Namespace, ids: &IdSet, by: Option<String>) {
+        if let Some(listener) = self.shared.force_listener.get().filter(|_| before.placement != after.placement) {
+            listener(after, ids, by);
+        }
     }
 
     /// Waits briefly until the connected clusters of a namespace have its latest change.

@@ -9,6 +9,7 @@ use proto::meridian::doctor::{
 };
 use replicator_types::time::proto_duration;
 use reports::{
+    backups::LastBackup,
     text::{Text, plural, some_names},
     time,
 };
@@ -17,7 +18,7 @@ use serde::Serialize;
 use crate::{CommandResult, Output, connection::Address};
 
 /// Check whether a failover would work, for every namespace: peers, lag, quarantine, standbys, backlogs, workers,
-/// forwarding, quorum, clocks, certificates, settings and drills. Changes nothing.
+/// forwarding, quorum, clocks, certificates, settings and drills. Also shows each cluster's last backup. Changes nothing.
 /// Exits with 3 if there are warnings, and with 4 if a finding is critical.
 #[derive(Debug, clap::Args)]
 pub struct Doctor {
@@ -27,6 +28,9 @@ pub struct Doctor {
     /// How long ago the last passed drill of a namespace may be.
     #[arg(long, value_name = "TIME", default_value = "90d", value_parser = time::parse)]
     max_drill_age: Duration,
+    /// Warn of each cluster whose last recorded backup is older than this. Without it, backups are only shown.
+    #[arg(long, value_name = "TIME", value_parser = time::parse)]
+    max_backup_age: Option<Duration>,
     #[command(flatten)]
     address: Address,
 }
@@ -53,6 +57,7 @@ struct Diagnosis {
     /// The namespaces that were checked, and those of them that no finding names.
     namespaces: Vec<String>,
     ready: Vec<String>,
+    backups: Vec<LastBackup>,
 }
 
 impl Doctor {
@@ -66,7 +71,15 @@ impl Doctor {
         let mut client = DoctorServiceClient::new(self.address.connect().await?);
         let response =
             client.diagnose(request).await.map_err(|status| self.address.failed("make a diagnosis", &status))?;
-        let wire::Diagnosis { mut findings, replicated_namespaces: mut namespaces, .. } = response.into_inner();
+        let wire::Diagnosis { mut findings, replicated_namespaces: mut namespaces, backups, .. } =
+            response.into_inner();
+        let backups = Vec::from_iter(backups.into_iter().map(LastBackup::from));
+        if let Some(max_age) = self.max_backup_age {
+            if backups.is_empty() {
+                return Err(Failed("--max-backup-age: this cluster runs a release that records no backups".into()));
+            }
+            findings.extend(backups.iter().filter_map(|backup| backup.check(max_age)));
+        }
         if let Some(only) = &self.namespace {
             namespaces.retain(|name| name == only);
             if namespaces.is_empty() {
@@ -76,7 +89,7 @@ impl Doctor {
         }
         let ready =
             namespaces.iter().filter(|name| findings.iter().all(|it| !it.namespaces.contains(name))).cloned().collect();
-        let diagnosis = Diagnosis { findings: Findings::of(findings), namespaces, ready };
+        let diagnosis = Diagnosis { findings: Findings::of(findings), namespaces, ready, backups };
         diagnosis.write(output)?;
         Ok(diagnosis.findings.exit_code())
     }
@@ -127,7 +140,8 @@ impl fmt::Display for Diagnosis {
                 let named = self.namespaces.len() - self.ready.len();
                 write!(f, "{findings}{}, naming {named} of {checked}.", plural(count, "finding"))
             }
-        }
+        }?;
+        self.backups.iter().try_for_each(|backup| write!(f, "\n{backup}"))
     }
 }
 

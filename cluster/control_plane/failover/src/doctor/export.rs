@@ -25,9 +25,17 @@ impl Doctor {
     /// Sets the gauges for a scrape.
     pub async fn measure(&self, metrics: &Metrics) {
         let (findings, namespaces) = (&metrics.families().health_findings, &metrics.families().health_namespaces);
+        let backup_time = &metrics.families().last_backup_timestamp_seconds;
         if self.hosts.as_ref().is_some_and(|hosts| !hosts.is_my_singleton("findings")) {
             findings.reset();
+            backup_time.reset();
             return namespaces.reset();
+        }
+        // While the store does not tell, the gauge keeps its value.
+        match self.last_backup().await.map(|backup| backup.time) {
+            Some(Some(time)) => backup_time.with_label_values::<&str>(&[]).set(time.seconds),
+            Some(None) => backup_time.reset(),
+            None => {}
         }
         let seen = match timeout(SCRAPE_TIMEOUT, self.observe_locally()).await {
             Ok(seen) => seen,

@@ -4,7 +4,7 @@ mod export;
 mod monitor;
 mod process;
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use crate::drill_service::Drills;
 use adapters::Ports;
@@ -21,7 +21,7 @@ use proto::{
     grpc::Reply,
     meridian::{
         doctor::v1::{
-            DiagnoseRequest, Diagnosis, Facts, GetFactsRequest, GetHeartbeatRequest, Heartbeat,
+            Backup, DiagnoseRequest, Diagnosis, Facts, GetFactsRequest, GetHeartbeatRequest, Heartbeat,
             doctor_service_client::DoctorServiceClient, doctor_service_server::DoctorService,
         },
         failover::v1::UnmetRequirement,
@@ -35,6 +35,7 @@ use replicator::{
     time::{Timestamp, duration},
     version::ClusterName,
 };
+use store::Store;
 use takeover_readiness::Inspector;
 use tokio::time::timeout;
 use tonic::{Request, Response, Status};
@@ -56,6 +57,8 @@ pub struct Doctor {
     pub transport: Transport,
     /// The records of drills.
     pub drills: Drills,
+    /// Holds the record of the last backup.
+    pub store: Arc<dyn Store>,
     /// See [`static_settings`].
     pub settings: BTreeMap<String, String>,
     /// The environment.
@@ -85,6 +88,11 @@ impl Doctor {
         Ok(self.lags.get_replication_status(Request::new(GetReplicationStatusRequest {})).await?.into_inner())
     }
 
+    /// `None`: the store does not tell.
+    async fn last_backup(&self) -> Option<Backup> {
+        timeout(STORE_TIMEOUT, store_manager::backups::last(&*self.store)).await.ok()?.ok()
+    }
+
     /// The facts of all hosts.
     async fn facts(&self, request: GetFactsRequest) -> Result<Facts, Status> {
         let mut facts = Facts {
@@ -112,7 +120,8 @@ impl Doctor {
         let others = self.hosts.iter().flat_map(Hosts::all_others).map(|host| async move {
             timeout(HOST_TIMEOUT, DoctorServiceClient::new(host.channel()).get_facts(request)).await.ok()?.ok()
         });
-        for theirs in join_all(others).await.into_iter().flatten().map(Response::into_inner) {
+        let (others, last_backup) = join(join_all(others), self.last_backup()).await;
+        for theirs in others.into_iter().flatten().map(Response::into_inner) {
             for (key, expiry) in theirs.certificates {
                 let known = facts.certificates.entry(key).or_insert(expiry);
                 known.seconds = known.seconds.min(expiry.seconds);
@@ -125,7 +134,7 @@ impl Doctor {
                 theirs.into_iter().for_each(|(name, queues)| ours.entry(name).or_default().names.extend(queues.names));
             }
         }
-        Ok(Facts { time: Some((self.ports.now)().into()), ..facts })
+        Ok(Facts { time: Some((self.ports.now)().into()), last_backup, ..facts })
     }
 
     async fn facts_of(&self, name: &str, channel: PeerChannel) -> Option<(String, Facts, Skew)> {
@@ -207,6 +216,8 @@ impl DoctorService for Doctor {
 const DEFAULT_DRILL_AGE: Duration = Duration::from_secs(90 * 86_400);
 const MAX_UNPOLLED: usize = 200;
 const HOST_TIMEOUT: Duration = Duration::from_secs(1);
+/// Less than `HOST_TIMEOUT`, so that a host whose store is silent still reports its other facts.
+const STORE_TIMEOUT: Duration = Duration::from_millis(700);
 const PEER_TIMEOUT: Duration = Duration::from_secs(3);
 /// A check takes up to two round trips between regions, and there may be thousands.
 const CONCURRENCY: usize = 128;

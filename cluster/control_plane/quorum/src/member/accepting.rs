@@ -11,6 +11,7 @@ use super::{Member, Proposal, Unlogged};
 use crate::{
     command::{Accept, Action, Command, Failover},
     governed::{Governed, Ownership, Share},
+    journal::MOVED,
     timing::RECLAIM_TIMEOUT,
 };
 
@@ -122,9 +123,14 @@ impl Member {
     }
 
     fn propose_claim(&mut self, reason: &str, action: Action) {
-        let (at, requester, ticket) = (self.wall, self.me.name.to_string(), self.entropy.next_u64() | 1);
+        let operator = match &action {
+            Action::Failover(Failover { namespace, .. }) | Action::Accept(Accept { namespace, .. }) => {
+                self.force_requesters.get(namespace).filter(|_| reason == MOVED)
+            }
+            _ => None,
+        };
+        let requester = operator.map_or_else(|| self.me.name.to_string(), |(_, name)| name.clone());
+        let (at, ticket) = (self.wall, self.entropy.next_u64() | 1);
         self.enqueue_proposal(Command { at, requester, reason: reason.into(), ticket, action }, false, false);
     }
 }
-
-const MOVED: &str = "it was moved without the quorum";

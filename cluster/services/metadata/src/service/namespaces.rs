@@ -203,14 +203,20 @@ impl NamespaceCalls {
         self.namespaces.check_names(&name, decide).await?;
         let old = self.namespaces.get(&name).filter(|_| request.config.is_some() || request.update_info.is_some());
         self.delegate_clusters(&request, by.clone()).await?;
-        let new = match self.delegate_failover(&request, by).await? {
+        let new = match self.delegate_failover(&request, by.clone()).await? {
             Some(failed_over) => failed_over,
             None => {
+                let to = request.replication_config.as_ref().map_or("", |config| &config.active_cluster_name);
+                let before_failover = self.namespaces.get(&name).filter(|_| !to.is_empty());
                 let update = move |old: &Namespace, now, federation: &_| {
                     let change = update::update(old, &request, now, federation)?;
                     check_new_members(old, &change.namespace).map(|()| change)
                 };
-                self.namespaces.change(name, update).await?
+                let new = self.namespaces.change(name, update).await?;
+                if let Some(before) = before_failover {
+                    self.namespaces.report_forced(&before, &new, &IdSet::ALL, by);
+                }
+                new
             }
         };
         tracing::info!(

@@ -58,7 +58,7 @@ pub fn open<'a>(options: &'a Options, spawner: &'a Spawner) -> StoreFuture<'a, R
     })
 }
 
-/// Open a read-only snapshot of a database, unaffected by concurrent writes.
+/// Open a read-only snapshot of a database, unaffected by concurrent writes. The database may be a standby.
 ///
 /// # Errors
 ///
@@ -70,9 +70,8 @@ pub fn snapshot(options: &Options) -> StoreFuture<'_, Result<Arc<dyn CopyableSto
             "SET TRANSACTION ISOLATION LEVEL REPEATABLE READ, READ ONLY",
             "SET idle_in_transaction_session_timeout = 600000",
         ];
-        let primary = Primary::new(None);
-        let pool = connections(options, &primary).await?;
-        Ok(server::snapshot::snapshot(pool, &primary, &begin).await?)
+        let pool = connections(options, &Primary::or_standby()).await?;
+        Ok(server::snapshot::snapshot(pool, &begin).await?)
     })
 }
 
@@ -88,6 +87,20 @@ pub fn open_read_only(options: &Options) -> StoreFuture<'_, Result<Arc<dyn Copya
         let database = connections(options, &Primary::or_standby()).await?;
         let database = ReadOnly { database, has_documents: schema::WITH_DOCUMENTS <= version };
         Ok(server::read_only::open(database, options.pool_size()).await?)
+    })
+}
+
+/// Open a database beside its servers, to change its documents. The store has no writers, so it commits no runs.
+///
+/// # Errors
+///
+/// The database is unreachable, or has no schema that this release supports.
+pub fn open_documents(options: &Options) -> StoreFuture<'_, Result<Arc<dyn CopyableStore>, Failed>> {
+    Box::pin(async move {
+        schema::check_version(options, schema::inspect(options).await?)?;
+        // A standby rejects the write at once. The pool would retry a refused connection until its timeout.
+        let database = connections(options, &Primary::or_standby()).await?;
+        Ok(server::snapshot::without_writers(database, options.pool_size()).await?)
     })
 }
 

@@ -18,11 +18,17 @@ pub(crate) async fn open<D: Database>(
     database: ReadOnly<D>,
     connections: u32,
 ) -> Result<Arc<dyn CopyableStore>, Unavailable> {
+    let store_incarnation = recorded_incarnation(&database).await?;
+    Ok(Arc::new(ServerStore::new(Writers::none(), database, connections, store_incarnation)))
+}
+
+/// The store incarnation as it is recorded. Whether the database is a copy is left for a server to find out.
+pub(super) async fn recorded_incarnation<D: Database>(database: &D) -> Result<StoreIncarnation, Unavailable> {
     let mut values = Values::default();
     values.add(Counter::StoreIncarnation.number());
     let found = database.query("SELECT value FROM counter WHERE counter = $1", values, |row| column(row, 0)).await?;
     let number = found.first().copied().ok_or_else(|| Unavailable("a counter is missing".into()))?;
-    Ok(Arc::new(ServerStore::new(Writers::none(), database, connections, StoreIncarnation::from_number(number))))
+    Ok(StoreIncarnation::from_number(number))
 }
 
 /// Passes on only the reads.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use tokio::sync::Mutex;
 use uuid::Uuid;
 
-use super::{Connection, Database, ServerStore, primary::Primary, shared, writer::Writers};
+use super::{Connection, Database, ServerStore, read_only::recorded_incarnation, shared, writer::Writers};
 use crate::{
     Identity, StoreFuture, Unavailable,
     copy::{self, CopyableStore, Counters, Inventory},
@@ -48,13 +48,21 @@ impl<D: Database> CopyableStore for ServerStore<D> {
     }
 }
 
+/// A store that changes only what all shards share. It takes no lock, so servers may be using the database.
+pub(crate) async fn without_writers<D: Database>(
+    database: D,
+    connections: u32,
+) -> Result<Arc<dyn CopyableStore>, Unavailable> {
+    let store_incarnation = recorded_incarnation(&database).await?;
+    Ok(Arc::new(ServerStore::new(Writers::none(), database, connections, store_incarnation)))
+}
+
 /// A read-only store over a snapshot of the database. The statements in `begin` turn a transaction into that snapshot.
 pub(crate) async fn snapshot<D: Database>(
     database: D,
-    primary: &Primary,
     begin: &[&'static str],
 ) -> Result<Arc<dyn CopyableStore>, Unavailable> {
-    let store_incarnation = shared::store_incarnation(&database, primary).await?;
+    let store_incarnation = recorded_incarnation(&database).await?;
     let mut connection = database.begin().await?;
     for text in begin {
         connection.command(text).await?;

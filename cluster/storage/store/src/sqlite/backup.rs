@@ -2,9 +2,11 @@
 
 use std::{
     fs, io,
+    os::unix::fs::OpenOptionsExt as _,
     path::{Path, PathBuf},
 };
 
+use bytes::Bytes;
 use sqlx::{ConnectOptions as _, Connection as _, sqlite::SqliteConnectOptions};
 use uuid::Uuid;
 
@@ -46,7 +48,44 @@ impl CopyableStore for SqliteStore {
     }
 }
 
-/// Write a snapshot of a file to a new one. A server may be using the source.
+/// Create an empty file that only its owner may read or write. SQLite gives a file's journals the same mode.
+///
+/// # Errors
+///
+/// The file exists, or cannot be created.
+pub fn create_private(path: &Path) -> io::Result<fs::File> {
+    fs::File::options().write(true).create_new(true).mode(0o600).open(path)
+}
+
+/// Replace a document of a file with what `change` makes of it. A server may be using the file.
+///
+/// # Errors
+///
+/// The file is missing, is not ours, or cannot be written.
+pub fn change_document<'a>(
+    path: &'a Path,
+    name: &'a str,
+    change: impl FnOnce(Option<Bytes>) -> Bytes + Send + 'a,
+) -> StoreFuture<'a, Result<(), Failed>> {
+    Box::pin(async move {
+        let failed = |error: sqlx::Error| Failed(format!("{} cannot be changed: {error}", path.display()));
+        let options = SqliteConnectOptions::new().filename(path).busy_timeout(BUSY_TIMEOUT).disable_statement_logging();
+        // The server decides when the WAL is checkpointed.
+        let mut connection = options.pragma("wal_autocheckpoint", "0").connect().await.map_err(failed)?;
+        schema::inspect(&mut connection, path).await?;
+        let mut transaction = connection.begin_with("BEGIN IMMEDIATE").await.map_err(failed)?;
+        let read = sqlx::query_scalar("SELECT record FROM document WHERE name = ?").bind(name);
+        let stored: Option<Vec<u8>> = read.fetch_optional(&mut *transaction).await.map_err(failed)?;
+        let put = "INSERT INTO document VALUES (?, 1, ?) \
+                   ON CONFLICT (name) DO UPDATE SET version = version + 1, record = excluded.record";
+        let put = sqlx::query(put).bind(name).bind(change(stored.map(Bytes::from)).to_vec());
+        put.execute(&mut *transaction).await.map_err(failed)?;
+        transaction.commit().await.map_err(failed)?;
+        connection.close().await.map_err(failed)
+    })
+}
+
+/// Write a snapshot of a file to a new one, which only its owner may read. A server may be using the source.
 ///
 /// # Errors
 ///
@@ -57,6 +96,7 @@ pub fn back_up<'a>(from: &'a Path, to: &'a Path) -> StoreFuture<'a, Result<(), F
         let options = SqliteConnectOptions::new().filename(from).busy_timeout(BUSY_TIMEOUT).disable_statement_logging();
         let mut connection = options.connect().await.map_err(failed)?;
         schema::inspect(&mut connection, from).await?;
+        create_private(to).map_err(|error| Failed(format!("{} cannot be written: {error}", to.display())))?;
         sqlx::query("VACUUM INTO ?")
             .bind(to.to_string_lossy().into_owned())
             .execute(&mut connection)
@@ -88,7 +128,7 @@ pub fn duplicate<'a>(from: &'a Path, to: &'a Path) -> StoreFuture<'a, Result<(),
         // `fs::copy` would make the duplicate of a read-only file read-only too.
         let copy = |suffix| {
             let mut bytes = fs::File::open(with_suffix(&source, suffix))?;
-            io::copy(&mut bytes, &mut fs::File::create_new(with_suffix(to, suffix))?)
+            io::copy(&mut bytes, &mut create_private(&with_suffix(to, suffix))?)
         };
         copy("").map_err(failed)?;
         if with_suffix(&source, "-wal").exists() {
