@@ -56,8 +56,8 @@ pub async fn run(
         secrets::load_and_watch(&witness.cluster_tokens, &ports).map_err(|problem| Failed(problem.to_string()))?;
     let store = sqlite::open(&sqlite::Location::File(witness.file.clone()), &ports.spawn).await;
     let store = store.map_err(|failed| Failed(failed.to_string()))?;
-    let started =
-        start_member(Arc::new(store), &witness.name, &witness.rpc_address, tokens, witness.members.clone(), &ports);
+    let (members, reloaded) = (witness.members.clone(), Some(security.clone()));
+    let started = start_member(Arc::new(store), &witness.name, &witness.rpc_address, tokens, members, reloaded, &ports);
     let started = started.instrument(span.clone()).await;
     let (routes, quorum) =
         started.map_err(|cause| Failed(format!("cannot start witness {}: {cause}", witness.name)))?;
@@ -104,7 +104,7 @@ pub fn start_on<'a>(
     members: Vec<String>,
     ports: &'a Ports,
 ) -> BoxFuture<'a, Result<Routes, Unavailable>> {
-    start_member(store, name, address, tokens, members, ports).map_ok(|(routes, _)| routes).boxed()
+    start_member(store, name, address, tokens, members, None, ports).map_ok(|(routes, _)| routes).boxed()
 }
 
 /// Like [`start_on`], and also returns the witness's member of the quorum.
@@ -114,6 +114,7 @@ fn start_member<'a>(
     address: &'a str,
     tokens: ClusterTokens,
     members: Vec<String>,
+    reloaded: Option<Security>,
     ports: &'a Ports,
 ) -> BoxFuture<'a, Result<(Routes, Quorum), Unavailable>> {
     Box::pin(async move {
@@ -149,7 +150,7 @@ fn start_member<'a>(
         let (health, health_service) = tonic_health::server::health_reporter();
         health.set_service_status("", ServingStatus::Serving).await;
         let callers = WitnessCallers::load(name, members, service.quorum.clone(), store, ports.spawn.clone()).await?;
-        let guard = RequireMember { tokens, callers: Arc::new(callers), name: name.to_owned() };
+        let guard = RequireMember { tokens, callers: Arc::new(callers), reloaded, name: name.to_owned() };
         let quorum = service.quorum.clone();
         let members = MemberServiceServer::new(service).max_decoding_message_size(proto::grpc::MAX_MESSAGE_BYTES);
         let members = InterceptedService::new(members, guard.clone());
@@ -163,6 +164,8 @@ fn start_member<'a>(
 struct RequireMember {
     tokens: ClusterTokens,
     callers: Arc<WitnessCallers>,
+    /// It knows the members that were added to the file after the start.
+    reloaded: Option<Security>,
     /// The witness's name. A rejection includes it, because the caller selects its secret by that name.
     name: String,
 }
@@ -173,6 +176,7 @@ impl Interceptor for RequireMember {
         let names = request.extensions().get::<tls::Caller>().and_then(|caller| caller.names.as_ref());
         if presented.is_some_and(|presented| self.tokens.caller(presented).is_some())
             || names.is_some_and(|names| self.callers.is_member(&|member| names.matches_cluster(member)))
+            || names.zip(self.reloaded.as_ref()).is_some_and(|(names, reloaded)| reloaded.admits(names))
             || self.tokens.is_empty() && self.callers.admits_others(names.is_some())
         {
             return Ok(request);

@@ -72,7 +72,7 @@ pub use crate::{
     file::{LoadError, MAX_FILE_BYTES},
     frontend::Frontend,
     host::Host,
-    loading::{is_witness_file, load, load_policies, load_witness},
+    loading::{Members, is_witness_file, load, load_members, load_policies, load_witness},
     log::{Format, Level, Log},
     notifications::NotificationTarget,
     persistence::{Location, MAX_HISTORY_SHARDS, Persistence, VisibilityLocation, VisibilityStoreConfig},
@@ -82,6 +82,6 @@ pub use crate::{
     retries::{RetryDefaults, RetryTarget},
     search::SearchIndex,
     service::{Service, Services},
-    tls::{Internode, Pem, PemSource, Tls, TlsChecks, TlsClient, TlsIdentity, TlsServer},
+    tls::{Internode, Origin, Pem, PemSource, Tls, TlsChecks, TlsClient, TlsIdentity, TlsServer},
     witness::{Witness, parse_witness},
 };

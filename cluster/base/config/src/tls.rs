@@ -19,6 +19,17 @@ pub struct Tls {
     pub remote_clusters: BTreeMap<String, TlsClient>,
     /// How often files are checked, and when certificates count as expiring.
     pub checks: TlsChecks,
+    /// The file from which these settings were loaded, if it can be read again.
+    pub origin: Option<Origin>,
+}
+
+/// A configuration file that a running process reads again, to learn of further members.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub enum Origin {
+    /// The file of a cluster, and the services of this process.
+    Cluster(PathBuf, Option<Services>),
+    /// The file of a witness.
+    Witness(PathBuf),
 }
 
 /// Both ends of a connection between processes of a cluster.
@@ -129,7 +140,13 @@ impl Tls {
         tls.inert("systemWorker", "the server's own workers share its process", report);
         let checks = read_checks(&mut tls, report);
         tls.finish_strictly(report);
-        Some(Self { frontend: frontend?, internode: internode?, remote_clusters: remote?, checks: checks? })
+        Some(Self {
+            frontend: frontend?,
+            internode: internode?,
+            remote_clusters: remote?,
+            checks: checks?,
+            origin: None,
+        })
     }
 }
 

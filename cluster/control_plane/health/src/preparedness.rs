@@ -172,10 +172,14 @@ fn certificates(seen: &Observations) -> Vec<Finding> {
             facts.certificates.iter().map(move |(key, it)| (member, key, Timestamp::from(it)))
         });
     let finding = |(member, key, expiry): (&String, &String, Timestamp)| {
-        let (namespaces, advice) =
-            (seen.dependents_of(member), "Replace its files; they are reloaded without a restart.");
+        let is_authority = [".clientCa", ".rootCa"].iter().any(|it| key.contains(it));
+        let (what, advice) = match is_authority {
+            true => ("CA certificate", "Rotate the CA, for example with `meridian certificates rotate-ca`."),
+            false => ("certificate", "Replace its files; they are reloaded without a restart."),
+        };
+        let namespaces = seen.dependents_of(member);
         let kind = if seen.is_witness(member) { "witness" } else { "cluster" };
-        let text = |verb| format!("The certificate {key} of {kind} {member} {verb} at {}.", format_timestamp(expiry));
+        let text = |verb| format!("The {what} {key} of {kind} {member} {verb} at {}.", format_timestamp(expiry));
         match expiry <= seen.now {
             true => critical("certificates", member, namespaces, text("has expired"), advice),
             false => warning("certificates", member, namespaces, text("expires"), advice),

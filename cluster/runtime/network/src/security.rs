@@ -1,10 +1,17 @@
 //! The certificates that a running cluster presents, and those that it accepts.
 
-use std::{collections::BTreeMap, fs, io, net::SocketAddr, path::Path, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    fs, io,
+    net::SocketAddr,
+    path::Path,
+    sync::{Arc, Mutex, PoisonError},
+    time::Duration,
+};
 
 use adapters::{Connector, Ports};
 use authorization::ClusterTokens;
-use config::{Config, Problem, Tls, TlsChecks};
+use config::{Config, Origin, Problem, Tls, TlsChecks};
 use environment::{Clock, Spawner};
 use futures_util::{Stream, StreamExt};
 use membership::{AuthenticatedSocket, GossipAuthenticator, GossipKeys, Socket};
@@ -33,6 +40,9 @@ pub struct Security {
     peers: Clients,
     checks: TlsChecks,
     gossip: Option<GossipKeys>,
+    origin: Option<Origin>,
+    /// `witness.members`, as it was last read again.
+    admitted: Arc<Mutex<Vec<String>>>,
 }
 
 impl Security {
@@ -60,7 +70,16 @@ impl Security {
         let peers = collect_problems(Some(Clients::load(&tls.remote_clusters)), &mut problems).unwrap_or_default();
         let gossip = collect_problems(gossip.map(gossip_keys), &mut problems);
         match problems.is_empty() {
-            true => Ok(Self { frontend, internode, internode_client, peers, checks: tls.checks, gossip }),
+            true => Ok(Self {
+                frontend,
+                internode,
+                internode_client,
+                peers,
+                checks: tls.checks,
+                gossip,
+                origin: tls.origin.clone(),
+                admitted: Arc::default(),
+            }),
             false => Err(problems),
         }
     }
@@ -75,10 +94,24 @@ impl Security {
 
     /// The connector to other clusters.
     pub fn to_peers(&self) -> Connector {
-        adapters::tls_connector({
-            let peers = self.peers.clone();
-            move |address| peers.for_address(address).cloned()
-        })
+        os::dial::peer_connector(self.peers.clone())
+    }
+
+    /// Whether a certificate names a member that the witness's file has listed since the start.
+    pub fn admits(&self, names: &Names) -> bool {
+        self.admitted.lock().unwrap_or_else(PoisonError::into_inner).iter().any(|member| names.matches_cluster(member))
+    }
+
+    /// Reads the configuration file again, and takes over its entries for other members.
+    fn learn_members(&self) -> Result<(), String> {
+        let Some(origin) = &self.origin else { return Ok(()) };
+        let members = config::load_members(origin).map_err(|error| error.to_string())?;
+        let updated = self.peers.update(&members.remote_clusters);
+        for pattern in updated.map_err(|all| Vec::from_iter(all.iter().map(Problem::to_string)).join("; "))? {
+            info!(pattern, "a new entry of global.tls.remoteClusters is used for new connections");
+        }
+        *self.admitted.lock().unwrap_or_else(PoisonError::into_inner) = members.admitted;
+        Ok(())
     }
 
     /// The connector to the other processes of the cluster.
@@ -104,24 +137,23 @@ impl Security {
             (Vec::<Box<dyn Reloadable>>::new(), self.clone());
         all.extend(frontend.into_iter().chain(internode).map(|server| Box::new(server) as Box<dyn Reloadable>));
         all.extend(internode_client.into_iter().map(|client| Box::new(client) as Box<dyn Reloadable>));
-        all.extend(self.peers.all().map(|client| Box::new(client.clone()) as Box<dyn Reloadable>));
+        all.extend(self.peers.all().into_iter().map(|client| Box::new(client) as Box<dyn Reloadable>));
         all
     }
 
-    /// When each certificate that this process presents expires, by its configuration key.
+    /// When each certificate that this process presents or trusts expires, by its configuration key.
     pub fn expiries(&self) -> BTreeMap<String, Timestamp> {
         let all = self.reloadable().into_iter().flat_map(|live| live.expiries());
         all.map(|expiry| (expiry.path, prost_types::Timestamp { seconds: expiry.not_after, nanos: 0 }.into())).collect()
     }
 
-    /// Starts reloading the files periodically, and warns about expiring certificates.
+    /// Starts reloading the certificates and the entries for other members periodically, and warns about expiring certificates.
     pub fn watch(&self, ports: &Ports, metrics: &Metrics) {
-        let all = self.reloadable();
-        if all.is_empty() {
+        if self.reloadable().is_empty() {
             return;
         }
-        let (clock, metrics, checks) = (ports.now.clone(), metrics.clone(), self.checks);
-        (ports.spawn)(Box::pin(async move { CertificateWatcher { all, clock, metrics, checks }.run().await }));
+        let (security, clock, metrics, checks) = (self.clone(), ports.now.clone(), metrics.clone(), self.checks);
+        (ports.spawn)(Box::pin(async move { CertificateWatcher { security, clock, metrics, checks }.run().await }));
     }
 }
 
@@ -146,7 +178,7 @@ fn collect_problems<T>(loaded: Option<Result<T, Vec<Problem>>>, problems: &mut V
 
 /// Reloads the certificate files periodically.
 struct CertificateWatcher {
-    all: Vec<Box<dyn Reloadable>>,
+    security: Security,
     clock: Clock,
     metrics: Metrics,
     checks: TlsChecks,
@@ -155,7 +187,7 @@ struct CertificateWatcher {
 impl CertificateWatcher {
     async fn run(self) {
         let mut failing = BTreeMap::<usize, Vec<Problem>>::new();
-        let mut since_warning = Duration::ZERO;
+        let (mut since_warning, mut logged) = (Duration::ZERO, None);
         loop {
             self.check_expiry(since_warning.is_zero());
             sleep(self.checks.refresh).await;
@@ -163,7 +195,12 @@ impl CertificateWatcher {
             if self.checks.interval <= since_warning {
                 since_warning = Duration::ZERO;
             }
-            for (at, live) in self.all.iter().enumerate() {
+            let problem = self.security.learn_members().err();
+            if let Some(problem) = problem.as_ref().filter(|_| problem != logged) {
+                warn!(problem, "cannot read the configuration again; keeping the entries for other members");
+            }
+            logged = problem;
+            for (at, live) in self.security.reloadable().iter().enumerate() {
                 match live.refresh() {
                     RefreshOutcome::Unchanged => _ = failing.remove(&at),
                     RefreshOutcome::Reloaded => {
@@ -190,11 +227,9 @@ impl CertificateWatcher {
     fn check_expiry(&self, should_log: bool) {
         let families = self.metrics.families();
         let now = (self.clock)().seconds();
-        let expiries: BTreeMap<_, _> =
-            self.all.iter().flat_map(|live| live.expiries()).map(|expiry| (expiry.path, expiry.not_after)).collect();
         let (mut expiring, mut expired) = (0, 0);
-        for (path, end) in &expiries {
-            let left = end - now;
+        for (path, end) in &self.security.expiries() {
+            let left = end.seconds() - now;
             families.certificate_expires_seconds.with_label_values(&[path]).set(left);
             if left <= seconds(self.checks.error_window) {
                 expired += 1;

@@ -3,8 +3,9 @@
 use std::{io, sync::Arc, time::Duration};
 
 use hyper_util::rt::TokioIo;
-use tls::{Client, LogLimiter, TlsStream, reason};
+use tls::{Client, Clients, LogLimiter, TlsStream, reason};
 use tokio::{
+    io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt},
     net::{TcpStream, lookup_host},
     time::timeout,
 };
@@ -37,9 +38,81 @@ pub fn tls_connector(client_for: impl Fn(&str) -> Option<Client> + Send + Sync +
             };
             dialer.origin(endpoint).connect_with_connector_lazy(dialer.dial())
         }
-        // Addresses are validated earlier. An invalid one gets a channel to a host that does not exist.
-        (Err(_), _) => Endpoint::from_static("http://invalid.invalid:1").connect_lazy(),
+        (Err(_), _) => nowhere(),
     })
+}
+
+/// Dials other clusters and witnesses. `peers` may get further entries, so each connection of a channel looks its client up.
+#[must_use]
+pub fn peer_connector(peers: Clients) -> Connector {
+    let (log_limiter, names) = (Arc::new(LogLimiter::default()), Arc::new(Names::default()));
+    Arc::new(move |address| {
+        let Ok(endpoint) = endpoint(address) else { return nowhere() };
+        let dialer = PeerDialer {
+            peers: peers.clone(),
+            address: address.to_owned(),
+            log_limiter: log_limiter.clone(),
+            names: names.clone(),
+        };
+        let endpoint = match dialer.with_tls() {
+            Some(tls) => tls.origin(endpoint),
+            None => endpoint,
+        };
+        endpoint.connect_with_connector_lazy(service_fn(move |uri| dialer.clone().connect(uri)))
+    })
+}
+
+/// Addresses are validated earlier. An invalid one gets a channel to a host that does not exist.
+fn nowhere() -> Channel {
+    Endpoint::from_static("http://invalid.invalid:1").connect_lazy()
+}
+
+/// Dials a peer, with TLS if the peer has an entry by then.
+#[derive(Clone)]
+struct PeerDialer {
+    peers: Clients,
+    address: String,
+    log_limiter: Arc<LogLimiter>,
+    names: Arc<Names>,
+}
+
+trait Stream: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<T: AsyncRead + AsyncWrite + Send + Unpin> Stream for T {}
+
+impl PeerDialer {
+    fn with_tls(&self) -> Option<TlsDialer> {
+        Some(TlsDialer {
+            client: self.peers.for_address(&self.address)?,
+            address: self.address.clone(),
+            log_limiter: Some(self.log_limiter.clone()),
+            names: self.names.clone(),
+        })
+    }
+
+    async fn connect(self, uri: Uri) -> io::Result<TokioIo<Box<dyn Stream>>> {
+        if let Some(tls) = self.with_tls() {
+            return Ok(TokioIo::new(Box::new(tls.dial().call(uri).await?.into_inner())));
+        }
+        // Where other peers have TLS, this peer's entry is probably missing. A call would only say that it was cancelled.
+        if !self.peers.all().is_empty() && requires_tls(connect_tcp(&self.names, &uri).await?).await {
+            return Err(io::Error::other(format!(
+                "{} requires TLS, but the caller has no entry for it in global.tls.remoteClusters; a new entry takes effect \
+                 within global.tls.refreshInterval",
+                self.address
+            )));
+        }
+        Ok(TokioIo::new(Box::new(connect_tcp(&self.names, &uri).await?)))
+    }
+}
+
+/// Whether a server answers the HTTP/2 preface with a TLS alert.
+async fn requires_tls(mut stream: TcpStream) -> bool {
+    let first_byte = async {
+        stream.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0").await?;
+        stream.read_u8().await
+    };
+    matches!(timeout(PROBE_TIMEOUT, first_byte).await, Ok(Ok(TLS_ALERT)))
 }
 
 /// Dials an address with TLS.
@@ -84,7 +157,10 @@ impl TlsDialer {
             {
                 warn!(address = self.address, %reason, withheld, "TLS handshake failed: one side rejected the other");
             }
-            io::Error::other(reason.to_string())
+            match self.log_limiter {
+                Some(_) => io::Error::other(format!("the TLS handshake with {} failed: {reason}", self.address)),
+                None => io::Error::other(reason.to_string()),
+            }
         })
     }
 }
@@ -155,6 +231,11 @@ pub const STREAM_WINDOW_BYTES: u32 = 8 << 20;
 
 /// A peer that does not respond within this time is considered down.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The first byte of a TLS record that has an alert.
+const TLS_ALERT: u8 = 21;
 
 /// If a peer disappears, that is noticed after twice this time. Temporal's frontends refuse pings that come more often
 /// than every ten seconds.

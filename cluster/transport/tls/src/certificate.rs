@@ -61,6 +61,14 @@ pub(crate) fn not_after(certificate: &CertificateDer<'_>) -> Option<i64> {
     parse_x509_certificate(certificate).ok().map(|(_, certificate)| certificate.validity().not_after.timestamp())
 }
 
+/// Whether `certificate` names the subject of `authority` as its issuer.
+pub(crate) fn is_issued_by(certificate: &CertificateDer<'_>, authority: &CertificateDer<'_>) -> bool {
+    match (parse_x509_certificate(certificate), parse_x509_certificate(authority)) {
+        (Ok((_, certificate)), Ok((_, authority))) => certificate.issuer().as_raw() == authority.subject().as_raw(),
+        _ => false,
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -1,6 +1,10 @@
 //! The TLS client: the certificate that it presents, and those that it trusts.
 
-use std::{collections::BTreeMap, io, sync::Arc};
+use std::{
+    collections::BTreeMap,
+    io,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+};
 
 use config::{Pem, Problem, TlsClient};
 use rustls::{
@@ -102,7 +106,7 @@ impl Reloadable for Client {
 
 /// The client to use for each address: `host:port`, `host`, or `*.domain`. Clones share everything.
 #[derive(Clone, Default)]
-pub struct Clients(Arc<BTreeMap<String, Client>>);
+pub struct Clients(Arc<Mutex<BTreeMap<String, Client>>>);
 
 impl Clients {
     /// Loads the certificates.
@@ -111,29 +115,53 @@ impl Clients {
     ///
     /// Every problem, with its configuration key.
     pub fn load(all: &BTreeMap<String, TlsClient>) -> Result<Self, Vec<Problem>> {
-        let (mut clients, mut problems) = (BTreeMap::new(), Vec::new());
-        for (name, config) in all {
+        let clients = Self::default();
+        clients.update(all).map(|_| clients)
+    }
+
+    /// Loads the entries that are new or have changed, and returns their patterns. An entry that `all` lacks stays, so that
+    /// no edit makes a running process call a peer without TLS.
+    ///
+    /// # Errors
+    ///
+    /// Every problem, with its configuration key. Nothing has changed.
+    pub fn update(&self, all: &BTreeMap<String, TlsClient>) -> Result<Vec<String>, Vec<Problem>> {
+        let (mut loaded, mut problems) = (BTreeMap::new(), Vec::new());
+        for (pattern, config) in BTreeMap::from_iter(all.iter().map(|(name, it)| (name.to_ascii_lowercase(), it))) {
+            if self.lock().get(&pattern).is_some_and(|known| known.0.source().config == *config) {
+                continue;
+            }
             match Client::load(config) {
-                Ok(client) => _ = clients.insert(name.to_ascii_lowercase(), client),
+                Ok(client) => _ = loaded.insert(pattern, client),
                 Err(more) => problems.extend(more),
             }
         }
-        if problems.is_empty() { Ok(Self(Arc::new(clients))) } else { Err(problems) }
+        if !problems.is_empty() {
+            return Err(problems);
+        }
+        let patterns = loaded.keys().cloned().collect();
+        self.lock().extend(loaded);
+        Ok(patterns)
     }
 
     /// The client for `host:port`, or `None` to connect without TLS. The most specific entry wins.
     #[must_use]
-    pub fn for_address(&self, address: &str) -> Option<&Client> {
-        let address = address.to_ascii_lowercase();
+    pub fn for_address(&self, address: &str) -> Option<Client> {
+        let (address, clients) = (address.to_ascii_lowercase(), self.lock());
         let host = strip_brackets(address.rsplit_once(':').map_or(&*address, |(host, _)| host));
-        let exact = self.0.get(&address).or_else(|| self.0.get(host));
+        let exact = clients.get(&address).or_else(|| clients.get(host));
         let domains = host.match_indices('.').map(|(dot, _)| format!("*{}", &host[dot..]));
-        exact.or_else(|| domains.into_iter().find_map(|pattern| self.0.get(&pattern)))
+        exact.or_else(|| domains.into_iter().find_map(|pattern| clients.get(&pattern))).cloned()
     }
 
     /// All clients.
-    pub fn all(&self) -> impl Iterator<Item = &Client> {
-        self.0.values()
+    #[must_use]
+    pub fn all(&self) -> Vec<Client> {
+        self.lock().values().cloned().collect()
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Client>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -147,6 +175,10 @@ impl Source for ClientSource {
 
     fn presented(&self) -> Vec<&Pem> {
         self.config.identity.iter().map(|identity| &identity.certificate).collect()
+    }
+
+    fn trusted(&self) -> Vec<&Pem> {
+        self.config.authorities.iter().collect()
     }
 
     fn build(&self, texts: &PemTexts) -> Result<BuiltClient, Vec<Problem>> {

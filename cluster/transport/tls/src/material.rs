@@ -10,7 +10,7 @@ use rustls::{
     sign::CertifiedKey,
 };
 
-use crate::certificate::not_after;
+use crate::certificate::{is_issued_by, not_after};
 
 /// The PEM texts that were read, by configuration key.
 #[derive(Debug, Default, Eq, PartialEq)]
@@ -53,14 +53,24 @@ impl PemTexts {
         Ok(roots)
     }
 
-    /// The expiry times of the certificates in `pems`.
-    pub(crate) fn expiries<'a>(&self, pems: impl IntoIterator<Item = &'a Pem>) -> Vec<Expiry> {
-        let mut expiries = Vec::new();
-        for pem in pems {
-            let certificates = self.certificates(pem).unwrap_or_default();
-            if let Some(end) = certificates.iter().filter_map(not_after).min() {
-                expiries.push(Expiry { path: pem.path.clone(), not_after: end });
-            }
+    /// The expiry times of the certificates that are presented, and then those of the trusted CAs.
+    ///
+    /// A bundle of CAs often has expired ones that nobody needs. So a bundle counts with the CA that has issued a presented
+    /// certificate. Without such a CA, it counts with the CA that expires last.
+    pub(crate) fn expiries(&self, presented: &[&Pem], trusted: &[&Pem]) -> Vec<Expiry> {
+        let (mut expiries, mut own) = (Vec::new(), Vec::new());
+        let mut add = |pem: &Pem, end: Option<i64>| {
+            expiries.extend(end.map(|not_after| Expiry { path: pem.path.clone(), not_after }));
+        };
+        for pem in presented {
+            let chain = self.certificates(pem).unwrap_or_default();
+            add(pem, chain.iter().filter_map(not_after).min());
+            own.extend(chain);
+        }
+        for pem in trusted {
+            let bundle = self.certificates(pem).unwrap_or_default();
+            let end_of_issuer = |own| bundle.iter().filter(|it| is_issued_by(own, it)).filter_map(not_after).max();
+            add(pem, own.iter().filter_map(end_of_issuer).min().or_else(|| bundle.iter().filter_map(not_after).max()));
         }
         expiries
     }

@@ -17,6 +17,9 @@ pub(crate) trait Source {
     /// The certificates that are presented to others. Operators are warned before these expire.
     fn presented(&self) -> Vec<&Pem>;
 
+    /// The CAs that are trusted. Operators are warned of their expiry too, because OpenSSL and Go reject an expired CA.
+    fn trusted(&self) -> Vec<&Pem>;
+
     /// Builds the value.
     fn build(&self, texts: &PemTexts) -> Result<Self::Output, Vec<Problem>>;
 }
@@ -49,7 +52,7 @@ pub trait Reloadable: Send + Sync {
     /// Checks the files, and reloads them if they have changed.
     fn refresh(&self) -> RefreshOutcome;
 
-    /// The expiry times of the certificates that are presented to others.
+    /// The expiry times of the certificates that are presented to others, and then those of the trusted CAs.
     fn expiries(&self) -> Vec<Expiry>;
 }
 
@@ -57,8 +60,12 @@ impl<S: Source> Reloading<S> {
     pub(crate) fn load(source: S) -> Result<Self, Vec<Problem>> {
         let texts = PemTexts::read(source.pems())?;
         let value = Arc::new(source.build(&texts)?);
-        let expiries = texts.expiries(source.presented());
+        let expiries = texts.expiries(&source.presented(), &source.trusted());
         Ok(Self { source, snapshot: Mutex::new(Snapshot { texts, value, expiries }) })
+    }
+
+    pub(crate) fn source(&self) -> &S {
+        &self.source
     }
 
     pub(crate) fn get(&self) -> Arc<S::Output> {
@@ -80,7 +87,7 @@ where
         }
         match self.source.build(&texts) {
             Ok(value) => {
-                let expiries = texts.expiries(self.source.presented());
+                let expiries = texts.expiries(&self.source.presented(), &self.source.trusted());
                 let snapshot = Snapshot { texts, value: Arc::new(value), expiries };
                 *self.snapshot.lock().unwrap_or_else(PoisonError::into_inner) = snapshot;
                 RefreshOutcome::Reloaded

@@ -61,6 +61,10 @@ impl Source for TlsServer {
         std::iter::once(&self.identity.certificate).chain(others).collect()
     }
 
+    fn trusted(&self) -> Vec<&Pem> {
+        self.client_authorities.iter().chain(self.host_overrides.values().flat_map(Source::trusted)).collect()
+    }
+
     fn build(&self, texts: &PemTexts) -> Result<ServerConfigs, Vec<Problem>> {
         let mut problems = Vec::new();
         let default = server_config(self, texts).map_err(|problem| problems.push(problem));

@@ -205,6 +205,30 @@ async fn a_server_has_several_names() {
     port.refuses(Reason::NoCertificate).await;
 }
 
+#[test]
+fn a_bundle_of_cas_expires_with_the_issuer_of_the_own_certificate() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let authority = |name: &str, year| {
+        let mut params = rcgen::CertificateParams::default();
+        params.distinguished_name.push(rcgen::DnType::CommonName, name);
+        (params.is_ca, params.not_after) =
+            (rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained), date_time_ymd(year, 1, 1));
+        params.self_signed(&rcgen::KeyPair::generate().expect("a key")).expect("a certificate").pem()
+    };
+    let presented = Authority::new(folder.path(), "ours").issue("server", "localhost", |_| ());
+    let expiry_of = |bundle: &[(&str, i32)]| {
+        let text = String::from_iter(bundle.iter().map(|(name, year)| authority(name, *year)));
+        let mut config = server(&presented, None);
+        config.client_authorities = vec![Pem { path: "cas".into(), source: PemSource::Text(text.into()) }];
+        let expiries = Server::load(&config).expect("it loads").expiries();
+        expiries.into_iter().find(|it| it.path == "cas").expect("the CAs are watched").not_after
+    };
+    let first_of_2030 = 1_893_456_000;
+    assert_eq!(expiry_of(&[("ours", 2030)]), first_of_2030);
+    assert_eq!(expiry_of(&[("stale", 2001), ("ours", 2030), ("next", 2040)]), first_of_2030);
+    assert_eq!(expiry_of(&[("stale", 2001), ("theirs", 2030)]), first_of_2030);
+}
+
 #[tokio::test]
 async fn certificates_change_and_connections_live_on() {
     let folder = tempfile::tempdir().expect("a folder");

@@ -132,7 +132,7 @@ impl Monitor {
         let now = (self.frontend.clock)();
         (self.certificates)()
             .iter()
-            .any(|(key, expiry)| key.starts_with("global.tls.frontend.server.") && *expiry <= now)
+            .any(|(key, expiry)| key.starts_with("global.tls.frontend.server.cert") && *expiry <= now)
     }
 
     /// A heartbeat has no room for all work. So it has what fails here, and for comparison what fails at a peer.
