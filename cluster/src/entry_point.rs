@@ -47,6 +47,8 @@ async fn run(cli: &Cli) -> Result<ExitCode, Failed> {
         Command::Test(command) => return command.run(cli.output).await,
         Command::Member(command) => command.run().await?,
         Command::Init(command) => command.run(cli.output)?,
+        Command::Certificates(command) => return command.run(cli.output),
+        Command::Extend(command) => command.run(cli.output)?,
         Command::Server(command) => command.run(cli.output).await?,
         Command::Witness(command) => command.run().await?,
         Command::ValidateConfig(command) => command.run(cli.output)?,

@@ -4,6 +4,8 @@ import asyncio
 import json
 import os
 import re
+import shlex
+import shutil
 import ssl
 from datetime import timedelta
 
@@ -15,10 +17,41 @@ from . import rights
 from .deployment import Deployment, require
 
 
+def on_one_machine(text):
+    """Each place has a folder that stands for its machine. Commands run in a folder below it."""
+    for path, folder in [("/etc/meridian", "etc"), ("/var/lib/meridian-backups", "backups")]:
+        text = text.replace(path, f"../{folder}")
+    return text.replace(" -g meridian", "")
+
+
+def settings_of(unit, key):
+    text = on_one_machine((TESTS.parent / f"deploy/packaging/systemd/{unit}.service").read_text())
+    return re.findall(rf"(?m)^{key}=-?(.*)", text)
+
+
 class Setup(Deployment):
+    async def systemctl(self, name, units):
+        """No systemd runs here, so this runs the commands of the units. The timer waits for the night."""
+        folder = self.folder / f"machine-{name}/lib"
+        for unit in (it for it in units if not it.endswith(".timer")):
+            commands = settings_of(unit, "ExecStart") + settings_of(unit, "ExecStartPost")
+            if settings_of(unit, "Type") != ["oneshot"]:
+                self.spawn(name, *commands, folder)
+                continue
+            (variables,), (file,) = settings_of(unit, "Environment"), settings_of(unit, "EnvironmentFile")
+            script = f"set -ae; {variables}; . {file}; " + "; ".join(commands).replace("$$", "$").replace("%%", "%")
+            await self.output(f"sh -c {shlex.quote(script)}", folder=folder)
+
+    async def follow_on(self, name, block):
+        for line in block.splitlines():
+            if line.startswith("systemctl"):
+                await self.systemctl(name, [word for word in line.split() if word.startswith("meridian")])
+            else:
+                await self.output(f"sh -c {shlex.quote(line)}", folder=self.folder / f"machine-{name}/copied")
+
     async def test_the_page_leads_from_nothing_to_production(self):
         require("postgresql", "haproxy")
-        script = re.search(r"```sh\n(.*?)```", (TESTS.parent / "docs/start/production.md").read_text(), re.S)[1]
+        script = on_one_machine((TESTS.parent / "docs/start/production.md").read_text())
         for name, port in zip("ab", free_ports(self.cleanup, 2), strict=True):
             (folder := self.folder / f"postgres-{name}").mkdir()
             postgres(self.cleanup, folder, port, "secret")
@@ -26,13 +59,16 @@ class Setup(Deployment):
             await self.eventually("PostgreSQL", lambda url=url: self.output(f"psql -c 'SELECT 1' {url}"))
             script = re.sub(rf"postgres://\S*db.{name}.example[^\s']*", url, script)
         script = re.sub(r"(\w)=\1\.example:\d+", lambda found: self.place(found[1]), script).replace("\\\n", "")
-        init, *starts, check = [line.partition("#")[::2] for line in script.splitlines()]
-        self.assertEqual(len(starts), 4, "three places and the proxy")
+        init, region, witness, clients, backup = re.findall(r"```sh\n(.*?)```", script, re.S)
 
-        await self.output(f"{init[0]} --listen {self.proxy}")
-        for line, comment in starts:
-            folder = self.folder / comment.split()[1].rstrip(",")
-            self.spawn(folder.name, line, folder)
+        await self.output(f"{init} --listen {self.proxy}")
+        for name, block in [("b", region), ("w", witness), ("a", region)]:
+            for folder in "etc", "lib", "backups":
+                (self.folder / f"machine-{name}" / folder).mkdir(parents=True)
+            shutil.copytree(self.folder / "prod" / name, self.folder / f"machine-{name}/copied")
+            await self.follow_on(name, block)
+        proxy, check = [line.partition("#")[::2] for line in clients.splitlines()]
+        self.spawn("application", proxy[0], self.folder / proxy[1].split()[1].rstrip(","))
         operator = self.folder / check[1].split()[1]
         await self.eventually("the set-up", lambda: self.output(f"{check[0]} --exit-code", folder=operator))
         refused = await self.command(
@@ -51,6 +87,14 @@ class Setup(Deployment):
         self.assertRegex(await self.output("meridian policy"), r"shop +automatic .* remote \(replica: b\)")
         self.assertIn("Nobody polls task queue q.", await self.output("meridian workflow pending -w one"))
         self.assertRegex(await self.output("meridian workflow top"), r"The database has \d+ .iB")
+        self.assertEqual((await self.page("w", "/metrics", is_metrics=True))[0], 200)
+
+        (stale := self.folder / "machine-a/backups/20200101T030000Z.db").touch()
+        os.utime(stale, (0, 0))
+        await self.follow_on("a", backup)
+        (taken,) = stale.parent.iterdir()
+        self.assertNotEqual(taken, stale)
+        await self.output(f"meridian store check {taken}")
 
     def check_rights_of_application(self, deployment):
         methods = rights.methods(deployment / "application", self.ports["a"][0])
@@ -87,8 +131,8 @@ class Setup(Deployment):
         self.assertEqual([path.name for path in self.folder.rglob("*")], ["w"])
         (self.folder / "w").rmdir()
         await self.output(f"{self.init_line()} --store a=mysql://me:hunter2@db/meridian?ssl-mode=REQUIRED")
-        secrets = [path for path in self.folder.glob("*/*") if re.search("PRIVATE KEY|hunter2", path.read_text())]
-        self.assertEqual([path.stat().st_mode & 0o777 for path in secrets], [0o600] * 9, secrets)
+        secrets = [path for path in self.folder.rglob("*.*") if re.search("PRIVATE KEY|hunter2", path.read_text())]
+        self.assertEqual([path.stat().st_mode & 0o777 for path in secrets], [0o600] * 10, secrets)
         validated = await self.command("meridian validate-config cluster.yaml", folder=self.folder / "a")
         self.assertEqual((validated.returncode, validated.stderr), (0, ""))
 

@@ -54,14 +54,20 @@ class Units(unittest.TestCase):
         (units / "meridian@.service").rename(units / "meridian@history.service")
         (self.folder / "usr/bin").mkdir(parents=True)
         shutil.copy(meridian(), self.folder / "usr/bin/meridian")
-        for unit in ["meridian.service", "meridian@history.service", "meridian-witness.service"]:
+        for program in "sh", "find":
+            shutil.copy(shutil.which(program), self.folder / "usr/bin")
+        for unit in [
+            "meridian.service",
+            "meridian@history.service",
+            "meridian-witness.service",
+            "meridian-backup.service",
+        ]:
             said = run(tool("systemd-analyze"), "verify", "--man=no", f"--root={self.folder}", unit)
             self.assertEqual(said, "")
             limit = f"--threshold={round(EXPOSED * 10)}"
             run(tool("systemd-analyze"), "security", "--offline=yes", "--no-pager", limit, units / unit)
-        self.assertEqual(
-            run(tool("systemd-analyze"), "verify", "--man=no", f"--root={self.folder}", "meridian.socket"), ""
-        )
+        for unit in ["meridian.socket", "meridian-backup.timer"]:
+            self.assertEqual(run(tool("systemd-analyze"), "verify", "--man=no", f"--root={self.folder}", unit), "")
 
     def activated(self, cluster, port):
         """Start a server as systemd does: with the port as its fourth file, and a socket to say that it is ready."""

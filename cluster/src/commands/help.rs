@@ -11,7 +11,7 @@ const GROUPS: [(&str, &[&str]); 9] = [
     ("Prepare for an outage", &["policy", "apply", "group", "quorum", "drill"]),
     ("Prevent and undo mistakes", &["protect", "unprotect", "namespace", "hold", "rewind", "import-backup"]),
     ("Set up and run", &["init", "validate-config", "server", "witness", "proxy-config"]),
-    ("Maintain", &["cluster", "upgrade", "schema", "store", "visibility"]),
+    ("Maintain", &["certificates", "extend", "cluster", "upgrade", "schema", "store", "visibility"]),
     ("Move from Temporal", &["migrate", "import"]),
     ("Develop and test", &["dev", "demo", "fault", "scenario", "simulate", "test"]),
     ("Other", &["completions", "help"]),

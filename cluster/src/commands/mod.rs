@@ -50,6 +50,11 @@ pub enum Command {
     Test(test::Test),
     /// Write the configuration and certificates of a new deployment: a folder for each place.
     Init(Box<cli::setup::Init>),
+    /// List, renew and issue the certificates in the folders that `init` wrote, or rotate their CA.
+    #[command(subcommand)]
+    Certificates(cli::setup::Certificates),
+    /// Prepare a further region or witness in the folders that `init` wrote.
+    Extend(Box<cli::setup::Extend>),
     /// Run a cluster, or some of its services, from a configuration file.
     Server(server::Server),
     /// Run a witness: a quorum member without a cluster.

@@ -1,9 +1,8 @@
-{% if sql.is_some() %}# Start it in this folder: meridian server --config cluster.yaml
-{% else %}# Start it in this folder: meridian witness --config witness.yaml
+{% if record.config_dir.as_os_str().is_empty() %}# Start it in this folder: {{ record.start_command(own.name.as_str()) }}
 {% endif %}log: {stdout: true, level: info}
 {% if let Some(sql) = sql %}persistence:
   defaultStore: default
-  numHistoryShards: {{ init.shards }}
+  numHistoryShards: {{ record.shards }}
   datastores:
     default:
       sql: {{ sql }}
@@ -18,22 +17,22 @@ clusterMetadata:
   clusterInformation:
     "{{ own.name }}":
       enabled: true
-      initialFailoverVersion: {{ number }}
+      initialFailoverVersion: {{ failover_version }}
       rpcAddress: "{{ own.address() }}"
       httpAddress: "{{ own.host }}:{{ own.http_port }}"
 dcRedirectionPolicy: {policy: all-apis-forwarding}
-dynamicConfigClient: {filepath: dynamic.yaml}
+dynamicConfigClient: {filepath: {{ record.path("dynamic.yaml") }}}
 # The same in every cluster. The servers apply each entry once, and again if it changes.
 deployment:
   createSchema: true
   clusters:
-{% for place in init.regions %}    - {name: "{{ place.name }}", address: "{{ place.address() }}"}
+{% for place in record.regions %}    - {name: "{{ place.name }}", address: "{{ place.address() }}"}
 {% endfor %}  witnesses:
-{% for place in init.witnesses %}    - {name: "{{ place.name }}", address: "{{ place.address() }}"}
-{% endfor %}  retention: {{ reports::time::format_option(*init.retention) }}
-{% if init.protect %}  protectNamespaces: true
+{% for place in record.witnesses %}    - {name: "{{ place.name }}", address: "{{ place.address() }}"}
+{% endfor %}  retention: {{ reports::time::format_option(record.retention()) }}
+{% if record.protect %}  protectNamespaces: true
 {% endif %}  policies:
-{% for namespace in init.namespaces %}    {{ self::quoted(namespace) }}: {{ init.policy() }}
+{% for namespace in record.namespaces %}    {{ self::quoted(namespace) }}: {{ record.policy }}
 {% endfor %}{% else %}witness:
   name: "{{ own.name }}"
   rpcAddress: "{{ own.address() }}"
@@ -42,23 +41,20 @@ deployment:
   file: witness.db
   # Only these may call the witness, and the members that the quorum adds later.
   members:
-{% for place in init.places() %}{% if place.name != own.name %}    - "{{ place.name }}"
+{% for place in record.places() %}{% if place.name != own.name %}    - "{{ place.name }}"
 {% endif %}{% endfor %}{% endif %}global:
-{% if sql.is_some() %}  metrics:
+{% if let Some(metrics) = metrics %}  metrics:
     prometheus: {listenAddress: "{{ metrics }}"}
-{% if init.authorization %}  authorization:
+{% endif %}{% if sql.is_some() %}{% if record.authorization %}  authorization:
     authorizer: default
     claimMapper: default
     # Clusters and witnesses need no entry: they are known by their names.
     certificatePermissions:
       operator: ["temporal-system:admin"]
       application:
-{% for permission in init.application_permissions() %}        - {{ self::quoted(permission) }}
+{% for permission in record.application_permissions() %}        - {{ self::quoted(permission) }}
 {% endfor %}{% endif %}{% endif %}  tls:
     frontend:
-      server: {certFile: tls.crt, keyFile: tls.key, clientCaFiles: [ca.crt], requireClientAuth: true}
+      server: {certFile: {{ record.path("tls.crt") }}, keyFile: {{ record.path("tls.key") }}, clientCaFiles: [{{ record.path("ca.crt") }}], requireClientAuth: true}
     remoteClusters:
-{% for place in init.places() %}{% if place.name != own.name %}      "{{ place.address() }}":
-        server: {certFile: tls.crt, keyFile: tls.key}
-        client: {rootCaFiles: [ca.crt], serverName: "{{ place.name }}"}
-{% endif %}{% endfor %}
+{% for place in record.places() %}{% if place.name != own.name %}{{ record.tls_entry(place) }}{% endif %}{% endfor %}

@@ -1,103 +1,203 @@
-//! The certificate authority of a new deployment.
+//! `meridian certificates`: the certificates in the folders that `meridian init` wrote. No server is called.
 
-use std::{fs, path::Path, time::Duration};
+use std::{fmt, path::PathBuf, process::ExitCode, time::Duration};
 
 use os::Failed;
-use rcgen::{
-    BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
-    KeyUsagePurpose, PublicKeyData,
+use reports::{table::Table, text::Text, time};
+use serde::Serialize;
+
+use super::{
+    authority::Summary,
+    deployment::{AuthorityKey, Changes, Deployment},
+    files::{Folders, read},
+    record::{AUTHORITY, Client, Role, Rotation},
+    rotation::{COPY, RotationStage, due_command},
 };
-use x509_parser::{parse_x509_certificate, pem::parse_x509_pem};
+use crate::{CommandResult, Output};
 
-pub(super) struct Authority {
-    issuer: Issuer<'static, KeyPair>,
-    /// As PEM.
-    pub(super) certificate: String,
+/// Commands for the certificates of a deployment.
+#[derive(Debug, clap::Subcommand)]
+pub enum Certificates {
+    /// Show when the certificates in the folders and their CA expire.
+    List(ListCertificates),
+    /// Issue the certificates again, for two more years.
+    Renew(Renew),
+    /// Write a folder with a certificate and a profile for a further application or operator.
+    Issue(Issue),
+    /// Replace the CA without an outage, in three stages.
+    #[command(subcommand)]
+    RotateCa(RotationStage),
 }
 
-/// A certificate and its private key, as PEM.
-pub(super) struct Identity {
-    pub(super) certificate: String,
-    pub(super) key: String,
+/// Options for listing certificates.
+#[derive(Debug, clap::Args)]
+pub struct ListCertificates {
+    /// The folder of `meridian init`.
+    folder: PathBuf,
+    /// Exit with 1 if a certificate expires within this time, or is missing.
+    #[arg(long, value_name = "TIME", value_parser = time::parse)]
+    valid_for: Option<Duration>,
 }
 
-impl Authority {
-    pub(super) fn generate() -> Result<Self, Failed> {
-        let (mut params, key) =
-            (params("Meridian CA", Vec::new(), AUTHORITY_VALIDITY)?, KeyPair::generate().map_err(failed)?);
-        params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
-        params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-        let certificate = params.self_signed(&key).map_err(failed)?.pem();
-        Ok(Self { issuer: Issuer::new(params, key), certificate })
-    }
+/// Options for renewing certificates.
+#[derive(Debug, clap::Args)]
+pub struct Renew {
+    /// The folder of `meridian init`.
+    folder: PathBuf,
+    /// The regions, witnesses, applications and operators. [default: all]
+    #[arg(value_name = "NAME")]
+    names: Vec<String>,
+    /// Replace the private keys too.
+    #[arg(long)]
+    new_keys: bool,
+    #[command(flatten)]
+    key: AuthorityKey,
+}
 
-    pub(super) fn load(certificate: &Path, key: &Path) -> Result<Self, Failed> {
-        let read = |option, path: &Path| {
-            let text = fs::read(path)
-                .map_err(|it| it.to_string())
-                .and_then(|it| config::decode_text(it).map_err(|it| it.to_string()));
-            text.map_err(|error| Failed(format!("{option} {}: {error}", path.display())))
+/// Options for a further certificate.
+#[derive(Debug, clap::Args)]
+pub struct Issue {
+    /// The folder of `meridian init`.
+    folder: PathBuf,
+    /// The name of the certificate and of its folder.
+    name: String,
+    /// Whose permissions the certificate has, if the deployment has authorization.
+    #[arg(long, value_enum)]
+    role: Role,
+    #[command(flatten)]
+    key: AuthorityKey,
+}
+
+#[derive(Serialize)]
+struct Listed {
+    certificates: Vec<Row>,
+    /// The command with which a rotation of the CA continues.
+    rotation: Option<String>,
+}
+
+#[derive(Serialize)]
+struct Row {
+    name: String,
+    kind: &'static str,
+    /// `None` if the folder has no certificate.
+    expires: Option<String>,
+    issuer: Option<Text>,
+    is_expiring: bool,
+}
+
+impl Certificates {
+    /// Run the subcommand.
+    ///
+    /// # Errors
+    ///
+    /// [`Failed`]. Each file is either replaced or unchanged, and the command can be run again.
+    pub fn run(&self, output: Output) -> Result<ExitCode, Failed> {
+        let changes = match self {
+            Self::List(command) => return command.run(output),
+            Self::Renew(command) => command.run(),
+            Self::Issue(command) => command.run(),
+            Self::RotateCa(stage) => stage.run(),
         };
-        let key = KeyPair::from_pem(&read("--ca-key", key)?)
-            .map_err(|_| Failed("--ca-key is not an unencrypted private key in PEM".into()))?;
-        let (certificate, invalid) =
-            (read("--ca-cert", certificate)?, |problem| Failed(format!("--ca-cert {problem}")));
-        // The file is copied to every place.
-        if certificate.contains("PRIVATE KEY") {
-            return Err(invalid("has a private key; give that in a file of its own"));
-        }
-        let (_, pem) = parse_x509_pem(certificate.as_bytes()).map_err(|_| invalid("is not in PEM"))?;
-        let parsed = pem.parse_x509().map_err(|_| invalid("is not a certificate"))?;
-        if !parsed.is_ca() || !parsed.validity().is_valid() {
-            return Err(invalid("is not the certificate of a CA, or is not valid today"));
-        }
-        if parsed.public_key().subject_public_key.as_ref() != key.der_bytes() {
-            return Err(invalid("does not belong to --ca-key"));
-        }
-        let issuer = Issuer::from_ca_cert_pem(&certificate, key).map_err(failed)?;
-        let trial = params("trial", Vec::new(), VALIDITY)?.signed_by(issuer.key(), &issuer).map_err(failed)?;
-        if !parse_x509_certificate(trial.der()).is_ok_and(|(_, it)| it.issuer().as_raw() == parsed.subject().as_raw()) {
-            return Err(invalid("has a subject that repeats an attribute, which is not supported"));
-        }
-        Ok(Self { issuer, certificate })
-    }
-
-    pub(super) fn key(&self) -> String {
-        self.issuer.key().serialize_pem()
-    }
-
-    /// A client certificate. With host names, it is also one for a server.
-    pub(super) fn issue(&self, name: &str, hosts: Vec<String>) -> Result<Identity, Failed> {
-        let usages = [ExtendedKeyUsagePurpose::ClientAuth]
-            .into_iter()
-            .chain((!hosts.is_empty()).then_some(ExtendedKeyUsagePurpose::ServerAuth));
-        let (mut params, key) = (params(name, hosts, VALIDITY)?, KeyPair::generate().map_err(failed)?);
-        params.extended_key_usages = usages.collect();
-        params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
-        params.use_authority_key_identifier_extension = true;
-        Ok(Identity {
-            certificate: params.signed_by(&key, &self.issuer).map_err(failed)?.pem(),
-            key: key.serialize_pem(),
-        })
+        changes?.write(output).map(|()| ExitCode::SUCCESS)
     }
 }
 
-fn params(name: &str, hosts: Vec<String>, validity: Duration) -> Result<CertificateParams, Failed> {
-    let mut params = CertificateParams::new(hosts).map_err(failed)?;
-    params.distinguished_name = DistinguishedName::new();
-    params.distinguished_name.push(DnType::CommonName, name);
-    let now = rcgen::date_time_ymd(1970, 1, 1) + Duration::from_secs(os::wall_clock().seconds().unsigned_abs());
-    (params.not_before, params.not_after) = (now - CLOCK_SKEW, now + validity);
-    Ok(params)
+impl ListCertificates {
+    fn run(&self, output: Output) -> Result<ExitCode, Failed> {
+        let deployment = Deployment::open(&self.folder)?;
+        let record = &deployment.record;
+        let row = |name: &str, kind, certificate: Option<&str>| {
+            let summary = certificate.and_then(Summary::of);
+            let left = summary.as_ref().map_or(Duration::ZERO, |it| it.expires.since(os::wall_clock()));
+            Row {
+                name: name.into(),
+                kind,
+                expires: summary.as_ref().map(|it| time::format_timestamp(it.expires)),
+                issuer: summary.map(|it| it.issuer.as_str().into()),
+                is_expiring: left <= self.valid_for.unwrap_or_default(),
+            }
+        };
+        let mut certificates = vec![row(AUTHORITY, "CA", Some(&record.authority))];
+        certificates.extend(record.rotation.as_ref().map(|rotation| match rotation {
+            Rotation::Trusted { next } => row(AUTHORITY, "next CA", Some(next)),
+            Rotation::Reissued { previous } => row(AUTHORITY, "previous CA", Some(previous)),
+        }));
+        for name in record.holders() {
+            let kind = match record.clients.iter().find(|it| it.name == name).map(|it| it.role) {
+                Some(Role::Application) => "application",
+                Some(Role::Operator) => "operator",
+                Some(Role::Custom) => "custom",
+                None if record.is_region(name) => "region",
+                None => "witness",
+            };
+            certificates.push(row(name, kind, read(&deployment.root.join(name).join("tls.crt")).ok().as_deref()));
+        }
+        let has_failed = self.valid_for.is_some() && certificates.iter().any(|it| it.is_expiring);
+        Listed { certificates, rotation: record.rotation.as_ref().map(|_| due_command(&deployment)) }.write(output)?;
+        Ok(if has_failed { ExitCode::FAILURE } else { ExitCode::SUCCESS })
+    }
 }
 
-#[allow(clippy::needless_pass_by_value, reason = "it is passed to map_err")]
-fn failed(error: rcgen::Error) -> Failed {
-    Failed(format!("cannot create a certificate: {error}"))
+impl Renew {
+    fn run(&self) -> Result<Changes, Failed> {
+        let (deployment, mut folders) = (Deployment::open(&self.folder)?, Folders::default());
+        let all = Vec::from_iter(deployment.record.holders());
+        if let Some(unknown) = self.names.iter().find(|it| !all.contains(&it.as_str())) {
+            return Err(Failed(format!("there is no certificate {unknown:?}; there are {}", all.join(", "))));
+        }
+        let authority = deployment.authority(&self.key)?;
+        for name in all.iter().filter(|name| self.names.is_empty() || self.names.iter().any(|it| it == *name)) {
+            deployment.renew(&mut folders, &authority, name, self.new_keys)?;
+        }
+        deployment.save(folders, [COPY.into()].into_iter().chain(authority.warning()).collect())
+    }
 }
 
-const AUTHORITY_VALIDITY: Duration = Duration::from_secs(3_650 * 86_400);
+impl Issue {
+    fn run(&self) -> Result<Changes, Failed> {
+        let Self { folder, name, role, key } = self;
+        let (mut deployment, mut folders) = (Deployment::open(folder)?, Folders::default());
+        if deployment.record.holders().any(|it| it == name) {
+            return Err(Failed(format!("{name} has a certificate; `meridian certificates renew` replaces it")));
+        }
+        deployment.record.clients.push(Client { name: name.clone(), role: *role });
+        deployment.record.check().map_err(Failed)?;
+        deployment.require_new(name)?;
+        let authority = deployment.authority(key)?;
+        deployment.renew(&mut folders, &authority, name, true)?;
+        if *role != Role::Operator {
+            deployment.record.add_proxies(&mut folders, name);
+        }
+        let next = match (deployment.record.authorization, role) {
+            (false, _) => {
+                "The deployment was set up without --authorization, so the certificate may do everything.".into()
+            }
+            (true, Role::Custom) => {
+                format!("Add {name} to certificatePermissions in each region, and restart the regions.")
+            }
+            (true, _) => "The servers accept the certificate as they are.".into(),
+        };
+        deployment.save(folders, [next].into_iter().chain(authority.warning()).collect())
+    }
+}
 
-/// Apple's systems refuse server certificates of more than 825 days.
-const VALIDITY: Duration = Duration::from_secs(730 * 86_400);
-const CLOCK_SKEW: Duration = Duration::from_secs(3_600);
+impl fmt::Display for Listed {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut table = Table::new(&["NAME", "KIND", "EXPIRES", "ISSUER"]);
+        for Row { name, kind, expires, issuer, is_expiring } in &self.certificates {
+            let expires = match expires {
+                Some(time) if *is_expiring => format!("{time} (replace it)"),
+                Some(time) => time.clone(),
+                None => "missing".into(),
+            };
+            table.row([
+                name.clone(),
+                (*kind).into(),
+                expires,
+                issuer.as_ref().map(Text::to_string).unwrap_or_default(),
+            ]);
+        }
+        write!(f, "{table}")?;
+        self.rotation.iter().try_for_each(|command| writeln!(f, "\nThe rotation of the CA continues with: {command}"))
+    }
+}

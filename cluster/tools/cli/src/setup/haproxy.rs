@@ -4,18 +4,19 @@ use std::net::SocketAddr;
 
 use askama::Template;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use serde::{Deserialize, Serialize};
 
 use super::place::Place;
 
 /// The options of the proxy itself.
-#[derive(Clone, Debug, clap::Args)]
+#[derive(Clone, Debug, Deserialize, Serialize, clap::Args)]
 pub(super) struct ProxyOptions {
     /// The address that applications connect to.
     #[arg(long, value_name = "IP:PORT", default_value = "127.0.0.1:7200")]
     pub(super) listen: SocketAddr,
     /// Have the proxy resolve host names only at its start. Otherwise it follows changes, and keeps the last address of a name that DNS does not know.
     #[arg(long)]
-    resolve_once: bool,
+    pub(super) resolve_once: bool,
 }
 
 #[derive(Template)]

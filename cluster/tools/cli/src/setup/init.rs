@@ -1,24 +1,24 @@
 //! `meridian init`: a folder for each place of a new deployment.
 
-use std::{collections::BTreeSet, fmt, net::SocketAddr, path::PathBuf, time::Duration};
+use std::{collections::BTreeSet, fmt, path::PathBuf, time::Duration};
 
-use askama::Template;
 use clap::ValueEnum;
 use os::Failed;
 use reports::{table::Table, time};
 use serde::Serialize;
-use serde_json::Value;
 
 use super::{
-    certificates::{Authority, Identity},
+    authority::Authority,
+    contents::NewRegion,
     files::Folders,
     haproxy::ProxyOptions,
-    place::{Place, is_label},
-    stores::sql_section,
+    place::Place,
+    record::{APPLICATION, AUTHORITY, Client, OPERATOR, Record},
 };
 use crate::{
     CommandResult, Output,
     policy::{Detection, Durability},
+    write_note,
 };
 
 /// Write the configuration and certificates of a new deployment: a folder for each place. Started from them in any order, the
@@ -31,10 +31,10 @@ pub struct Init {
     /// the first. Its HTTP and metrics ports are PORT + 10 and PORT + 20, unless they follow after commas.
     #[arg(long = "region", value_name = "NAME=HOST:PORT", value_parser = Place::parse, required = true)]
     regions: Vec<Place>,
-    /// A witness at another site. Two regions need one to fail over automatically.
+    /// A witness at another site. Two regions need one to fail over automatically. Its metrics port is PORT + 20, if that is free.
     #[arg(long = "witness", value_name = "NAME=HOST:PORT", value_parser = Place::parse)]
     witnesses: Vec<Place>,
-    /// The database of a region: a postgres:// or mysql:// URL, or a SQLite file. [default: meridian.db in its folder]
+    /// The database of a region: a postgres:// or mysql:// URL, or a SQLite file. [default: meridian.db in its working directory]
     #[arg(long = "store", value_name = "NAME=URL")]
     stores: Vec<String>,
     /// A namespace that all regions have. May be repeated.
@@ -62,6 +62,10 @@ pub struct Init {
     /// The number of shards of each cluster.
     #[arg(long, value_name = "N", default_value_t = 16)]
     shards: u32,
+    /// The folder on each machine to which a server's files are copied: /etc/meridian for the systemd units. [default: the
+    /// server's working directory]
+    #[arg(long, value_name = "DIR")]
+    config_dir: Option<String>,
     /// Issue the certificates with this CA, in place of a new one.
     #[arg(long, value_name = "FILE", requires = "ca_key")]
     ca_cert: Option<PathBuf>,
@@ -70,17 +74,6 @@ pub struct Init {
     ca_key: Option<PathBuf>,
     #[command(flatten)]
     proxy: ProxyOptions,
-}
-
-#[derive(Template)]
-#[template(path = "place.yaml", escape = "none")]
-struct PlaceFile<'a> {
-    init: &'a Init,
-    own: &'a Place,
-    number: usize,
-    /// `None` for a witness.
-    sql: Option<Value>,
-    metrics: SocketAddr,
 }
 
 #[derive(Serialize)]
@@ -106,21 +99,21 @@ impl Init {
         let (mut folders, mut steps) = (Folders::default(), Vec::<(&str, String)>::new());
         let authority = match self.ca_cert.as_ref().zip(self.ca_key.as_ref()) {
             Some((certificate, key)) => Authority::load(certificate, key)?,
-            None => Authority::generate()?,
+            None => Authority::generate("Meridian CA")?,
         };
-        for (index, place) in self.places().enumerate() {
-            steps.push((&place.name, self.add_place(&mut folders, &authority, place, index)?.into()));
+        let record = self.record(&authority);
+        record.check().map_err(Failed)?;
+        for (place, failover_version) in record.places().zip(1..) {
+            let store = self.stores.iter().find_map(|it| it.strip_prefix(&format!("{}=", place.name)));
+            let region = record.is_region(&place.name).then_some(NewRegion { store, failover_version });
+            record.add_configuration(&mut folders, place, region.as_ref())?;
+            steps.push((&place.name, record.start_command(&place.name)));
         }
-
-        let addresses = Vec::from_iter(self.regions.iter().map(|it| (it.name.as_str(), it.address())));
-        let all = Vec::from_iter(self.regions.iter().map(Place::address)).join(",");
-        self.add_client(&mut folders, &authority, OPERATOR, &[vec![("default", all)], addresses].concat())?;
-        self.add_client(&mut folders, &authority, APPLICATION, &[("default", self.proxy.listen.to_string())])?;
-        for nearest in &self.regions {
-            let mut order = Vec::from_iter(&self.regions);
-            order.sort_by_key(|it| it.name != nearest.name);
-            folders.add(APPLICATION, &format!("haproxy-{}.cfg", nearest.name), &self.proxy.render(&order, None));
+        for name in record.holders() {
+            record.add_identity(&mut folders, name, &record.issue(&authority, name, None)?);
         }
+        record.add_proxies(&mut folders, APPLICATION);
+        record.add_itself(&mut folders);
         steps.push((APPLICATION, format!("haproxy -f haproxy-REGION.cfg, and connect to {}", self.proxy.listen)));
         steps.push((OPERATOR, "meridian status --config-file temporal.toml".into()));
         if self.ca_key.is_none() {
@@ -130,6 +123,7 @@ impl Init {
         }
 
         folders.write(&self.folder)?;
+        authority.warning().iter().for_each(|warning| write_note(&format!("meridian: {warning}")));
         let folders =
             steps.into_iter().map(|(name, next)| Folder { path: self.folder.join(name).display().to_string(), next });
         Written { folders: folders.collect(), automatic_failover: self.has_quorum() }.write(output)
@@ -146,26 +140,6 @@ impl Init {
         if self.retention < MIN_RETENTION {
             return Err("--retention must be at least 1d".into());
         }
-        let mut names = BTreeSet::from(RESERVED.map(String::from));
-        let mut sockets = BTreeSet::new();
-        for (index, place @ Place { name, host, .. }) in self.places().enumerate() {
-            let (option, ports) = if index < self.regions.len() { ("--region", 3) } else { ("--witness", 1) };
-            if !is_label(name) || !name.starts_with(|it: char| it.is_ascii_alphabetic()) {
-                return Err(format!(
-                    "{option} {name:?}: a name begins with a letter, and has up to 63 letters, digits, - and _"
-                ));
-            }
-            if !names.insert(name.to_lowercase()) {
-                return Err(format!("{option} {name}: the name is given twice, or is one of {}", RESERVED.join(", ")));
-            }
-            if let Some(port) = [place.port, place.http_port, place.metrics_port]
-                .into_iter()
-                .take(ports)
-                .find(|it| !sockets.insert((host, *it)))
-            {
-                return Err(format!("{option} {name}: port {port} of {host} is used twice"));
-            }
-        }
         let mut unassigned = BTreeSet::from_iter(self.regions.iter().map(|it| it.name.as_str()));
         let mut urls = BTreeSet::new();
         let mut is_valid =
@@ -178,76 +152,27 @@ impl Init {
         }
     }
 
-    /// Returns the command that starts the place.
-    fn add_place(
-        &self,
-        folders: &mut Folders,
-        authority: &Authority,
-        own: &Place,
-        index: usize,
-    ) -> Result<&'static str, Failed> {
-        let (name, is_region) = (&own.name, index < self.regions.len());
-        let store = self.stores.iter().find_map(|it| it.strip_prefix(&format!("{name}="))).unwrap_or("meridian.db");
-        let sql = is_region
-            .then(|| sql_section(store))
-            .transpose()
-            .map_err(|why| Failed(format!("--store {name}: {why}")))?;
-        let file =
-            PlaceFile { init: self, own, number: index + 1, sql, metrics: (own.bind_ip(), own.metrics_port).into() };
-        let text = file.render().expect("the template renders plain data");
-        let problems = if is_region { config::parse(&text, None).err() } else { config::parse_witness(&text).err() };
-        if let Some(problem) = problems.iter().flatten().next() {
-            return Err(Failed(format!("the configuration of {name} would be invalid: {problem}")));
+    fn record(&self, authority: &Authority) -> Record {
+        Record {
+            regions: self.regions.clone(),
+            witnesses: self.witnesses.clone(),
+            clients: Client::initial(),
+            last_failover_version: i64::try_from(self.regions.len()).unwrap_or(i64::MAX),
+            namespaces: self.namespaces.clone(),
+            policy: self.policy(),
+            retention_seconds: self.retention.as_secs(),
+            protect: self.protect,
+            authorization: self.authorization,
+            shards: self.shards,
+            config_dir: self.config_dir.clone().unwrap_or_default().into(),
+            proxy: self.proxy.clone(),
+            authority: authority.certificate.clone(),
+            rotation: None,
         }
-
-        let mut hosts = BTreeSet::from([name.clone(), own.host.trim_matches(['[', ']']).into()]);
-        if is_region {
-            // Behind the proxy, an application does not know which cluster it has reached.
-            hosts.extend([SERVER_NAME.into(), "localhost".into(), self.proxy.listen.ip().to_string()]);
-        }
-        add_identity(folders, name, authority, &authority.issue(name, hosts.into_iter().collect())?);
-        if !is_region {
-            folders.add(name, "witness.yaml", &text);
-            return Ok("meridian witness --config witness.yaml");
-        }
-        folders.add_secret(name, "cluster.yaml", &text);
-        folders.add(name, "dynamic.yaml", DYNAMIC);
-        Ok("meridian server --config cluster.yaml")
-    }
-
-    /// The profiles have their certificates inline, so that they work from any folder.
-    fn add_client(
-        &self,
-        folders: &mut Folders,
-        authority: &Authority,
-        name: &str,
-        profiles: &[(&str, String)],
-    ) -> Result<(), Failed> {
-        let identity = authority.issue(name, Vec::new())?;
-        let [namespace, ca, certificate, key] =
-            [&self.namespaces[0], &authority.certificate, &identity.certificate, &identity.key].map(|it| quoted(it));
-        let profile = |(profile, address): &(&str, String)| {
-            format!(
-                "[profile.{profile}]\naddress = \"{address}\"\nnamespace = {namespace}\n\n\
-                 [profile.{profile}.tls]\nserver_name = \"{SERVER_NAME}\"\nserver_ca_cert_data = {ca}\n\
-                 client_cert_data = {certificate}\nclient_key_data = {key}\n"
-            )
-        };
-        folders.add_secret(name, "temporal.toml", &Vec::from_iter(profiles.iter().map(profile)).join("\n"));
-        add_identity(folders, name, authority, &identity);
-        Ok(())
-    }
-
-    fn places(&self) -> impl Iterator<Item = &Place> {
-        self.regions.iter().chain(&self.witnesses)
-    }
-
-    fn application_permissions(&self) -> Vec<String> {
-        self.namespaces.iter().map(|namespace| format!("{namespace}:application")).collect()
     }
 
     fn has_quorum(&self) -> bool {
-        3 <= self.places().count()
+        3 <= self.regions.len() + self.witnesses.len()
     }
 
     fn policy(&self) -> String {
@@ -259,17 +184,6 @@ impl Init {
         };
         format!("{{mode: {mode}, retryActivities: {}}}", self.retry_activities)
     }
-}
-
-fn add_identity(folders: &mut Folders, folder: &str, authority: &Authority, identity: &Identity) {
-    folders.add(folder, "ca.crt", &authority.certificate);
-    folders.add(folder, "tls.crt", &identity.certificate);
-    folders.add_secret(folder, "tls.key", &identity.key);
-}
-
-/// A string in YAML or TOML.
-fn quoted(text: &str) -> String {
-    Value::from(text).to_string()
 }
 
 fn word(value: &impl ValueEnum) -> String {
@@ -289,19 +203,4 @@ impl fmt::Display for Written {
     }
 }
 
-const APPLICATION: &str = "application";
-const OPERATOR: &str = "operator";
-const AUTHORITY: &str = "ca";
-
-/// The name that the certificates of all clusters have.
-const SERVER_NAME: &str = "meridian";
-
-/// The names of other folders, certificates and profiles.
-const RESERVED: [&str; 6] = [APPLICATION, OPERATOR, AUTHORITY, SERVER_NAME, "default", "localhost"];
-
 const MIN_RETENTION: Duration = Duration::from_secs(86_400);
-
-const DYNAMIC: &str = "\
-# Changes take effect without a restart, except for this one. It returns clients to the nearest cluster after an outage.
-frontend.keepAliveMaxConnectionAge: [{value: 5m}]
-";

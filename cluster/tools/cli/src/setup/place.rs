@@ -2,7 +2,11 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-#[derive(Clone, Debug)]
+use serde::{Deserialize, Serialize};
+
+/// The record has it in the form of the command line.
+#[derive(Clone, Debug, Deserialize, Serialize)]
+#[serde(try_from = "String", into = "String")]
 pub(super) struct Place {
     pub(super) name: String,
     /// An IPv6 address is in brackets.
@@ -37,6 +41,10 @@ impl Place {
         }
     }
 
+    pub(super) fn shares_host_with(&self, other: &Self) -> bool {
+        self.host == other.host || (self.ip().is_some() && self.ip() == other.ip())
+    }
+
     /// The address to listen on. The host's own may belong to a load balancer.
     pub(super) fn bind_ip(&self) -> IpAddr {
         match self.ip() {
@@ -44,6 +52,20 @@ impl Place {
             Some(IpAddr::V6(_)) => Ipv6Addr::UNSPECIFIED.into(),
             _ => Ipv4Addr::UNSPECIFIED.into(),
         }
+    }
+}
+
+impl TryFrom<String> for Place {
+    type Error = String;
+
+    fn try_from(text: String) -> Result<Self, String> {
+        Self::parse(&text)
+    }
+}
+
+impl From<Place> for String {
+    fn from(Place { name, host, port, http_port, metrics_port }: Place) -> Self {
+        format!("{name}={host}:{port},{http_port},{metrics_port}")
     }
 }
 
