@@ -5,6 +5,7 @@ machine's /usr, the programs of its image and its volumes, and runs as the pod's
 and environment are used exactly as they are rendered. A Service leads to the first pod that it selects.
 """
 
+import base64
 import contextlib
 import os
 import shlex
@@ -72,6 +73,9 @@ class Place:
         """As `helm upgrade --install`. It waits for hooks only."""
         of = {kind: [read for read in objects if read["kind"] == kind] for kind in ["ConfigMap", "Service"]}
         workloads = {read["metadata"]["name"]: read for read in objects if read["kind"] in ("Deployment", "Job")}
+        for secret in (read for read in objects if read["kind"] == "Secret"):
+            files = {file: base64.b64decode(data).decode() for file, data in secret["data"].items()}
+            self.secrets.setdefault(secret["metadata"]["name"], files)
         self.network.publish()
         for name, workload in list(workloads.items()):
             if "helm.sh/hook" in workload["metadata"].get("annotations", {}):
@@ -107,14 +111,9 @@ class Place:
         return [pod for pod in pods if component in (None, pod.labels["app.kubernetes.io/component"])]
 
     def call(self, *command, **options):
-        """What `meridian` or `temporal` prints in a pod of the frontend, with its certificate."""
-        pod, tls = [*self.pods("frontend"), *self.pods("server")][0], "/etc/meridian/tls/frontend"
+        """As `kubectl exec` in a pod of the frontend, which also has `temporal` here."""
+        pod = [*self.pods("frontend"), *self.pods("server")][0]
         container = {**pod.spec["containers"][0], "name": "tools", "image": "tools", "command": [*command], "args": []}
-        variables = {"ADDRESS": "127.0.0.1:7233"}
-        if any(mount["mountPath"] == tls for mount in container["volumeMounts"]):
-            variables |= {"TLS_CLIENT_CERT_PATH": f"{tls}/tls.crt", "TLS_CLIENT_KEY_PATH": f"{tls}/tls.key"}
-            variables |= {"TLS_SERVER_CA_CERT_PATH": f"{tls}/ca.crt", "TLS_SERVER_NAME": self.name}
-        container["env"] = [{"name": f"TEMPORAL_{name}", "value": value} for name, value in variables.items()]
         return run(*pod.command(container), env=pod.environment(container), **options)
 
 
@@ -190,6 +189,7 @@ class Pod:
                 target.mkdir(exist_ok=True)
             steps.append(["mount", "--rbind", source, target])
         words = container.get("command", ["entrypoint"]) + container.get("args", [])
+        words = [word.replace("$$", "$") for word in words]
         steps.append(["exec", "chroot", f"--userspec={self.user}:{self.user}", root, *words])
         script = " && ".join(shlex.join(map(str, step)) for step in steps)
         return [*self.within, "unshare", "--mount", "sh", "-c", script]

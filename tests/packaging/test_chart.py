@@ -24,6 +24,9 @@ ADDED = "monitoring.coreos.com/v1"
 # Sections of the values whose keys are those of Kubernetes, or are checked elsewhere.
 FOREIGN = {"affinity", "annotations", "nodeSelector", "podAnnotations", "podLabels", "resources"}
 FOREIGN |= {"authorization", "dynamicConfig", "policies"}
+FOREIGN |= {"additional", "additionalConfig", "archival", "namespaceDefaults", "securityContext"}
+FOREIGN |= {"additionalAnnotations", "additionalLabels", "extraAnnotations", "containerSecurityContext"}
+FOREIGN |= {"deploymentAnnotations", "deploymentLabels"}
 
 
 class Chart(unittest.TestCase):
@@ -92,6 +95,32 @@ class Chart(unittest.TestCase):
             self.assertEqual(len(config["tls"]["remoteClusters"]), peers)
             self.assertEqual(set(config["tls"]["remoteClusters"][address]), {"client", "server"})
 
+    def test_every_other_setting_reaches_the_server(self):
+        archival = {"history": {"state": "enabled", "enableRead": True, "provider": {"filestore": {}}}}
+        defaults = {"archival": {"history": {"state": "enabled", "URI": "file:///archive"}}}
+        additional = {"log": {"format": "text", "stdout": False}, "global": {"memoryLimitBytes": 2**32}}
+        additional["services"] = {"frontend": {"rpc": {"webUIURL": "https://${UI}/"}}}
+        values = {"archival": archival, "namespaceDefaults": defaults, "config": {"additional": additional}}
+        values["additionalEnv"] = [{"name": "UI", "value": "ui.example"}]
+        config = self.configured(rendered("--set", HOST, "--set-json", json.dumps({"server": values})), "frontend")
+        self.assertEqual((config["archival"], config["namespaceDefaults"]), (archival, defaults))
+        self.assertEqual(config["log"], {"format": "text", "stdout": False, "level": "info"})
+        self.assertEqual(config["global"]["memoryLimitBytes"], 2**32)
+        rpc = config["services"]["frontend"]["rpc"]
+        self.assertEqual((rpc["webUIURL"], rpc["grpcPort"]), ("https://ui.example/", 7233))
+
+    def test_the_server_and_the_job_run_the_password_command(self):
+        def objects(command):
+            return rendered("--set", HOST, "--set-json", f"{STORES}.default.sql.passwordCommand={json.dumps(command)}")
+
+        command = {"command": "echo", "args": ["a/b"], "timeout": "5s"}
+        sql = self.configured(objects(command), "history")["persistence"]["datastores"]["default"]["sql"]
+        self.assertEqual((sql["passwordCommand"], sql.get("password")), (command, None))
+        self.assertIn("schema setup postgres://temporal:a%2Fb@db:5432/temporal", self.prepared(objects(command)))
+        for program, said in [("false", "has failed"), ("true", "printed no password")]:
+            job = named(objects({"command": program}), "Job", "-schema")
+            self.assertIn(f"the password command {program} {said}", self.entered(job, "true", fails=True))
+
     def test_a_witness_needs_no_database(self):
         objects = rendered(*THREE, "currentCluster=witness")
         kinds = sorted(read["kind"] for read in objects)
@@ -100,6 +129,7 @@ class Chart(unittest.TestCase):
         file = self.folder / "witness.yaml"
         file.write_text(self.moved(named(objects, "ConfigMap", "-witness")["data"]["witness.yaml"]))
         run(meridian(), "validate-config", file)
+        self.assertEqual(yaml.safe_load(file.read_text())["witness"]["members"], ["east", "west"])
 
     def test_mysql_has_its_port_and_password(self):
         store = f"{STORES}.default.sql"
@@ -125,7 +155,7 @@ class Chart(unittest.TestCase):
         keyspace = "cassandra://me:ring%2Fpassword@one:9042,two:9042/temporal?datacenter=east&tls=true"
         self.assertIn(f"schema setup --replicas 3 {keyspace}", self.prepared(objects))
 
-    def entered(self, workload, program):
+    def entered(self, workload, program, **options):
         """What the entry point of a pod prints if `meridian` is this script. A secret's value is `NAME/KEY`."""
         (container,) = workload["spec"]["template"]["spec"]["containers"]
         environment = {"PATH": f"{self.folder}:{os.environ['PATH']}", "TMPDIR": str(self.folder)}
@@ -135,7 +165,7 @@ class Chart(unittest.TestCase):
             environment[variable["name"]] = self.moved(value)
         (self.folder / "meridian").write_text(f"#!/bin/sh\n{program}\n")
         (self.folder / "meridian").chmod(0o755)
-        return run(REPOSITORY / "deploy/container/entrypoint", *container.get("args", []), env=environment)
+        return run(REPOSITORY / "deploy/container/entrypoint", *container.get("args", []), env=environment, **options)
 
     def moved(self, text):
         return text.replace("/etc/meridian/", f"{self.folder}/")

@@ -16,12 +16,15 @@ from machine import tool
 
 from harness import free_ports, poll, run, start
 
-CONTROLLERS = "deployment,replicaset,job,serviceaccount,garbagecollector,pvc-protection"
+CONTROLLERS = "deployment,replicaset,job,serviceaccount,garbagecollector,pvc-protection,resourcequota"
 # The kinds of objects that the chart makes, directly or not, with their groups.
 KINDS = dict.fromkeys(["configmaps", "persistentvolumeclaims", "pods", "secrets", "services"], "api/v1")
 KINDS |= {"deployments": "apis/apps/v1", "jobs": "apis/batch/v1", "poddisruptionbudgets": "apis/policy/v1"}
-KINDS |= {"networkpolicies": "apis/networking.k8s.io/v1"}
+KINDS |= {"networkpolicies": "apis/networking.k8s.io/v1", "ingresses": "apis/networking.k8s.io/v1"}
 COMPONENT = "app.kubernetes.io/component"
+# What cert-manager and the Prometheus operator add to Kubernetes.
+ADDED = {"cert-manager.io": ["Certificate", "Issuer"], "monitoring.coreos.com": ["PodMonitor", "PrometheusRule"]}
+PLATFORM = ["--values", CHART / "examples/platform.yaml"]
 
 
 class Kubernetes(unittest.TestCase):
@@ -86,6 +89,33 @@ class Kubernetes(unittest.TestCase):
         pod = {"metadata": {"name": "unconfined"}, "spec": {"containers": [{"name": "one", "image": "meridian"}]}}
         poll("a refusal", lambda: "violates PodSecurity" in self.call("POST", self.path("pods"), pod))
 
+    def limit(self):
+        """Adds a ResourceQuota, under which every container needs resources."""
+        quota = {"metadata": {"name": "quota"}, "spec": {"hard": {"requests.cpu": "16", "limits.memory": "32Gi"}}}
+        path = f"/api/v1/namespaces/{self.namespace}/resourcequotas"
+        self.call("POST", path, quota)
+        poll("the quota", lambda: json.loads(self.call("GET", f"{path}/quota"))["status"].get("used"))
+        context = {"allowPrivilegeEscalation": False, "capabilities": {"drop": ["ALL"]}, "runAsNonRoot": True}
+        context["seccompProfile"] = {"type": "RuntimeDefault"}
+        container = {"name": "one", "image": "meridian", "securityContext": context}
+        pod = {"metadata": {"name": "unlimited"}, "spec": {"containers": [container]}}
+        poll("a refusal", lambda: "must specify" in self.call("POST", f"{self.path('pods')}?dryRun=All", pod))
+
+    def define(self, group):
+        """Defines the kinds of an operator, with any fields."""
+        schema = {"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": True}}
+        for kind in ADDED[group]:
+            plural = f"{kind.lower()}s"
+            spec = {"group": group, "scope": "Namespaced", "names": {"kind": kind, "plural": plural}}
+            spec["versions"] = [{"name": "v1", "served": True, "storage": True, "schema": schema}]
+            definition = {"metadata": {"name": f"{plural}.{group}"}, "spec": spec}
+            self.call("POST", "/apis/apiextensions.k8s.io/v1/customresourcedefinitions", definition)
+            poll(f"the kind {kind}", lambda plural=plural: plural in self.call("GET", f"/apis/{group}/v1"))
+
+    def generated(self):
+        """The contents of the chart's own secrets."""
+        return [read["data"] for read in self.listed("secrets") if COMPONENT in read["metadata"]["labels"]]
+
     def report(self):
         """What a node and a provisioner of volumes would report."""
         running = {"phase": "Running", "conditions": [{"type": "Ready", "status": "True"}]}
@@ -95,18 +125,19 @@ class Kubernetes(unittest.TestCase):
                 status = {"phase": "Bound"} if kind != "pods" else {"phase": "Succeeded"} if has_ended else running
                 self.call("PATCH", f"{self.path(kind)}/{read['metadata']['name']}/status", {"status": status})
 
-    def helm(self, *arguments):
+    def helm(self, *arguments, status=0):
         folder = Path(tempfile.mkdtemp(dir=self.folder))
         where = [f"--kubeconfig={self.folder}/config", f"--namespace={self.namespace}", "--wait"]
         helm = self.start("helm", *arguments, *where, folder=folder)
         poll(f"helm {arguments[0]}", lambda: self.report() or helm.poll() is not None)
         said = (folder / "log").read_text()
-        self.assertEqual(helm.returncode, 0, said)
+        self.assertEqual(helm.returncode, status, said)
         self.assertNotIn("PodSecurity", said)
+        return said
 
-    def install(self, *arguments):
+    def install(self, *arguments, status=0):
         example = ["--values", CHART / "examples/three-places.yaml", "--set", f"currentCluster={self.namespace}"]
-        self.helm("upgrade", "--install", "meridian", CHART, *example, *arguments)
+        return self.helm("upgrade", "--install", "meridian", CHART, *example, *arguments, status=status)
 
     def pods(self, **counts):
         """The pods by their components, when there are as many of each as expected."""
@@ -126,7 +157,7 @@ class Kubernetes(unittest.TestCase):
 
     def test_several_processes(self):
         self.enter("east")
-        counts = {"frontend": 2, "history": 2, "matching": 2, "worker": 2, "web": 1}
+        counts = {"frontend": 2, "history": 2, "matching": 2, "worker": 2}
         # Helm does not wait for the other places.
         self.install()
         first = self.pods(**counts)
@@ -141,12 +172,57 @@ class Kubernetes(unittest.TestCase):
         poll("new pods", lambda: not self.pods(**counts)["history"] & first["history"])
         self.helm("rollback", "meridian")
         self.install("--set", "server.layout=single-process")
-        self.pods(server=1, web=1)
+        self.pods(server=1)
         self.remove()
+
+    def test_the_platform_example_under_a_quota(self):
+        self.define("cert-manager.io")
+        self.enter("witness")
+        self.limit()
+        # A witness needs no Prometheus operator, although the shared values ask for a PodMonitor.
+        self.install(*PLATFORM)
+        self.pods(witness=1)
+
+        self.define("monitoring.coreos.com")
+        self.enter("east")
+        self.limit()
+        self.install(*PLATFORM)
+        self.pods(frontend=2, history=2, matching=2, worker=2, proxy=2, web=1)
+        account = "/api/v1/namespaces/east/serviceaccounts/meridian"
+        before = json.loads(self.call("GET", account))["metadata"]["uid"]
+        self.install(*PLATFORM, "--set", "server.image.tag=next")
+        self.assertEqual(json.loads(self.call("GET", account))["metadata"]["uid"], before, "its tokens stay valid")
+        self.remove()
+
+    def test_an_upgrade_keeps_what_the_data_belongs_to(self):
+        self.enter("east")
+        values = "server.replicaCount=1,server.tls.internode.secret=,server.tls.internode.generate=true"
+        self.install("--set", values)
+        generated = self.generated()
+        self.assertEqual(len(generated), 2)
+        shards = "server.config.numHistoryShards"
+        for change, said in [
+            (f"{shards}=64", "numHistoryShards would change from 16 to 64"),
+            (f"{shards}=32,confirmChange.numHistoryShards=64", "--set confirmChange.numHistoryShards=32"),
+            ("currentCluster=west", "currentCluster would change from east to west"),
+            ("currentCluster=witness", "currentCluster would change from east to witness"),
+            ("clusters[0].name=west,clusters[1].name=east", "initialFailoverVersion would change from 1 to 2"),
+            ("fullnameOverride=flows", "fullname would change from meridian to flows"),
+        ]:
+            with self.subTest(change):
+                self.assertIn(said, self.install("--set", f"{values},{change}", status=1))
+        self.install("--set", f"{values},{shards}=64,confirmChange.numHistoryShards=64")
+        self.assertEqual(self.generated(), generated)
+        self.assertIn("from 64 to 16", self.install("--set", values, status=1))
+
+        self.enter("witness")
+        self.install()
+        renamed = "witnesses[0].name=north,currentCluster=north"
+        self.assertIn("from witness to north", self.install("--set", renamed, status=1))
 
     def test_volumes_outlast_their_installations(self):
         sqlite = "server.layout=single-process,server.config.persistence.default.sql.driver=sqlite"
-        for place, counts in [("west", {"server": 1, "web": 1}), ("witness", {"witness": 1})]:
+        for place, counts in [("west", {"server": 1}), ("witness", {"witness": 1})]:
             self.enter(place)
             self.install("--set", sqlite)
             (claim,) = self.listed("persistentvolumeclaims")

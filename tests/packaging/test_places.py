@@ -7,9 +7,10 @@ from urllib.parse import urlsplit
 
 import yaml
 from chart import CHART, rendered
+from issuers import issue, issue_all
 from pods import Network, Place
 
-from harness import poll, run, start
+from harness import meridian, poll, run, start
 
 EXAMPLE = CHART / "examples/three-places.yaml"
 SQL = "server.config.persistence.default.sql"
@@ -40,6 +41,7 @@ class Places(unittest.TestCase):
         example = yaml.safe_load(EXAMPLE.read_text())
         members = example["clusters"] + example["witnesses"]
         hosts = {member["name"]: urlsplit(f"//{member['address']}").hostname for member in members}
+        self.authority = issue({"commonName": "authority", "isCA": True})
         for name, host in hosts.items():
             secrets = {"frontend-tls": self.certificate(name, host)}
             secrets["tokens"] = {other: "-shares-a-token-with-".join(sorted([name, other])) for other in hosts}
@@ -51,18 +53,12 @@ class Places(unittest.TestCase):
         self.east, self.west, self.witness = self.network.places
 
     def certificate(self, *names):
-        """A secret as cert-manager makes it."""
-        folder = self.network.folder
-        new = ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes"]
-        if not (folder / "ca.crt").exists():
-            run(*new, "-keyout", "ca.key", "-out", "ca.crt", "-subj", "/CN=authority", cwd=folder)
-        about = ["-subj", f"/CN={names[0]}", "-addext", "subjectAltName=DNS:" + ",DNS:".join(names)]
-        about += ["-addext", "basicConstraints=critical,CA:FALSE"]
-        run(*new, "-CA", "ca.crt", "-CAkey", "ca.key", "-keyout", "tls.key", "-out", "tls.crt", *about, cwd=folder)
-        return {file: (folder / file).read_text() for file in ["tls.crt", "tls.key", "ca.crt"]}
+        return issue({"commonName": names[0], "dnsNames": names}, self.authority)
 
     def install(self, place, *arguments):
-        place.install(rendered("--values", EXAMPLE, "--set", f"{SMALL},currentCluster={place.name}", *arguments))
+        objects = rendered("--values", EXAMPLE, "--set", f"{SMALL},currentCluster={place.name}", *arguments)
+        place.secrets |= issue_all(objects, {"company-ca": self.authority})
+        place.install(objects)
         for pod in place.pods():
             poll(f"{pod.folder.name} in {place.name}", pod.is_ready)
 
@@ -100,9 +96,40 @@ class Places(unittest.TestCase):
         self.connected()
         self.fails_over()
 
+    def test_the_certificates_of_init_and_a_password_command(self):
+        written = self.network.folder / "init"
+        places = ["--region", f"east={self.east.public}:7233", "--region", f"west={self.west.public}:7233"]
+        run(meridian(), "init", written, *places, "--witness", f"witness={self.witness.public}:7300")
+        command = {"command": "sh", "args": ["-c", "echo 'a$$b ${c}'"]}
+        values = ["--set-json", f"{SQL}.passwordCommand={json.dumps(command)}", "--set", f"{SQL}.existingSecret="]
+        values += ["--set", "server.replicaCount=1,server.tls.internode.secret=,server.tls.internode.generate=true"]
+        for place in [self.east, self.west]:
+            place.database("postgres.databases.svc", "a$$b ${c}")
+        for place in self.network.places:
+            place.secrets["frontend-tls"] = {file.name: file.read_text() for file in (written / place.name).iterdir()}
+            self.install(place, *values)
+        self.connected()
+        self.fails_over()
+
+    def test_the_platform_example_with_issued_certificates(self):
+        # No identity provider runs here, so the commands in the pods present the clusters' certificates.
+        permissions = {name: ["temporal-system:admin"] for name in ["east", "west"]}
+        authorization = {"jwtKeyProvider": None, "certificatePermissions": permissions}
+        values = ["--values", CHART / "examples/platform.yaml", "--set", "server.replicaCount=1,proxy.enabled=false"]
+        values += ["--set-json", f"server.config.authorization={json.dumps(authorization)}"]
+        for place in [self.east, self.west]:
+            place.database("postgres.databases.svc", "a$b c")
+        for place in self.network.places:
+            del place.secrets["frontend-tls"]
+            self.install(place, *values)
+        self.connected()
+        self.fails_over()
+
     def test_single_processes_with_tokens_are_installed_in_reverse_and_upgraded(self):
         values = f"server.layout=single-process,{SQL}.driver=sqlite,server.tls.frontend.secret="
         values += ",server.config.clusterTokens.existingSecret=tokens"
+        # Otherwise the chart sets this for the proxy, and restarts the server.
+        values += r",server.dynamicConfig.frontend\.keepAliveMaxConnectionAge[0].value=5m"
         for place in [self.witness, self.west, self.east]:
             self.install(place, "--set", values)
         self.connected()

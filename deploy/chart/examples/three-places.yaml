@@ -18,6 +18,8 @@ policies:
   shop: {mode: automatic, order: [east, west], durability: remote}
 server:
   config:
+    # The chart's default is Temporal's 512, which costs CPU time. An existing installation must keep its number.
+    numHistoryShards: 16
     persistence:
       default:
         sql: {host: postgres.databases.svc, existingSecret: database}

@@ -8,6 +8,8 @@ clusters:
   - {name: west, address: "temporal.west.example:7233"}
 server:
   config:
+    # The chart's default is Temporal's 512, which costs CPU time. An existing installation must keep its number.
+    numHistoryShards: 16
     persistence:
       default:
         sql: {host: postgres.databases.svc, existingSecret: database}

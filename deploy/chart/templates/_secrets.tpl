@@ -5,7 +5,7 @@ keyFile: /etc/meridian/tls/{{ . }}/tls.key
 
 {{/* The keys of `global.tls` for clients and for the other installations. */}}
 {{- define "meridian.publicTls" -}}
-{{- if .Values.server.tls.frontend.secret -}}
+{{- if (include "meridian.tls" . | fromJson).frontend -}}
 frontend:
   server: {{- include "meridian.certificate" "frontend" | nindent 4 }}
     clientCaFiles: [/etc/meridian/tls/frontend/ca.crt]
@@ -46,8 +46,9 @@ clusterTokens:
 {{- define "meridian.secrets" -}}
 {{- $server := .Values.server }}
 {{- $all := dict }}
-{{- with $server.tls.frontend.secret }}{{ $_ := set $all "tls/frontend" (dict "secretName" .) }}{{ end }}
-{{- with and (include "meridian.apart" .) $server.tls.internode.secret }}{{ $_ := set $all "tls/internode" (dict "secretName" .) }}{{ end }}
+{{- range $use, $secret := pick (include "meridian.tls" . | fromJson) "frontend" "internode" "gossip" }}
+{{- with $secret }}{{ $_ := set $all (print "tls/" $use) (dict "secretName" .) }}{{ end }}
+{{- end }}
 {{- with ($server.config.clusterTokens).existingSecret }}{{ $_ := set $all "tokens" (dict "secretName" .) }}{{ end }}
 {{- with $server.config.temporal }}
 {{- with (.tls).secret }}{{ $_ := set $all "tls/temporal" (dict "secretName" .) }}{{ end }}

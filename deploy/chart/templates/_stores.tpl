@@ -22,7 +22,7 @@
 {{- define "meridian.password" -}}
 {{- with .store.existingSecret }}
 - name: {{ $.name }}
-  valueFrom: {secretKeyRef: {name: {{ . | quote }}, key: password}}
+  valueFrom: {secretKeyRef: {name: {{ . | quote }}, key: {{ $.store.secretKey | default "password" | quote }}}}
 {{- end }}
 {{- end }}
 
@@ -101,7 +101,7 @@ datastores:
     {{- if eq $driver "cassandra" }}
     cassandra:
       hosts: "${CASSANDRA_SEEDS}"
-      port: ${CASSANDRA_PORT}
+      port: {{ $config.persistence.default.cassandra.port | default 9042 }}
       keyspace: "${KEYSPACE:-temporal}"
       datacenter: "${MERIDIAN_CASSANDRA_DATACENTER}"
       user: "${CASSANDRA_USER}"
@@ -118,7 +118,12 @@ datastores:
       databaseName: {{ $sql.database | quote }}
       connectAddr: "${DB_ADDRESS}"
       user: {{ $sql.user | quote }}
+      {{- if $sql.passwordCommand }}
+      {{- if $sql.existingSecret }}{{ fail "server.config.persistence.default.sql has both passwordCommand and existingSecret: set only one" }}{{ end }}
+      passwordCommand: {{ include "meridian.literal" $sql.passwordCommand }}
+      {{- else }}
       password: "${DB_PASSWORD}"
+      {{- end }}
       maxConns: {{ $sql.maxConns }}
       maxConnLifetime: {{ $sql.maxConnLifetime | quote }}
       {{- with $sql.tls }}
@@ -132,6 +137,8 @@ datastores:
       indices: {visibility: "{{ printf "${%s}" $variable }}"}
       username: "${ES_USER}"
       password: "${ES_PWD}"
+      {{- if ne ($config.persistence.visibility.elasticsearch.scheme | default "https") "http" }}
       tls: {enabled: true, enableHostVerification: true, caFile: "${MERIDIAN_ES_CA}"}
+      {{- end }}
   {{- end }}
 {{- end }}

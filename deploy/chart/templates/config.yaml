@@ -1,15 +1,15 @@
 {{- if not (include "meridian.isWitness" .) }}
 apiVersion: v1
 kind: ConfigMap
-metadata:
-  name: {{ include "meridian.name" . }}-config
-  labels: {{- include "meridian.labels" (dict "root" . "component" "config") | nindent 4 }}
+{{ include "meridian.metadata" (dict "root" . "component" "config") }}
 data:
   dynamic.yaml: |
-    {{- toYaml .Values.server.dynamicConfig | nindent 4 }}
+    {{- merge (include "meridian.dynamicDefaults" . | fromJson) (.Values.server.dynamicConfig | default dict) | toYaml | nindent 4 }}
   {{- with .Values.policies }}
   policies.yaml: {{ toJson (dict "policies" .) | quote }}
   {{- end }}
+  temporal.toml: |
+    {{- include "meridian.profile" . | nindent 4 }}
   template.yaml: |
-    {{- include "meridian.config" . | trim | nindent 4 }}
+    {{- include "meridian.config" . | nindent 4 }}
 {{- end }}

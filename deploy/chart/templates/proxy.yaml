@@ -2,25 +2,25 @@
 {{- if ne .Values.server.config.dcRedirectionPolicy "all-apis-forwarding" }}
 {{- fail "proxy.enabled needs server.config.dcRedirectionPolicy: all-apis-forwarding" }}
 {{- end }}
-{{- $about := dict "root" . "component" "proxy" }}
+{{- $own := .Values.proxy }}
+{{- $about := dict "root" . "component" "proxy" "own" $own }}
 apiVersion: apps/v1
 kind: Deployment
-metadata:
-  name: {{ include "meridian.name" . }}-proxy
-  labels: {{- include "meridian.labels" $about | nindent 4 }}
+{{ include "meridian.workload" $about }}
 spec:
-  replicas: {{ .Values.proxy.replicaCount | default 2 }}
+  replicas: {{ $own.replicaCount | default 2 }}
   selector:
     matchLabels: {{- include "meridian.selector" $about | nindent 6 }}
   template:
-    metadata:
-      labels: {{- include "meridian.labels" $about | nindent 8 }}
+    {{- include "meridian.podMetadata" $about | nindent 4 }}
     spec:
       {{- include "meridian.pod" $about | nindent 6 }}
-      # It asks no cluster, so that a proxy can start during an outage.
       initContainers:
+        {{- include "meridian.entries" $own.additionalInitContainers | nindent 8 }}
+        # It asks no cluster, so that a proxy can start during an outage.
         - name: config
-          {{- include "meridian.container" . | nindent 10 }}
+          {{- include "meridian.image" . | nindent 10 }}
+          {{- include "meridian.container" $about | nindent 10 }}
           command: [sh, -euc, 'meridian proxy-config "$@" >/proxy/haproxy.cfg', sh]
           args:
             - --listen=0.0.0.0:7233
@@ -36,20 +36,22 @@ spec:
       containers:
         - name: haproxy
           image: {{ .Values.proxy.image | default "haproxy:3.2" | quote }}
-          {{- include "meridian.confined" . | nindent 10 }}
+          {{- include "meridian.container" $about | nindent 10 }}
           command: [haproxy, -W, -db, -f, /proxy/haproxy.cfg]
+          env: {{ $own.additionalEnv | default list | toJson }}
           ports: [{name: grpc, containerPort: 7233}]
           readinessProbe: {tcpSocket: {port: grpc}}
-          resources: {{- .Values.proxy.resources | default dict | toYaml | nindent 12 }}
-          volumeMounts: [{name: config, mountPath: /proxy}]
-      volumes: [{name: config, emptyDir: {}}]
----
-apiVersion: v1
-kind: Service
-metadata:
-  name: {{ include "meridian.name" . }}-proxy
-  labels: {{- include "meridian.labels" $about | nindent 4 }}
-spec:
-  selector: {{- include "meridian.selector" $about | nindent 4 }}
-  ports: [{name: grpc, port: 7233, targetPort: grpc}]
+          volumeMounts:
+            - {name: config, mountPath: /proxy}
+            {{- include "meridian.entries" $own.additionalVolumeMounts | nindent 12 }}
+        {{- include "meridian.entries" $own.sidecarContainers | nindent 8 }}
+      volumes:
+        - {name: config, emptyDir: {}}
+        {{- include "meridian.entries" $own.additionalVolumes | nindent 8 }}
+{{- $port := dict "name" "grpc" "port" (($own.service).port | default 7233) "targetPort" "grpc" }}
+{{- include "meridian.service" (dict "root" . "component" "proxy" "service" $own.service "ports" (list $port)) }}
+{{- include "meridian.budget" (dict "root" . "component" "proxy" "budget" ($own.podDisruptionBudget | default (dict "maxUnavailable" 1))) }}
+{{- if ($own.networkPolicy).enabled }}
+{{- include "meridian.networkPolicy" (dict "root" . "component" "proxy" "policy" $own.networkPolicy "ports" (list "grpc")) }}
+{{- end }}
 {{- end }}

@@ -10,19 +10,22 @@
 {{- $hasFile := eq (include "meridian.driver" .) "sqlite" }}
 {{- $components := $apart | empty | ternary (list "server") (list "frontend" "history" "matching" "worker") }}
 {{- $secrets := include "meridian.secrets" . | fromJson }}
+{{- $config := include "meridian.config" . }}
 {{- range $component := $components }}
 {{- $service := eq $component $front | ternary "frontend" $component }}
 {{- $own := deepCopy (index $server $service) }}
 {{- range $key, $value := omit $server "frontend" "history" "matching" "worker" }}
 {{- if not (hasKey $own $key) }}{{ $_ := set $own $key $value }}{{ end }}
 {{- end }}
-{{- $about := dict "root" $root "component" $component "storage" $server.storage "size" "10Gi" }}
+{{- $about := dict "root" $root "component" $component "own" $own "storage" $server.storage "size" "10Gi" }}
+{{- $_ := set $about "serviceAccount" (include "meridian.serviceAccount" $root) }}
+{{- /* A running server reads the dynamic configuration again, but a frontend reads the chart's defaults only when it starts. */}}
+{{- $atStart := eq $service "frontend" | ternary (print $config (include "meridian.dynamicDefaults" $root)) $config }}
+{{- $_ := set $about "podAnnotations" (include "meridian.processAnnotations" (dict "root" $root "config" $atStart) | fromJson) }}
 ---
 apiVersion: apps/v1
 kind: Deployment
-metadata:
-  name: {{ $name }}-{{ $component }}
-  labels: {{- include "meridian.labels" $about | nindent 4 }}
+{{ include "meridian.workload" $about }}
 spec:
   {{- if $apart }}
   replicas: {{ $own.replicaCount }}
@@ -36,28 +39,24 @@ spec:
   selector:
     matchLabels: {{- include "meridian.selector" $about | nindent 6 }}
   template:
-    metadata:
-      labels:
-        {{- include "meridian.labels" $about | nindent 8 }}
-        {{- with $own.podLabels }}{{ toYaml . | nindent 8 }}{{ end }}
-      annotations:
-        # Without the dynamic configuration, which a running server reads again.
-        checksum/config: {{ include "meridian.config" $root | sha256sum }}
-        {{- if $server.metrics.annotations.enabled }}
-        prometheus.io/scrape: "true"
-        prometheus.io/port: "9090"
-        {{- end }}
-        {{- with $own.podAnnotations }}{{ toYaml . | nindent 8 }}{{ end }}
+    {{- include "meridian.podMetadata" $about | nindent 4 }}
     spec:
       {{- include "meridian.pod" $about | nindent 6 }}
-      {{- include "meridian.placement" $own | nindent 6 }}
       # The process drains on shutdown.
       terminationGracePeriodSeconds: 90
+      {{- with $own.additionalInitContainers }}
+      initContainers: {{- toYaml . | nindent 8 }}
+      {{- end }}
       containers:
         - name: meridian
-          {{- include "meridian.container" $root | nindent 10 }}
+          {{- include "meridian.image" $root | nindent 10 }}
+          {{- include "meridian.container" $about | nindent 10 }}
           env:
             - {name: MERIDIAN_TEMPLATE, value: /etc/meridian/chart/template.yaml}
+            {{- if eq $service "frontend" }}
+            # For `kubectl exec ... meridian status`.
+            - {name: TEMPORAL_CONFIG_FILE, value: /etc/meridian/chart/temporal.toml}
+            {{- end }}
             {{- if $apart }}
             - {name: SERVICES, value: {{ $component }}}
             - name: TEMPORAL_BROADCAST_ADDRESS
@@ -83,7 +82,6 @@ spec:
           startupProbe: {httpGet: {path: /healthz, port: http}, periodSeconds: 2, failureThreshold: 60}
           livenessProbe: {httpGet: {path: /healthz, port: http}, periodSeconds: 10, failureThreshold: 6}
           readinessProbe: {httpGet: {path: /readyz, port: http}, periodSeconds: 2}
-          resources: {{- toYaml $own.resources | nindent 12 }}
           volumeMounts:
             - {name: config, mountPath: /etc/meridian/chart}
             - {name: scratch, mountPath: /tmp}
@@ -92,6 +90,7 @@ spec:
             {{- end }}
             {{- include "meridian.secretMounts" $secrets | indent 12 }}
             {{- with $own.additionalVolumeMounts }}{{ toYaml . | nindent 12 }}{{ end }}
+        {{- include "meridian.entries" $own.sidecarContainers | nindent 8 }}
       volumes:
         - {name: config, configMap: {name: {{ $name }}-config}}
         - {name: scratch, emptyDir: {}}
@@ -99,55 +98,16 @@ spec:
         {{- include "meridian.secretVolumes" $secrets | indent 8 }}
         {{- with $own.additionalVolumes }}{{ toYaml . | nindent 8 }}{{ end }}
 {{- if $hasFile }}{{ include "meridian.claim" $about }}{{ end }}
-{{- with and $apart $own.podDisruptionBudget }}
----
-apiVersion: policy/v1
-kind: PodDisruptionBudget
-metadata:
-  name: {{ $name }}-{{ $component }}
-  labels: {{- include "meridian.labels" $about | nindent 4 }}
-spec:
-  {{- toYaml . | nindent 2 }}
-  selector:
-    matchLabels: {{- include "meridian.selector" $about | nindent 6 }}
+{{- if $apart }}{{ include "meridian.budget" (dict "root" $root "component" $component "budget" $own.podDisruptionBudget) }}{{ end }}
 {{- end }}
-{{- end }}
----
-apiVersion: v1
-kind: Service
-metadata:
-  name: {{ $name }}-frontend
-  labels: {{- include "meridian.labels" (dict "root" . "component" $front) | nindent 4 }}
-  {{- with $server.frontend.service.annotations }}
-  annotations: {{- toYaml . | nindent 4 }}
-  {{- end }}
-spec:
-  type: {{ $server.frontend.service.type }}
-  selector: {{- include "meridian.selector" (dict "root" . "component" $front) | nindent 4 }}
-  ports:
-    - {name: grpc, port: {{ $server.frontend.service.port }}, targetPort: grpc}
-    - {name: http, port: {{ $server.frontend.service.httpPort }}, targetPort: http}
+{{- $service := $server.frontend.service }}
+{{- $ports := list (dict "name" "grpc" "port" $service.port "targetPort" "grpc") (dict "name" "http" "port" $service.httpPort "targetPort" "http") }}
+{{- $about := dict "root" . "component" $front "name" (print $name "-frontend") }}
+{{- include "meridian.service" (merge (dict "service" $service "ports" $ports) $about) }}
+{{- include "meridian.ingress" (merge (dict "ingress" $server.frontend.ingress "port" "grpc" "key" "server.frontend.ingress") $about) }}
 {{- if $server.networkPolicy.enabled }}
----
-apiVersion: networking.k8s.io/v1
-kind: NetworkPolicy
-metadata:
-  name: {{ $name }}
-  labels: {{- include "meridian.labels" (dict "root" . "component" "network") | nindent 4 }}
-spec:
-  podSelector:
-    matchLabels: &processes
-      app.kubernetes.io/name: meridian
-      app.kubernetes.io/instance: {{ .Release.Name }}
-    matchExpressions: &services
-      - {key: app.kubernetes.io/component, operator: In, values: {{ toJson $components }}}
-  policyTypes: [Ingress]
-  ingress:
-    - from:
-        - podSelector: {matchLabels: *processes, matchExpressions: *services}
-    - ports:
-        - {port: grpc}
-        - {port: http}
-        - {port: metrics}
+{{- include "meridian.networkPolicy" (dict
+  "root" . "component" "network" "name" $name "policy" $server.networkPolicy
+  "processes" $components "callers" (list "proxy" "web") "ports" (list "grpc" "http") "hasMetrics" true) }}
 {{- end }}
 {{- end }}

@@ -1,50 +1,85 @@
-{{- if and .Values.web.enabled (not (include "meridian.isWitness" .)) }}
-{{- $about := dict "root" . "component" "web" "user" (.Values.web.runAsUser | default 1000) }}
-{{- $secret := .Values.server.tls.frontend.secret }}
+{{- $web := include "meridian.web" . | fromJson }}
+{{- if $web.isDeployed }}
+{{- $own := .Values.web }}
+{{- /* Some versions of the image write their configuration when they start. */}}
+{{- $about := dict "root" . "component" "web" "own" $own "user" ($own.runAsUser | default 1000) "isWritable" true }}
 apiVersion: apps/v1
 kind: Deployment
-metadata:
-  name: {{ include "meridian.name" . }}-web
-  labels: {{- include "meridian.labels" $about | nindent 4 }}
+{{ include "meridian.workload" $about }}
 spec:
-  replicas: {{ .Values.web.replicaCount }}
+  replicas: {{ $own.replicaCount }}
   selector:
     matchLabels: {{- include "meridian.selector" $about | nindent 6 }}
   template:
-    metadata:
-      labels: {{- include "meridian.labels" $about | nindent 8 }}
+    {{- include "meridian.podMetadata" $about | nindent 4 }}
     spec:
       {{- include "meridian.pod" $about | nindent 6 }}
+      {{- with $own.additionalInitContainers }}
+      initContainers: {{- toYaml . | nindent 8 }}
+      {{- end }}
       containers:
         - name: web
-          image: {{ .Values.web.image | quote }}
+          image: {{ $own.image | quote }}
+          {{- include "meridian.container" $about | nindent 10 }}
           env:
             - {name: TEMPORAL_ADDRESS, value: {{ include "meridian.frontend" . | quote }}}
-            {{- if $secret }}
+            {{- if $web.hasIdentity }}
             - {name: TEMPORAL_TLS_CERT, value: /tls/tls.crt}
             - {name: TEMPORAL_TLS_KEY, value: /tls/tls.key}
+            {{- end }}
+            {{- if $web.secret }}
             - {name: TEMPORAL_TLS_CA, value: /tls/ca.crt}
+            {{- if or ($own.tls).secret $web.isIssued }}
+            - {name: TEMPORAL_TLS_SERVER_NAME, value: {{ include "meridian.serverName" . | quote }}}
+            - {name: TEMPORAL_TLS_ENABLE_HOST_VERIFICATION, value: "true"}
+            {{- else }}
             - {name: TEMPORAL_TLS_SERVER_NAME, value: {{ .Values.currentCluster | quote }}}
             {{- end }}
-            {{- with .Values.web.additionalEnv }}{{ toYaml . | nindent 12 }}{{ end }}
+            {{- end }}
+            {{- $oidc := ($own.auth).oidc | default dict }}
+            {{- if $oidc.providerUrl }}
+            {{- range $key := list "clientId" "callbackUrl" "existingSecret" }}
+            {{- $_ := required (printf "web.auth.oidc.%s is missing" $key) (get $oidc $key) }}
+            {{- end }}
+            {{- include "meridian.variables" (dict
+              "TEMPORAL_AUTH_ENABLED" true
+              "TEMPORAL_AUTH_PROVIDER_URL" $oidc.providerUrl
+              "TEMPORAL_AUTH_CLIENT_ID" $oidc.clientId
+              "TEMPORAL_AUTH_CALLBACK_URL" $oidc.callbackUrl
+              "TEMPORAL_AUTH_SCOPES" (join "," ($oidc.scopes | default (list "openid" "profile" "email")))) | indent 12 }}
+            - name: TEMPORAL_AUTH_CLIENT_SECRET
+              valueFrom: {secretKeyRef: {name: {{ $oidc.existingSecret | quote }}, key: clientSecret}}
+            {{- end }}
+            {{- include "meridian.entries" $own.additionalEnv | nindent 12 }}
           ports: [{name: http, containerPort: 8080}]
           readinessProbe: {httpGet: {path: /healthz, port: http}}
-          # Some versions of the image write their configuration when they start.
-          securityContext: {allowPrivilegeEscalation: false, capabilities: {drop: [ALL]}}
-          {{- if $secret }}
-          volumeMounts: [{name: tls, mountPath: /tls}]
+          {{- if or $web.secret $own.additionalVolumeMounts }}
+          volumeMounts:
+            {{- if $web.secret }}
+            - {name: tls, mountPath: /tls}
+            {{- end }}
+            {{- include "meridian.entries" $own.additionalVolumeMounts | nindent 12 }}
           {{- end }}
-      {{- if $secret }}
-      volumes: [{name: tls, secret: {secretName: {{ $secret | quote }}}}]
+        {{- include "meridian.entries" $own.sidecarContainers | nindent 8 }}
+      {{- if or $web.secret $own.additionalVolumes }}
+      volumes:
+        {{- with $web.secret }}
+        - name: tls
+          secret:
+            secretName: {{ . | quote }}
+            {{- if not $web.hasIdentity }}
+            items: [{key: ca.crt, path: ca.crt}]
+            {{- end }}
+        {{- end }}
+        {{- include "meridian.entries" $own.additionalVolumes | nindent 8 }}
       {{- end }}
----
-apiVersion: v1
-kind: Service
-metadata:
-  name: {{ include "meridian.name" . }}-web
-  labels: {{- include "meridian.labels" $about | nindent 4 }}
-spec:
-  type: {{ .Values.web.service.type }}
-  selector: {{- include "meridian.selector" $about | nindent 4 }}
-  ports: [{name: http, port: {{ .Values.web.service.port }}, targetPort: http}]
+{{- /* If a sidecar logs users in, only its port is reachable. */}}
+{{- $target := ($own.auth).sidecarPort | default "http" }}
+{{- $named := dict "root" . "component" "web" "name" (print (include "meridian.name" .) "-web") }}
+{{- include "meridian.service" (merge (dict "service" $own.service "ports" (list (dict "name" "http" "port" $own.service.port "targetPort" $target))) $named) }}
+{{- include "meridian.ingress" (merge (dict "ingress" $own.ingress "port" "http" "key" "web.ingress") $named) }}
+{{- include "meridian.budget" (dict "root" . "component" "web" "budget" $own.podDisruptionBudget) }}
+{{- if or ($own.networkPolicy).enabled ($own.auth).sidecarPort }}
+{{- include "meridian.networkPolicy" (dict "root" . "component" "web" "policy" ($own.networkPolicy | default dict) "ports" (list $target)) }}
+{{- end }}
 {{- end }}

@@ -1,16 +1,25 @@
 {{- if include "meridian.isWitness" . }}
 {{- $name := printf "%s-witness" (include "meridian.name" .) }}
 {{- $own := .Values.witness | default dict }}
-{{- $about := dict "root" . "component" "witness" "storage" $own.storage "size" "1Gi" }}
+{{- $about := dict "root" . "component" "witness" "own" $own "storage" $own.storage "size" "1Gi" "serviceAccount" (include "meridian.serviceAccount" .) }}
 {{- $member := include "meridian.cluster" . | fromYaml }}
 {{- $secrets := pick (include "meridian.secrets" . | fromJson) "tls/frontend" "tokens" }}
 {{- $state := dict "name" $member.name "rpcAddress" $member.address "grpcPort" 7300 "bindOnIP" "0.0.0.0" "file" "/var/lib/meridian/witness.db" }}
-{{- $global := include "meridian.clusterTokens" . | fromYaml }}
+{{- if and (include "meridian.tls" . | fromJson).frontend .Values.server.tls.frontend.requireClientAuth }}
+{{- /* Without the list, a new witness admits every certificate of the CA, also an application's. */}}
+{{- $members := list }}
+{{- range include "meridian.others" . | fromJsonArray }}{{ $members = append $members .name }}{{ end }}
+{{- $_ := set $state "members" $members }}
+{{- end }}
+{{- $global := set (include "meridian.clusterTokens" . | fromYaml) "metrics" (dict "prometheus" (dict "listenAddress" "0.0.0.0:9090")) }}
 {{- with include "meridian.publicTls" . }}{{ $_ := set $global "tls" (fromYaml .) }}{{ end }}
-{{- $config := toYaml (dict "log" (dict "stdout" true "level" .Values.server.config.logLevel) "global" $global "witness" $state) }}
+{{- $config := dict "log" (dict "stdout" true "level" .Values.server.config.logLevel) "global" $global "witness" $state }}
+{{- $config = mergeOverwrite $config (deepCopy ($own.additionalConfig | default dict)) | toYaml }}
+{{- $_ := set $about "podAnnotations" (include "meridian.processAnnotations" (dict "root" . "config" $config) | fromJson) }}
 apiVersion: v1
 kind: ConfigMap
-metadata:
+{{ include "meridian.metadata" $about }}
+data:
   name: {{ $name }}
   labels: {{- include "meridian.labels" $about | nindent 4 }}
 data:
@@ -19,9 +28,7 @@ data:
 ---
 apiVersion: apps/v1
 kind: Deployment
-metadata:
-  name: {{ $name }}
-  labels: {{- include "meridian.labels" $about | nindent 4 }}
+{{ include "meridian.workload" $about }}
 spec:
   replicas: 1
   # The process locks its file.
@@ -29,44 +36,37 @@ spec:
   selector:
     matchLabels: {{- include "meridian.selector" $about | nindent 6 }}
   template:
-    metadata:
-      labels:
-        {{- include "meridian.labels" $about | nindent 8 }}
-        {{- with $own.podLabels }}{{ toYaml . | nindent 8 }}{{ end }}
-      annotations:
-        checksum/config: {{ sha256sum $config }}
-        {{- with $own.podAnnotations }}{{ toYaml . | nindent 8 }}{{ end }}
+    {{- include "meridian.podMetadata" $about | nindent 4 }}
     spec:
       {{- include "meridian.pod" $about | nindent 6 }}
-      {{- include "meridian.placement" $own | nindent 6 }}
+      {{- with $own.additionalInitContainers }}
+      initContainers: {{- toYaml . | nindent 8 }}
+      {{- end }}
       containers:
         - name: meridian
-          {{- include "meridian.container" . | nindent 10 }}
+          {{- include "meridian.image" . | nindent 10 }}
+          {{- include "meridian.container" $about | nindent 10 }}
           args: [witness, --config, /etc/meridian/chart/witness.yaml]
-          ports: [{name: grpc, containerPort: 7300}]
-          # It serves no page, and a probe of gRPC cannot use TLS.
-          startupProbe: {tcpSocket: {port: grpc}, periodSeconds: 2, failureThreshold: 60}
-          resources: {{- $own.resources | default dict | toYaml | nindent 12 }}
+          env: {{ $own.additionalEnv | default list | toJson }}
+          ports: [{name: grpc, containerPort: 7300}, {name: metrics, containerPort: 9090}]
+          # No probe waits for the quorum: the other members can reach the witness only once its pod is ready.
+          startupProbe: {httpGet: {path: /health/live, port: metrics}, periodSeconds: 2, failureThreshold: 60}
+          livenessProbe: {httpGet: {path: /health/live, port: metrics}, periodSeconds: 10, failureThreshold: 6}
           volumeMounts:
             - {name: config, mountPath: /etc/meridian/chart}
             - {name: data, mountPath: /var/lib/meridian}
             {{- include "meridian.secretMounts" $secrets | indent 12 }}
+            {{- include "meridian.entries" $own.additionalVolumeMounts | nindent 12 }}
+        {{- include "meridian.entries" $own.sidecarContainers | nindent 8 }}
       volumes:
         - {name: config, configMap: {name: {{ $name }}}}
         {{- include "meridian.dataVolume" $about | nindent 8 }}
         {{- include "meridian.secretVolumes" $secrets | indent 8 }}
----
-apiVersion: v1
-kind: Service
-metadata:
-  name: {{ $name }}
-  labels: {{- include "meridian.labels" $about | nindent 4 }}
-  {{- with ($own.service).annotations }}
-  annotations: {{- toYaml . | nindent 4 }}
-  {{- end }}
-spec:
-  type: {{ ($own.service).type | default "ClusterIP" }}
-  selector: {{- include "meridian.selector" $about | nindent 4 }}
-  ports: [{name: grpc, port: {{ ($own.service).port | default 7300 }}, targetPort: grpc}]
+        {{- include "meridian.entries" $own.additionalVolumes | nindent 8 }}
+{{- $port := dict "name" "grpc" "port" (($own.service).port | default 7300) "targetPort" "grpc" }}
+{{- include "meridian.service" (dict "root" . "component" "witness" "service" $own.service "ports" (list $port)) }}
 {{- include "meridian.claim" $about }}
+{{- if ($own.networkPolicy).enabled }}
+{{- include "meridian.networkPolicy" (dict "root" . "component" "witness" "policy" $own.networkPolicy "ports" (list "grpc") "hasMetrics" true) }}
+{{- end }}
 {{- end }}
