@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use proto::meridian::doctor::v1::Finding;
+use proto::meridian::doctor::v1::{ClusterState, Finding};
 use replicator_types::{
     namespace::{Holds, Namespace},
     time::Timestamp,
@@ -46,6 +46,9 @@ fn requirements(seen: &Observations) -> Vec<Finding> {
     for (namespace, unmet) in
         seen.unmet.iter().filter(|(_, it)| it.requirement != "quarantine" || it.cluster != seen.here)
     {
+        if unmet.requirement == "third-cluster-writes" && has_lost_nothing(seen, namespace) {
+            continue;
+        }
         let finding = findings.entry((&unmet.cluster, &unmet.requirement)).or_insert_with(|| {
             let (check, advice) = match unmet.requirement.as_str() {
                 "quarantine" => {
@@ -63,6 +66,13 @@ fn requirements(seen: &Observations) -> Vec<Finding> {
         finding.namespaces.push(namespace.clone());
     }
     findings.into_values().collect()
+}
+
+/// Whether the namespace has left clusters that are still absent, and only by failovers with zero RPO. The writes that only
+/// those clusters have were never acknowledged.
+fn has_lost_nothing(seen: &Observations, namespace: &str) -> bool {
+    let unsettled = || seen.failovers.entries.iter().filter(|it| it.namespace == namespace && !it.is_settled);
+    unsettled().next().is_some() && unsettled().all(|it| it.is_lossless)
 }
 
 /// Namespaces that would be lost with this cluster, although there is another.
@@ -206,7 +216,12 @@ fn settings(seen: &Observations) -> Vec<Finding> {
     differences.take(MAX_SETTINGS).map(|text| warning("settings", "", seen.names(|_| true), text, advice)).collect()
 }
 
+/// A drill evacuates a cluster. In an outage, that cluster may be the only one left.
 fn drills(seen: &Observations) -> Vec<Finding> {
+    let is_cluster_down = seen.cluster_names().any(|name| seen.state(name) != ClusterState::Up);
+    if is_cluster_down || seen.lacks_majority() || seen.quorum.members.iter().any(|member| !seen.hears(member)) {
+        return Vec::new();
+    }
     let untested = seen.names(|it| !seen.drilled.contains(&it.name));
     let Some(first) = seen.namespaces.iter().find(|it| untested.first() == Some(&it.name)) else { return Vec::new() };
     let text = format!(

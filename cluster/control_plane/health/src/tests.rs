@@ -75,6 +75,37 @@ fn a_healthy_deployment_has_no_finding() {
     assert_eq!(findings(|_| {}), [""; 0]);
 }
 
+#[test]
+fn no_drill_is_advised_in_an_outage() {
+    let advises_drill = |words: &str| {
+        let found = findings(|seen| {
+            seen.drilled.clear();
+            words.split_whitespace().for_each(|word| apply(seen, word));
+        });
+        found.iter().any(|finding| finding.contains("drill run"))
+    };
+    assert!(advises_drill("") && advises_drill("quorum"));
+    for outage in
+        ["silent", "refused", "a-full", "b-full", "quorum w-unheard", "quorum silent a-unheard b-active moved"]
+    {
+        assert!(!advises_drill(outage), "{outage}");
+    }
+}
+
+#[test]
+fn missing_writes_are_a_finding_unless_the_failover_had_zero_rpo() {
+    let warns = |lossless: &[bool]| {
+        let found = findings(|seen| {
+            let entry = |is_lossless: &bool| FailoverEntry { is_lossless: *is_lossless, ..failover("a", "b", 2) };
+            Arc::make_mut(&mut seen.failovers).entries.extend(lossless.iter().map(entry));
+            seen.unmet.push(("shop".into(), Default::default()));
+            (seen.unmet[0].1.cluster, seen.unmet[0].1.requirement) = ("b".into(), "third-cluster-writes".into());
+        });
+        found.iter().any(|finding| finding.contains("readiness"))
+    };
+    assert_eq!([&[][..], &[false], &[false, true], &[true]].map(warns), [true, true, true, false]);
+}
+
 /// Changes the observations as a word of the table says.
 fn apply(seen: &mut Observations, word: &str) {
     let (a, long) = (seen.peers.get_mut("a").unwrap(), Duration::from_secs(9));
