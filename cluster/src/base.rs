@@ -6,14 +6,14 @@ use adapters::Ports;
 use authorization::ClusterTokens;
 use config::{Config, Setting};
 use documents::document::Documents;
-use failover::log::FailoverRecorder;
+use failover::{log::FailoverRecorder, metrics::FailoverMetrics};
 use frontend::Limits;
 use host_calls::{Hosts, PartitionCounts, Partitions};
 use integrity::{CheckedStore, Suspect};
 use membership::{JoinError, Membership};
 use metadata::{LocalCluster, Metadata, OpenError, service::NamespaceFeatures};
 use multi_host::joining;
-use observability::{metrics::Metrics, usage::TopRuns};
+use observability::{metrics::Metrics, usage::TopRuns, workflows::WorkflowMetrics};
 use quorum_driver::{Transport, rollback::RollbackDetector};
 use replication_status::heartbeats::Heartbeats;
 use replicator::{
@@ -62,6 +62,8 @@ pub(crate) struct Base {
     pub(crate) hosts: Option<Hosts>,
     pub(crate) metadata: Metadata,
     pub(crate) metrics: Metrics,
+    pub(crate) workflow_metrics: WorkflowMetrics,
+    pub(crate) failover_metrics: FailoverMetrics,
     pub(crate) upgrades: Upgrades,
     pub(crate) documents: Documents,
     pub(crate) failover_log: FailoverRecorder,
@@ -76,8 +78,9 @@ pub(crate) struct Base {
 impl Base {
     /// Returns the callback that receives the reports of shards.
     pub(crate) fn reporter(&self, ports: &Ports) -> Arc<dyn Fn(ShardId, Report) + Send + Sync> {
-        let (count, log) = (self.metrics.reporter(self.metadata.clone(), ports.now.clone()), self.failover_log.clone());
-        let checked = self.checked.clone();
+        let count = self.metrics.reporter(self.workflow_metrics.clone(), self.metadata.clone(), ports.now.clone());
+        let (checked, log, failovers) =
+            (self.checked.clone(), self.failover_log.clone(), self.failover_metrics.clone());
         Arc::new(move |shard, report| {
             match &report {
                 Report::Damaged { run } => checked.suspects.add(Suspect::Run(run.clone())),
@@ -86,6 +89,7 @@ impl Base {
                 _ => {}
             }
             log.on_report(&report);
+            failovers.on_report(&report);
             count(shard, report);
         })
     }
@@ -157,6 +161,8 @@ impl Base {
         (ports.spawn)(heartbeats.clone().run());
         (ports.spawn)(Box::pin(probe));
         Ok(Self {
+            workflow_metrics: WorkflowMetrics::new(&metrics),
+            failover_metrics: FailoverMetrics::new(&metrics, failover_log.clone(), metadata.clone()),
             checked,
             heartbeats,
             writability,

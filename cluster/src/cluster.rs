@@ -9,14 +9,18 @@ use std::{
     time::Duration,
 };
 
-use failover::{doctor::Doctor, timeline::Timeline};
+use failover::{doctor::Doctor, metrics::FailoverMetrics, timeline::Timeline};
 use frontend::Frontend;
 use history::History;
 use matching::Matching;
 use membership::{Membership, Presence};
 use metadata::{Join, Metadata, service::NamespaceCalls};
 use multi_host::members::SHARD_RELEASE_TIMEOUT;
-use observability::{metrics::Metrics, telemetry};
+use observability::{
+    metrics::Metrics,
+    telemetry,
+    workflows::{Backlog, WorkflowMetrics},
+};
 use proto::temporal::api::{
     replication::v1::ClusterReplicationConfig,
     workflowservice::v1::{RegisterNamespaceRequest, UpdateNamespaceRequest},
@@ -50,6 +54,8 @@ pub struct Cluster {
     /// Replication lag of this host's shards only.
     pub(crate) lags: Lags,
     pub(crate) metrics: Metrics,
+    pub(crate) workflow_metrics: WorkflowMetrics,
+    pub(crate) failover_metrics: FailoverMetrics,
     pub(crate) timeline: Timeline,
     pub(crate) doctor: Doctor,
     pub(crate) health: Health,
@@ -168,7 +174,15 @@ impl Cluster {
         let (queues, polls, tasks) = self.matching.counts();
         families.loaded_task_queue_count.set(gauge(queues));
         families.pending_polls.set(gauge(polls));
-        families.approximate_backlog_count.set(gauge(tasks));
+        let backlogs = self.matching.backlogs().into_iter().map(|(queue, load)| Backlog {
+            namespace: self.metadata.namespace_name(queue.namespace),
+            task_queue: queue.name,
+            kind: queue.kind.into(),
+            count: load.backlog,
+            age: load.backlog_age,
+        });
+        self.workflow_metrics.set_backlogs(backlogs.collect(), tasks);
+        self.failover_metrics.measure();
         families.task_queue_without_workers.reset();
         for queue in self.matching.without_workers(MAX_QUEUES_IN_METRICS) {
             let kind = if queue.kind == matching::QueueKind::Activity { "Activity" } else { "Workflow" };

@@ -76,6 +76,8 @@ impl Cluster {
                 namespaces,
                 lags: services.lags,
                 metrics: base.metrics,
+                workflow_metrics: base.workflow_metrics,
+                failover_metrics: base.failover_metrics,
                 timeline: services.timeline,
                 doctor: services.doctor,
                 health: services.health,

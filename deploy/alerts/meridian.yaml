@@ -70,6 +70,11 @@ groups:
           summary: "Events of {{ $labels.namespace }} lost a conflict after a forced failover"
   - name: meridian-quorum
     rules:
+      - alert: MeridianFailedOver
+        expr: time() - max by (namespace, from_cluster, to_cluster) (automatic_failover_timestamp_seconds) < 1800
+        labels: {severity: warning}
+        annotations:
+          summary: "The quorum moved {{ $labels.namespace }} from {{ $labels.from_cluster }} to {{ $labels.to_cluster }} because of a fault"
       # A cluster that was never in a quorum has neither a leader nor a lease.
       - alert: MeridianNoQuorum
         expr: max by (cluster) (quorum_leader) == 0 and max by (cluster) (max_over_time(quorum_leader[1d])) == 1
@@ -163,6 +168,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "Archival of {{ $labels.namespace }} in {{ $labels.cluster }} lags by more than 15 minutes"
+      # Suits a daily backup. A cluster that has never recorded a backup has no series, and so no alert.
+      - alert: MeridianBackupOld
+        expr: time() - max by (cluster) (last_backup_timestamp_seconds) > 36 * 3600
+        labels: {severity: warning}
+        annotations:
+          summary: "The last backup of {{ $labels.cluster }} is more than 36 hours old"
       - alert: MeridianDynamicConfigWrong
         expr: max by (cluster, instance) (dynamic_config_update_failure) > 0
         for: 1m

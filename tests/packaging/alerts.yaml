@@ -104,6 +104,18 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, cluster: b, namespace: shop}
             exp_annotations: {summary: "Events of shop lost a conflict after a forced failover"}
+  - interval: 1m # both clusters report a failover that happened after 100 s
+    input_series:
+      - {series: 'automatic_failover_timestamp_seconds{cluster="b", namespace="shop", from_cluster="a", to_cluster="b"}', values: _ _ 100x60}
+      - {series: 'automatic_failover_timestamp_seconds{cluster="a", namespace="shop", from_cluster="a", to_cluster="b"}', values: _ _ 100x60}
+    alert_rule_test:
+      - {eval_time: 1m, alertname: MeridianFailedOver}
+      - eval_time: 2m
+        alertname: MeridianFailedOver
+        exp_alerts:
+          - exp_labels: {severity: warning, namespace: shop, from_cluster: a, to_cluster: b}
+            exp_annotations: {summary: "The quorum moved shop from a to b because of a fault"}
+      - {eval_time: 32m, alertname: MeridianFailedOver}
   - interval: 1m # a had a quorum, c never
     input_series:
       - {series: 'quorum_leader{cluster="a"}', values: 1 1 0 0 0}
@@ -303,3 +315,14 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, instance: "a:9090"}
             exp_annotations: {summary: "A shard of a:9090 panics repeatedly"}
+  - interval: 1m # both backups are a minute short of 36 hours old at time 0, and only b takes another
+    input_series:
+      - {series: 'last_backup_timestamp_seconds{cluster="a"}', values: -129540x3}
+      - {series: 'last_backup_timestamp_seconds{cluster="b"}', values: -129540 60x2}
+    alert_rule_test:
+      - {eval_time: 1m, alertname: MeridianBackupOld}
+      - eval_time: 2m
+        alertname: MeridianBackupOld
+        exp_alerts:
+          - exp_labels: {severity: warning, cluster: a}
+            exp_annotations: {summary: "The last backup of a is more than 36 hours old"}

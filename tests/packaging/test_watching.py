@@ -51,6 +51,19 @@ class Prometheus:
         return {alert["labels"]["alertname"] for alert in self.get("alerts")["alerts"] if alert["state"] == "firing"}
 
 
+class Witness:
+    """The witness w, which forms a quorum with the clusters a and b."""
+
+    def __init__(self, test, folder, a):
+        port, self.metrics = harness.free_ports(test, 2)
+        config = harness.witness_config("w", port, f"127.0.0.1:{port}", "witness.db")
+        config["global"] = {"metrics": {"prometheus": {"listenAddress": f"127.0.0.1:{self.metrics}"}}}
+        self.process = harness.start_meridian(test, harness.write_config(folder / "witness.yaml", config), "witness")
+        poll("the witness", lambda: harness.is_ready(self.metrics, "/health/ready"))
+        a.meridian("quorum", "add", "b")
+        a.meridian("quorum", "add", "--witness", f"127.0.0.1:{port}")
+
+
 def queries(dashboard):
     """Each query of a dashboard with the title of its panel, as Grafana sends it when everything is selected."""
     for panel in json.loads(dashboard.read_text())["panels"]:
@@ -97,14 +110,39 @@ class Watching(unittest.TestCase):
         b.temporal("workflow", "terminate", *of_run)
         a.start()
         poll("the alert", lambda: "MeridianEventsLost" in prometheus.firing())
+        self.assertNotIn("MeridianFailedOver", prometheus.firing(), "an operator has ordered this failover")
+
+    def test_a_failover_with_zero_rpo_is_announced_and_no_loss(self):
+        a, b = pair(self, self.folder)
+        witness = Witness(self, self.folder, a)
+        prometheus = Prometheus(self, self.folder, [a, b, witness])
+        a.meridian("policy", "shop", "--mode", "automatic", "--durability", "remote", "--replica-timeout", "60s")
+        poll("the replica", lambda: "(replica: b)" in a.meridian("policy", "shop"))
+        poll("the witness's metrics", lambda: prometheus.ask('quorum_leader{cluster="w"} == 1'))
+        of_run = ["--namespace", "shop", "--workflow-id", "one"]
+        a.temporal("workflow", "start", *of_run, "--type", "T", "--task-queue", "q")
+        self.assertNotIn("MeridianFailedOver", prometheus.firing())
+
+        # Cluster a writes a signal that its replica never confirms, and dies.
+        b.kill()
+        a.temporal("workflow", "signal", *of_run, "--name", "unconfirmed", "--command-timeout", "2s", fails=True)
+        poll("the signal in a", lambda: prometheus.ask('replication_lag_events{cluster="a", namespace="shop"} > 0'))
+        a.kill()
+        b.start()
+        poll("the alert", lambda: "MeridianFailedOver" in prometheus.firing())
+        b.temporal("workflow", "signal", *of_run, "--name", "later")
+        a.start()
+
+        # Both clusters have found the losing signal, and the rules have seen their metrics since.
+        poll("the conflict", lambda: prometheus.ask("count(replication_unacknowledged_events > 0) == 2"))
+        [now] = prometheus.ask("vector(time())")
+        poll("the rules", lambda: prometheus.ask(f'timestamp(ALERTS{{alertname="MeridianFailedOver"}}) > {now + 2}'))
+        self.assertEqual(prometheus.ask('count_over_time(ALERTS{alertname="MeridianEventsLost"}[1h])'), [])
+        self.assertEqual(prometheus.ask('count(namespace_active{namespace="shop", active_cluster="b"})'), [2])
 
     def test_alerts_fire_when_the_quorum_loses_its_members(self):
         a, b = pair(self, self.folder)
-        port = harness.free_port(self)
-        config = harness.witness_config("w", port, f"127.0.0.1:{port}", "witness.db")
-        witness = harness.start_meridian(self, harness.write_config(self.folder / "witness.yaml", config), "witness")
-        a.meridian("quorum", "add", "b")
-        a.meridian("quorum", "add", "--witness", f"127.0.0.1:{port}")
+        witness = Witness(self, self.folder, a).process
         prometheus = Prometheus(self, self.folder, [a, b])
         poll("a lease", lambda: prometheus.ask('quorum_lease_seconds{cluster="a"} > 0'))
         poll("a member to spare", lambda: prometheus.ask('quorum_spare_members{cluster="a"} == 1'))

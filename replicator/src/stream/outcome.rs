@@ -6,7 +6,7 @@ use crate::{
     history::HistoryBatch,
     ids::{EventId, RunId},
     task::Removal,
-    version::{VersionHistory, VersionHistoryItem},
+    version::{FailoverVersion, VersionHistory, VersionHistoryItem},
     workflow::transaction::{
         draft::Draft,
         postponed::{Need, Postponed},
@@ -100,19 +100,32 @@ pub struct LostHistory {
     pub events: i64,
     /// Their size in bytes.
     pub bytes: i64,
+    /// The version of the first event, and the last version of the current branch.
+    pub versions: Option<(FailoverVersion, FailoverVersion)>,
 }
 
 impl LostHistory {
-    pub(super) fn from_batches(batches: &[HistoryBatch]) -> Self {
+    pub(super) fn from_batches(batches: &[HistoryBatch], winner: &VersionHistory) -> Self {
         let events = |batch: &HistoryBatch| batch.last().0 - batch.first().0 + 1;
-        Self { events: batches.iter().map(events).sum(), bytes: batches.iter().map(HistoryBatch::size).sum() }
+        Self {
+            events: batches.iter().map(events).sum(),
+            bytes: batches.iter().map(HistoryBatch::size).sum(),
+            versions: batches.first().map(|first| (first.version(), winner.last().version)),
+        }
     }
 
-    /// The part of `branch`, which has `size` bytes, after the LCA `last_shared`. `shared` holds the leading batches of
-    /// the winning branch.
-    pub(super) fn after_lca(last_shared: EventId, branch: &VersionHistory, size: i64, shared: &[HistoryBatch]) -> Self {
+    /// The part of `branch`, which has `size` bytes, after its LCA with `winner`. `shared` holds the leading batches of
+    /// `winner`.
+    pub(super) fn after_lca(
+        winner: &VersionHistory,
+        branch: &VersionHistory,
+        size: i64,
+        shared: &[HistoryBatch],
+    ) -> Self {
+        let last_shared = winner.lowest_common_ancestor(branch).map_or(EventId::NONE, |item| item.event_id);
+        let versions = branch.version_of(last_shared.next()).map(|first| (first, winner.last().version));
         let shared = shared.iter().filter(|batch| batch.last() <= last_shared).map(HistoryBatch::size).sum::<i64>();
-        Self { events: branch.last().event_id.0 - last_shared.0, bytes: size - shared }
+        Self { events: branch.last().event_id.0 - last_shared.0, bytes: size - shared, versions }
     }
 }
 

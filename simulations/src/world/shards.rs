@@ -298,7 +298,7 @@ impl World {
             _ => None,
         };
         match report {
-            Report::Applied { .. } => {}
+            Report::Applied { .. } | Report::Decided { .. } => {}
             Report::GapAnnounced { .. } => {
                 self.coverage.hit("path: replication gap announced");
                 self.note(place, "reports", None, format_args!("{report:?}"));

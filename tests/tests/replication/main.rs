@@ -18,6 +18,7 @@ mod import_backup;
 mod in_flight;
 mod java;
 mod link;
+mod metrics;
 mod namespace_settings;
 mod partition;
 mod promotion;

@@ -10,6 +10,7 @@ pub mod evacuations;
 mod from_temporal;
 pub mod handovers;
 pub mod log;
+pub mod metrics;
 pub mod notifications;
 mod outage;
 pub mod pause_reaper;

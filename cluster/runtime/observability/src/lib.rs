@@ -4,6 +4,8 @@ pub mod logs;
 pub mod metrics;
 pub mod process;
 mod repeats;
+mod shard_reports;
 pub mod telemetry;
 pub mod usage;
 pub mod witness;
+pub mod workflows;

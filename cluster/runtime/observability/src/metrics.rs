@@ -5,23 +5,14 @@
 use std::{sync::Arc, time::Duration};
 
 use config::Service;
-use environment::Clock;
 use frontend::metrics::Meter;
 use history::{ByteCounter, Memory};
-use metadata::Metadata;
 use prometheus::{
     Encoder, HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry,
     TextEncoder, core::Collector,
 };
-use replicator::{
-    ids::{ClusterId, NamespaceId, RunKey, ShardId},
-    io::{CommitOutcome, Measure, Report},
-    namespace::Outcome,
-    shard::Unreplicated,
-    version::ClusterName,
-};
+use replicator::{namespace::Outcome, shard::Unreplicated, version::ClusterName};
 use tonic::Code;
-use tracing::{error, info, warn};
 
 /// The metrics of one cluster. Clones share them.
 #[derive(Clone, Debug)]
@@ -117,8 +108,6 @@ pub struct Families {
     pub pending_polls: IntGauge,
     /// Task queues in memory.
     pub loaded_task_queue_count: IntGauge,
-    /// Tasks that wait for a worker.
-    pub approximate_backlog_count: IntGauge,
     /// The findings of `status` and `doctor`.
     pub health_findings: IntGaugeVec,
     /// Namespaces, by whether a write would succeed.
@@ -155,10 +144,6 @@ pub struct Families {
     pub namespace_share_percent: IntGaugeVec,
     /// Branches that were superseded by a peer's branch.
     pub replication_conflicts: IntCounterVec,
-    /// Events on branches that are not current.
-    pub replication_lost_events: IntCounterVec,
-    /// Their bytes.
-    pub replication_lost_bytes: IntCounterVec,
     /// Inputs of losing branches, by outcome.
     pub replication_reapplied: IntCounterVec,
     /// Shards that had to be reacquired.
@@ -208,113 +193,6 @@ impl Metrics {
         let mut text = Vec::new();
         TextEncoder::new().encode(&self.registry.gather(), &mut text).expect("writing to memory cannot fail");
         String::from_utf8(text).expect("names and labels are text")
-    }
-}
-
-impl Metrics {
-    /// Returns a callback that counts the shards' reports, and logs those that matter to operators.
-    #[must_use]
-    pub fn reporter(&self, metadata: Metadata, now: Clock) -> Arc<dyn Fn(ShardId, Report) + Send + Sync> {
-        let families = Arc::clone(&self.families);
-        Arc::new(move |shard, report| {
-            let view = metadata.clusters().view();
-            let name = |id: ClusterId| view.peer(id).map_or_else(|| id.to_string(), |peer| peer.name.to_string());
-            let namespace = |id: NamespaceId| {
-                metadata.namespaces().get_by_id(id).map_or_else(|| id.to_string(), |namespace| namespace.name.clone())
-            };
-            let path =
-                |key: &RunKey| format!("{}/{}/{}", namespace(key.workflow.namespace), key.workflow.workflow, key.run);
-            let unit = |measure| if measure == Measure::Size { "bytes" } else { "events" };
-            match report {
-                Report::Ready { range, tasks } => info!(%shard, %range, tasks, "shard is ready"),
-                Report::OwnershipLost { outcome } => {
-                    families.sharditem_acquisition_lost_count.inc();
-                    warn!(%shard, is_certain = outcome == CommitOutcome::ShardOwnershipLost, "shard ownership is lost or uncertain; reacquiring");
-                }
-                Report::ConditionFailed { workflow } => {
-                    let workflow = workflow.map(|key| format!("{}/{}", namespace(key.namespace), key.workflow));
-                    warn!(%shard, workflow, "a conditional write failed; reloading the workflow");
-                }
-                Report::Promoted { namespace: id, version, unheard } => {
-                    families.namespace_promotions.inc();
-                    info!(%shard, namespace = namespace(id), %version, unheard, "namespace is active here");
-                }
-                Report::Restored { namespaces } => {
-                    warn!(%shard, namespaces, "the store was restored from a backup; resyncing from peers");
-                }
-                Report::Recovered { namespace: id } => {
-                    info!(%shard, namespace = namespace(id), "namespace recovered from peers after the restore");
-                }
-                Report::Applied { from, written, .. } => {
-                    let from = [name(from)];
-                    families.replication_tasks_applied.with_label_values(&from).inc();
-                    families.replication_latency.with_label_values(&from).observe(now().since(written).as_secs_f64());
-                }
-                Report::DigestDiffers { run, from } => {
-                    let from = name(from);
-                    families.replication_digest_mismatches.with_label_values(&[&from]).inc();
-                    error!(%shard, run = path(&run), cluster = from, "digest mismatch: a peer's state differs after the same events");
-                }
-                Report::Quarantined { from, task, run, reason } => {
-                    let from = name(from);
-                    families.replication_tasks_failed.with_label_values(&[&from]).inc();
-                    error!(%shard, cluster = from, %task, run = run.as_ref().map(path), reason, "cannot apply a peer's task; quarantined");
-                }
-                Report::Released { from, task, run } => {
-                    info!(%shard, cluster = name(from), %task, run = path(&run), "a peer's task left quarantine");
-                }
-                Report::Gap { from: peer, is_new: true } | Report::GapAnnounced { to: peer, is_new: true } => {
-                    info!(%shard, cluster = name(peer), "new peer; starting with a resync");
-                }
-                Report::Gap { from, .. } => {
-                    warn!(%shard, cluster = name(from), "a peer deleted tasks that it had not sent; requesting a resync");
-                }
-                Report::GapAnnounced { to, .. } => {
-                    warn!(%shard, cluster = name(to), "a peer was disconnected for too long and will be resynced");
-                }
-                Report::UnknownNamespace { namespace, from } => {
-                    warn!(%shard, namespace_id = %namespace, cluster = name(from), "dropping a peer's tasks of an unknown namespace");
-                }
-                Report::MemberEvicted { namespace: id, cluster } => {
-                    warn!(%shard, namespace = namespace(id), cluster = name(cluster), "a cluster is evicted: hidden runs no longer wait for it");
-                }
-                Report::FormerMemberSilent { namespace: id, cluster } => {
-                    warn!(%shard, namespace = namespace(id), cluster = name(cluster), "recovering without a former member: runs that only it knows as closed may run again");
-                }
-                // The scrubber logs what it finds, once.
-                Report::Damaged { .. } => {}
-                Report::UnreadableRun { run, to, reason } => {
-                    error!(%shard, run = path(&run), cluster = name(to), reason, "cannot read a run; the peer's resync omits it");
-                }
-                Report::Conflict { run, won, lost } => {
-                    families.replication_conflicts.with_label_values(&[namespace(run.workflow.namespace)]).inc();
-                    info!(%shard, run = path(&run), %won, %lost, "a run's history diverged; the current branch changed");
-                }
-                Report::EventsLost { run, events, bytes } => {
-                    let namespace = [namespace(run.workflow.namespace)];
-                    families.replication_lost_events.with_label_values(&namespace).inc_by(unsigned(events));
-                    families.replication_lost_bytes.with_label_values(&namespace).inc_by(unsigned(bytes));
-                }
-                Report::HistoryLimitWarning { run, measure, now } => {
-                    let namespace = namespace(run.workflow.namespace);
-                    warn!(%shard, namespace, run = path(&run), measure = unit(measure), now, "the history of a run is large");
-                }
-                Report::StateLimitWarning { run, bytes } => {
-                    warn!(%shard, namespace = namespace(run.workflow.namespace), run = path(&run), bytes, "the state of a run is large");
-                }
-                Report::HistoryLimitExceeded { run, measure, now } => {
-                    let namespace = namespace(run.workflow.namespace);
-                    warn!(%shard, namespace, run = path(&run), measure = unit(measure), now, "a run was terminated: its history is too large");
-                }
-                Report::Reapplied { from, into, given, known, lost } => {
-                    for (outcome, count) in [("given", given), ("known", known), ("lost", lost)] {
-                        let labels = [&namespace(from.workflow.namespace), outcome];
-                        families.replication_reapplied.with_label_values(&labels).inc_by(count as u64);
-                    }
-                    info!(%shard, from = path(&from), into = into.map(|run| run.to_string()), given, known, lost, "processed the inputs of losing branches for reapplication");
-                }
-            }
-        })
     }
 }
 
@@ -374,11 +252,6 @@ impl Meter for Metrics {
             if is_denied { &families.service_errors_unauthorized } else { &families.service_errors_authorize_failed };
         refused.with_label_values(&[operation]).inc();
     }
-}
-
-/// Converts a count from the core, which is never negative.
-fn unsigned(count: i64) -> u64 {
-    u64::try_from(count).unwrap_or_default()
 }
 
 /// The `error_type` label for a status code, as dashboards expect it.
@@ -571,11 +444,6 @@ impl Families {
             admission_waiting: unlabelled_gauge(registry, "admission_waiting", "Calls waiting for admission"),
             pending_polls: unlabelled_gauge(registry, "pending_polls", "Waiting polls"),
             loaded_task_queue_count: unlabelled_gauge(registry, "loaded_task_queue_count", "Task queues in memory"),
-            approximate_backlog_count: unlabelled_gauge(
-                registry,
-                "approximate_backlog_count",
-                "Tasks that wait for a worker",
-            ),
             health_findings: gauge(
                 registry,
                 "health_findings",
@@ -677,18 +545,6 @@ impl Families {
                 registry,
                 "replication_conflicts",
                 "Branches superseded by a peer's branch",
-                &["namespace"],
-            ),
-            replication_lost_events: counter(
-                registry,
-                "replication_lost_events",
-                "Events on branches that are not current",
-                &["namespace"],
-            ),
-            replication_lost_bytes: counter(
-                registry,
-                "replication_lost_bytes",
-                "Bytes of events on branches that are not current",
                 &["namespace"],
             ),
             replication_reapplied: counter(

@@ -453,6 +453,14 @@ impl Matching {
         })
     }
 
+    /// The size and the age of the backlog of each queue of workflow tasks or activities; for metrics.
+    #[must_use]
+    pub fn backlogs(&self) -> BTreeMap<QueueKey, crate::queue::Load> {
+        let (now, mut all) = (self.now(), BTreeMap::new());
+        self.states().for_each(|state| state.queues.add_backlogs(now, &mut all));
+        all
+    }
+
     /// Up to `limit` queues in which tasks wait and that no worker has polled lately; for metrics.
     #[must_use]
     pub fn without_workers(&self, limit: usize) -> Vec<QueueKey> {

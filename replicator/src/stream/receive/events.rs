@@ -205,7 +205,8 @@ fn backfill(draft: &mut Draft<'_>, task: &PeerEvents<'_>, target: &TargetBranch)
     let batches = &task.history.batches;
     let run = draft.runs.get_mut(&task.id).expect("it was just resolved");
     resolution::backfill(run, target, batches, draft.loaded_ranges, draft.entropy);
-    let lost = LostHistory::from_batches(batches.get(target.skip..).unwrap_or_default());
+    let winner = &run.state.histories.current().versions;
+    let lost = LostHistory::from_batches(batches.get(target.skip..).unwrap_or_default(), winner);
     Ok(Applied { lost, ..Applied::default() })
 }
 
@@ -226,9 +227,7 @@ fn switch_branch(draft: &mut Draft<'_>, task: &PeerEvents<'_>, target: &TargetBr
         loser.last().version < winner.last().version,
         "invariant 17: the branch with the highest version is current"
     );
-    let last_shared = winner.lowest_common_ancestor(&loser).map_or(EventId::NONE, |item| item.event_id);
-    let lost =
-        LostHistory::after_lca(last_shared, &loser, loser_size, stored_part_of_winner.map_or(&[], Vec::as_slice));
+    let lost = LostHistory::after_lca(&winner, &loser, loser_size, stored_part_of_winner.map_or(&[], Vec::as_slice));
     placement::on_branch_switched(draft, task.id);
     let digest_differs = creation::digest_mismatch(draft, task.id, task.history.digest);
     Ok(Applied { digest_differs, conflict: Some(BranchSwitch { winner, loser }), lost })

@@ -81,7 +81,7 @@ pub(in crate::workflow) fn fork(draft: &mut Draft<'_>, id: RunId, shared: &[Hist
     let (events, bytes) = (lost.last().event_id.0 - after.event_id.0, size - state.local.history_size);
     draft.reports.extend([
         Report::Conflict { run: state.run.clone(), won: state.histories.current().versions.clone(), lost },
-        Report::EventsLost { run: state.run.clone(), events, bytes },
+        Report::EventsLost { run: state.run.clone(), events, bytes, versions: None },
     ]);
     Ok(())
 }

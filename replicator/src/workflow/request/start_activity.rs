@@ -48,6 +48,7 @@ pub(super) fn handle(
                     false => find::no_activity(),
                 });
             }
+            transition.note_activity_start(scheduled);
             transition.start_attempt(scheduled, request_id, &poll.identity);
         }
     }

@@ -56,6 +56,7 @@ pub(super) fn handle(
             return Err(find::no_task());
         }
         None => {
+            transition.note_workflow_task_start(task.scheduled_time);
             if !sticky {
                 transition.clear_sticky();
             }

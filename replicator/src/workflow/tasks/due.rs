@@ -188,6 +188,7 @@ fn time_out_activities(transition: &mut Transition<'_>) -> bool {
 }
 
 fn time_out_activity(transition: &mut Transition<'_>, scheduled: EventId, kind: TimeoutType) {
+    transition.note_activity_timeout(scheduled, kind);
     let activity = transition.activity(scheduled).expect("a pending activity");
     let failure = failure::timeout(kind);
     match request::decide_activity(activity, &failure, transition.now) {

@@ -14,6 +14,7 @@ use super::postponed::Postponed;
 use crate::{
     history::{HistoryBatch, event::HistoryEvent},
     ids::{EventId, RunId},
+    io::Report,
     time::Timestamp,
     version::{Base, Feature},
 };
@@ -111,6 +112,8 @@ pub struct Changes {
     pub new_run: Option<RunId>,
     /// The base run, if a reset created this run in this draft.
     pub base: Option<Base>,
+    /// Reports of the run's milestones. They belong to the run, so that a rejected completion discards its own.
+    pub milestones: Vec<Report>,
 }
 
 impl Changes {

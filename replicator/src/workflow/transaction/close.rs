@@ -98,6 +98,7 @@ impl Draft<'_> {
             let replicates =
                 !run.changes.is_passive() && self.namespace.has_members_other_than(self.topology.current());
             let before = (!run.changes.is_passive()).then(|| HistoryStats::stored(run));
+            closed.reports.append(&mut run.changes.milestones);
             closed.write_run(run, self.now, self.task_ids, self.backlogs, replicates.then_some(&piggybacked));
             closed.reports.extend(before.into_iter().flat_map(|before| self.limits.warnings(run, before)));
         }

@@ -5,6 +5,7 @@ pub mod close;
 pub mod draft;
 mod growth;
 pub mod limits;
+mod milestones;
 pub mod postponed;
 mod size;
 mod state_limit;

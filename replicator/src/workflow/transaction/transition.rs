@@ -70,6 +70,7 @@ impl Transition<'_> {
         if changes.events.last().is_some_and(|last| ends_batch(last) || last.version != self.version.0) {
             changes.finish_batch();
         }
+        let closes_run = event::closes_run(&attributes);
         let id = state.next_event_id();
         let batch = changes.events.first().map_or(id, event::id);
         let event = new_event(
@@ -83,6 +84,9 @@ impl Transition<'_> {
         }
         changes.track_event(&event);
         changes.push_own_event(event);
+        if closes_run {
+            self.note_close();
+        }
         id
     }
 

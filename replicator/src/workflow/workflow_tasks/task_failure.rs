@@ -28,6 +28,7 @@ pub(in crate::workflow) fn fail(
 
 /// Record that the pending workflow task timed out, and schedule the next one.
 pub(in crate::workflow) fn time_out(transition: &mut Transition<'_>, kind: TimeoutType) {
+    transition.note_workflow_task_timeout(kind);
     speculative::record(transition, "");
     let task = pending(transition).clone();
     if task.is_transient() {

@@ -1,6 +1,9 @@
 //! Events that a shard reports about itself.
 
 use alloc::string::String;
+use core::time::Duration;
+
+use proto::temporal::api::enums::v1::{TaskQueueType, TimeoutType, WorkflowExecutionStatus};
 
 use super::CommitOutcome;
 use crate::{
@@ -151,6 +154,18 @@ pub enum Report {
         events: i64,
         /// Their size in bytes.
         bytes: i64,
+        /// The version of the first of the events, and the last version of the branch that won. The failovers between the two
+        /// tell whether the events can have been acknowledged. `None` if this cluster has abandoned the events by itself.
+        versions: Option<(FailoverVersion, FailoverVersion)>,
+    },
+    /// This cluster has decided something that the metrics of workflows count. A standby does not report it again.
+    Decided {
+        /// The run's namespace.
+        namespace: NamespaceId,
+        /// The task queue of the workflow, or of the activity if the decision is about one.
+        task_queue: String,
+        /// What was decided.
+        milestone: Milestone,
     },
     /// The history of a run has exceeded the warning threshold.
     HistoryLimitWarning {
@@ -189,6 +204,32 @@ pub enum Report {
         known: usize,
         /// The number of inputs that cannot be reapplied because the workflow is closed.
         lost: usize,
+    },
+}
+
+/// A step of a workflow or of one of its tasks.
+#[derive(Clone, Debug, PartialEq)]
+pub enum Milestone {
+    /// A run has closed.
+    Closed {
+        /// The run's workflow type.
+        workflow_type: String,
+        /// How the run has closed.
+        status: WorkflowExecutionStatus,
+    },
+    /// A worker's poll has started a task.
+    TaskStarted {
+        /// Whether it is a workflow task or an activity.
+        kind: TaskQueueType,
+        /// The time since this attempt was due.
+        waited: Duration,
+    },
+    /// An attempt of a task has timed out.
+    TaskTimedOut {
+        /// Whether it is a workflow task or an activity.
+        kind: TaskQueueType,
+        /// Which timeout has expired.
+        timeout: TimeoutType,
     },
 }
 

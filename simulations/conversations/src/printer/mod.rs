@@ -149,7 +149,8 @@ pub(crate) fn report(report: &Report) -> String {
         Report::Damaged { run } => format!("finds {} damaged", run.run),
         Report::UnreadableRun { run, to, reason } => format!("cannot send {} to {}: {reason}", run.run, cluster(*to)),
         Report::Conflict { run, won, lost } => format!("switches {} from {lost} to {won}", run.run),
-        Report::EventsLost { run, events, bytes } => {
+        Report::Decided { task_queue, milestone, .. } => format!("counts {milestone:?} in {task_queue}"),
+        Report::EventsLost { run, events, bytes, .. } => {
             format!("finds that {events} events of {} lost, ~{bytes} bytes", run.run)
         }
         Report::HistoryLimitWarning { run, measure, now } => format!("warns of {}: {measure:?} ~{now}", run.run),

@@ -64,6 +64,10 @@ fn announces_features(frame: &Frame) -> bool {
     matches!(frame, Frame::Tasks(it) if it.meridian.as_ref().is_some_and(|more| !more.features.is_empty()))
 }
 
+fn is_milestone(report: &Report) -> bool {
+    matches!(report, Report::Decided { .. })
+}
+
 fn is_routine(report: &Report) -> bool {
     matches!(
         report,
@@ -117,7 +121,7 @@ impl Testbed {
                 self.send_request(active.unwrap_or(at), *request, caller);
             }
             Output::Handover(_, progress) => self.print(&format!("{} is {progress:?}", name(at))),
-            Output::Report(report) if !is_routine(&report) => {
+            Output::Report(report) if !is_routine(&report) && !is_milestone(&report) => {
                 let who = if self.names_clusters { name(at) } else { "the cluster" };
                 self.print(&format!("{who} {}", printer::report(&report)));
             }

@@ -229,7 +229,8 @@ impl Turn {
             reports.push(Report::Conflict { run: run(), won: winner, lost: loser });
         }
         if 0 < lost.events {
-            reports.push(Report::EventsLost { run: run(), events: lost.events, bytes: lost.bytes });
+            let (events, bytes, versions) = (lost.events, lost.bytes, lost.versions);
+            reports.push(Report::EventsLost { run: run(), events, bytes, versions });
         }
         reports.extend(progress_report(inbound));
     }
