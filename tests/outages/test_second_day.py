@@ -120,7 +120,7 @@ class Guides(test_guides.Guide):
             self.cleanup.callback(load.cancel)
             await self.change_certificates()
             await self.add_members()
-            await self.until_protected()
+            await self.until_printed("remote (replica: ", "meridian policy shop")
             await self.until_healthy()
             await asyncio.gather(*self.calls)
             self.assertEqual(self.failures, [])

@@ -21,7 +21,7 @@ def on_one_machine(text):
     """Each place has a folder that stands for its machine. Commands run in a folder below it."""
     for path, folder in [("/etc/meridian", "etc"), ("/var/lib/meridian-backups", "backups")]:
         text = text.replace(path, f"../{folder}")
-    return text.replace(" -g meridian", "")
+    return text.replace(" --group=meridian", "")
 
 
 def settings_of(unit, key):
