@@ -1,12 +1,14 @@
 //! `meridian store`: copies a cluster's database to another one, backs it up, and checks it.
 
-use std::{fmt, io, io::Write as _, path::Path, sync::Arc, time::Duration};
+use std::{io, io::Write as _, path::Path, sync::Arc, time::Duration};
 
 use adapters::Ports;
-use cli::{CommandResult, Output};
+use cli::{
+    CommandResult, Output,
+    store_output::{Copied, RECORD_LATER, Recorded},
+};
 use replicator::time::Timestamp;
 use reports::{text::Text, time};
-use serde::Serialize;
 use store::{Failed, cassandra, copy::CopyableStore, mysql, postgres, sqlite};
 use store_manager::{
     backups::{self, Taken},
@@ -74,26 +76,6 @@ pub struct SourceAndTarget {
     /// Target database, in the same form. Prepare a database on a server with `meridian schema setup` first.
     #[arg(long, env = "MERIDIAN_TARGET_STORE", hide_env_values = true, value_name = "URL")]
     to: StoreUrl,
-}
-
-/// The command's output.
-#[derive(Debug, Serialize)]
-struct Copied {
-    from: Text,
-    to: Text,
-    /// The number of runs copied; `None` for a backup.
-    runs: Option<u64>,
-    /// The number of shards that was asked for.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    shards: Option<u32>,
-}
-
-/// The output of `record-backup`.
-#[derive(Debug, Serialize)]
-struct Recorded {
-    store: Text,
-    tool: Text,
-    time: String,
 }
 
 impl Stores {
@@ -217,25 +199,4 @@ async fn record(store: &StoreUrl, tool: &str, time: Timestamp) -> Result<Recorde
         StoreTarget::Search(_) => return Err(Failed("--store is an index, not the database of a cluster".into())),
     }
     Ok(Recorded { store: store.to_string().into(), tool: tool.into(), time: time::format_timestamp(time) })
-}
-
-const RECORD_LATER: &str =
-    "For `meridian doctor` to know of it, run `meridian store record-backup` as a user who may write to the primary.";
-
-impl fmt::Display for Recorded {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Recorded that {} backed up {} at {}.", self.tool, self.store, self.time)
-    }
-}
-
-impl fmt::Display for Copied {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self { from, to, runs: None, .. } => write!(f, "{to} is a backup of {from}"),
-            Self { from, to, runs: Some(runs), shards } => {
-                write!(f, "Copied {runs} runs from {from} to {to}. Do not start a server on the source again.")?;
-                shards.map_or(Ok(()), |shards| write!(f, " Set persistence.numHistoryShards to {shards}."))
-            }
-        }
-    }
 }

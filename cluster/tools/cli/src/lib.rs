@@ -28,6 +28,7 @@ pub mod scenarios;
 pub mod setup;
 pub mod status;
 pub mod stopping;
+pub mod store_output;
 pub mod terminal;
 pub mod upgrade;
 pub mod verify;
