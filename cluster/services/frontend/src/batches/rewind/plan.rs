@@ -8,12 +8,13 @@ use proto::meridian::rewind::v1::{Effects, Page, Tree};
 use replicator::{io::Failure, time::Timestamp};
 use store::visibility::{
     self, MAX_PAGE_SIZE,
-    filter::{Attribute, Column, Condition, Order, Value},
+    filter::{Attribute, Column, Comparison, Condition, Order, Value},
 };
 
 use super::{
     actions::{self, Action},
-    calls::{CONCURRENT_TREES, Rewinder, concurrently, execution},
+    calls::{CONCURRENT_TREES, CONCURRENT_WORKFLOWS, Rewinder, concurrently, execution},
+    chain::Chain,
     effects,
     tree::{ChainId, Node},
 };
@@ -120,25 +121,28 @@ impl Rewinder<'_> {
 
     /// Asks which workflows of a tree the query finds.
     pub(super) async fn select(&self, nodes: &[Node]) -> Result<Selection, Error> {
-        let mut selection = Selection { selected: Vec::new(), first: None };
-        for nodes in nodes.chunks(IDS_PER_QUERY) {
-            let known = BTreeSet::from_iter(nodes.iter().flat_map(|node| &node.chain.run_ids));
-            let ids = nodes.iter().map(|node| Value::Text(node.chain.workflow_id.clone()));
-            let has_id = Condition::In(Attribute::Column(Column::WorkflowId), ids.collect());
-            let (mut found, mut token) = (BTreeSet::new(), Some(Bytes::new()));
-            while let Some(current) = token {
-                let page = self.list(Some(has_id.clone()), MAX_PAGE_SIZE, &current).await?;
-                let runs = page.records.into_iter().map(|record| (record.start_time, record.run.run.to_string()));
-                for (time, run) in runs.filter(|(_, run)| known.contains(run)) {
-                    selection.first = selection.first.into_iter().chain([(time, run.clone())]).min();
-                    found.insert(run);
-                }
-                token = Some(page.next).filter(|next| !next.is_empty());
+        let lookups = nodes.iter().map(|node| self.first_match(&node.chain).boxed());
+        let firsts = concurrently(Vec::from_iter(lookups), CONCURRENT_WORKFLOWS).await?;
+        Ok(Selection {
+            selected: firsts.iter().map(Option::is_some).collect(),
+            first: firsts.into_iter().flatten().min(),
+        })
+    }
+
+    /// The first run of a chain that the query finds. Stores look up one workflow ID by an index, but scan the namespace for a list of IDs.
+    async fn first_match(&self, chain: &Chain) -> Result<Option<Position>, Error> {
+        let id = Value::Text(chain.workflow_id.clone());
+        let has_id = Condition::Compare(Attribute::Column(Column::WorkflowId), Comparison::Equal, id);
+        let mut token = Bytes::new();
+        loop {
+            let page = self.list(Some(has_id.clone()), MAX_PAGE_SIZE, &token).await?;
+            let mut runs = page.records.into_iter().map(|record| (record.start_time, record.run.run.to_string()));
+            let first = runs.find(|(_, run)| chain.run_ids.contains(run));
+            if first.is_some() || page.next.is_empty() {
+                return Ok(first);
             }
-            let is_found = |node: &Node| node.chain.run_ids.iter().any(|run| found.contains(run));
-            selection.selected.extend(nodes.iter().map(is_found));
+            token = page.next;
         }
-        Ok(selection)
     }
 
     async fn list(&self, condition: Option<Condition>, size: usize, token: &[u8]) -> Result<visibility::Page, Error> {
@@ -163,5 +167,3 @@ impl Purpose {
         }
     }
 }
-
-const IDS_PER_QUERY: usize = 100;
