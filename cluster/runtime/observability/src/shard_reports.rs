@@ -48,8 +48,8 @@ impl Metrics {
                 }
                 Report::Promoted { namespace: id, version, unheard } => {
                     debug!(%shard, namespace = namespace(id), %version, unheard, "a shard serves the namespace");
+                    families.namespace_promotions.inc();
                     if promotions.is_first(id, version, |id| metadata.namespaces().get_by_id(id).is_some()) {
-                        families.namespace_promotions.inc();
                         info!(namespace = namespace(id), %version, "namespace is active here");
                     }
                 }
