@@ -600,7 +600,7 @@ fn files() -> Vec<PathBuf> {
             let entry = entry.expect("an entry of a folder");
             let name = entry.file_name().into_string().expect("a name in UTF-8");
             let is_made = ["target", "node_modules", "__pycache__"].contains(&name.as_str())
-                || name.starts_with('.') && ![".cargo", ".ci"].contains(&name.as_str())
+                || name.starts_with('.') && ![".cargo", ".ci", ".github"].contains(&name.as_str())
                 || [".db", ".db-wal", ".db-shm", ".db.lock"].iter().any(|end| name.ends_with(end));
             if is_made {
                 continue;

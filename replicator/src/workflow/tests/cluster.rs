@@ -390,7 +390,7 @@ impl Transition<'_> {
     }
 
     /// Set or remove a memo entry or a search attribute, or record a marker.
-    pub(super) fn note(&mut self, n: u8) {
+    pub(super) fn annotate(&mut self, n: u8) {
         let encoding: &'static str = if n.is_multiple_of(4) { "binary/null" } else { "json/plain" };
         let metadata = [("encoding".to_string(), encoding.into())].into();
         let payload = Payload { metadata, data: std::vec![b'0' + n % 7].into(), ..Default::default() };

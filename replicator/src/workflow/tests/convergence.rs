@@ -201,7 +201,7 @@ fn execute(t: &mut Transition<'_>, command: &Command) {
                 t.cancel_timer(started);
             }
         }
-        Command::Note(n) => t.note(*n),
+        Command::Note(n) => t.annotate(*n),
     }
 }
 

@@ -173,7 +173,7 @@ fn a_digest_is_the_same_everywhere_and_always() {
     cluster.step(|t| {
         t.schedule_activity("a".to_string(), [60, 0, 0, 0]);
         t.start_timer("b".to_string(), 9);
-        t.note(3);
+        t.annotate(3);
     });
     // Two releases that disagree here report every run as damaged: change this number only for a good reason.
     assert_eq!(format!("{:016x}", cluster.state().digest()), "498c5f782d3910d8");

@@ -12,7 +12,7 @@ const ONLY_IN_MERIDIAN: [&str; 3] = ["SoftDeleteNamespace", "RestoreNamespace", 
 #[test]
 fn both_servers_serve_the_same_methods() {
     compare("every method", async |side| {
-        for method in raw::rpcs().into_iter().filter(|method| !ONLY_IN_MERIDIAN.contains(&method.name())) {
+        for method in raw::rpcs().filter(|method| !ONLY_IN_MERIDIAN.contains(&method.name())) {
             // Other scripts need `default` unchanged.
             let namespace = if method.name().ends_with("Namespace") { "" } else { "default" };
             let request =
