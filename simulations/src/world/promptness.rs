@@ -99,7 +99,9 @@ impl World {
         let is_unexpected = match report {
             Report::Applied { written, .. } => MAX_DELAY < self.now.since(*written),
             Report::Promoted { unheard: missing_peers, .. } => 0 < *missing_peers,
-            Report::Ready { .. } | Report::Released { .. } | Report::Quarantined { .. } => false,
+            Report::Ready { .. } | Report::Released { .. } | Report::Quarantined { .. } | Report::Decided { .. } => {
+                false
+            }
             _ => true,
         };
         if is_unexpected && self.must_be_prompt() {
