@@ -29,7 +29,8 @@ pub struct Extend {
     /// The new witness.
     #[arg(long, group = "place", value_name = "NAME=HOST:PORT", value_parser = Place::parse)]
     witness: Option<Place>,
-    /// The database of the region: a postgres:// or mysql:// URL, or a SQLite file. [default: meridian.db in its working directory]
+    /// The database of the region: a postgres:// or mysql:// URL, or a SQLite file, relative to the working directory.
+    /// [default: meridian.db in its folder]
     #[arg(long, value_name = "NAME=URL", conflicts_with = "witness")]
     store: Option<String>,
     #[command(flatten)]

@@ -34,7 +34,8 @@ pub struct Init {
     /// A witness at another site. Two regions need one to fail over automatically. Its metrics port is PORT + 20, if that is free.
     #[arg(long = "witness", value_name = "NAME=HOST:PORT", value_parser = Place::parse)]
     witnesses: Vec<Place>,
-    /// The database of a region: a postgres:// or mysql:// URL, or a SQLite file. [default: meridian.db in its working directory]
+    /// The database of a region: a postgres:// or mysql:// URL, or a SQLite file, relative to the working directory.
+    /// [default: meridian.db in its folder]
     #[arg(long = "store", value_name = "NAME=URL")]
     stores: Vec<String>,
     /// A namespace that all regions have. May be repeated.
