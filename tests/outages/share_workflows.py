@@ -13,12 +13,17 @@ async def echo(text: str) -> str:
     return text
 
 
+async def echo_own_id() -> str:
+    """An order can move after this step, so a variant of the order that skipped the step would fail its replay."""
+    name = workflow.info().workflow_id
+    return await workflow.execute_activity(echo, name, start_to_close_timeout=timedelta(seconds=30))
+
+
 @workflow.defn(sandboxed=False)
 class Order:
     @workflow.run
     async def run(self) -> str:
-        name = workflow.info().workflow_id
-        return await workflow.execute_activity(echo, name, start_to_close_timeout=timedelta(seconds=30))
+        return await echo_own_id()
 
 
 @workflow.defn(sandboxed=False)
@@ -62,19 +67,21 @@ class BrokenOrder:
 
 @workflow.defn(name="Order", sandboxed=False)
 class FailingOrder:
-    """Completes its workflow task, and fails the workflow."""
+    """Completes its tasks, and fails the workflow."""
 
     @workflow.run
     async def run(self) -> str:
+        await echo_own_id()
         raise ApplicationError("this region cannot reach its database")
 
 
 @workflow.defn(name="Order", sandboxed=False)
 class HangingOrder:
-    """Completes its workflow task, and waits until the workflow times out."""
+    """Completes its tasks, and waits until the workflow times out."""
 
     @workflow.run
     async def run(self) -> str:
+        await echo_own_id()
         await workflow.wait_condition(lambda: False)
         return ""
 
