@@ -109,6 +109,7 @@ SERVER_PARTS = {
         "migration holdups",
     ],
     "cluster/tools/console/": ["tests replication", "tests deployment authorization", "compatibility interface"],
+    "cluster/tools/demo/": LOCAL_CLUSTERS,
     "cluster/tools/scenario/": LOCAL_CLUSTERS,
     "cluster/tools/scenario_runner/": LOCAL_CLUSTERS,
     "cluster/tools/local_testbed/": LOCAL_CLUSTERS,

@@ -1,22 +1,20 @@
-//! `meridian demo`: two regions and a witness, each a process of its own, under a workload that counts its lost writes.
-//!
-//! They run on a testbed. This process runs the workload, and serves a console that outlives any region (`stage`).
+//! `meridian demo`: its options, and the addresses and the policy with which the package `demo` runs.
 #![allow(clippy::disallowed_methods, reason = "the demo is never simulated")]
 
 mod member;
-mod stage;
-mod workload;
 
-use std::{io, sync::Arc, thread, time::Duration};
+use std::net::Ipv4Addr;
 
 use cli::{CommandResult, Output, write_all, write_note};
-use os::{Failed, Signals};
-use tokio::{select, sync::mpsc, time::sleep};
+use config::Level;
+use demo::{NAMESPACE, Printer, REGIONS, Setup};
+use os::Failed;
 
-use self::{member::Member, stage::Stage};
+use self::member::Member;
+use crate::dev::{self, PORT_STEP, Plan};
 
-/// Run two regions and a witness with a workload, and break them from the console or the keyboard. The data is deleted at the end.
-/// Exits with 1 if an acknowledged write was lost.
+/// Run two regions and a witness with a workload, kill a region, and count the lost writes. Cause more faults from the console or
+/// the keyboard. The data is deleted at the end. Exits with 1 if an acknowledged write was lost.
 #[derive(Debug, clap::Args)]
 pub struct Demo {
     /// gRPC port of region a. Region b adds 100, the witness 200, and the console 210.
@@ -36,48 +34,18 @@ impl Demo {
         if self.member.is_set() {
             return self.member.run(self.port).await;
         }
-        let mut signals = Signals::listen();
-        let stage = Arc::new(Stage::new(self.port).await?);
-        let ended = select! {
-            ended = perform(&stage, output) => ended,
-            () = signals.stop_requested() => Ok(()),
+        let plan = Plan::new(REGIONS.len(), self.port, None, Level::Warn).map_err(|error| Failed(error.to_string()))?;
+        let setup = Setup {
+            policy: dev::automatic_policy(NAMESPACE),
+            regions: plan.sockets(),
+            witness: (Ipv4Addr::LOCALHOST, self.port + 2 * PORT_STEP).into(),
+            console: (Ipv4Addr::LOCALHOST, self.port + CONSOLE_PORT_OFFSET).into(),
         };
-        stage.close().await;
-        ended?;
-        let tally = stage.workload.tally();
+        let printer = Printer { write: write_all, note: write_note, is_for_program: output == Output::Json };
+        let tally = demo::run(setup, printer).await?;
         tally.write(output)?;
         if tally.lost == 0 { Ok(()) } else { Err(Failed("acknowledged writes were lost".into())) }
     }
 }
 
-async fn perform(stage: &Arc<Stage>, output: Output) -> Result<(), Failed> {
-    let console = stage.open().await?;
-    let keys = Vec::from_iter(
-        stage::SWITCHES.iter().map(|switch| format!("  {}  {}, or undo that\n", switch.key, switch.off)),
-    )
-    .concat();
-    let text = format!(
-        "Regions a and b and a witness are running. Namespace {} fails over automatically, with synchronous replication.\n\n\
-         Console: http://{console}/console\n\nUse its buttons, or type a key and Enter:\n{keys}  q  Quit\n\n",
-        workload::NAMESPACE
-    );
-    if output == Output::Text {
-        write_all(&text)?
-    } else {
-        text.lines().for_each(write_note)
-    }
-    let (sender, mut lines) = mpsc::unbounded_channel();
-    // A read of standard input cannot be cancelled, so the runtime must not wait for it.
-    thread::spawn(move || io::stdin().lines().map_while(Result::ok).try_for_each(|line| sender.send(line)));
-    loop {
-        select! {
-            Some(line) = lines.recv() => match line.trim() {
-                "q" => return Ok(()),
-                key => write_note(&stage.toggle(key).await.unwrap_or_else(|failed| failed.0)),
-            },
-            () = sleep(REPORT_INTERVAL) => write_note(&stage.workload.tally().to_string()),
-        }
-    }
-}
-
-const REPORT_INTERVAL: Duration = Duration::from_secs(2);
+const CONSOLE_PORT_OFFSET: u16 = 210;

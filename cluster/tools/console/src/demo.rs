@@ -14,8 +14,8 @@ pub trait Controls: Send + Sync {
 
 /// The state of the demo.
 pub struct Panel {
-    /// The workload's counts, with their labels.
-    pub counts: Vec<(&'static str, u64)>,
+    /// The workload's figures, with their labels.
+    pub counts: Vec<(&'static str, String)>,
     /// One for each fault.
     pub buttons: Vec<Button>,
 }
