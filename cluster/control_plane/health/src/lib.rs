@@ -74,5 +74,6 @@ pub fn diagnose(seen: &Observations) -> Diagnosis {
         backups: backups::list(seen),
         namespaces,
         findings,
+        ..Diagnosis::default()
     }
 }

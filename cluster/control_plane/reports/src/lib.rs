@@ -2,11 +2,13 @@
 //! descriptions. Nothing here prints.
 
 pub mod backups;
+pub mod canary;
 pub mod divergence;
 pub mod drill_schedules;
 pub mod evacuation;
 pub mod handover;
 pub mod journal;
+pub mod lanes;
 pub mod pending;
 pub mod progress;
 pub mod rewind;
@@ -16,3 +18,4 @@ pub mod text;
 pub mod time;
 pub mod tree;
 pub mod usage;
+pub mod writers;

@@ -12,6 +12,7 @@ use proto::{
 };
 use replicator_types::{
     namespace::Namespace,
+    placement::Placement,
     time::{duration, proto_duration},
 };
 use reports::{table::Table, text::Text, time};
@@ -325,12 +326,16 @@ struct PolicyRow {
 
 #[derive(Debug, Serialize)]
 struct ShareRow {
+    /// The workflow IDs; `None` if the server does not report them.
+    ids: Option<Text>,
     active: Text,
     confirmed_by: Option<Text>,
 }
 
 fn shares_of(governed: &Governed) -> Vec<ShareRow> {
+    let placement = Placement::from_wire(&governed.holder, governed.failover_version, &governed.version_map);
     let row = |share: &Share| ShareRow {
+        ids: placement.as_ref().map(|it| it.share_of(&share.cluster.as_str().into()).to_string().into()),
         active: share.cluster.as_str().into(),
         confirmed_by: (!share.sync_replica.is_empty() && share.unconfirmed.is_empty() && share.lost.is_empty())
             .then(|| share.sync_replica.as_str().into()),
@@ -339,12 +344,6 @@ fn shares_of(governed: &Governed) -> Vec<ShareRow> {
 }
 
 impl PolicyRow {
-    /// The cluster and the replica of each share.
-    fn shares(&self) -> Vec<(&Text, &Option<Text>)> {
-        let whole = self.shares.is_empty().then_some((&self.active, &self.confirmed_by));
-        whole.into_iter().chain(self.shares.iter().map(|it| (&it.active, &it.confirmed_by))).collect()
-    }
-
     /// The options that differ from their defaults and have no column, each after a comma.
     fn options(&self) -> String {
         let options = [
@@ -354,6 +353,21 @@ impl PolicyRow {
             self.retry_activities.then(|| ", retries activities".to_owned()),
         ];
         options.into_iter().flatten().collect()
+    }
+}
+
+impl Policies {
+    /// The durability of a namespace or a share, with its synchronous replica.
+    fn durability(&self, shown: &PolicyRow, replica: Option<&Text>) -> String {
+        match (replica, shown.durability) {
+            (Some(by), durability) if self.may_be_outdated => {
+                format!("{durability} (last known replica: {})", by.cell())
+            }
+            (Some(by), durability) => format!("{durability} (replica: {})", by.cell()),
+            (None, "local") => "local".to_owned(),
+            (None, durability) if self.may_be_outdated => format!("{durability} (replica unknown)"),
+            (None, durability) => format!("{durability} (no synchronous replica)"),
+        }
     }
 }
 
@@ -372,30 +386,37 @@ impl fmt::Display for Policies {
             "FAILBACK",
             "DURABILITY",
         ]);
-        for (shown, (active, replica)) in
-            self.policies.iter().flat_map(|it| it.shares().into_iter().map(move |share| (it, share)))
-        {
+        for shown in &self.policies {
+            let is_split = 1 < shown.shares.len();
+            let replica = shown.shares.first().map_or(&shown.confirmed_by, |share| &share.confirmed_by).as_ref();
             let mode = if shown.paused { format!("{} (paused)", shown.mode) } else { shown.mode.to_owned() };
             table.row([
                 shown.namespace.cell(),
                 mode,
-                active.cell(),
+                if is_split { "(split)".into() } else { shown.active.cell() },
                 Text::cells(&shown.order, " "),
                 shown.detection.to_owned(),
                 time::format_option(Duration::from_secs(shown.minimum_stay_seconds)),
                 if shown.returns { "yes" } else { "no" }.to_owned(),
-                match (replica, shown.durability) {
-                    (Some(by), durability) if self.may_be_outdated => {
-                        format!("{durability} (last known replica: {})", by.cell())
-                    }
-                    (Some(by), durability) => format!("{durability} (replica: {})", by.cell()),
-                    (None, "local") => "local".to_owned(),
-                    (None, durability) if self.may_be_outdated => format!("{durability} (replica unknown)"),
-                    (None, durability) => format!("{durability} (no synchronous replica)"),
-                } + &shown.options(),
+                if is_split { shown.durability.into() } else { self.durability(shown, replica) } + &shown.options(),
             ]);
         }
         table.fmt(f)?;
+        if self.policies.iter().any(|it| 1 < it.shares.len()) {
+            let mut table = Table::new(&["NAMESPACE", "SHARE", "ACTIVE", "DURABILITY"]);
+            for shown in self.policies.iter().filter(|it| 1 < it.shares.len()) {
+                for ShareRow { ids, active, confirmed_by } in &shown.shares {
+                    let ids = ids.as_ref().map_or_else(|| "unknown".into(), Text::cell);
+                    table.row([
+                        shown.namespace.cell(),
+                        ids,
+                        active.cell(),
+                        self.durability(shown, confirmed_by.as_ref()),
+                    ]);
+                }
+            }
+            write!(f, "\n{table}")?;
+        }
         for PolicyRow { namespace, unprotected, .. } in &self.policies {
             unprotected
                 .iter()

@@ -226,6 +226,9 @@ struct Namespace {
     /// Of a split namespace, whose `active` is only its home.
     #[serde(skip_serializing_if = "Option::is_none")]
     shares: Option<Text>,
+    /// How far the canary in progress has come.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    canary: Option<Text>,
     clusters: Vec<Text>,
     failover_version: i64,
     /// The mode of the failover policy.
@@ -403,6 +406,10 @@ impl ClusterStatus {
                 (lag.at_least, cluster.is_lag_unknown) = (true, true);
             }
         }
+        for namespace in &mut self.namespaces {
+            let canary = diagnosis.placements.get(namespace.name.as_str()).and_then(|it| it.canary.as_ref());
+            namespace.canary = canary.map(|it| reports::canary::summary(it).into());
+        }
         for health in diagnosis.namespaces {
             let Ok(index) = self.namespaces.binary_search_by(|it| it.name.as_str().cmp(&health.name)) else { continue };
             self.namespaces[index].availability = match health.availability() {
@@ -483,6 +490,7 @@ impl ClusterStatus {
                 shares: info.data.get(replicator_types::namespace::Namespace::SHARES_KEY).map(|it| it.as_str().into()),
                 clusters: replication.clusters.into_iter().map(|cluster| cluster.cluster_name.into()).collect(),
                 failover_version: namespace.failover_version,
+                canary: None,
                 policy: "manual",
                 availability: UNKNOWN,
                 verified_at: None,
@@ -546,6 +554,12 @@ impl fmt::Display for ClusterStatus {
         table.fmt(f)?;
         for (name, shares) in self.namespaces.iter().filter_map(|it| Some((&it.name, it.shares.as_ref()?))) {
             write!(f, "\nNamespace {name} is split: {shares}.")?;
+        }
+        for (name, canary) in self.namespaces.iter().filter_map(|it| Some((&it.name, it.canary.as_ref()?))) {
+            write!(f, "\nNamespace {name} has a canary {canary}.")?;
+        }
+        if self.namespaces.iter().any(|it| it.shares.is_some() || it.canary.is_some()) {
+            writeln!(f)?;
         }
         let scrubs =
             Vec::from_iter(self.clusters.iter().filter(|it| it.temporal.is_none()).map(

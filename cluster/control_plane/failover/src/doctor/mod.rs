@@ -25,6 +25,7 @@ use proto::{
             doctor_service_client::DoctorServiceClient, doctor_service_server::DoctorService,
         },
         failover::v1::UnmetRequirement,
+        shares::v1::{CanaryState, Placement},
         status::v1::{GetReplicationStatusRequest, GetReplicationStatusResponse, status_service_server::StatusService},
     },
 };
@@ -186,6 +187,18 @@ impl Doctor {
         Ok(())
     }
 
+    /// The namespaces that are split, or have a canary in progress.
+    fn placements(&self) -> BTreeMap<String, Placement> {
+        let canaries = self.monitor.documents.canaries.get();
+        let namespaces = self.lags.metadata.namespaces().list().into_iter().filter(|it| !it.is_removed());
+        let placements = namespaces.filter_map(|it| {
+            let canary = canaries.by_namespace.get(&it.name).filter(|it| it.state() <= CanaryState::HandingBack);
+            (it.placement.is_split() || canary.is_some())
+                .then(|| (it.name.clone(), Placement { entries: it.placement.to_entries(), canary: canary.cloned() }))
+        });
+        placements.collect()
+    }
+
     async fn unmet(&self, namespace: &Namespace, cluster: &ClusterName) -> Vec<(String, UnmetRequirement)> {
         let inspector = Inspector { metadata: &self.lags.metadata, shards: &self.lags.shards };
         inspector.report(namespace, cluster).await.into_iter().map(|unmet| (namespace.name.clone(), unmet)).collect()
@@ -200,7 +213,7 @@ impl DoctorService for Doctor {
                 let max_drill_age = request.max_drill_age.map_or(DEFAULT_DRILL_AGE, |age| duration(Some(&age)));
                 self.observe_all(&mut seen, max_drill_age).await?;
             }
-            Ok(Response::new(health::diagnose(&seen)))
+            Ok(Response::new(Diagnosis { placements: self.placements(), ..health::diagnose(&seen) }))
         })
     }
 
