@@ -240,6 +240,7 @@ impl Member {
                 Arc::from(dynamic.host_filter()),
                 tls.is_some(),
                 ports.spawn.clone(),
+                ports.now.clone(),
             )
             .with_web_ui(config.frontend.web_ui.clone());
             let nexus = NexusService { frontend: cluster.frontend.clone(), metadata: cluster.metadata.clone() };
@@ -256,7 +257,7 @@ impl Member {
                 (ports.spawn)(Box::pin(crate::http_server::serve(listener, site, ports.spawn.clone(), stop)));
             }
         }
-        (ports.spawn)(Box::pin(cluster.timeline.clone().sample()));
+        (ports.spawn)(Box::pin(cluster.timeline.clone().sample(cluster.workflow_metrics.clone())));
         (ports.spawn)(Box::pin(cluster.timeline.clone().persist()));
         span.in_scope(|| security.watch(&ports, cluster.counters()));
         dynamic.watch(&ports.spawn, cluster.counters(), cluster.history(), cluster.matching());

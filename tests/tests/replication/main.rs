@@ -5,6 +5,7 @@ mod clusters;
 mod conflict_outcomes;
 mod conflict_report;
 mod console;
+mod console_operations;
 mod console_outage;
 mod demo;
 mod divergence;

@@ -18,6 +18,7 @@ mod plan;
 pub mod shares;
 mod splitting;
 pub mod timeline;
+mod traffic;
 mod wire;
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};

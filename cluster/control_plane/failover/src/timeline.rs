@@ -11,20 +11,21 @@ use std::{
 };
 
 use config::Service;
-use futures_util::future::join_all;
+use futures_util::future::{join_all, join3};
 use host_calls::Hosts;
 use matching::Matching;
 use observability::{
     metrics::Metrics,
     usage::{TOP_RUNS, TopRuns},
+    workflows::WorkflowMetrics,
 };
 use prometheus::{IntCounterVec, core::Collector};
 use prost::Message;
 use proto::{
     grpc::Reply,
     meridian::timeline::v1::{
-        FailoverLog, GetUsageRequest, ListFailoversRequest, ListSamplesRequest, Sample, Samples, StoredTimeline, Usage,
-        timeline_service_client::TimelineServiceClient, timeline_service_server::TimelineService,
+        FailoverLog, GetUsageRequest, ListFailoversRequest, ListSamplesRequest, Sample, Samples, StoredTimeline,
+        Traffic, Usage, timeline_service_client::TimelineServiceClient, timeline_service_server::TimelineService,
     },
 };
 use replication_status::lags::{Lags, count};
@@ -36,7 +37,10 @@ use store::{Store, Unavailable};
 use tokio::time::{Instant, sleep, timeout};
 use tonic::{Request, Response};
 
-use crate::log::FailoverRecorder;
+use crate::{
+    log::FailoverRecorder,
+    traffic::{self, TrafficMeter},
+};
 
 /// Implements the service. Clones share all state.
 #[derive(Clone)]
@@ -53,6 +57,7 @@ pub struct Timeline {
     is_internal: bool,
     /// The hour, and the day.
     series: Arc<Mutex<[Series; 2]>>,
+    meter: Arc<Mutex<TrafficMeter>>,
 }
 
 impl Timeline {
@@ -77,6 +82,7 @@ impl Timeline {
             top_runs,
             is_internal: false,
             series: Arc::new(Mutex::new(series)),
+            meter: Arc::default(),
         }
     }
 
@@ -86,7 +92,7 @@ impl Timeline {
     }
 
     /// Takes samples for as long as the process runs.
-    pub async fn sample(self) {
+    pub async fn sample(self, workflows: WorkflowMetrics) {
         let families = self.metrics.families();
         let totals = || [total(&families.service_requests), total(&families.replication_tasks_applied)];
         let (mut before, mut since) = (totals(), Instant::now());
@@ -106,6 +112,8 @@ impl Timeline {
                 task_backlog: count(self.matching.counts().2 as u64),
                 ..Sample::default()
             };
+            let started = workflows.started_tasks();
+            self.meter.lock().unwrap_or_else(PoisonError::into_inner).measure(started, since.elapsed());
             (before, since) = (after, Instant::now());
             // Measuring the lag wakes every shard, and there may be thousands.
             if number != 0 && sample.requests_per_second <= 0.0 && last.replication_backlog == 0 {
@@ -148,8 +156,8 @@ impl Timeline {
         }
         let Ok((version, stored)) = self.stored().await else { return };
         let next = StoredTimeline {
-            hour: Some(self.samples(ListSamplesRequest { is_day: false }, stored.hour).await),
-            day: Some(self.samples(ListSamplesRequest { is_day: true }, stored.day).await),
+            hour: Some(self.samples(ListSamplesRequest::default(), stored.hour).await),
+            day: Some(self.samples(ListSamplesRequest { is_day: true, ..Default::default() }, stored.day).await),
             largest: self.usage().await.largest,
         };
         _ = timeout(CALL_TIMEOUT, self.store.put_document(DOCUMENT, version, next.encode_to_vec().into())).await;
@@ -190,7 +198,39 @@ impl Timeline {
             sum.task_backlog = sum.task_backlog.max(sample.task_backlog);
             raise_lags(sum, &sample);
         }
-        Samples { samples: all.into_values().collect(), interval_seconds: own.interval_seconds }
+        Samples { samples: all.into_values().collect(), interval_seconds: own.interval_seconds, ..Samples::default() }
+    }
+
+    /// The traffic of this cluster and, if wanted, of the peers that respond. A part is not passed off as the whole: if a host does
+    /// not respond, the traffic of its cluster is unknown.
+    async fn traffic(&self, with_peers: bool) -> BTreeMap<String, Traffic> {
+        let (view, request) =
+            (self.lags.metadata.clusters().view(), ListSamplesRequest { only_traffic: true, ..Default::default() });
+        let hosts = self.hosts.iter().flat_map(Hosts::all_others).map(|host| async move {
+            let mut client = TimelineServiceClient::new(host.channel());
+            timeout(CALL_TIMEOUT, client.list_samples(request))
+                .await
+                .ok()?
+                .ok()?
+                .into_inner()
+                .traffic
+                .into_values()
+                .next()
+        });
+        let is_asked = |peer| with_peers && self.lags.heartbeats.contact(peer).is_answering();
+        let peers = view.peers.values().filter(|peer| peer.temporal.is_none() && is_asked(peer));
+        let peers = peers.map(|peer| async move {
+            let mut client = TimelineServiceClient::new(peer.channel.clone());
+            let mut samples = timeout(CALL_TIMEOUT, client.list_samples(request)).await.ok()?.ok()?.into_inner();
+            samples.traffic.remove_entry(peer.name.as_str())
+        });
+        let (hosts, peers, lags) = join3(join_all(hosts), join_all(peers), self.lags.by_peer()).await;
+        let lags = lags.iter().filter(|(_, lag)| lag.is_connected && !lag.has_gap && lag.resyncing.is_empty());
+        let lags = lags.map(|(peer, lag)| (peer.to_string(), self.lags.age(lag.total().since).as_secs_f64()));
+        let own = self.meter.lock().unwrap_or_else(PoisonError::into_inner).traffic();
+        let own = Traffic { lag_seconds: lags.collect(), ..own };
+        let own = hosts.into_iter().try_fold(own, |sum, more| Some(traffic::sum(sum, more?)));
+        peers.into_iter().flatten().chain(own.map(|own| (view.current().to_string(), own))).collect()
     }
 
     /// The busiest and the largest runs of all hosts.
@@ -227,6 +267,10 @@ impl TimelineService for Timeline {
     fn list_samples(&self, request: Request<ListSamplesRequest>) -> Reply<'_, Samples> {
         Box::pin(async move {
             let request = request.into_inner();
+            if request.only_traffic {
+                let traffic = self.traffic(request.with_peers).await;
+                return Ok(Response::new(Samples { samples: Vec::new(), interval_seconds: SAMPLE_SECONDS, traffic }));
+            }
             let stored =
                 if self.is_internal { StoredTimeline::default() } else { self.stored().await.unwrap_or_default().1 };
             Ok(Response::new(self.samples(request, if request.is_day { stored.day } else { stored.hour }).await))
@@ -284,6 +328,7 @@ impl Series {
         Samples {
             samples: self.samples.iter().map(|(sample, _)| sample.clone()).collect(),
             interval_seconds: self.interval,
+            ..Samples::default()
         }
     }
 }

@@ -4,12 +4,12 @@
 
 use std::{
     cmp::Reverse,
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     sync::{Arc, Mutex, PoisonError},
     time::Duration,
 };
 
-use prometheus::{GaugeVec, HistogramOpts, HistogramVec, IntCounterVec, IntGaugeVec};
+use prometheus::{GaugeVec, HistogramOpts, HistogramVec, IntCounterVec, IntGaugeVec, core::Collector as _};
 use proto::temporal::api::enums::v1::{TaskQueueType, TimeoutType, WorkflowExecutionStatus};
 use replicator::io::Milestone;
 
@@ -109,6 +109,18 @@ impl WorkflowMetrics {
                 }
             }
         }
+    }
+
+    /// By namespace: the workflow tasks and activity attempts that have started so far.
+    #[must_use]
+    pub fn started_tasks(&self) -> BTreeMap<String, u64> {
+        let (families, mut totals) = (self.0.schedule_to_start.collect(), BTreeMap::new());
+        for series in families.iter().flat_map(|family| family.get_metric()) {
+            if let Some(namespace) = series.get_label().iter().find(|label| label.name() == "namespace") {
+                *totals.entry(namespace.value().to_owned()).or_default() += series.get_histogram().get_sample_count();
+            }
+        }
+        totals
     }
 
     /// Sets the gauges of the largest backlogs. The rest of the `total` gets a series without these labels, so that the sum of

@@ -526,7 +526,7 @@ pub(crate) static OTHERS: [Service; 23] = {
         Service {
             name: "meridian.timeline.v1.TimelineService",
             rows: &[
-                local("ListSamples", Cluster, READ),
+                local("ListSamples", Cluster, READ).and_peers(),
                 local("ListFailovers", Cluster, READ),
                 local("GetUsage", Cluster, READ),
             ],

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
+use failover_client::parse_placement;
 use proto::{
     meridian::{
         doctor::v1::{
@@ -10,17 +11,19 @@ use proto::{
             doctor_service_client::DoctorServiceClient,
         },
         quorum::v1::{GetQuorumRequest, GetQuorumResponse, Governed, quorum_service_client::QuorumServiceClient},
+        shares::v1 as shares,
         status::v1::{
             GetReplicationStatusRequest, GetReplicationStatusResponse, PeerStatus,
             status_service_client::StatusServiceClient,
         },
     },
+    temporal::api::enums::v1::NamespaceState,
     temporal::api::workflowservice::v1::{
         DescribeNamespaceRequest, DescribeNamespaceResponse, GetClusterInfoRequest, ListNamespacesRequest,
         workflow_service_client::WorkflowServiceClient,
     },
 };
-use replicator_types::{namespace::Namespace, time::duration};
+use replicator_types::{namespace::Namespace, placement::IdSet, time::duration};
 use reports::time::format_duration;
 use tonic::{Response, Status};
 
@@ -35,17 +38,22 @@ pub(super) struct Deployment {
     /// What is wrong now, the most severe first.
     pub(super) findings: Vec<Finding>,
     pub(super) headline: String,
+    /// By name, the namespaces that are split or have a canary in progress.
+    pub(super) placements: BTreeMap<String, shares::Placement>,
     clusters: Vec<ClusterHealth>,
     namespaces: BTreeMap<String, NamespaceHealth>,
 }
 
 /// A namespace and its clusters.
+#[derive(Default)]
 pub(super) struct Placement {
     pub(super) name: String,
     pub(super) active: String,
     pub(super) standbys: Vec<String>,
     /// Of a split namespace, whose `active` is only its home.
     pub(super) shares: Option<String>,
+    pub(super) data: BTreeMap<String, String>,
+    pub(super) is_soft_deleted: bool,
 }
 
 impl Deployment {
@@ -63,6 +71,7 @@ impl Deployment {
             quorum: quorum(channel).await,
             findings: diagnosis.findings,
             headline: diagnosis.headline,
+            placements: diagnosis.placements,
             clusters: diagnosis.clusters,
             namespaces: diagnosis.namespaces.into_iter().map(|it| (it.name.clone(), it)).collect(),
         })
@@ -76,7 +85,35 @@ impl Deployment {
         self.status.peers.iter().find(|peer| peer.cluster_name == cluster)
     }
 
-    /// The state of replication to a cluster.
+    /// The clusters in which workflow IDs of a namespace are active.
+    pub(super) fn active_clusters(&self, namespace: &Placement) -> Vec<String> {
+        match self.placements.get(&namespace.name).and_then(|it| parse_placement(it).ok()) {
+            Some(placement) => placement.clusters_of(&IdSet::ALL).iter().map(ToString::to_string).collect(),
+            None => vec![namespace.active.clone()],
+        }
+    }
+
+    /// The colour and the percentage of each share of a namespace. Empty if it is split by prefixes, whose sizes are unknown.
+    pub(super) fn share_bar(&self, namespace: &str) -> Vec<(usize, usize)> {
+        let Some(placement) = self.placements.get(namespace).and_then(|it| parse_placement(it).ok()) else {
+            return Vec::new();
+        };
+        let mut percentages = BTreeMap::new();
+        for (prefix, buckets, owner) in placement.ranges() {
+            if !prefix.is_empty() {
+                return Vec::new();
+            }
+            *percentages.entry(owner.cluster.as_str()).or_insert(0) += buckets.len();
+        }
+        percentages.into_iter().map(|(cluster, percent)| (self.colour(cluster), percent)).collect()
+    }
+
+    /// The number of a cluster's colour, which is the same in every console.
+    pub(super) fn colour(&self, cluster: &str) -> usize {
+        self.status.clusters.iter().filter(|it| it.cluster_name.as_str() < cluster).count() % COLOURS
+    }
+
+    /// The state of the link to a cluster.
     pub(super) fn link(&self, cluster: &str) -> (Level, String) {
         let is_disabled = self.status.clusters.iter().any(|it| it.cluster_name == cluster && !it.is_connection_enabled);
         match self.peer(cluster) {
@@ -90,11 +127,7 @@ impl Deployment {
                 }
             }
             Some(peer) if 0 < peer.seeding_namespaces || peer.has_gap => (Level::Warning, "resyncing".into()),
-            Some(peer) if peer.lag_events == 0 => (Level::Good, "up to date".into()),
-            Some(peer) => {
-                let lag = duration(peer.lag.as_ref());
-                (if lag.as_secs() < 10 { Level::Good } else { Level::Warning }, format!("lag {}", format_duration(lag)))
-            }
+            Some(_) => (Level::Good, "connected".into()),
         }
     }
 
@@ -123,12 +156,20 @@ impl Placement {
         let (active, clusters) =
             (replication.active_cluster_name, replication.clusters.into_iter().map(|it| it.cluster_name));
         let standbys = clusters.filter(|name| *name != active && namespace.is_global_namespace).collect();
+        let info = namespace.namespace_info.as_ref();
         Self {
-            name: namespace.namespace_info.as_ref().map(|info| info.name.clone()).unwrap_or_default(),
+            name: info.map(|info| info.name.clone()).unwrap_or_default(),
             active,
             standbys,
-            shares: namespace.namespace_info.as_ref().and_then(|info| info.data.get(Namespace::SHARES_KEY).cloned()),
+            shares: info.and_then(|info| info.data.get(Namespace::SHARES_KEY).cloned()),
+            data: info.map(|info| info.data.clone()).unwrap_or_default(),
+            is_soft_deleted: info.is_some_and(|info| info.state() == NamespaceState::SoftDeleted),
         }
+    }
+
+    /// All clusters of the namespace.
+    pub(super) fn members(&self) -> impl Iterator<Item = &String> {
+        [&self.active].into_iter().chain(&self.standbys)
     }
 
     /// All namespaces, by name.
@@ -145,6 +186,12 @@ impl Placement {
             }
         }
     }
+}
+
+/// The name of the cluster that serves the page, if the user may know it.
+pub(super) async fn cluster_name(channel: &UserChannel) -> Option<String> {
+    let info = WorkflowServiceClient::new(channel.clone()).get_cluster_info(GetClusterInfoRequest {}).await;
+    Some(info.ok()?.into_inner().cluster_name)
 }
 
 pub(super) async fn describe(channel: &UserChannel, namespace: &str) -> Result<DescribeNamespaceResponse, Status> {
@@ -164,3 +211,6 @@ pub(super) async fn quorum(channel: &UserChannel) -> GetQuorumResponse {
 pub(super) fn governed<'a>(quorum: &'a GetQuorumResponse, namespace: &str) -> Option<&'a Governed> {
     quorum.decisions.as_ref()?.namespaces.iter().find(|it| it.name == namespace)
 }
+
+/// The number of colours that the style sheet has for clusters.
+const COLOURS: usize = 5;

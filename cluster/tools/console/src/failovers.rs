@@ -13,7 +13,7 @@ use proto::meridian::failover::v1::{
     FailoverPlan, HandoverEnded, PlanFailoverRequest, failover_service_client::FailoverServiceClient,
     handover_progress::Stage,
 };
-use replicator_types::time::duration;
+use replicator_types::time::{Timestamp, duration};
 use reports::{handover::progress, time::format_duration};
 use tonic::Status;
 
@@ -218,10 +218,16 @@ impl Failovers {
 
     /// The page with the progress of a failover, by default the namespace's latest. If another process has started it,
     /// the namespace's page.
-    pub(super) async fn show(&self, channel: UserChannel, name: &str, id: &str) -> Result<View, Status> {
+    pub(super) async fn show(
+        &self,
+        channel: UserChannel,
+        name: &str,
+        id: &str,
+        now: Timestamp,
+    ) -> Result<View, Status> {
         let known = self.0.lock().unwrap_or_else(PoisonError::into_inner).get(name).cloned();
         let Some(known) = known.filter(|known| id.is_empty() || id == known.id.to_string()) else {
-            return namespaces::show(channel, name).await;
+            return namespaces::show(channel, name, now).await;
         };
         let page = ProgressPage { name, moving: known.moving.as_deref(), text: &known.lines.join(" ") };
         View::live(format!("Failover of {name} to {}", known.to), &page)

@@ -8,11 +8,14 @@ pub mod demo;
 mod request;
 
 mod branches;
+mod canaries;
 mod channel;
 mod charts;
 mod deployment;
 mod drills;
 mod evacuations;
+mod event_details;
+mod failover_log;
 mod failovers;
 mod map;
 mod migrations;
@@ -20,8 +23,14 @@ mod namespaces;
 mod operations;
 mod overview;
 mod policies;
+mod readiness;
+mod rewinds;
+mod run_history;
 mod runs;
 mod selection;
+mod sites;
+mod stopping;
+mod traffic;
 mod usage;
 mod view;
 
@@ -30,7 +39,7 @@ use std::{convert::Infallible, sync::Arc, time::Duration};
 use ::channel::Transport;
 use askama::Template;
 use bytes::Bytes;
-use environment::Spawner;
+use environment::{Clock, Spawner};
 use futures_util::{future::BoxFuture, stream};
 use http::{
     HeaderMap, Method, Request, Response, StatusCode,
@@ -39,15 +48,15 @@ use http::{
     },
 };
 use http_body_util::{BodyExt as _, Full, Limited, StreamBody, combinators::UnsyncBoxBody};
-use hyper::body::Frame;
 use percent_encoding::{NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
+use replicator_types::time::Timestamp;
 use tokio::time::sleep;
 use tonic::{Code, Status, body::Body, service::interceptor::InterceptedService};
 
 use self::{
     channel::{User, UserChannel},
     failovers::Failovers,
-    view::View,
+    view::{Frame, View},
 };
 use crate::request::{BASE_PATH, PageRequest, encoded};
 
@@ -64,6 +73,7 @@ pub struct Console {
     is_secure: bool,
     failovers: Failovers,
     spawn: Spawner,
+    clock: Clock,
     /// The URL of Temporal's Web UI.
     web_ui: Option<String>,
     demo: Option<Arc<dyn demo::Controls>>,
@@ -77,8 +87,18 @@ impl Console {
         allows_host: Arc<dyn Fn(&str) -> bool + Send + Sync>,
         is_secure: bool,
         spawn: Spawner,
+        clock: Clock,
     ) -> Self {
-        Self { services, allows_host, is_secure, failovers: Failovers::default(), spawn, web_ui: None, demo: None }
+        Self {
+            services,
+            allows_host,
+            is_secure,
+            failovers: Failovers::default(),
+            spawn,
+            clock,
+            web_ui: None,
+            demo: None,
+        }
     }
 
     /// Link to Temporal's Web UI at this URL.
@@ -135,9 +155,11 @@ impl Console {
                     .await
                     .map_or_else(|status| refusal(&status), |page| html(StatusCode::OK, page));
             }
-            return match self.show(channel, &page_request).await {
-                Ok(view) => html(StatusCode::OK, view.page()),
-                Err(status) => refusal(&status),
+            let view = self.show(channel.clone(), &page_request).await;
+            let frame = frame(&channel, page_request, view.as_ref().err()).await;
+            return match view {
+                Ok(view) => html(StatusCode::OK, view.page(&frame)),
+                Err(status) => framed_refusal(&status, &frame),
             };
         }
         if head.method != Method::POST || !is_same_origin(&head.headers, host.as_deref()) {
@@ -148,16 +170,17 @@ impl Console {
             Err(error) => return refusal(&Status::invalid_argument(format!("the form cannot be read: {error}"))),
         };
         let page_request = PageRequest::new(path, &form);
-        match self.act(channel, &page_request).await {
+        match self.act(channel.clone(), &page_request).await {
             Ok(response) => response,
-            Err(status) => refusal(&status),
+            Err(status) => framed_refusal(&status, &frame(&channel, page_request, Some(&status)).await),
         }
     }
 
     async fn show(&self, channel: UserChannel, page_request: &PageRequest) -> Result<View, Status> {
+        let now = (self.clock)();
         let path: Vec<&str> = page_request.path.iter().map(String::as_str).collect();
         match path[..] {
-            [] => overview::show(channel, page_request, self.demo.as_ref().map(|demo| demo.panel())).await,
+            [] => overview::show(channel, page_request, now, self.demo.as_ref().map(|demo| demo.panel())).await,
             ["doctor"] => overview::doctor(channel).await,
             ["charts"] => charts::show(channel, page_request.field("range") == "day").await,
             ["clusters", name] => evacuations::progress(channel, name).await,
@@ -167,10 +190,11 @@ impl Console {
             ["usage"] => usage::show(channel).await,
             ["migrations"] => migrations::show(channel).await,
             ["drill-plan"] => drills::plan(channel, page_request).await,
-            ["namespaces", name] => namespaces::show(channel, name).await,
+            ["namespaces", name] => namespaces::show(channel, name, now).await,
             ["namespaces", name, "policy"] => policies::edit(channel, name, page_request).await,
             ["namespaces", name, "plan"] => failovers::plan(channel, name, page_request).await,
-            ["namespaces", name, "move"] => self.failovers.show(channel, name, page_request.field("id")).await,
+            ["namespaces", name, "move"] => self.failovers.show(channel, name, page_request.field("id"), now).await,
+            ["namespaces", name, "rewind"] => rewinds::show(channel, name, page_request, now).await,
             ["namespaces", name, "diverged"] => runs::diverged(channel, name, page_request).await,
             ["namespaces", name, "workflows"] => runs::show(channel, name, page_request, self.web_ui.as_deref()).await,
             ["quarantine"] => operations::quarantine(channel).await,
@@ -185,6 +209,7 @@ impl Console {
 
     /// Handle a form submission. Returns a redirect to the next page.
     async fn act(&self, channel: UserChannel, page_request: &PageRequest) -> Result<HttpResponse, Status> {
+        let now = (self.clock)();
         let path: Vec<&str> = page_request.path.iter().map(String::as_str).collect();
         match path[..] {
             ["namespaces", name, "move"] => {
@@ -197,8 +222,16 @@ impl Console {
                 failovers::abort(channel, if moving.is_empty() { name } else { moving }).await?;
                 Ok(redirect(&format!("{BASE_PATH}/namespaces/{}/move", encoded(name))))
             }
-            ["namespaces", name, "policy"] => {
-                policies::set(channel, name, page_request).await?;
+            ["namespaces", name, action @ ("rewind" | "stop-rewind")] => {
+                match action {
+                    "rewind" => rewinds::start(channel, name, page_request, now).await?,
+                    _ => rewinds::stop(channel, name, page_request).await?,
+                }
+                let job = encoded(page_request.field("job"));
+                Ok(redirect(&format!("{BASE_PATH}/namespaces/{}/rewind?job={job}", encoded(name))))
+            }
+            ["namespaces", name, action] => {
+                change_namespace(channel, name, action, page_request, now).await?;
                 Ok(redirect(&format!("{BASE_PATH}/namespaces/{}", encoded(name))))
             }
             ["clusters", name, action @ ("evacuate" | "failback" | "abort")] => {
@@ -252,7 +285,7 @@ impl Console {
                     Err(_) => (":\n\n".to_owned(), before),
                 };
                 Some((
-                    Ok::<_, Infallible>(Frame::data(Bytes::from(event))),
+                    Ok::<_, Infallible>(hyper::body::Frame::data(Bytes::from(event))),
                     (console, channel, page_request, Some(body)),
                 ))
             },
@@ -260,6 +293,27 @@ impl Console {
         let body = StreamBody::new(events).boxed_unsync();
         let response = Response::builder().header(CONTENT_TYPE, "text/event-stream").header(CACHE_CONTROL, "no-store");
         response.body(body).expect("the headers are constants")
+    }
+}
+
+/// Handle a form that leads back to the page of its namespace.
+async fn change_namespace(
+    channel: UserChannel,
+    name: &str,
+    action: &str,
+    form: &PageRequest,
+    now: Timestamp,
+) -> Result<(), Status> {
+    match action {
+        "policy" => policies::set(channel, name, form).await,
+        "canary" => canaries::start(channel, name, form).await,
+        "abort-canary" => canaries::abort(channel, name).await,
+        "hold" => stopping::hold(channel, name, form, now).await,
+        "release" => stopping::release(channel, name, form).await,
+        "protect" | "unprotect" => stopping::protect(channel, name, action == "protect").await,
+        "soft-delete" => stopping::soft_delete(channel, name, form).await,
+        "restore" => stopping::restore(channel, name).await,
+        _ => Err(Status::not_found("form not found")),
     }
 }
 
@@ -297,17 +351,30 @@ struct Refusal<'a> {
     why: &'a str,
 }
 
+/// The frame of a page. The server is not asked for its name again if it has just turned the user away.
+async fn frame(channel: &UserChannel, page_request: PageRequest, failure: Option<&Status>) -> Frame {
+    let is_turned_away = failure.is_some_and(|it| matches!(it.code(), Code::Unauthenticated | Code::PermissionDenied));
+    let cluster = if is_turned_away { None } else { deployment::cluster_name(channel).await };
+    Frame { cluster, path: page_request.path }
+}
+
 fn refusal(status: &Status) -> HttpResponse {
+    framed_refusal(status, &Frame::default())
+}
+
+fn framed_refusal(status: &Status, frame: &Frame) -> HttpResponse {
     let why = status.message();
     let (code, view) = match status.code() {
         Code::Unauthenticated => (StatusCode::UNAUTHORIZED, View::fixed("Sign in", &SignIn { why })),
         Code::PermissionDenied => (StatusCode::FORBIDDEN, View::fixed("Not allowed", &SignIn { why })),
         Code::NotFound => (StatusCode::NOT_FOUND, View::fixed("Not found", &Refusal { why })),
         Code::InvalidArgument => (StatusCode::BAD_REQUEST, View::fixed("Invalid request", &Refusal { why })),
-        Code::FailedPrecondition | Code::Aborted => (StatusCode::CONFLICT, View::fixed("Refused", &Refusal { why })),
+        Code::FailedPrecondition | Code::Aborted | Code::AlreadyExists => {
+            (StatusCode::CONFLICT, View::fixed("Refused", &Refusal { why }))
+        }
         _ => (StatusCode::SERVICE_UNAVAILABLE, View::fixed("Unavailable", &Refusal { why })),
     };
-    html(code, view.map_or_else(|status| status.message().to_owned(), |view| view.page()))
+    html(code, view.map_or_else(|status| status.message().to_owned(), |view| view.page(frame)))
 }
 
 fn html(code: StatusCode, page: String) -> HttpResponse {

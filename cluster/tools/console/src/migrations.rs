@@ -62,8 +62,12 @@ mod tests {
     fn a_migration_shows_its_copy_its_steps_and_the_plan_of_the_switch() {
         let (name, peer) =
             ("old".to_owned(), TemporalPeer { server_version: "1.32.0".into(), blocked_runs: 2, ..Default::default() });
-        let placement =
-            Placement { name: "shop".into(), active: name.clone(), standbys: vec!["new".into()], shares: None };
+        let placement = Placement {
+            name: "shop".into(),
+            active: name.clone(),
+            standbys: vec!["new".into()],
+            ..Placement::default()
+        };
         let steps = vec![Step { name: "verify".into(), has_failed: true, outcome: "<b>".into(), ..Step::default() }];
         let migration = Migration { copy: Some(Copy { runs: 3, total_runs: 9, ..Copy::default() }), steps };
         let page = Migrations { peers: vec![(&name, &peer)], namespaces: vec![(placement, migration)], count: 1 }

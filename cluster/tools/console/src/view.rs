@@ -25,9 +25,9 @@ impl View {
     }
 
     /// Render the complete page.
-    pub(super) fn page(&self) -> String {
+    pub(super) fn page(&self, frame: &Frame) -> String {
         let Self { title, top, body, is_live } = self;
-        let layout = Layout { title, top, body, is_live: *is_live, links: &LINKS };
+        let layout = Layout { title, top, body, is_live: *is_live, frame };
         layout.render().expect("the template renders plain data")
     }
 }
@@ -63,17 +63,45 @@ struct Layout<'a> {
     top: &'a str,
     body: &'a str,
     is_live: bool,
-    links: &'a [(&'static str, &'static str)],
+    frame: &'a Frame,
 }
 
-const LINKS: [(&str, &str); 9] = [
-    ("/console", "Overview"),
-    ("/console/charts", "Charts"),
-    ("/console/usage", "Usage"),
-    ("/console/doctor", "Doctor"),
-    ("/console/drills", "Drills"),
-    ("/console/migrations", "Migrations"),
-    ("/console/quarantine", "Quarantine"),
-    ("/console/journal", "Journal"),
-    ("/console/hosts", "Processes"),
+/// What the layout says around a page.
+#[derive(Default)]
+pub(super) struct Frame {
+    /// The cluster that serves the page; `None` if the user may not ask for its name.
+    pub(super) cluster: Option<String>,
+    /// The path segments after `/console`.
+    pub(super) path: Vec<String>,
+}
+
+impl Frame {
+    /// The value of `aria-current` for a link of the header: the page itself, a page below it, or neither.
+    fn relation(&self, link: &str) -> &'static str {
+        let section = match self.path.first().map_or("", String::as_str) {
+            "namespaces" | "clusters" => "",
+            "drill-plan" => "drills",
+            section => section,
+        };
+        match link.trim_start_matches('/') {
+            link if link == self.path.join("/") => "page",
+            link if link == section => "true",
+            _ => "false",
+        }
+    }
+
+    /// The namespace whose page leads to this page.
+    fn namespace(&self) -> Option<&str> {
+        match &self.path[..] {
+            [section, name, _, ..] if section == "namespaces" => Some(name),
+            _ => None,
+        }
+    }
+}
+
+/// The groups of the header's links: the path below `/console`, and the label.
+const LINKS: [(&str, [(&str, &str); 3]); 3] = [
+    ("Monitor", [("", "Overview"), ("/charts", "Charts"), ("/usage", "Usage")]),
+    ("Failover", [("/doctor", "Doctor"), ("/drills", "Drills"), ("/journal", "Journal")]),
+    ("Maintain", [("/migrations", "Migrations"), ("/quarantine", "Quarantine"), ("/hosts", "Processes")]),
 ];

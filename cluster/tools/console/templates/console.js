@@ -28,6 +28,8 @@ function patch(shown, next) {
  */
 function copyAttributes(to, from) {
   for (const name of new Set([...to.getAttributeNames(), ...from.getAttributeNames()])) {
+    // Whether details are open is the user's choice.
+    if (name === "open") continue;
     const value = from.getAttribute(name);
     if (value === null) to.removeAttribute(name);
     else if (value !== to.getAttribute(name)) to.setAttribute(name, value);
@@ -40,10 +42,15 @@ if (part && stale) {
   place.searchParams.set("live", "1");
   const events = new EventSource(place);
   let timer = 0;
+  /** @param {boolean} isStale */
+  const mark = (isStale) => {
+    stale.hidden = !isStale;
+    document.querySelector(".live")?.toggleAttribute("hidden", isStale);
+  };
   const heard = () => {
-    stale.hidden = true;
+    mark(false);
     clearTimeout(timer);
-    timer = window.setTimeout(() => (stale.hidden = false), 6000);
+    timer = window.setTimeout(() => mark(true), 6000);
   };
   heard();
   events.addEventListener("unchanged", heard);
@@ -52,6 +59,10 @@ if (part && stale) {
     const [next, focused] = [document.createElement("template"), document.activeElement?.id];
     next.innerHTML = JSON.parse(event.data);
     patch(part, next.content);
+    // One address may lead to another cluster after a failover.
+    const cluster = part.querySelector("[data-cluster]")?.getAttribute("data-cluster");
+    const named = document.querySelector(".here strong");
+    if (cluster && named && named.textContent !== cluster) named.textContent = cluster;
     if (focused) document.getElementById(focused)?.focus({ preventScroll: true });
     document.dispatchEvent(new Event("refreshed"));
   };

@@ -247,8 +247,14 @@ impl Stage {
         let services = Transport::new(tower::service_fn(move |request| stage.viewpoint().oneshot(request)));
         let allows_host =
             move |host: &str| ["127.0.0.1", "localhost"].iter().any(|name| host == format!("{name}:{port}"));
-        let console = Console::new(services, Arc::new(allows_host), false, Arc::new(|task| drop(tokio::spawn(task))))
-            .with_demo(self);
+        let console = Console::new(
+            services,
+            Arc::new(allows_host),
+            false,
+            Arc::new(|task| drop(tokio::spawn(task))),
+            Arc::new(os::wall_clock),
+        )
+        .with_demo(self);
         local_testbed::listen(address, move |stream| {
             let console = console.clone();
             async move {

@@ -1,0 +1,146 @@
+//! Rewinds from the console: the plan, the start, and the progress of the batch job.
+
+use std::time::Duration;
+
+use askama::Template;
+use proto::{
+    meridian::rewind::v1::{
+        DescribeRewindRequest, LateStarts, PlanRewindRequest, Rewind, StartRewindRequest, State, StopRewindRequest,
+        rewind_service_client::RewindServiceClient,
+    },
+    temporal::api::workflowservice::v1::{ListBatchOperationsRequest, workflow_service_client::WorkflowServiceClient},
+};
+use replicator_types::time::Timestamp;
+use reports::{rewind::Report, text::plural, time};
+use tokio::time::timeout;
+use tonic::Status;
+
+use super::{channel::UserChannel, view::View};
+use crate::request::PageRequest;
+
+#[derive(Template)]
+#[template(path = "rewind.html")]
+struct Form<'a> {
+    name: &'a str,
+    form: &'a PageRequest,
+    /// The id of the namespace's latest rewind.
+    latest: Option<String>,
+    plan: Option<Plan>,
+}
+
+struct Plan {
+    text: String,
+    /// The time as a timestamp, so that the rewind goes back exactly as far as its plan.
+    to: String,
+    /// A form that is submitted twice starts one job.
+    job: String,
+    /// `None` if no workflow is affected.
+    affected: Option<String>,
+}
+
+#[derive(Template)]
+#[template(path = "rewind-job.html")]
+struct Job<'a> {
+    name: &'a str,
+    id: &'a str,
+    text: String,
+    is_running: bool,
+    processed: i64,
+    total: i64,
+}
+
+/// The page of a job or, without the field `job`, the form with the plan of what was entered.
+pub(super) async fn show(channel: UserChannel, name: &str, form: &PageRequest, now: Timestamp) -> Result<View, Status> {
+    if !form.field("job").is_empty() {
+        return job(channel, name, form.field("job")).await;
+    }
+    let request = ListBatchOperationsRequest { namespace: name.into(), ..Default::default() };
+    let jobs = WorkflowServiceClient::new(channel.clone()).list_batch_operations(request).await?.into_inner();
+    let latest = jobs.operation_info.into_iter().map(|job| job.job_id).find(|id| id.starts_with(JOB_PREFIX));
+    let plan = if form.field("to").is_empty() { None } else { Some(plan(channel, name, read(form, now)?, now).await?) };
+    View::fixed(format!("Rewind {name}"), &Form { name, form, latest, plan })
+}
+
+async fn plan(channel: UserChannel, name: &str, rewind: Rewind, now: Timestamp) -> Result<Plan, Status> {
+    let (mut report, mut client) = (Report::plan(name, &rewind), RewindServiceClient::new(channel));
+    let mut request = PlanRewindRequest { namespace: name.into(), rewind: Some(rewind), ..Default::default() };
+    let pages = async {
+        loop {
+            let page = client.plan_rewind(request.clone()).await?.into_inner();
+            report.add(page.effects.unwrap_or_default());
+            if page.next_page_token.is_empty() {
+                return Ok::<_, Status>(());
+            }
+            (request.next_page_token, request.plan_time) = (page.next_page_token, page.plan_time);
+        }
+    };
+    timeout(MAX_PLAN_TIME, pages).await.map_err(|_| {
+        Status::failed_precondition("the plan takes too long for a page: narrow the query, or use `meridian rewind`")
+    })??;
+    Ok(Plan {
+        text: report.to_string(),
+        job: format!("{JOB_PREFIX}{}", now.0 / 1_000_000),
+        affected: Some(report.workflows.affected).filter(|count| 0 < *count).map(|count| plural(count, "workflow")),
+        to: report.to,
+    })
+}
+
+async fn job(channel: UserChannel, name: &str, id: &str) -> Result<View, Status> {
+    let request = DescribeRewindRequest { namespace: name.into(), job_id: id.into() };
+    let job = RewindServiceClient::new(channel).describe_rewind(request).await?.into_inner();
+    let (is_running, processed, total) = (job.state() == State::Running, job.processed_runs, job.total_runs);
+    let text = Report::of_job(name, id, job).to_string();
+    View::live(format!("Rewind of {name}"), &Job { name, id, text, is_running, processed, total })
+}
+
+pub(super) async fn start(channel: UserChannel, name: &str, form: &PageRequest, now: Timestamp) -> Result<(), Status> {
+    form.require_confirmation("a rewind")?;
+    let request = StartRewindRequest {
+        namespace: name.into(),
+        job_id: form.field("job").into(),
+        rewind: Some(read(form, now)?),
+        reason: Some(form.field("reason").trim())
+            .filter(|it| !it.is_empty())
+            .unwrap_or("a rewind in the console")
+            .into(),
+        identity: IDENTITY.into(),
+        max_workflows_per_second: 0.0,
+    };
+    RewindServiceClient::new(channel).start_rewind(request).await.map(drop)
+}
+
+pub(super) async fn stop(channel: UserChannel, name: &str, form: &PageRequest) -> Result<(), Status> {
+    let request = StopRewindRequest {
+        namespace: name.into(),
+        job_id: form.field("job").into(),
+        reason: "stopped in the console".into(),
+        identity: IDENTITY.into(),
+    };
+    RewindServiceClient::new(channel).stop_rewind(request).await.map(drop)
+}
+
+fn read(form: &PageRequest, now: Timestamp) -> Result<Rewind, Status> {
+    let (text, now) = (form.field("to").trim(), Timestamp::from_millis(now.seconds() * 1_000));
+    let ago = time::parse(text.strip_suffix(" ago").unwrap_or(text)).ok().map(|ago| now - ago);
+    let to: Timestamp = time::parse_timestamp(text).ok().or(ago).ok_or_else(|| {
+        Status::invalid_argument("to: a time such as 2027-01-05T14:05:00Z, or a duration ago such as 90m, is required")
+    })?;
+    let late_starts = match form.field("late_starts") {
+        "" | "keep" => LateStarts::Keep,
+        "restart" => LateStarts::Restart,
+        "terminate" => LateStarts::Terminate,
+        _ => return Err(Status::invalid_argument("late_starts: keep, restart or terminate is required")),
+    };
+    Ok(Rewind {
+        to: Some(to.into()),
+        query: form.field("query").into(),
+        late_starts: late_starts.into(),
+        excludes_signals: form.field("without_signals") == "yes",
+        excludes_updates: form.field("without_updates") == "yes",
+    })
+}
+
+/// `meridian rewind --watch` finds the jobs whose ids begin with this.
+const JOB_PREFIX: &str = "rewind-";
+const IDENTITY: &str = "the console";
+const MAX_PLAN_TIME: Duration = Duration::from_secs(30);
