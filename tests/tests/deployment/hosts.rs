@@ -137,7 +137,7 @@ async fn polls_wait_at_a_frontend_that_an_operator_drains() {
     for host in [1, 2] {
         wait::until("the other hosts to learn of the drain", || {
             let members = cli::meridian(&["cluster", "members", "--address", &cluster.internal_address(host)]).ok();
-            if members.contains("draining") { Ok(()) } else { Err(members) }
+            if members.contains("drained") { Ok(()) } else { Err(members) }
         });
     }
     wait::until_eq(&Ok(1.0), || Ok::<_, String>(cluster.metrics_yet(2)?.sum("pending_polls", &[])));

@@ -27,8 +27,8 @@ fn lost_majority(seen: &Observations) -> Option<Finding> {
     let lost = Some(&seen.quorum.lost_voters).filter(|it| !it.is_empty())?;
     let text =
         format!("The quorum has lost its majority: the stores of {} are empty or were restored.", lost.join(", "));
-    let advice = "Start them on their own stores, if those still exist. Otherwise rebuild the quorum, and accept the loss of what \
-                  only those stores had.";
+    let advice = "Start these members on their original stores, if the stores still exist. Otherwise rebuild the quorum, and \
+                  accept the loss of what only the original stores had.";
     let finding = critical("quorum", "", seen.automatic(), text, advice);
     Some(Finding { command: "meridian quorum rebuild".into(), ..finding })
 }

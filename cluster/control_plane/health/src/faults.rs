@@ -210,11 +210,11 @@ fn quorum(seen: &Observations) -> Vec<Finding> {
             ),
             false => (
                 format!(
-                    "The quorum has {} of its {} voters; it does not hear from {silent}.",
+                    "The quorum has {} of its {} voters, and does not hear from {silent}.",
                     heard.len(),
                     voters.len()
                 ),
-                "Bring them back, or replace them.",
+                "Restart or replace each voter that does not respond.",
             ),
         };
         findings.push(status(warning("quorum", "", automatic.clone(), text, advice)));

@@ -104,10 +104,10 @@ fn describe_loss(share: &Share, to: &ClusterName) -> String {
     let since = share.unprotected_since.filter(|_| share.sync_replica.is_none());
     let since = since.map(|time| prost_types::Timestamp { nanos: 0, ..time.into() });
     format!(
-        "cluster {} is lost or was restored, and no other that responds is in sync{}. A forced failover to {to} loses the \
-         acknowledged writes that have not reached it",
+        "cluster {} is lost or was restored, and no other cluster that responds is in sync{}. A forced failover to {to} \
+         loses the acknowledged writes that have not reached {to}",
         share.cluster,
-        since.map(|time| format!(" (none has been since {time})")).unwrap_or_default(),
+        since.map(|time| format!(" (no other cluster has been in sync since {time})")).unwrap_or_default(),
     )
 }
 

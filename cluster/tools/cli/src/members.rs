@@ -22,7 +22,7 @@ pub enum Processes {
     Shards(QueryArgs),
     /// Move a process's work to the other processes before stopping it. It keeps running and forwards requests.
     Drain(ProcessArgs),
-    /// Return a draining process to service.
+    /// Return a drained process to service.
     Resume(ProcessArgs),
     /// Commands that replace a cluster.
     #[command(flatten)]
@@ -60,6 +60,7 @@ struct MemberRow {
     id: String,
     /// Uptime in seconds.
     age: u64,
+    /// Whether its shards and task queues are assigned to other processes.
     draining: bool,
     /// Whether this is the queried process.
     asked: bool,
@@ -117,7 +118,7 @@ impl fmt::Display for MemberList {
                 member.host.cell(),
                 member.services.join(","),
                 format!("{} s", member.age),
-                if member.draining { "draining" } else { "serving" }.to_owned(),
+                if member.draining { "drained" } else { "serving" }.to_owned(),
                 if member.asked { "queried" } else { "" }.to_owned(),
             ]);
         }
@@ -149,8 +150,8 @@ mod tests {
     fn text() {
         let expected = "\
 ADDRESS  HOST  SERVICES          AGE   STATE
-h1:7234  h1    frontend,history  89 s  serving   queried
-h2:7234  h2    matching          10 s  draining
+h1:7234  h1    frontend,history  89 s  serving  queried
+h2:7234  h2    matching          10 s  drained
 ";
         assert_eq!(listed().render(Output::Text), expected);
     }
