@@ -39,7 +39,7 @@ class Local(Case):
     def test_a_command_that_fails_or_ends_too_early(self):
         file = self.write("clusters: [a]\nsteps: [{when: {workflowStarts: Order}, kill: a}]")
         report = self.json("test", file, "--", "sh", "-c", "sleep 1000 & echo noise; exit 3", code=1)
-        self.assertEqual([it["kind"] for it in report["runs"][0]["failures"]], ["never_fired", "command"])
+        self.assertEqual([it["kind"] for it in report["runs"][0]["failures"]], ["command", "never_fired"])
         self.assert_nothing_is_left()
 
     def test_procedures_and_lost_databases(self):

@@ -1,5 +1,6 @@
 """`meridian simulate`: verdicts, shrinking, reports and bad files."""
 
+import json
 from xml.etree import ElementTree
 
 import yaml
@@ -35,6 +36,30 @@ class Simulated(Case):
         self.assertEqual([step.keys() & {"kill", "failover"} for step in shrunk["steps"]], [{"kill"}, {"failover"}])
         again = self.meridian("simulate", report["shrunk"]["file"], "--no-shrink", code=1)
         self.assertIn("expected {lost: 0}, but it is", again.stdout)
+
+    def test_shrinking_keeps_the_failover_that_has_repeated_an_activity(self):
+        # The kill alone repeats an activity too, because it loses the result.
+        text = """clusters: [a, b]\nworkers: [a, b]\nload: [{rate: 5/s, steps: [activity charge 1s]}]\nduration: 3s
+steps:
+  - {at: 0s, slowDatabase: b, by: 5ms, for: 1s}
+  - {at: 1s, cut: [a, b], for: 5s}
+  - {at: 1.5s, failover: b, force: true}
+  - {at: 2s, kill: a, for: 15s}
+expect: {repeatedActivities: 0}
+"""
+        shrunk = self.json("simulate", self.write(text), "--seed=1", code=1)["shrunk"]
+        self.assertTrue(shrunk["is_smaller"])
+        self.assertIn("failover: b", self.read(shrunk["file"]))
+
+    def test_a_failure_names_the_drawn_fault(self):
+        file = self.write(SMALL.replace("lost: 0", "lost: 1") + "steps: [{anyFault: 1, for: 1s}]")
+        text = self.meridian("simulate", file, "--junit=xml", "--json=json", code=1).stdout
+        run = json.loads(self.read("json"))["runs"][0]
+        [drawn] = run["drawn_faults"]
+        [injected] = [it["text"] for it in run["timeline"] if it["kind"] == "fault"]
+        self.assertEqual(drawn, f"{{{injected}, for: 1s}}")
+        self.assertIn(f"Drawn fault {drawn}\n", text)
+        self.assertIn(drawn, ElementTree.fromstring(self.read("xml")).find("testsuite/testcase/failure").get("message"))
 
     def test_a_share_is_taken_over_and_returns(self):
         text = """clusters: [a, b]\nwitnesses: [w]\nload: [{rate: 3/s, steps: [child, signal]}]\nduration: 25s\nseeds: 1

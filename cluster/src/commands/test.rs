@@ -1,20 +1,36 @@
 //! `meridian test`: a scenario on real local clusters, with the user's command as its application.
 
-use std::{ffi::OsString, process::ExitCode, sync::Arc, time::Duration};
+use std::{
+    ffi::OsString,
+    path::{Path, PathBuf},
+    process::ExitCode,
+    sync::Arc,
+    time::Duration,
+};
 
 use cli::{CommandResult, Output, scenarios::refuse, write_note};
 use futures_util::FutureExt;
-use local_testbed::{Layout, Local, Sockets, command::UserCommand, front::Front};
+use local_testbed::{Layout, Local, Sockets, command::UserCommand, front::Front, sweep::Sweeper};
 use os::{Failed, Signals};
 use scenario::Scenario;
-use scenario_runner::{Failure, Outcome, Run, options::Files, report::Report};
+use scenario_runner::{
+    Failure, Outcome, Run,
+    options::{Files, Reports, Sweep},
+    report::Report,
+    sweep::{self, Verdict},
+};
 use tokio::select;
 
 /// The options of the command.
 #[derive(Debug, clap::Args)]
 pub struct Test {
+    /// Scenario file, in YAML. A sweep takes its deployment and expectations from it. [default for a sweep: two regions]
+    #[arg(required_unless_present = "sweep")]
+    file: Option<PathBuf>,
     #[command(flatten)]
-    files: Files,
+    reports: Reports,
+    #[command(flatten)]
+    sweep: Sweep,
     /// Draws the times within ranges, and `anyFault`. [default: `firstSeed` of the file, or 1]
     #[arg(long)]
     seed: Option<u64>,
@@ -28,37 +44,58 @@ pub struct Test {
 }
 
 impl Test {
-    /// Runs the scenario once.
+    /// Runs the scenario once, or the sweep.
     ///
     /// # Errors
     ///
     /// [`Failed`] if the clusters do not start, or a report cannot be written.
     pub async fn run(&self, output: Output) -> Result<ExitCode, Failed> {
-        let scenario = match self.load() {
+        let scenario = match self.file.as_deref().map_or_else(|| Ok(sweep::default_base()), |file| self.load(file)) {
             Ok(scenario) => scenario,
             Err(problems) => return Ok(refuse(&problems)),
+        };
+        let files = match self.file.clone() {
+            Some(file) if !self.sweep.is_wanted => Files { file, reports: self.reports.clone() },
+            _ => return self.run_sweep(&scenario, output).await,
         };
         let mut signals = Signals::listen();
         let local = Local::start(&scenario.deployment, Layout::default()).await.map_err(Failed)?;
         let outcome = self.carry_out(&scenario, &local, &mut signals, output).await;
         let logs = local.stop().await;
         let outcome = outcome.map_err(Failed)?;
-        let mut report = Report::new(self.files.title(&scenario), false, vec![outcome.clone()]);
-        let written = self.files.write_reports(&mut report, &scenario, &outcome);
+        let mut report = Report::new(files.title(&scenario), false, vec![outcome.clone()]);
+        let written = files.write_reports(&mut report, &scenario, &outcome);
         report.write(output)?;
         written.map_err(Failed)?;
         if report.passed {
             Ok(ExitCode::SUCCESS)
         } else {
-            self.files.write_result("log", &logs).map(|_| ExitCode::FAILURE).map_err(Failed)
+            files.write_result("log", &logs).map(|_| ExitCode::FAILURE).map_err(Failed)
         }
     }
 
-    fn load(&self) -> Result<Scenario, String> {
-        let mut scenario = cli::scenarios::load(&self.files.file)?;
+    async fn run_sweep(&self, base: &Scenario, output: Output) -> Result<ExitCode, Failed> {
+        let Self { command, sweep: options, timeout, reports, .. } = self;
+        let sweeper =
+            Sweeper { base, command, options, timeout: *timeout, results: &reports.results, show: write_note };
+        let report = sweeper.run().await.map_err(Failed)?;
+        report.write(output)?;
+        reports.write(|| report.junit(), || report.json()).map_err(Failed)?;
+        Ok(match report.verdict {
+            Verdict::Passed => ExitCode::SUCCESS,
+            Verdict::Failed => ExitCode::FAILURE,
+            Verdict::Untested => ExitCode::from(3),
+        })
+    }
+
+    fn load(&self, file: &Path) -> Result<Scenario, String> {
+        let mut scenario = cli::scenarios::load(file)?;
+        if self.sweep.is_wanted {
+            sweep::check_base(&scenario).map_err(|why| format!("{}: {why}", file.display()))?;
+        }
         for step in &scenario.steps {
             local_testbed::check_supported(&step.action)
-                .map_err(|why| format!("{}:{}: {why}", self.files.file.display(), step.line))?;
+                .map_err(|why| format!("{}:{}: {why}", file.display(), step.line))?;
         }
         for cluster in scenario.deployment.clusters.iter_mut().filter(|it| 1 < it.processes) {
             write_note(&format!("meridian: {} runs as one process here, not as {}", cluster.name, cluster.processes));

@@ -279,7 +279,17 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
     ),
     (
         "local-testbed",
-        &["environment", "integrity", "proto", "replicator-types", "scenario", "scenario-runner", "store", "os"],
+        &[
+            "environment",
+            "integrity",
+            "proto",
+            "replicator-types",
+            "reports",
+            "scenario",
+            "scenario-runner",
+            "store",
+            "os",
+        ],
     ),
     (
         "console",

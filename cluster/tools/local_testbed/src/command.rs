@@ -28,7 +28,7 @@ impl UserCommand<'_> {
     pub async fn run(self) -> Result<(), Failure> {
         let subject = Vec::from_iter(self.words.iter().map(|word| word.to_string_lossy())).join(" ");
         let failed = |found| Failure { kind: FailureKind::Command, subject: subject.clone(), line: None, found };
-        let not_started = |error: io::Error| failed(format!("cannot be started: {error}"));
+        let not_started = |error: io::Error| failed(format!("{}: {error}", Failure::NOT_STARTED));
         let mut command = Command::new(&self.words[0]);
         // A read from the terminal would stop a process outside the foreground group.
         command.args(&self.words[1..]).envs(self.variables).stdin(Stdio::null());

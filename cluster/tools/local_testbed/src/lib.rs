@@ -16,6 +16,7 @@ mod local;
 pub mod member;
 mod process;
 mod sockets;
+pub mod sweep;
 
 pub use crate::{
     faulty_store::FaultyStore,

@@ -60,7 +60,7 @@ pub struct Local {
     _reserved: Vec<TcpSocket>,
 }
 
-struct TemporaryFolder(PathBuf);
+pub(crate) struct TemporaryFolder(pub(crate) PathBuf);
 
 /// Refuses what local clusters cannot do.
 ///
@@ -318,7 +318,7 @@ async fn meridian(arguments: &[&OsStr]) -> Result<String, String> {
 }
 
 impl TemporaryFolder {
-    fn create() -> Result<Self, String> {
+    pub(crate) fn create() -> Result<Self, String> {
         let path = env::temp_dir().join(format!("meridian-testbed-{}-{}", std::process::id(), os::wall_clock().0));
         fs::DirBuilder::new()
             .mode(0o700)

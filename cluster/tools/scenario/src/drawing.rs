@@ -36,6 +36,21 @@ impl Scenario {
         Self { steps, seeds: 1, first_seed: seed, ..self.clone() }
     }
 
+    /// The steps that a seed puts in the place of each `anyFault`.
+    #[must_use]
+    pub fn drawn_faults(&self, seed: u64) -> Vec<Step> {
+        let is_drawn = self.steps.iter().flat_map(|step| match step.action {
+            Action::AnyFault(count, _) => vec![true; count as usize],
+            _ => vec![false],
+        });
+        self.draw(seed)
+            .steps
+            .into_iter()
+            .zip(is_drawn)
+            .filter_map(|(step, is_drawn)| is_drawn.then_some(step))
+            .collect()
+    }
+
     /// The scenarios that are simpler by one change, those with fewer steps first. Some may be invalid.
     #[must_use]
     pub fn simplifications(&self) -> Vec<Self> {

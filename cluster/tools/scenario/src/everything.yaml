@@ -21,6 +21,14 @@ steps:
   - {when: {activityStarts: pay, replicated: true}, cut: [b, w], oneWay: true}
   - {when: {activityCompletes: pay}, slowLink: [b, w], by: 200ms}
   - {when: {handover: draining}, slowDatabase: b, by: 1s}
+  - {when: {signalArrives: x}, repair: b, optional: true}
+  - {when: {signalAccepted: x}, repair: b, optional: true}
+  - {when: {updateArrives: x}, repair: b, optional: true}
+  - {when: {updateAccepted: x}, repair: b, optional: true}
+  - {when: {childStarts: x}, repair: b, optional: true}
+  - {when: {childCompletes: x}, repair: b, optional: true}
+  - {when: {timerStarts: x}, repair: b, optional: true}
+  - {when: {timerFires: x}, repair: b, optional: true}
   - {fullDatabase: b}
   - {skewClock: w, by: -30s}
   - {anyFault: 2, for: 10s}

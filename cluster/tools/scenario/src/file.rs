@@ -69,6 +69,7 @@ impl Scenario {
         config::strict::parse(text, |root, report| {
             Some(Fields::read(root, report, |fields| Self::read(fields, folder)))
         })
+        .map_err(|problems| problems.into_iter().map(|problem| explain_no_break_space(problem, text)).collect())
     }
 
     /// Whether a step restores a database, which may lose writes under any policy.
@@ -165,6 +166,18 @@ impl fmt::Display for Scenario {
         }
         writeln!(f, "seeds: {}\nfirstSeed: {}", self.seeds, self.first_seed)
     }
+}
+
+/// Text that was copied from a web page often has a no-break space after a key. YAML takes it for a letter, and may notice
+/// only in the next line.
+fn explain_no_break_space(mut problem: Problem, text: &str) -> Problem {
+    let is_near = |number: u32| problem.line.is_none_or(|line| line == number || line == number + 1);
+    let is_misplaced =
+        |line: &str| line.contains(":\u{a0}") || line.trim_start_matches([' ', '-']).starts_with('\u{a0}');
+    if let Some((number, _)) = (1..).zip(text.lines()).find(|(number, line)| is_near(*number) && is_misplaced(line)) {
+        problem.text += &format!("; line {number} has a no-break space (U+00A0), where YAML needs an ordinary space");
+    }
+    problem
 }
 
 fn write_maps(f: &mut fmt::Formatter<'_>, key: &str, maps: &[impl fmt::Display]) -> fmt::Result {

@@ -1,6 +1,6 @@
 //! The steps of a scenario, and when they fire.
 
-use std::{fmt, ops::RangeInclusive, time::Duration};
+use std::{fmt, mem::discriminant, ops::RangeInclusive, time::Duration};
 
 use config::Problem;
 
@@ -25,6 +25,8 @@ pub struct Step {
     pub after: Option<RangeInclusive<Duration>>,
     /// What it does.
     pub action: Action,
+    /// Whether the scenario may end before the step fires.
+    pub is_optional: bool,
 }
 
 /// What a step does. A fault without a duration lasts until it is repaired.
@@ -141,8 +143,75 @@ pub enum Event {
     ActivityStarts(String),
     /// The completion of an activity of this type is acknowledged.
     ActivityCompletes(String),
+    /// A cluster is about to get a client's signal of this name.
+    SignalArrives(String),
+    /// A client's signal of this name is acknowledged.
+    SignalAccepted(String),
+    /// A cluster is about to get an update of this name.
+    UpdateArrives(String),
+    /// A client is about to hear that an update of this name was accepted, or has completed.
+    UpdateAccepted(String),
+    /// A cluster is about to get a workflow's command to start a child of this type.
+    ChildStarts(String),
+    /// A worker is about to hear that a child of this type has completed or failed.
+    ChildCompletes(String),
+    /// A cluster is about to get the command to start a timer from a workflow of this type.
+    TimerStarts(String),
+    /// A worker is about to hear that a timer has fired in a workflow of this type.
+    TimerFires(String),
     /// A graceful `failover` step reports this phase.
     Handover(String),
+}
+
+/// Makes an event from its type or name.
+type NewEvent = fn(String) -> Event;
+
+impl Event {
+    const KEYS: [(&str, NewEvent); 12] = [
+        ("workflowStarts", Self::WorkflowStarts),
+        ("activityStarts", Self::ActivityStarts),
+        ("activityCompletes", Self::ActivityCompletes),
+        ("signalArrives", Self::SignalArrives),
+        ("signalAccepted", Self::SignalAccepted),
+        ("updateArrives", Self::UpdateArrives),
+        ("updateAccepted", Self::UpdateAccepted),
+        ("childStarts", Self::ChildStarts),
+        ("childCompletes", Self::ChildCompletes),
+        ("timerStarts", Self::TimerStarts),
+        ("timerFires", Self::TimerFires),
+        ("handover", Self::Handover),
+    ];
+
+    /// The event of the condition `key: name`, if there is such a key.
+    #[must_use]
+    pub fn new(key: &str, name: String) -> Option<Self> {
+        Self::KEYS.into_iter().find(|(known, _)| *known == key).map(|(_, new)| new(name))
+    }
+
+    /// The key of its condition.
+    #[must_use]
+    pub fn key(&self) -> &'static str {
+        let is_this = |new: &NewEvent| discriminant(&new(String::new())) == discriminant(self);
+        Self::KEYS.into_iter().find(|(_, new)| is_this(new)).expect("each has a key").0
+    }
+
+    /// The value of its condition: a type, a name or a phase.
+    #[must_use]
+    pub fn name(&self) -> &str {
+        let (Self::WorkflowStarts(name)
+        | Self::ActivityStarts(name)
+        | Self::ActivityCompletes(name)
+        | Self::SignalArrives(name)
+        | Self::SignalAccepted(name)
+        | Self::UpdateArrives(name)
+        | Self::UpdateAccepted(name)
+        | Self::ChildStarts(name)
+        | Self::ChildCompletes(name)
+        | Self::TimerStarts(name)
+        | Self::TimerFires(name)
+        | Self::Handover(name)) = self;
+        name
+    }
 }
 
 /// Parses a step that injects or repairs a fault, or backs up, restores or destroys a database, and that waits for nothing.
@@ -164,6 +233,7 @@ impl Step {
             at: fields.parsed("at", times),
             when: fields.map("when", |when| Condition::read(when, deployment)).flatten(),
             after: fields.parsed("after", times),
+            is_optional: fields.flag("optional"),
             action: Action::read(&Action::keys(), fields, deployment)?,
         })
     }
@@ -212,7 +282,7 @@ impl Action {
 
 impl Condition {
     fn read(fields: &mut Fields<'_, '_>, deployment: &Deployment) -> Option<Self> {
-        let key = fields.one_of(&["active", "workflowStarts", "activityStarts", "activityCompletes", "handover"])?;
+        let key = fields.one_of(&[&["active"][..], &Event::KEYS.map(|(key, _)| key)].concat())?;
         let event = match key {
             "active" => {
                 return Some(Self::Active {
@@ -220,10 +290,8 @@ impl Condition {
                     cluster: deployment.cluster(fields, key)?,
                 });
             }
-            "workflowStarts" => Event::WorkflowStarts(fields.text(key)?),
-            "activityStarts" => Event::ActivityStarts(fields.text(key)?),
-            "activityCompletes" => Event::ActivityCompletes(fields.text(key)?),
-            _ => Event::Handover(fields.parsed(key, |phase| choose(phase, ["draining", "switching"]))?),
+            "handover" => Event::Handover(fields.parsed(key, |phase| choose(phase, ["draining", "switching"]))?),
+            _ => Event::new(key, fields.text(key)?)?,
         };
         Some(Self::Event { event, is_replicated: key != "handover" && fields.flag("replicated") })
     }
@@ -238,7 +306,7 @@ impl fmt::Display for Step {
         self.at.iter().try_for_each(|at| write!(f, "at: {}, ", times(at)))?;
         self.when.iter().try_for_each(|when| write!(f, "when: {{{when}}}, "))?;
         self.after.iter().try_for_each(|after| write!(f, "after: {}, ", times(after)))?;
-        self.action.fmt(f)
+        write!(f, "{}{}", self.action, flag("optional", self.is_optional))
     }
 }
 
@@ -276,13 +344,7 @@ impl fmt::Display for Condition {
                 write!(f, "active: {}, namespace: {}", text(cluster), text(namespace))
             }
             Self::Event { event, is_replicated } => {
-                let (key, name) = match event {
-                    Event::WorkflowStarts(name) => ("workflowStarts", name),
-                    Event::ActivityStarts(name) => ("activityStarts", name),
-                    Event::ActivityCompletes(name) => ("activityCompletes", name),
-                    Event::Handover(phase) => ("handover", phase),
-                };
-                write!(f, "{key}: {}{}", text(name), flag("replicated", *is_replicated))
+                write!(f, "{}: {}{}", event.key(), text(event.name()), flag("replicated", *is_replicated))
             }
         }
     }

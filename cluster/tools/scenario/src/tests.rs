@@ -18,6 +18,21 @@ fn a_scenario_prints_as_it_was_written() {
 }
 
 #[test]
+fn a_no_break_space_is_named() {
+    for (text, line) in [("name:\u{a0}x\nclusters: [a]", 1), ("clusters: [a]\nsteps: [{kill:\u{a0}a}]", 2)] {
+        let problems = Scenario::parse(text, Path::new("")).unwrap_err();
+        assert!(problems[0].text.contains(&format!("line {line} has a no-break space")), "{problems:?}");
+    }
+    assert_eq!(parse("name: \"a:\u{a0}b\"\nclusters: [a]").name.unwrap(), "a:\u{a0}b");
+}
+
+#[test]
+fn the_drawn_faults_are_told_from_the_written_ones() {
+    let scenario = parse("clusters: [a, b]\nsteps: [{kill: a}, {anyFault: 2}, {repair: all}]");
+    assert_eq!(scenario.drawn_faults(7), scenario.draw(7).steps[1..3]);
+}
+
+#[test]
 fn the_schema_has_the_keys_of_the_parser() {
     let schema: serde_json::Value = serde_json::from_str(SCHEMA).unwrap();
     let keys =

@@ -12,6 +12,7 @@ use tonic::{Request, Response, Status};
 
 use crate::{
     balancer::Balancer,
+    events::Events,
     shared::Shared,
     timeline::Timeline,
     traffic::{Timing, Traffic},
@@ -24,6 +25,7 @@ pub struct Gateway {
     /// Where the calls go.
     pub balancer: Balancer,
     pub(crate) traffic: Shared<Traffic>,
+    pub(crate) events: Shared<Events>,
     pub(crate) triggers: Triggers,
     timeline: Timeline,
     calls: Shared<Calls>,
@@ -38,7 +40,8 @@ struct Calls {
 
 impl Gateway {
     pub(crate) fn new(balancer: Balancer, timeline: Timeline) -> Self {
-        Self { balancer, timeline, traffic: Shared::default(), triggers: Triggers::default(), calls: Shared::default() }
+        let (traffic, events, triggers, calls) = Default::default();
+        Self { balancer, traffic, events, triggers, timeline, calls }
     }
 
     /// Makes a unary call, to the cluster `via` or to any.
@@ -60,6 +63,11 @@ impl Gateway {
             (BuildHasherDefault::<DefaultHasher>::default().hash_one(&message), self.timeline.now());
         let first_sent = self.calls.lock().begin(hash, last_sent)?;
         self.traffic.lock().on_request(method, message.clone());
+        self.traffic.lock().attempts.on_request(method, &message, last_sent);
+        self.announce(|events| events.on_request(method, message.clone()));
+        if self.triggers.is_paused() {
+            self.triggers.until_resumed().await;
+        }
 
         let response = self.balancer.call(via, path.clone(), request).await?;
 
@@ -77,9 +85,19 @@ impl Gateway {
     }
 
     fn record(&self, method: &str, request: Bytes, response: Bytes, timing: Timing) {
-        let mut traffic = self.traffic.lock();
-        traffic.on_response(method, request, response, timing);
-        traffic.events.drain(..).for_each(|(event, workflow)| self.triggers.fire(&event, Some(&workflow)));
+        self.traffic.lock().on_response(method, request.clone(), response.clone(), timing);
+        self.announce(|events| events.on_response(method, request, response));
+    }
+
+    /// Fires the triggers of the events that the traffic has noted, and of those that `read` finds.
+    fn announce(&self, read: impl FnOnce(&mut Events) -> Option<()>) {
+        let (mut traffic, mut events) = (self.traffic.lock(), self.events.lock());
+        events.pending.append(&mut traffic.events);
+        read(&mut events);
+        for (event, workflow) in std::mem::take(&mut events.pending) {
+            events.note(&event, &workflow, traffic.workflows.get(&workflow).map_or("", |it| &it.workflow_type));
+            self.triggers.fire(&event, Some(&workflow));
+        }
     }
 }
 

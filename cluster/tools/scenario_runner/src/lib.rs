@@ -10,22 +10,26 @@
 //! This crate opens no socket and reads only tokio's clock. It knows the clusters only by their gRPC services.
 
 mod application;
+mod attempts;
 mod audit;
 mod balancer;
 mod client;
 mod context;
+mod events;
 mod gateway;
 mod injector;
 mod namespaces;
 mod operator;
 pub mod options;
 mod outcome;
+mod pictures;
 mod procedures;
 mod readiness;
 pub mod report;
 mod run;
 mod shared;
 mod steps;
+pub mod sweep;
 mod testbed;
 mod timeline;
 mod traffic;

@@ -4,6 +4,7 @@ use std::{
     fs,
     num::NonZeroUsize,
     path::{Path, PathBuf},
+    time::Duration,
 };
 
 use scenario::Scenario;
@@ -44,6 +45,14 @@ pub struct Simulation {
 pub struct Files {
     /// Scenario file, in YAML.
     pub file: PathBuf,
+    /// Where its reports go.
+    #[command(flatten)]
+    pub reports: Reports,
+}
+
+/// The files of the reports.
+#[derive(Clone, Debug, clap::Args)]
+pub struct Reports {
     /// Write the result as JUnit XML.
     #[arg(long, value_name = "FILE")]
     junit: Option<PathBuf>,
@@ -55,7 +64,43 @@ pub struct Files {
     html: Option<PathBuf>,
     /// Folder for the files that explain a failure.
     #[arg(long, value_name = "DIR", default_value = "meridian-results")]
-    results: PathBuf,
+    pub results: PathBuf,
+}
+
+/// The options of a sweep.
+#[derive(Debug, clap::Args)]
+pub struct Sweep {
+    /// Run the command once without a fault, and then once with a failover at each activity, signal, update, child and timer.
+    /// Exits with 3 if nothing has failed, but a point was not tested.
+    #[arg(long = "sweep", id = "sweep", requires = "command", conflicts_with_all = ["html", "seed"])]
+    pub is_wanted: bool,
+    /// End the sweep after this time.
+    #[arg(long, value_name = "TIME", default_value = "10m", value_parser = reports::time::parse, requires = "sweep")]
+    pub budget: Duration,
+    /// Number of points that the sweep runs at a time. Use 1 if the command needs a fixed port or database. [default: one for
+    /// each core]
+    #[arg(long, value_name = "N", requires = "sweep")]
+    pub jobs: Option<NonZeroUsize>,
+    /// The time after which the sweep brings the lost region back.
+    #[arg(long, value_name = "TIME", default_value = "30s", value_parser = parse_outage, requires = "sweep")]
+    pub outage: Duration,
+}
+
+fn parse_outage(text: &str) -> Result<Duration, String> {
+    let time = reports::time::parse(text).map_err(|error| error.to_string())?;
+    if time <= Duration::from_secs(3_600) { Ok(time) } else { Err("a scenario waits for at most 1h".into()) }
+}
+
+impl Reports {
+    /// Writes those of the two documents that were asked for.
+    ///
+    /// # Errors
+    ///
+    /// A file cannot be written.
+    pub fn write(&self, junit: impl Fn() -> String, json: impl Fn() -> String) -> Result<(), String> {
+        self.junit.iter().try_for_each(|file| write(file, &junit()).map(drop))?;
+        self.json.iter().try_for_each(|file| write(file, &json()).map(drop))
+    }
 }
 
 impl Files {
@@ -71,7 +116,7 @@ impl Files {
     ///
     /// It cannot be written.
     pub fn write_result(&self, extension: &str, text: &str) -> Result<String, String> {
-        write(&self.results.join(format!("{}.{extension}", self.stem())), text)
+        write(&self.reports.results.join(format!("{}.{extension}", self.stem())), text)
     }
 
     /// Writes the reports that were asked for, and after a failure the timeline of `outcome`.
@@ -81,13 +126,12 @@ impl Files {
     /// A file cannot be written.
     pub fn write_reports(&self, report: &mut Report, scenario: &Scenario, outcome: &Outcome) -> Result<(), String> {
         let page = || timeline_page(&self.title(scenario), scenario, outcome);
-        report.timeline = match &self.html {
+        report.timeline = match &self.reports.html {
             Some(file) => Some(write(file, &page())?),
             None if report.passed => None,
             None => Some(self.write_result("html", &page())?),
         };
-        self.junit.iter().try_for_each(|file| write(file, &report.junit()).map(drop))?;
-        self.json.iter().try_for_each(|file| write(file, &report.json()).map(drop))
+        self.reports.write(|| report.junit(), || report.json())
     }
 
     fn stem(&self) -> String {

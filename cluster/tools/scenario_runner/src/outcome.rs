@@ -2,9 +2,10 @@
 
 use std::{collections::BTreeMap, fmt};
 
+use scenario::Counter;
 use serde::{Deserialize, Serialize};
 
-use crate::timeline::Entry;
+use crate::{events::FirstEvent, timeline::Entry};
 
 /// The outcome of one run. What could not be measured is absent, never zero.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
@@ -28,6 +29,12 @@ pub struct Outcome {
     pub(crate) activity_types: BTreeMap<String, ActivityType>,
     pub(crate) acknowledged_per_second: Vec<u64>,
     pub(crate) timeline: Vec<Entry>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) pictures: Vec<crate::timeline::Picture>,
+    /// The faults that the seed has drawn for `anyFault`, as steps.
+    pub(crate) drawn_faults: Vec<String>,
+    /// What the application has done that a step can wait for.
+    pub(crate) first_events: Vec<FirstEvent>,
     /// What was exercised, and how often.
     pub coverage: BTreeMap<String, u64>,
     /// The checks that were skipped or excused, and how often.
@@ -97,6 +104,25 @@ impl Outcome {
         self.failures.iter().all(|it| FailureKind::Invariant < it.kind)
     }
 
+    /// Whether this run has each cause of lost or repeated work that `original` has: a failover, acknowledged writes that the
+    /// new active cluster lacks, and a conflict. One expectation can fail for any of these causes, or for none of them.
+    #[must_use]
+    pub fn has_causes_of(&self, original: &Self) -> bool {
+        let causes = |it: &Self| {
+            let has = |counter: Counter| it.counts.get(counter.key()).is_some_and(|count| 0 < *count);
+            [has(Counter::Failovers), 0 < it.missing_after_failover, has(Counter::Conflicts)]
+        };
+        causes(self).into_iter().zip(causes(original)).all(|(is_here, is_needed)| is_here || !is_needed)
+    }
+
+    /// For the end of a failure's message: the faults that were drawn, if any.
+    pub(crate) fn drawn_note(&self) -> String {
+        match self.drawn_faults.join(", ") {
+            faults if faults.is_empty() => faults,
+            faults => format!("; anyFault drew {faults}"),
+        }
+    }
+
     /// The outcome of a run that has measured nothing.
     #[must_use]
     pub fn of_failure(seed: u64, failure: Failure) -> Self {
@@ -121,6 +147,9 @@ impl Failure {
     pub fn aborted(reason: impl Into<String>) -> Self {
         Self { kind: FailureKind::Aborted, ..Self::invariant("the run", reason) }
     }
+
+    /// How the text of a command's failure begins if the command has not run at all.
+    pub const NOT_STARTED: &str = "cannot be started";
 
     /// Whether the same thing has failed, in this scenario or in a shrunk one.
     #[must_use]

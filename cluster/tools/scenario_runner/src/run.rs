@@ -27,7 +27,7 @@ use crate::{
     injector::Injector,
     namespaces::active_clusters,
     operator,
-    outcome::{Failure, Outcome},
+    outcome::{Failure, FailureKind, Outcome},
     procedures,
     readiness::until_ready,
     shared::{Shared, ensure, eventually},
@@ -43,6 +43,7 @@ pub struct Run {
     injector: Injector,
     clients: Clients,
     failovers: Shared<Failovers>,
+    drawn_faults: Vec<Step>,
 }
 
 impl Run {
@@ -83,7 +84,13 @@ impl Run {
             }
             context.spawn(follow_balancer(context.clone()).boxed());
             worker::start(&context);
-            Ok(Self { failovers: failovers::watch(&context), clients: Clients::start(&context), injector, context })
+            Ok(Self {
+                drawn_faults: scenario.drawn_faults(seed),
+                failovers: failovers::watch(&context),
+                clients: Clients::start(&context),
+                injector,
+                context,
+            })
         })
     }
 
@@ -159,6 +166,7 @@ impl Run {
             Err(status) => self.fail_to_converge(&status),
         }
         context.timeline.note("the checks are done");
+        outcome.pictures = crate::pictures::take(context, outcome).await;
         context
             .scenario
             .expect
@@ -257,7 +265,14 @@ impl Run {
             deployment.namespace_names().all(|it| context.namespaces.clusters(it).iter().any(|it| it == cluster))
         };
         outcome.full_replicas = deployment.cluster_names().filter(has_all).map(String::from).collect();
-        outcome.failures.sort_by_key(|failure| failure.kind);
+        outcome.drawn_faults = self.drawn_faults.iter().map(|step| format!("{{{step}}}")).collect();
+        outcome.first_events = context.gateway.events.lock().first.clone();
+        // A command that has failed before its first workflow is the reason why no step has fired.
+        let is_first_cause = |it: &Failure| {
+            it.kind == FailureKind::Command
+                && (outcome.first_events.is_empty() || it.found.starts_with(Failure::NOT_STARTED))
+        };
+        outcome.failures.sort_by_key(|failure| (!is_first_cause(failure), failure.kind));
         for entry in outcome.timeline.iter().filter(|it| matches!(it.kind, Kind::Fault | Kind::Step)) {
             let without_amount = entry.text.split(", by: ").next().unwrap_or_default();
             *outcome.coverage.entry(without_amount.into()).or_default() += 1;

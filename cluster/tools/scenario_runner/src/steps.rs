@@ -8,7 +8,7 @@ use tokio::time::{sleep, sleep_until};
 use tonic::Status;
 
 use crate::{
-    client::Client,
+    client::{Client, if_found},
     context::Context,
     injector::Injector,
     operator,
@@ -34,6 +34,7 @@ async fn fire_sequence(context: &Context, injector: &Injector, number: usize, st
         match context.ended.run_until_cancelled(until_due(context, step, &mut pause)).await {
             Some(Ok(())) => {}
             Some(Err(status)) => return fail(FailureKind::NeverFired, status.message().into()),
+            None if step.is_optional => return,
             None => {
                 let awaited = step.when.as_ref().map_or("its time".into(), |when| format!("{{{when}}}"));
                 return fail(FailureKind::NeverFired, format!("the scenario ended before {awaited}"));
@@ -87,8 +88,9 @@ async fn until_due(context: &Context, step: &Step, pause: &mut Option<Pause>) ->
 async fn check_replicated(context: &Context, workflow: &WorkflowKey) -> Result<(), Status> {
     let mut ends = Vec::new();
     for cluster in context.namespaces.clusters(&workflow.namespace) {
-        let run = Client::observer(&context.gateway, &cluster).describe(workflow).await?;
-        ends.push((run.execution, run.history_length));
+        // A signal or an update may be about to start its workflow.
+        let run = if_found(Client::observer(&context.gateway, &cluster).describe(workflow).await)?;
+        ends.push(run.map(|run| (run.execution, run.history_length)));
     }
     ensure(ends.iter().all(|end| *end == ends[0]), || "the clusters' histories differ".into())
 }

@@ -19,6 +19,7 @@ use scenario::Event;
 #[derive(Default)]
 pub(crate) struct Traffic {
     pub(crate) workflows: BTreeMap<WorkflowKey, Seen>,
+    pub(crate) attempts: crate::attempts::Attempts,
     /// For the token of each activity task that has not ended: its index in [`Seen::executions`].
     running: BTreeMap<Bytes, (WorkflowKey, usize)>,
     /// The events that the gateway has not taken yet.
@@ -101,6 +102,7 @@ impl Traffic {
     }
 
     pub(crate) fn on_response(&mut self, method: &str, request: Bytes, response: Bytes, timing: Timing) -> Option<()> {
+        self.attempts.on_response(method, &response, timing.acknowledged);
         match method {
             "StartWorkflowExecution" => {
                 let it: api::StartWorkflowExecutionRequest = decode(request)?;
@@ -247,6 +249,6 @@ impl Traffic {
     }
 }
 
-fn decode<T: Message + Default>(bytes: Bytes) -> Option<T> {
+pub(crate) fn decode<T: Message + Default>(bytes: Bytes) -> Option<T> {
     T::decode(bytes).ok()
 }

@@ -37,6 +37,10 @@ impl Triggers {
         }
     }
 
+    pub(crate) fn is_paused(&self) -> bool {
+        0 < *self.pauses.borrow()
+    }
+
     pub(crate) async fn until_resumed(&self) {
         _ = self.pauses.subscribe().wait_for(|count| *count == 0).await;
     }

@@ -4,7 +4,7 @@
     {%- for run in report.runs %}
     <testcase classname="{{ report.name }}" name="{% if report.simulated %}seed {{ run.seed }}{% else %}on local clusters{% endif %}">
       {%- if let Some(first) = run.failures.first() %}
-      <failure message="{{ first }}">{% for failure in run.failures %}{{ failure }}
+      <failure message="{{ first }}{{ run.drawn_note() }}">{% for failure in run.failures %}{{ failure }}
 {% endfor %}</failure>
     {% endif -%}
     </testcase>

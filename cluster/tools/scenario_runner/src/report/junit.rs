@@ -1,5 +1,7 @@
 //! The report as JUnit XML, with a test case for each run.
 
+use std::fmt::Display;
+
 use askama::Template;
 use reports::text::lines;
 
@@ -18,7 +20,11 @@ impl Report {
     pub fn junit(&self) -> String {
         let document =
             Document { report: self, failures: self.runs.iter().filter(|run| !run.failures.is_empty()).count() };
-        // XML cannot hold these, nor control characters.
-        lines(&format!("{document}\n")).replace(['\u{fffe}', '\u{ffff}'], "\u{fffd}")
+        xml(&document)
     }
+}
+
+/// The text of a document, without the characters that XML cannot hold.
+pub(crate) fn xml(document: &impl Display) -> String {
+    lines(&format!("{document}\n")).replace(['\u{fffe}', '\u{ffff}'], "\u{fffd}")
 }

@@ -1,7 +1,7 @@
 //! The result of a scenario: as text, JSON, JUnit XML and an HTML timeline. None of them has a date or a real duration of a
 //! simulation, so the same seeds give the same bytes.
 
-mod junit;
+pub(crate) mod junit;
 mod page;
 mod summary;
 mod text;

@@ -53,6 +53,7 @@ impl fmt::Display for Report {
             row("Worst seed", format!("{0}; run it alone with --seed {0}", worst.seed))?;
         }
         worst.failures.iter().try_for_each(|failure| row("Failure", failure.to_string()))?;
+        worst.drawn_faults.iter().try_for_each(|fault| row("Drawn fault", fault.clone()))?;
         match &self.shrunk {
             Some(it) if it.is_smaller => row("Shrunk", format!("to {}: {}", plural(it.steps, "step"), it.file))?,
             Some(it) => row("Scenario", it.file.clone())?,

@@ -26,7 +26,10 @@ pub(super) fn shrink(
     };
     let Some(target) = outcome.failures.iter().find(is_excess) else { return Ok(None) };
     let reproduces = |other: &Outcome| {
-        other.failures.iter().any(|it| it.is_like(target))
+        // A violated invariant is a bug whatever has led to it.
+        let has_same_cause = target.kind == FailureKind::Invariant || other.has_causes_of(outcome);
+        has_same_cause
+            && other.failures.iter().any(|it| it.is_like(target))
             && other.failures.iter().all(|it| outcome.failures.iter().any(|known| known.is_like(it)))
     };
     let (mut smallest, mut its_outcome) = (scenario.clone(), None);
