@@ -327,7 +327,7 @@ async fn check_operator_requests(host: &Host, workflows: std::ops::Range<usize>)
     let mut verification = VerificationServiceClient::new(host.channel());
     for number in workflows {
         let (namespace, workflow_id) = (NAMESPACE.to_owned(), format!("w{number}"));
-        let request = DescribeDivergenceRequest { namespace: namespace.clone(), workflow_id, run_id: String::new() };
+        let request = DescribeDivergenceRequest { namespace: namespace.clone(), workflow_id, ..Default::default() };
         let run = divergence.describe_divergence(request).await.expect("it is told").into_inner().run.expect("a run");
         assert_eq!((run.workflow_id.as_str(), run.conflicts.as_slice()), (format!("w{number}").as_str(), &[][..]));
         let versions: Vec<_> = run.current.iter().map(|item| format!("{}@{}", item.event_id, item.version)).collect();

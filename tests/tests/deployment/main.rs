@@ -6,5 +6,6 @@ mod hosts;
 mod isolation;
 mod permissions;
 mod postgres;
+mod run_page;
 mod stores;
 mod tls;

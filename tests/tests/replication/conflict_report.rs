@@ -17,6 +17,8 @@ fn the_report_says_what_a_failover_cost() {
         "conflict-report",
         &[
             ("requests", requests_and_activities_are_named),
+            ("picture", the_picture_has_the_activity_that_ran_twice_in_both_lanes),
+            ("pages", a_long_history_is_shown_in_pages),
             ("children", children_are_named_with_what_became_of_them),
             ("parents", the_report_says_whether_a_parent_has_a_close_that_lost),
             ("closes", a_close_that_lost_names_its_callback_and_the_children_that_it_closed),
@@ -64,6 +66,56 @@ fn requests_and_activities_are_named(case: &Case<'_>) {
     assert!(shown.contains(r"<b>go\n, workflow signaled of namespace default: it was delivered"), "{shown}");
     let page = console(a, "workflows?id=sender");
     assert!(page.contains("workflow signaled of namespace default") && !page.contains("<b>go"), "{page}");
+}
+
+fn the_picture_has_the_activity_that_ran_twice_in_both_lanes(case: &Case<'_>) {
+    let (a, b, id) = (case.a, case.b, "pictured");
+    let charge = |side: &Side<'_>| {
+        side.work(id, &[activity("1", "cards", json!({"activityType": {"name": "charge"}}))]);
+        side.call("RespondActivityTaskCompleted", json!({"taskToken": side.poll("Activity", "cards")["taskToken"]}));
+    };
+    a.start(id, json!({}));
+    case.cut();
+    charge(a);
+    a.signal(id, "approve");
+    case.force_failover();
+    charge(b);
+    case.heal();
+    b.until_event(id, "WORKFLOW_EXECUTION_SIGNALED", 1);
+    b.work(id, &[complete()]);
+    let page = wait::until("the page of the closed run", || {
+        let page = console(a, "workflows?id=pictured");
+        if page.contains(r#"id="result""#) && page.contains("(reapplied)") { Ok(page) } else { Err(page) }
+    });
+    let lane = |cluster: &str| {
+        let (_, rest) = page.split_once(&format!(r#"data-cluster="{cluster}""#)).expect("a lane");
+        rest.split_once("\n</g>").expect("its end").0
+    };
+    for (cluster, parts) in [
+        ("a", ["wp-activity wp-lost wp-repeated", "activity charge (ran twice)", "signal approve (reapplied)"]),
+        ("b", ["wp-activity wp-repeated", "activity charge (ran twice)", "signal approve (reapplied here)"]),
+    ] {
+        assert!(parts.iter().all(|part| lane(cluster).contains(part)), "{cluster}: {page}");
+    }
+    assert!(page.contains("failover from a to b") && page.contains("identical up to 2@a"), "{page}");
+    let tree = cli::meridian(&["workflow", "tree", "-w", id, "--address", b.address]).ok();
+    assert!(tree.contains("1@a ── 2@a ─┬─ 3@") && tree.contains("3@b") && tree.contains("a: 1-2, b: 3-"), "{tree}");
+}
+
+fn a_long_history_is_shown_in_pages(case: &Case<'_>) {
+    let (a, id) = (case.a, "paged");
+    a.start(id, json!({"input": tests::raw::payloads(&[json!("the-input")])}));
+    (0..120).for_each(|number| a.signal(id, &format!("signal-{number}-")));
+    let first = console(a, "workflows?id=paged");
+    assert!(first.contains("120 signals") && first.contains("signal-0-") && !first.contains("signal-119-"), "{first}");
+    let (_, link) = first.split_once(r#"id="later-events" href="/console/namespaces/default/"#).expect("a link");
+    let link = link.split_once("#events").expect("its end").0.replace("&#38;", "&").replace("&amp;", "&");
+    let second = console(a, &link);
+    assert!(
+        second.contains("the-input") && second.contains("signal-119-") && !second.contains("signal-0-"),
+        "{second}"
+    );
+    assert!(!second.contains("later-events"), "{second}");
 }
 
 fn children_are_named_with_what_became_of_them(case: &Case<'_>) {

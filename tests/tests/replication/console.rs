@@ -43,7 +43,7 @@ fn an_operator_fails_namespaces_over_and_handles_quarantine() {
 
     browser.click_id("workflows");
     browser.open(&format!("{at_a}/namespaces/shop/workflows?id=order-1"));
-    browser.reads(&["T, running", "1@1", "current"]);
+    browser.reads(&["T, running", "1@a", "current"]);
     browser.open(&format!("{at_a}/namespaces/shop/diverged"));
     browser.reads(&["No conflicts."]);
 

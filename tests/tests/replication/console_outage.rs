@@ -123,7 +123,7 @@ fn an_operator_sees_an_outage_evacuates_the_cluster_and_fails_back() {
     browser.click("Search");
     browser.click_id("workflow-letter-1");
     browser.reads(&["Branches", "Events that lost to version"]);
-    browser.shows("svg.branches > g.quiet", 1);
+    browser.shows(".workflow-picture .wp-branch", 1);
     look(&mut browser, "branches");
 
     browser.open(&console);

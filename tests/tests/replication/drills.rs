@@ -54,7 +54,11 @@ fn a_drill_fails_namespaces_over_and_back_and_leaves_evidence() {
     assert_eq!(ask(&b, &format!("drill show {id} -o json")).json(), passed);
     let page = provision::scratch("drill-page").join("drill.html");
     let _ = ask(&a, &format!("drill show {id} --html {}", page.display())).ok();
-    assert!(fs::read_to_string(page).expect("a page").contains("approved by lead"));
+    let page = fs::read_to_string(page).expect("a page");
+    assert!(
+        ["approved by lead", "failover from a to b", r#"data-cluster="b""#].iter().all(|it| page.contains(it)),
+        "{page}"
+    );
 
     let several = ask(&a, "drill run default shop --to b --waves 2 --stay 0 --forced --every 1s --times 2 -o json");
     assert!(several.success, "{several:?}");

@@ -8,7 +8,7 @@
 //! `classes` says what each event type means when it loses. `events` lists the events with their outcomes, `effects`
 //! derives what they did outside their run, and `lookups` reads the present state of the workflows concerned. `workers`
 //! finds the workers that served both sides, and `expired` the conflicts of which one side was removed. `caveats` says
-//! what the report cannot list.
+//! what the report cannot list. `outline` summarizes the events of all branches, for a picture of the run.
 
 mod caveats;
 mod classes;
@@ -16,6 +16,7 @@ mod effects;
 mod events;
 mod expired;
 mod lookups;
+mod outline;
 mod pages;
 mod report;
 mod service;

@@ -55,8 +55,9 @@ impl DivergenceService for ConflictReport {
                 return Err(Status::invalid_argument("workflow_id is missing"));
             }
             let workflow = WorkflowKey { namespace, workflow: request.workflow_id.as_str().into() };
-            let run = self.divergence(workflow, run_id(&request.run_id)?).await?;
-            Ok(Response::new(DescribeDivergenceResponse { run: Some(run) }))
+            let mut response = self.divergence(workflow, run_id(&request.run_id)?, request.with_outline).await?;
+            response.writers = response.run.as_ref().map(|run| self.writers(run)).unwrap_or_default();
+            Ok(Response::new(response))
         })
     }
 
@@ -90,8 +91,8 @@ impl ConflictReport {
             let tasks = self.stored_tasks(shard, Category::Divergence, after).await?;
             after = tasks.last().map(|task| task.key);
             for task in tasks.iter().filter(|task| task.run.workflow.namespace == namespace) {
-                let run = match self.divergence(task.run.workflow.clone(), Some(task.run.run)).await {
-                    Ok(run) => filter_by_winner(run, request.winning_version),
+                let run = match self.divergence(task.run.workflow.clone(), Some(task.run.run), false).await {
+                    Ok(response) => response.run.and_then(|run| filter_by_winner(run, request.winning_version)),
                     // The run was deleted in the meantime.
                     Err(status) if status.code() == tonic::Code::NotFound => None,
                     Err(status) => return Err(status),
@@ -128,21 +129,27 @@ impl ConflictReport {
     }
 
     /// Every conflict of a run, from the host that owns the run.
-    async fn divergence(&self, workflow: WorkflowKey, run: Option<RunId>) -> Result<RunDivergence, Status> {
+    async fn divergence(
+        &self,
+        workflow: WorkflowKey,
+        run: Option<RunId>,
+        with_outline: bool,
+    ) -> Result<DescribeDivergenceResponse, Status> {
         let request = DescribeDivergenceRequest {
             namespace: workflow.namespace.to_string(),
             workflow_id: workflow.workflow.as_str().to_owned(),
             run_id: run.map(|run| run.to_string()).unwrap_or_default(),
+            with_outline,
         };
         let mut route = WorkflowRoute::new(self.shards.hosts.as_ref(), &workflow);
         loop {
             let response = match route.next().await? {
-                None => self.divergence_here(workflow.clone(), run).await,
+                None => self.divergence_here(workflow.clone(), run, with_outline).await,
                 Some(host) => {
                     let client = DivergenceServiceClient::new(host.channel());
                     let mut client = client.max_decoding_message_size(usize::MAX);
                     let result = host_response(host.await_response(client.describe_divergence(request.clone())).await);
-                    result.and_then(|result| result.run.ok_or_else(unexpected_response))
+                    result.and_then(|result| if result.run.is_some() { Ok(result) } else { Err(unexpected_response()) })
                 }
             };
             match response {
@@ -153,7 +160,12 @@ impl ConflictReport {
     }
 
     /// Like `divergence`, for a run on this host.
-    async fn divergence_here(&self, workflow: WorkflowKey, run: Option<RunId>) -> Result<RunDivergence, Status> {
+    async fn divergence_here(
+        &self,
+        workflow: WorkflowKey,
+        run: Option<RunId>,
+        with_outline: bool,
+    ) -> Result<DescribeDivergenceResponse, Status> {
         let diverged = self.conflicts_of(&workflow, run).await?;
         let view = self.view(&workflow, Some(diverged.run.run)).await?;
         let deadline = Instant::now() + LOOKUP_TIME;
@@ -161,12 +173,14 @@ impl ConflictReport {
         for conflict in diverged.conflicts() {
             conflicts.push(self.conflict(&diverged, &view, &conflict, deadline).await?);
         }
-        Ok(RunDivergence {
+        let outline = if with_outline { Some(self.outline(&diverged, &view).await?) } else { None };
+        let run = RunDivergence {
             workflow_id: workflow.workflow.as_str().to_owned(),
             run_id: diverged.run.run.to_string(),
             current: diverged.histories.current().versions.items().iter().map(|it| item(*it)).collect(),
             conflicts,
-        })
+        };
+        Ok(DescribeDivergenceResponse { run: Some(run), writers: Vec::new(), outline })
     }
 
     async fn conflict(

@@ -1,11 +1,14 @@
 //! Draws the history branches of a run as a tree.
 //!
 //! The drawing needs no events: a version history gives the version of each event on its branch, and branches share
-//! events as far as their version histories agree. The notation `4@2` means event 4 with version 2.
+//! events as far as their version histories agree. `4@b` is event 4, written by the cluster `b`. If the cluster is
+//! not known, the version stands for it: `4@2`.
 
 use std::{cmp::Ordering, fmt};
 
 use serde::Serialize;
+
+use crate::writers::Writers;
 
 /// The last event written under a version.
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize)]
@@ -28,6 +31,8 @@ pub struct Tree<'a> {
     pub branches: &'a [VersionHistory],
     /// The index of the current branch.
     pub current: usize,
+    /// The clusters by which events are labeled.
+    pub writers: &'a Writers,
 }
 
 /// An event range shared by a set of branches, and the subtrees that follow it.
@@ -72,12 +77,12 @@ impl VersionHistory {
     }
 
     /// Format the events after `after` up to `last`, abbreviating long ranges.
-    fn format_events(&self, after: i64, last: i64) -> String {
+    fn format_events(&self, after: i64, last: i64, writers: &Writers) -> String {
         let mut events = Vec::new();
         let mut first = after + 1;
         for item in &self.0 {
             let end = item.event_id.min(last);
-            let event = |id: i64| format!("{id}@{}", item.version);
+            let event = |id: i64| writers.event(id, item.version);
             match (end - first + 1).cmp(&MAX_UNABBREVIATED_EVENTS) {
                 Ordering::Greater => events.extend([event(first), "..".to_owned(), event(end)]),
                 _ => events.extend((first..=end).map(event)),
@@ -119,7 +124,7 @@ impl Tree<'_> {
         }
         let is_current = parts.is_empty() && group.contains(&self.current);
         let end = if parts.is_empty() { first.last() } else { common };
-        let text = if after < end { first.format_events(after, end) } else { "(ends here)".to_owned() };
+        let text = if after < end { first.format_events(after, end, self.writers) } else { "(ends here)".to_owned() };
         Some(Node { text, parts, is_current })
     }
 }
@@ -169,7 +174,7 @@ mod tests {
     #[track_caller]
     fn check(branches: &[&str], current: usize, expected: &[&str]) {
         let branches: Vec<_> = branches.iter().map(|text| history(text)).collect();
-        let tree = Tree { branches: &branches, current }.to_string();
+        let tree = Tree { branches: &branches, current, writers: &Writers::default() }.to_string();
         assert_eq!(tree.lines().collect::<Vec<_>>(), expected, "\n{tree}");
     }
 

@@ -74,6 +74,7 @@ impl WorkflowDivergence {
             namespace: self.target.namespace.clone(),
             workflow_id: self.target.workflow_id.clone(),
             run_id: self.target.run_id.clone().unwrap_or_default(),
+            with_outline: false,
         };
         let response = client.describe_divergence(request).await;
         let response = response.map_err(|status| self.address.failed("show the divergence", &status))?.into_inner();

@@ -4,7 +4,7 @@ use std::fmt;
 
 use os::Failed;
 use proto::{
-    meridian::divergence::v1::DescribeDivergenceRequest,
+    meridian::divergence::v1::{DescribeDivergenceRequest, DescribeDivergenceResponse},
     temporal::{
         api::{
             common::v1::WorkflowExecution,
@@ -22,6 +22,7 @@ use reports::{
     table::Table,
     text::Text,
     tree::{Item, Tree, VersionHistory},
+    writers::Writers,
 };
 use serde::Serialize;
 
@@ -50,6 +51,16 @@ pub(crate) struct Run {
     branches: Vec<Branch>,
     /// The run to which this one lost as a whole.
     lost_to_run: Option<Text>,
+    /// The cluster that owns each failover version, as far as the server says.
+    writers: Vec<Writer>,
+    #[serde(skip)]
+    labels: Writers,
+}
+
+#[derive(Debug, Serialize)]
+struct Writer {
+    version: i64,
+    cluster: Text,
 }
 
 #[derive(Debug, Serialize)]
@@ -87,15 +98,23 @@ impl WorkflowTree {
         let state = state.map_err(|status| self.address.failed(&doing, &status))?.into_inner();
         let run = histories(state).and_then(|histories| self.read(&execution, &histories));
         let run = run.ok_or_else(|| Failed(format!("cannot {doing}: the server returned no valid version history")))?;
-        Run { lost_to_run: self.winning_run(channel, execution).await, ..run }.write(output)
+        run.with_report(self.conflict_report(channel, execution).await).write(output)
     }
 
-    /// The run to which this one lost. `None` also if the server does not say, like a Temporal server.
-    async fn winning_run(&self, channel: Connection, execution: WorkflowExecution) -> Option<Text> {
+    /// Empty if the server has no such report, like a Temporal server.
+    async fn conflict_report(&self, channel: Connection, execution: WorkflowExecution) -> DescribeDivergenceResponse {
         let WorkflowExecution { workflow_id, run_id } = execution;
-        let request = DescribeDivergenceRequest { namespace: self.target.namespace.clone(), workflow_id, run_id };
-        let run = divergence::client(channel).describe_divergence(request).await.ok()?.into_inner().run?;
-        run.conflicts.into_iter().map(|conflict| conflict.winning_run_id).find(|run| !run.is_empty()).map(Text::from)
+        let request = DescribeDivergenceRequest {
+            namespace: self.target.namespace.clone(),
+            workflow_id,
+            run_id,
+            with_outline: false,
+        };
+        divergence::client(channel)
+            .describe_divergence(request)
+            .await
+            .map(tonic::Response::into_inner)
+            .unwrap_or_default()
     }
 
     /// Convert version histories to a run. Returns `None` if the current branch index is invalid.
@@ -112,7 +131,36 @@ impl WorkflowTree {
             run_id: execution.run_id.as_str().into(),
             branches: branches.collect(),
             lost_to_run: None,
+            writers: Vec::new(),
+            labels: Writers::default(),
         })
+    }
+}
+
+impl Run {
+    /// Adds the names of the clusters, and the run to which this one lost.
+    fn with_report(self, report: DescribeDivergenceResponse) -> Self {
+        let mut winners = report.run.into_iter().flat_map(|run| run.conflicts).map(|conflict| conflict.winning_run_id);
+        Self {
+            lost_to_run: winners.find(|run| !run.is_empty()).map(Text::from),
+            labels: Writers::of(&report.writers),
+            writers: report
+                .writers
+                .into_iter()
+                .map(|it| Writer { version: it.version, cluster: it.cluster.into() })
+                .collect(),
+            ..self
+        }
+    }
+
+    /// Who wrote a branch, as `a: 1-3, b: 4`.
+    fn written_by(&self, history: &VersionHistory) -> String {
+        let firsts = [1].into_iter().chain(history.0.iter().map(|item| item.event_id.saturating_add(1)));
+        let stretches = history.0.iter().zip(firsts).map(|(item, first)| match item.event_id {
+            last if last == first => format!("{}: {first}", self.labels.name(item.version)),
+            last => format!("{}: {first}-{last}", self.labels.name(item.version)),
+        });
+        Vec::from_iter(stretches).join(", ")
     }
 }
 
@@ -124,16 +172,17 @@ fn histories(state: DescribeMutableStateResponse) -> Option<wire::VersionHistori
 
 impl fmt::Display for Run {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { namespace, workflow_id, run_id, branches, lost_to_run } = self;
+        let Self { namespace, workflow_id, run_id, branches, lost_to_run, labels, .. } = self;
         let count = if branches.len() == 1 { "1 branch".to_owned() } else { format!("{} branches", branches.len()) };
         writeln!(f, "Workflow {workflow_id} of namespace {namespace}, run {run_id}: {count}\n")?;
         let current = branches.iter().position(|branch| branch.current).unwrap_or_default();
         let histories: Vec<_> = branches.iter().map(|branch| branch.version_history.clone()).collect();
-        writeln!(f, "{}", Tree { branches: &histories, current })?;
-        let mut table = Table::new(&["BRANCH", "VERSION HISTORY", ""]);
+        writeln!(f, "{}", Tree { branches: &histories, current, writers: labels })?;
+        let mut table = Table::new(&["BRANCH", "WRITTEN BY", "VERSION HISTORY", ""]);
         for (index, branch) in branches.iter().enumerate() {
             let mark = if branch.current { "current" } else { "" };
-            table.row([(index + 1).to_string(), branch.version_history.to_string(), mark.to_owned()]);
+            let history = &branch.version_history;
+            table.row([(index + 1).to_string(), self.written_by(history), history.to_string(), mark.to_owned()]);
         }
         table.fmt(f)?;
         match lost_to_run {
@@ -150,6 +199,8 @@ mod tests {
     use crate::output::tests::HOSTILE;
 
     fn run() -> Run {
+        let writer =
+            |version, cluster: &str| proto::meridian::divergence::v1::Writer { version, cluster: cluster.into() };
         let branch = |text, current| Branch { current, version_history: history(text) };
         Run {
             namespace: "default".into(),
@@ -157,7 +208,10 @@ mod tests {
             run_id: "r".into(),
             branches: vec![branch("[2@1 4@2]", false), branch("[2@1 3@2 4@3]", true)],
             lost_to_run: None,
+            writers: Vec::new(),
+            labels: Writers::default(),
         }
+        .with_report(DescribeDivergenceResponse { writers: vec![writer(1, "a"), writer(2, "b")], ..Default::default() })
     }
 
     #[test]
@@ -165,12 +219,12 @@ mod tests {
         let expected = "\
 Workflow order-1 of namespace default, run r: 2 branches
 
-1@1 ── 2@1 ── 3@2 ─┬─ 4@2
+1@a ── 2@a ── 3@b ─┬─ 4@b
                    └─ 4@3   current
 
-BRANCH  VERSION HISTORY
-1       [2@1 4@2]
-2       [2@1 3@2 4@3]    current
+BRANCH  WRITTEN BY                  VERSION HISTORY
+1       a: 1-2, b: 3-4              [2@1 4@2]
+2       a: 1-2, b: 3, version 3: 4  [2@1 3@2 4@3]    current
 ";
         assert_eq!(run().render(Output::Text), expected);
     }
@@ -195,6 +249,7 @@ BRANCH  VERSION HISTORY
         let items = serde_json::json!([{"event_id": 2, "version": 1}, {"event_id": 4, "version": 2}]);
         assert_eq!(value["branches"][0], serde_json::json!({"current": false, "version_history": items}));
         assert_eq!(value["branches"][1]["current"], true);
+        assert_eq!(value["writers"][1], serde_json::json!({"version": 2, "cluster": "b"}));
     }
 
     #[test]

@@ -1,95 +1,99 @@
-//! A run's history branches as a picture: the current branch in the first row, and each losing one below it from its fork on.
+//! The branches of a run: as a tree of events, and as a picture with a lane for each cluster.
 
-use std::collections::BTreeSet;
+use proto::meridian::{
+    divergence::v1::{
+        DescribeDivergenceRequest, DescribeDivergenceResponse, RunDivergence, VersionItem,
+        divergence_service_client::DivergenceServiceClient,
+    },
+    timeline::v1::{FailoverEntry, ListFailoversRequest, timeline_service_client::TimelineServiceClient},
+};
+use replicator_types::time::duration;
+use reports::{
+    divergence::MAX_REPORT_BYTES,
+    lanes::{Lanes, seconds},
+    tree::{Item, Tree, VersionHistory},
+    writers::Writers,
+};
+use tonic::Status;
 
-use askama::Template;
-use reports::tree::VersionHistory;
+use super::channel::UserChannel;
 
-#[derive(Template)]
-#[template(path = "branches.html")]
-pub(super) struct Branches {
-    ranges: Vec<Range>,
-    width: usize,
-    height: usize,
+/// The conflicts and the outline of a run.
+pub(super) async fn describe(
+    channel: &UserChannel,
+    namespace: &str,
+    workflow_id: &str,
+    run_id: &str,
+) -> Result<DescribeDivergenceResponse, Status> {
+    let request = DescribeDivergenceRequest {
+        namespace: namespace.into(),
+        workflow_id: workflow_id.into(),
+        run_id: run_id.into(),
+        with_outline: true,
+    };
+    let mut client = DivergenceServiceClient::new(channel.clone()).max_decoding_message_size(MAX_REPORT_BYTES);
+    Ok(client.describe_divergence(request).await?.into_inner())
 }
 
-/// Events of one branch and one version.
-#[derive(Debug)]
-struct Range {
-    first: i64,
-    last: i64,
-    version: i64,
-    x: usize,
-    y: usize,
-    /// The end of the range before it.
-    after: Option<(usize, usize)>,
-    is_current: bool,
-    is_tip: bool,
+/// The picture of a run, together with the run to which it has lost, if any.
+pub(super) async fn picture(
+    channel: &UserChannel,
+    namespace: &str,
+    described: DescribeDivergenceResponse,
+) -> Option<String> {
+    let run = described.run.as_ref()?;
+    let winner = match run.conflicts.iter().find(|conflict| !conflict.winning_run_id.is_empty()) {
+        Some(conflict) => describe(channel, namespace, &run.workflow_id, &conflict.winning_run_id).await.ok(),
+        None => None,
+    };
+    let mut lanes = Lanes::of(&Vec::from_iter([described].into_iter().chain(winner)), &[])?;
+    // A caller who may read only this namespace gets the picture without the log.
+    if !lanes.failovers.is_empty()
+        && let Ok(log) = TimelineServiceClient::new(channel.clone()).list_failovers(ListFailoversRequest {}).await
+    {
+        let entries = log.into_inner().entries;
+        entries.iter().filter(|entry| entry.namespace == namespace).for_each(|entry| add_failover(&mut lanes, entry));
+    }
+    Some(workflow_picture::draw(&lanes))
 }
 
-impl Branches {
-    /// The first branch is the current one.
-    pub(super) fn of(branches: &[VersionHistory]) -> Self {
-        // Each branch forks from the earlier one with which it shares most.
-        let fork = |row: usize| {
-            (0..row)
-                .rev()
-                .map(|other| (branches[row].common(&branches[other]), other))
-                .max_by_key(|(common, _)| *common)
-        };
-        let forks = Vec::from_iter((0..branches.len()).map(|row| fork(row).unwrap_or((0, 0))));
-        let mut ranges = Vec::<Range>::new();
-        for (row, (branch, (shared, parent))) in branches.iter().zip(&forks).enumerate() {
-            let splits = forks.iter().filter(|(_, parent)| *parent == row).map(|(common, _)| *common);
-            let ends =
-                BTreeSet::from_iter(branch.0.iter().map(|item| item.event_id).chain(splits).filter(|end| shared < end));
-            let mut after =
-                ranges.iter().find(|it| it.last == *shared && it.y == parent * ROW).map(|it| (it.x + BOX, it.y));
-            let mut first = shared + 1;
-            for last in &ends {
-                let (x, y) = (after.map_or(0, |(x, _)| x + GAP), row * ROW);
-                let version = branch.version(*last).unwrap_or_default();
-                ranges.push(Range {
-                    first,
-                    last: *last,
-                    version,
-                    x,
-                    y,
-                    after,
-                    is_current: row == 0,
-                    is_tip: ends.last() == Some(last),
-                });
-                (first, after) = (last + 1, Some((x + BOX, y)));
-            }
-        }
-        Self {
-            width: ranges.iter().map(|it| it.x + BOX + LABEL).max().unwrap_or(0),
-            height: branches.len() * ROW,
-            ranges,
-        }
+/// Gives a failover of the run its recorded time, and shows the outage before it.
+fn add_failover(lanes: &mut Lanes, entry: &FailoverEntry) {
+    let failover = lanes.failovers.iter_mut().find(|failover| failover.version == entry.failover_version);
+    let Some((failover, time)) = failover.zip(entry.time.map(seconds)) else { return };
+    failover.time = failover.time.min(time).max(lanes.origin);
+    if let Some(outage) = &entry.outage {
+        let label = format!("no contact with {}", entry.to_cluster);
+        lanes.add_fault(&entry.from_cluster, &label, time - duration(Some(outage)).as_secs_f64(), time);
     }
 }
 
-const BOX: usize = 120;
-const GAP: usize = 30;
-const LABEL: usize = 70;
-const ROW: usize = 60;
+/// The branches of a run as text, beginning with the current one. Those that lost to another run are left out.
+pub(super) fn tree(run: &RunDivergence, writers: &Writers) -> String {
+    let history = |items: &Vec<VersionItem>| {
+        VersionHistory(items.iter().map(|item| Item { event_id: item.event_id, version: item.version }).collect())
+    };
+    let own = run.conflicts.iter().filter(|conflict| conflict.winning_run_id.is_empty());
+    let branches = Vec::from_iter([&run.current].into_iter().chain(own.map(|conflict| &conflict.lost)).map(history));
+    Tree { current: 0, branches: &branches, writers }.to_string()
+}
 
 #[cfg(test)]
 mod tests {
-    use reports::tree::Item;
+    use proto::meridian::divergence::v1::{Conflict, Writer};
 
     use super::*;
 
     #[test]
-    fn a_losing_branch_starts_at_its_fork() {
-        let branch = |items: &[(i64, i64)]| {
-            VersionHistory(items.iter().map(|&(event_id, version)| Item { event_id, version }).collect())
+    fn branches_are_drawn_and_other_runs_are_not() {
+        let item = |event_id, version| VersionItem { event_id, version };
+        let conflict = |lost, winner: &str| Conflict { lost, winning_run_id: winner.into(), ..Default::default() };
+        let run = RunDivergence {
+            current: vec![item(2, 1), item(3, 2)],
+            conflicts: vec![conflict(vec![item(4, 1)], ""), conflict(vec![item(9, 1)], "another")],
+            ..RunDivergence::default()
         };
-        let picture = Branches::of(&[branch(&[(5, 1), (9, 12)]), branch(&[(3, 1), (4, 2)]), branch(&[(7, 1)])]);
-        let ranges = Vec::from_iter(
-            picture.ranges.iter().map(|it| (it.first, it.last, it.version, it.x / (BOX + GAP), it.y / ROW)),
-        );
-        assert_eq!(ranges, [(1, 3, 1, 0, 0), (4, 5, 1, 1, 0), (6, 9, 12, 2, 0), (4, 4, 2, 1, 1), (6, 7, 1, 2, 2)]);
+        let drawn = tree(&run, &Writers::of(&[Writer { version: 1, cluster: "a".into() }]));
+        assert!(drawn.contains("3@a ── 4@a") && drawn.contains("3@2   current") && !drawn.contains("9@"), "{drawn}");
     }
 }

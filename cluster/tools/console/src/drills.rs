@@ -67,7 +67,7 @@ pub(super) async fn list(channel: UserChannel) -> Result<View, Status> {
 pub(super) async fn evidence(channel: UserChannel, id: &str) -> Result<String, Status> {
     let drill =
         DrillServiceClient::new(channel).get_drill(GetDrillRequest { id: id.to_owned() }).await?.into_inner().drill;
-    evidence_page(&drill.unwrap_or_default().evidence)
+    evidence_page(&drill.unwrap_or_default().evidence, workflow_picture::draw)
         .map_err(|error| Status::internal(format!("the drill was recorded by a different release: {error}")))
 }
 

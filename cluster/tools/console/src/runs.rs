@@ -1,12 +1,9 @@
-//! Pages for runs: a list, the branches of one, and those whose histories diverged, with the outcome of the losing events.
+//! Pages for runs: a list, the page of one, and those whose histories diverged, with the outcome of the losing events.
 
 use askama::Template;
 use base64::prelude::{BASE64_URL_SAFE_NO_PAD, Engine as _};
 use proto::{
-    meridian::divergence::v1::{
-        DescribeDivergenceRequest, ListDivergencesRequest, RunDivergence, VersionItem,
-        divergence_service_client::DivergenceServiceClient,
-    },
+    meridian::divergence::v1::{ListDivergencesRequest, divergence_service_client::DivergenceServiceClient},
     temporal::api::{
         common::v1::WorkflowExecution,
         workflow::v1::WorkflowExecutionInfo,
@@ -21,14 +18,15 @@ use reports::{
     divergence::{Conflict, ExpiredBranch, MAX_REPORT_BYTES, Run, Totals, caveats::Caveat},
     pending::Pending,
     time::format_timestamp,
-    tree::{Item, Tree, VersionHistory},
+    writers::Writers,
 };
 use tonic::{Code, Request, Status, metadata::MetadataValue};
 
 use super::{
-    branches::Branches,
+    branches,
     channel::UserChannel,
-    view::{View, render},
+    run_history::{Reader, RunHistory},
+    view::View,
 };
 use crate::request::{PageRequest, encoded};
 
@@ -108,8 +106,25 @@ struct Page {
     run: Run,
     pending: Pending,
     tree: String,
-    picture: String,
+    picture: Option<String>,
+    writers: Writers,
+    /// An error says why the history is not shown.
+    history: Result<RunHistory, String>,
     web_ui: Option<String>,
+}
+
+impl Page {
+    /// The address of this page.
+    fn link(&self) -> String {
+        let (id, run) = (encoded(self.run.workflow_id.as_str()), encoded(self.run.run_id.as_str()));
+        format!("/console/namespaces/{}/workflows?id={id}&run={run}", encoded(&self.namespace))
+    }
+
+    /// The cluster that has won a conflict, and its version.
+    fn winner(&self, conflict: &Conflict) -> String {
+        let version = conflict.winning_version;
+        format!("version {version}{}", self.writers.cluster(version).map(|it| format!(" of {it}")).unwrap_or_default())
+    }
 }
 
 #[derive(Template)]
@@ -177,7 +192,7 @@ fn began(info: &WorkflowExecutionInfo) -> String {
     format_timestamp(info.start_time.as_ref().map(Timestamp::from).unwrap_or_default())
 }
 
-/// The page with the branches of a run and the outcome of its losing events.
+/// The page of a run: its input and result, its picture, the outcome of its losing events, and its events.
 async fn run(
     channel: UserChannel,
     namespace: &str,
@@ -192,35 +207,31 @@ async fn run(
     let pending = Pending::of(channel::Transport::new(channel.clone()), namespace, &described).await;
     let info = described.workflow_execution_info.unwrap_or_default();
     let (status, began) = (status(&info), began(&info));
-    let request = DescribeDivergenceRequest {
-        namespace: namespace.to_owned(),
-        workflow_id: workflow_id.clone(),
-        run_id: info.execution.map(|execution| execution.run_id).unwrap_or_default(),
+    let execution = info.execution.unwrap_or_default();
+    let described = branches::describe(&channel, namespace, &workflow_id, &execution.run_id).await?;
+    let (run, writers) = (described.run.clone().unwrap_or_default(), Writers::of(&described.writers));
+    let reader = Reader { channel: &channel, namespace, execution: &execution };
+    let history = match reader.read(page_token(page_request)?, info.close_time.is_some(), &writers).await {
+        Ok(history) => Ok(history),
+        Err(status) if status.code() == Code::PermissionDenied => {
+            Err("You may not read the history of this run.".into())
+        }
+        Err(status) => Err(format!("The history cannot be read: {}", reports::text::line(status.message()))),
     };
-    let response = client(channel).describe_divergence(request).await?.into_inner();
-    let run = response.run.unwrap_or_default();
-    let branches = branches(&run);
     let page = Page {
         namespace: namespace.to_owned(),
         kind: info.r#type.map(|kind| kind.name).unwrap_or_default(),
         status,
         began,
         pending,
-        tree: Tree { current: 0, branches: &branches }.to_string(),
-        picture: render(&Branches::of(&branches))?,
+        tree: branches::tree(&run, &writers),
+        picture: branches::picture(&channel, namespace, described).await,
+        writers,
+        history,
         web_ui: web_ui.map(|url| format!("{url}/{}/{}/history", encoded(&workflow_id), encoded(&run.run_id))),
         run: Run::from(run),
     };
     View::live(workflow_id, &page)
-}
-
-/// The branches of a run, beginning with the current one. Those that lost to another run are left out.
-fn branches(run: &RunDivergence) -> Vec<VersionHistory> {
-    let history = |items: &Vec<VersionItem>| {
-        VersionHistory(items.iter().map(|item| Item { event_id: item.event_id, version: item.version }).collect())
-    };
-    let own = run.conflicts.iter().filter(|conflict| conflict.winning_run_id.is_empty());
-    [&run.current].into_iter().chain(own.map(|conflict| &conflict.lost)).map(history).collect()
 }
 
 /// Runs per page.
@@ -247,7 +258,7 @@ mod tests {
             lost_run: Some(wire::LostRun { was_executed: true, schedule_id: hostile(), ..Default::default() }),
             ..Default::default()
         };
-        let run = Run::from(RunDivergence { conflicts: vec![conflict], ..RunDivergence::default() });
+        let run = Run::from(wire::RunDivergence { conflicts: vec![conflict], ..Default::default() });
         assert_eq!(Diverged::cost(&run), "Executed, and its result discarded. Effects outside the run: 2 signal.");
         let none = String::new;
         let page = Page {
@@ -257,28 +268,13 @@ mod tests {
             began: none(),
             run,
             tree: none(),
-            picture: none(),
+            picture: None,
+            writers: Writers::default(),
+            history: Err(hostile()),
             web_ui: None,
             pending: Pending { waits: Vec::new() },
         };
         let page = page.render().unwrap();
         assert!(!page.contains("<script") && page.contains("script") && page.contains("not listed: 1."), "{page}");
-    }
-
-    #[test]
-    fn branches_are_drawn_and_other_runs_are_not() {
-        let item = |event_id, version| VersionItem { event_id, version };
-        let conflict = |lost: Vec<VersionItem>, winner: &str| proto::meridian::divergence::v1::Conflict {
-            lost,
-            winning_run_id: winner.into(),
-            ..Default::default()
-        };
-        let run = RunDivergence {
-            current: vec![item(2, 1), item(3, 2)],
-            conflicts: vec![conflict(vec![item(4, 1)], ""), conflict(vec![item(9, 1)], "another")],
-            ..RunDivergence::default()
-        };
-        let drawn = Tree { current: 0, branches: &branches(&run) }.to_string();
-        assert!(drawn.contains("3@1 ── 4@1") && drawn.contains("3@2   current") && !drawn.contains("9@1"), "{drawn}");
     }
 }

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use reports::lanes::Lanes;
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
@@ -33,6 +34,14 @@ pub(crate) enum Kind {
     Active,
     Step,
     Note,
+}
+
+/// A workflow that the timeline page draws.
+#[derive(Clone, Debug, Deserialize, Serialize)]
+pub(crate) struct Picture {
+    pub(crate) namespace: String,
+    pub(crate) workflow_id: String,
+    pub(crate) lanes: Lanes,
 }
 
 impl Timeline {

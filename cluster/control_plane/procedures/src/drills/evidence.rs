@@ -3,7 +3,7 @@
 use std::fmt;
 
 use askama::Template;
-use reports::{table::Table, text::Text, time::format_duration};
+use reports::{lanes::Lanes, table::Table, text::Text, time::format_duration};
 use serde::{Deserialize, Serialize};
 
 /// The complete record of a drill.
@@ -72,6 +72,9 @@ pub struct Trial {
     pub(crate) there: Option<FailoverRecord>,
     pub(crate) back: Option<FailoverRecord>,
     pub(crate) signals: Option<Signals>,
+    /// What the probe workflow did in each cluster. Only the first few namespaces of a drill have it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) probe: Option<Lanes>,
     pub(crate) compared: Option<Comparison>,
     pub(crate) finding: Option<Text>,
 }
@@ -153,9 +156,9 @@ impl Evidence {
         self.namespaces.iter().filter_map(|trial| trial.signals?.lost.try_into().ok()).reduce(i64::saturating_add)
     }
 
-    /// Render the evidence as a self-contained HTML page.
-    pub fn page(&self) -> String {
-        Page { drill: self }.render().expect("the template renders plain data")
+    /// Render the evidence as a self-contained HTML page. `draw` returns the picture of a workflow, as HTML.
+    pub fn page(&self, draw: fn(&Lanes) -> String) -> String {
+        Page { drill: self, draw }.render().expect("the template renders plain data")
     }
 }
 
@@ -266,11 +269,18 @@ impl fmt::Display for Evidence {
 #[template(path = "drill.html")]
 struct Page<'a> {
     drill: &'a Evidence,
+    draw: fn(&Lanes) -> String,
+}
+
+impl Page<'_> {
+    fn picture(&self, lanes: &Lanes) -> String {
+        (self.draw)(lanes)
+    }
 }
 
 /// Render a drill's evidence as a self-contained HTML page.
-pub fn evidence_page(evidence: &[u8]) -> Result<String, serde_json::Error> {
-    serde_json::from_slice::<Evidence>(evidence).map(|evidence| evidence.page())
+pub fn evidence_page(evidence: &[u8], draw: fn(&Lanes) -> String) -> Result<String, serde_json::Error> {
+    serde_json::from_slice::<Evidence>(evidence).map(|evidence| evidence.page(draw))
 }
 
 #[cfg(test)]
@@ -299,6 +309,7 @@ pub(crate) mod tests {
             there: Some(failover("a", "b")),
             back: Some(failover("b", "a")),
             signals: Some(Signals { acknowledged: 90, lost: 0, doubled: 0 }),
+            probe: None,
             compared: Some(Comparison { runs: 7, different: 0 }),
             finding: None,
         };
@@ -328,7 +339,7 @@ pub(crate) mod tests {
 
     #[test]
     fn names_are_escaped_in_html() {
-        let page = evidence().page();
+        let page = evidence().page(|_| String::new());
         assert!(!page.contains("<script>") && page.contains("alert(1)"), "{page}");
         assert!(page.contains("approved by lead"), "{page}");
     }

@@ -5,6 +5,7 @@ use std::{
     time::Duration,
 };
 
+use proto::meridian::divergence::v1::{DescribeDivergenceRequest, divergence_service_client::DivergenceServiceClient};
 use proto::temporal::api::{
     common::v1::{WorkflowExecution, WorkflowType},
     history::v1::history_event::Attributes,
@@ -15,6 +16,7 @@ use proto::temporal::api::{
     },
 };
 use replicator_types::{placement::IdSet, time::proto_duration};
+use reports::lanes::Lanes;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
@@ -83,7 +85,7 @@ impl<'a> Probe<'a> {
     }
 
     /// Count lost and duplicated signals, then terminate the workflow.
-    pub(crate) async fn close(self, acknowledged: &BTreeSet<String>) -> Result<Signals, Status> {
+    pub(crate) async fn close(&self, acknowledged: &BTreeSet<String>) -> Result<Signals, Status> {
         let until = Instant::now() + RETRY_TIMEOUT;
         let signals = loop {
             let found = self.read().await?;
@@ -97,6 +99,20 @@ impl<'a> Probe<'a> {
         };
         end(self.sites, self.namespace, &self.execution).await;
         Ok(signals)
+    }
+
+    /// What the workflow did in each cluster; `None` if no cluster tells.
+    pub(crate) async fn lanes(&self) -> Option<Lanes> {
+        let described = self.sites.call_any(Duration::ZERO, async |channel| {
+            let request = DescribeDivergenceRequest {
+                namespace: self.namespace.to_owned(),
+                workflow_id: self.execution.workflow_id.clone(),
+                run_id: self.execution.run_id.clone(),
+                with_outline: true,
+            };
+            DivergenceServiceClient::new(channel).describe_divergence(request).await
+        });
+        Lanes::of(&[described.await.ok()?.into_inner()], &[])
     }
 
     /// How many times each signal occurs in the workflow's history.

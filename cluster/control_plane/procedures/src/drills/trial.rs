@@ -119,6 +119,12 @@ impl ActiveDrill<'_> {
             Ok(signals) => self.update_trial(index, |trial| trial.signals.get_or_insert_default().add(signals)),
             Err(status) => self.note_failure(index, status.message().to_owned()),
         }
+        // The probe of the workflow IDs that stay has no failover to show.
+        if index < MAX_PICTURES
+            && let Some(lanes) = probe.lanes().await.filter(|lanes| !lanes.failovers.is_empty())
+        {
+            self.update_trial(index, |trial| trial.probe = Some(lanes));
+        }
     }
 
     async fn check_after(&self, index: usize) -> Result<(), String> {
@@ -349,6 +355,9 @@ const INITIAL_HISTORY_LENGTH: i64 = 2;
 
 /// How many namespaces of an evacuation are checked at a time.
 const CONCURRENCY: usize = 16;
+
+/// How many namespaces of a drill get a picture of their probe, because the size of the evidence is limited.
+const MAX_PICTURES: usize = 5;
 
 /// Maximum replication lag of the target cluster.
 const MAX_LAG: Duration = Duration::from_secs(10);

@@ -156,7 +156,7 @@ impl Show {
             None => evidence.write(output),
             Some(file) => {
                 let failed = |error| Failed(format!("cannot write {}: {error}", file.display()));
-                fs::write(file, evidence.page()).map_err(failed)
+                fs::write(file, evidence.page(workflow_picture::draw)).map_err(failed)
             }
         }
     }

@@ -94,6 +94,7 @@ async fn lost_run(context: &Context, cluster: &str, key: &WorkflowKey, run: &str
         namespace: key.namespace.clone(),
         workflow_id: key.id.clone(),
         run_id: run.into(),
+        with_outline: false,
     });
     request.set_timeout(CALL_TIMEOUT);
     let described = if_found(

@@ -2,10 +2,11 @@
 
 use askama::Template;
 use scenario::Scenario;
+use serde::Serializer;
 
 use crate::{
     outcome::Outcome,
-    timeline::{Entry, Kind},
+    timeline::{Entry, Kind, Picture},
 };
 
 #[derive(Template)]
@@ -62,6 +63,17 @@ pub fn timeline_page(name: &str, scenario: &Scenario, outcome: &Outcome) -> Stri
         lanes: scenario.deployment.members().map(lane).collect(),
     };
     reports::text::lines(&format!("{page}\n"))
+}
+
+/// The pictures are for this page alone. With many seeds they would make up most of a JSON report.
+pub(super) fn without_pictures<S: Serializer>(runs: &[Outcome], serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_seq(runs.iter().map(|run| Outcome { pictures: Vec::new(), ..run.clone() }))
+}
+
+impl Picture {
+    fn html(&self) -> String {
+        workflow_picture::draw(&self.lanes)
+    }
 }
 
 impl Entry {

@@ -18,6 +18,7 @@ pub struct Report {
     pub shrunk: Option<Shrunk>,
     /// The file with a timeline, if one was written.
     pub timeline: Option<String>,
+    #[serde(serialize_with = "super::page::without_pictures")]
     pub(super) runs: Vec<Outcome>,
 }
 
