@@ -117,7 +117,9 @@ class Remote(Governed):
         await self.until_healthy()
         (policy,) = json.loads(await self.output("meridian policy shop -o json", "a"))["policies"]
         self.assertEqual([(it["active"], it["confirmed_by"]) for it in policy["shares"]], [("a", "b"), ("b", "a")])
-        self.assertRegex(await self.output("meridian policy shop", "a"), r'\nshop +prefix "eu-" +b +remote \(replica: a\)')
+        self.assertRegex(
+            await self.output("meridian policy shop", "a"), r'\nshop +prefix "eu-" +b +remote \(replica: a\)'
+        )
         self.assertEqual((await self.placement("a", "-w us-ledger"))["failover_version"], 1)
 
     async def test_a_region_is_killed(self):

@@ -114,6 +114,11 @@ async fn drills_the_console_and_recommendations_work_and_each_is_notified_once()
             if page.contains(text) { Ok(()) } else { Err(page) }
         });
     }
+    // The lag and the traffic of cluster b are those of all its hosts.
+    wait::until("the overview to know both clusters", || {
+        let (_, page) = pages::page(&console, "/console");
+        if page.contains("✓ zero RPO") && !page.contains("\"value\">unknown") { Ok(()) } else { Err(page) }
+    });
     expect(&["moved a", "moved b", "moved b"]);
 
     let _ = at(&regions, 0, &["policy", "default", "--mode", "recommend"]).ok();

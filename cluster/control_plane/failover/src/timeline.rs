@@ -224,13 +224,23 @@ impl Timeline {
             let mut samples = timeout(CALL_TIMEOUT, client.list_samples(request)).await.ok()?.ok()?.into_inner();
             samples.traffic.remove_entry(peer.name.as_str())
         });
-        let (hosts, peers, lags) = join3(join_all(hosts), join_all(peers), self.lags.by_peer()).await;
-        let lags = lags.iter().filter(|(_, lag)| lag.is_connected && !lag.has_gap && lag.resyncing.is_empty());
-        let lags = lags.map(|(peer, lag)| (peer.to_string(), self.lags.age(lag.total().since).as_secs_f64()));
+        let (hosts, peers, lag_seconds) = join3(join_all(hosts), join_all(peers), self.lag_seconds()).await;
         let own = self.meter.lock().unwrap_or_else(PoisonError::into_inner).traffic();
-        let own = Traffic { lag_seconds: lags.collect(), ..own };
         let own = hosts.into_iter().try_fold(own, |sum, more| Some(traffic::sum(sum, more?)));
+        let own = own.map(|tasks| Traffic { lag_seconds, ..tasks });
         peers.into_iter().flatten().chain(own.map(|own| (view.current().to_string(), own))).collect()
+    }
+
+    /// The lag of each peer that is replicated to, over the shards of all hosts. Another host gets none, because it measures the same.
+    async fn lag_seconds(&self) -> BTreeMap<String, f64> {
+        if self.is_internal {
+            return BTreeMap::new();
+        }
+        let mut all = self.lags.clone();
+        all.shards.hosts.clone_from(&self.hosts);
+        let lags = all.by_peer().await.into_iter();
+        let lags = lags.filter(|(_, lag)| lag.is_connected && !lag.has_gap && lag.resyncing.is_empty());
+        lags.map(|(peer, lag)| (peer.to_string(), all.age(lag.total().since).as_secs_f64())).collect()
     }
 
     /// The busiest and the largest runs of all hosts.

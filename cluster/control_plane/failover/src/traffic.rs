@@ -40,7 +40,7 @@ impl TrafficMeter {
     }
 }
 
-/// The traffic of two processes together. One may have run for longer than the other.
+/// The tasks of two processes together. One may have run for longer than the other.
 pub(crate) fn sum(mut one: Traffic, mut other: Traffic) -> Traffic {
     if one.tasks_per_second.len() < other.tasks_per_second.len() {
         std::mem::swap(&mut one, &mut other);
@@ -51,9 +51,7 @@ pub(crate) fn sum(mut one: Traffic, mut other: Traffic) -> Traffic {
     for (namespace, more) in other.by_namespace {
         *one.by_namespace.entry(namespace).or_default() += more;
     }
-    let lags =
-        one.lag_seconds.into_iter().filter_map(|(peer, lag)| Some((lag.max(*other.lag_seconds.get(&peer)?), peer)));
-    Traffic { lag_seconds: lags.map(|(lag, peer)| (peer, lag)).collect(), ..one }
+    one
 }
 
 /// Five minutes.
