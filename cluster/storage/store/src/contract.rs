@@ -6,7 +6,7 @@ use bytes::Bytes;
 use replicator_types::{
     history::Branch,
     ids::{
-        BranchId, EventId, NamespaceId, RecordVersion, RunId, ShardId, StoreIncarnation, TaskId, WorkflowId,
+        BranchId, EventId, NamespaceId, RangeId, RecordVersion, RunId, ShardId, StoreIncarnation, TaskId, WorkflowId,
         WorkflowKey,
     },
     io::{CommitOutcome, Load, Loaded, Transaction, VisibilityRecord},
@@ -78,6 +78,9 @@ pub trait Store: Send + Sync + 'static {
     /// fences every transaction with a lower one, whenever it was sent. [`Load::PeerHistory`] is not a store read and
     /// fails. A failed read returns [`Loaded::Failed`].
     fn load(&self, shard: ShardId, load: Load) -> StoreFuture<'_, Loaded>;
+
+    /// The range id of every shard that has been acquired, in one request. It may lack an acquisition that is still in progress.
+    fn ranges(&self) -> StoreFuture<'_, Result<BTreeMap<ShardId, RangeId>, Unavailable>>;
 
     /// Read the batches of a branch in `first..end`, oldest first: at least one, and otherwise at most `max_events`
     /// events. `first` must be the start of a batch.

@@ -21,6 +21,7 @@ macro_rules! forward {
                 after: Option<(&'a $crate::types::ids::WorkflowId, $crate::types::ids::RunId)>,
                 limit: usize
             ) -> Vec<$crate::ScannedRun>;
+            ranges() -> std::collections::BTreeMap<$crate::types::ids::ShardId, $crate::types::ids::RangeId>;
             namespaces() -> $crate::NamespaceTable;
             namespace(id: $crate::types::ids::NamespaceId) -> Option<$crate::NamespaceRecord>;
             write_namespaces(expected: i64, writes: Vec<$crate::NamespaceWrite>, publish: Vec<bytes::Bytes>)

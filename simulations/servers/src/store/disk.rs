@@ -12,7 +12,7 @@ use std::{
 use bytes::Bytes;
 use replicator::{
     history::Branch,
-    ids::{EventId, NamespaceId, RunId, ShardId, StoreIncarnation, WorkflowId, WorkflowKey},
+    ids::{EventId, NamespaceId, RangeId, RunId, ShardId, StoreIncarnation, WorkflowId, WorkflowKey},
     io::{CommitOutcome, Load, Loaded, Transaction},
 };
 use simulations::random::{Random, Range};
@@ -71,6 +71,8 @@ struct State {
     ends: Instant,
     full_until: Instant,
     write_delay: Duration,
+    reads: u64,
+    writes: u64,
 }
 
 /// The timing and faults of one operation.
@@ -94,6 +96,8 @@ impl Storage {
             ends: now,
             full_until: now,
             write_delay: Duration::ZERO,
+            reads: 0,
+            writes: 0,
         };
         Self { tables: Mutex::default(), state: Mutex::new(state), observer: Mutex::new(observer) }
     }
@@ -136,6 +140,13 @@ impl Storage {
         std::mem::replace(&mut self.tables(), empty)
     }
 
+    /// How many reads and writes were requested.
+    #[must_use]
+    pub fn reads_and_writes(&self) -> (u64, u64) {
+        let state = lock(&self.state);
+        (state.reads, state.writes)
+    }
+
     /// The durable state.
     pub fn tables(&self) -> MutexGuard<'_, Tables> {
         lock(&self.tables)
@@ -145,6 +156,7 @@ impl Storage {
 impl State {
     /// Writes that arrive while the disk is busy share its next sync.
     fn write(&mut self) -> Operation {
+        self.writes += 1;
         let now = Instant::now();
         if now >= self.begins {
             self.begins = now.max(self.ends);
@@ -160,6 +172,7 @@ impl State {
     }
 
     fn read(&mut self) -> Operation {
+        self.reads += 1;
         Operation { at: Instant::now() + self.random.duration(self.profile.read), ..self.any() }
     }
 
@@ -414,6 +427,10 @@ impl Store for Disk {
 
     fn delete_cluster<'a>(&'a self, name: &'a str) -> StoreFuture<'a, Result<bool, Unavailable>> {
         Box::pin(self.write(move |tables| tables.shared.delete_cluster(name)))
+    }
+
+    fn ranges(&self) -> StoreFuture<'_, Result<BTreeMap<ShardId, RangeId>, Unavailable>> {
+        Box::pin(self.read(|tables| tables.rows.shards().map(|(shard, (range, _))| (shard, range)).collect()))
     }
 
     fn members(&self) -> StoreFuture<'_, Result<Vec<MemberRecord>, Unavailable>> {

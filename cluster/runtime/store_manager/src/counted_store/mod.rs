@@ -10,7 +10,7 @@ use config::Setting::{FrontendQps, HistoryQps};
 use observability::usage::TopRuns;
 use replicator::{
     history::Branch,
-    ids::{EventId, NamespaceId, RunId, ShardId, StoreIncarnation, WorkflowId, WorkflowKey},
+    ids::{EventId, NamespaceId, RangeId, RunId, ShardId, StoreIncarnation, WorkflowId, WorkflowKey},
     io::{CommitOutcome, Load, Loaded, RunChange, Transaction},
     task::Category,
 };
@@ -226,6 +226,10 @@ impl Store for Counted {
 
     fn size(&self) -> StoreFuture<'_, Result<Option<i64>, Unavailable>> {
         self.store.size()
+    }
+
+    fn ranges(&self) -> StoreFuture<'_, Result<BTreeMap<ShardId, RangeId>, Unavailable>> {
+        self.system("AssertShardOwnership", self.store.ranges())
     }
 
     fn members(&self) -> StoreFuture<'_, Result<Vec<MemberRecord>, Unavailable>> {

@@ -322,6 +322,10 @@ impl Store for CassandraStore {
         })
     }
 
+    fn ranges(&self) -> StoreFuture<'_, Result<BTreeMap<ShardId, RangeId>, Unavailable>> {
+        Box::pin(self.tables.ranges())
+    }
+
     fn members(&self) -> StoreFuture<'_, Result<Vec<MemberRecord>, Unavailable>> {
         Box::pin(async {
             let members = self.tables.all(MEMBERS, ENTRY).await?.into_iter().map(|(id, found)| {
@@ -379,7 +383,7 @@ impl CopyableStore for CassandraStore {
             let records = &self.tables.records;
             let identity = shared::identity(&self.tables.counters().await?);
             let mut inventory = Inventory { identity, ..Inventory::default() };
-            for partition in records.partitions().await? {
+            for (partition, _) in records.partitions().await? {
                 let head = records.linearizable_head(&partition).await?;
                 inventory.writes += head.serial;
                 inventory.documents.extend(partition.strip_prefix(DOCUMENT).map(str::to_owned));

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use replicator_types::{
-    ids::{BranchId, NamespaceId, RecordVersion, RunId, RunKey, ShardId, WorkflowId, WorkflowKey},
+    ids::{BranchId, NamespaceId, RangeId, RecordVersion, RunId, RunKey, ShardId, WorkflowId, WorkflowKey},
     io::{Load, Loaded, StoredRun},
     task::{Category, HistoryTask, TaskKey},
     time::Timestamp,
@@ -116,7 +116,15 @@ impl Tables {
 
     /// The shards that have ever been acquired.
     pub(super) async fn shards(&self) -> Result<Vec<ShardId>, Unavailable> {
-        Ok(self.records.partitions().await?.iter().filter_map(|partition| keys::shard_of(partition)).collect())
+        Ok(self.ranges().await?.into_keys().collect())
+    }
+
+    /// Those shards, with their range ids.
+    pub(super) async fn ranges(&self) -> Result<BTreeMap<ShardId, RangeId>, Unavailable> {
+        let of_shard = |(partition, range): (String, Option<i64>)| {
+            Some((keys::shard_of(&partition)?, RangeId(range.unwrap_or(0))))
+        };
+        Ok(self.records.partitions().await?.into_iter().filter_map(of_shard).collect())
     }
 
     /// Runs of a namespace in these shards, merged in order. Each shard is read in pages of about its share of `limit`.

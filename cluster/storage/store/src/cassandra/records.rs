@@ -108,7 +108,7 @@ impl Records {
         });
         let read_range = "SELECT kind, key, version, value FROM records WHERE part = ? AND kind IN ? AND key >= ? AND key < ? LIMIT ?";
         Ok(Self {
-            partitions: prepare(&session, "SELECT DISTINCT part FROM records").await?,
+            partitions: prepare(&session, "SELECT DISTINCT part, range_id FROM records").await?,
             get: prepare(&session, "SELECT key, version, value FROM records WHERE part = ? AND kind = ? AND key IN ?")
                 .await?,
             read_range: prepare(&session, read_range).await?,
@@ -127,13 +127,9 @@ impl Records {
         })
     }
 
-    /// The names of all partitions.
-    pub(super) async fn partitions(&self) -> Result<Vec<String>, Unavailable> {
-        Ok(session::rows(&self.session, &self.partitions, ())
-            .await?
-            .into_iter()
-            .map(|(partition,)| partition)
-            .collect())
+    /// The names of all partitions, with their range ids. Only their static columns are read.
+    pub(super) async fn partitions(&self) -> Result<Vec<(String, Option<i64>)>, Unavailable> {
+        session::rows(&self.session, &self.partitions, ()).await
     }
 
     /// Read the head for use in a condition. The condition may fail if a write is in flight.

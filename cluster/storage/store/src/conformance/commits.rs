@@ -84,6 +84,7 @@ pub async fn a_range_fences_older_ones(fixture: &dyn Fixture) {
     owner.commits(start(&run("v", 2))).await;
     let (other, state) = acquire(&*owner.store, ShardId(SHARD.0 + 1)).await;
     assert_eq!((other, state), (RangeId(1), Bytes::new()), "shards are independent");
+    assert_eq!(owner.store.ranges().await, Ok([(SHARD, range), (ShardId(SHARD.0 + 1), other)].into()));
 }
 
 /// After a leap, the range id is above every one ever issued, even those that the store has lost, and even if other

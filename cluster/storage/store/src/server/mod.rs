@@ -24,7 +24,7 @@ use std::{collections::BTreeMap, fmt, future::Future};
 use bytes::Bytes;
 use replicator_types::{
     history::Branch,
-    ids::{EventId, NamespaceId, RunId, ShardId, StoreIncarnation, WorkflowId, WorkflowKey},
+    ids::{EventId, NamespaceId, RangeId, RunId, ShardId, StoreIncarnation, WorkflowId, WorkflowKey},
     io::{CommitOutcome, Load, Loaded, Transaction},
 };
 use uuid::Uuid;
@@ -288,6 +288,10 @@ impl<D: Database> Store for ServerStore<D> {
 
     fn delete_cluster<'a>(&'a self, name: &'a str) -> StoreFuture<'a, Result<bool, Unavailable>> {
         Box::pin(shared::delete_cluster(&self.database, name))
+    }
+
+    fn ranges(&self) -> StoreFuture<'_, Result<BTreeMap<ShardId, RangeId>, Unavailable>> {
+        Box::pin(shared::ranges(&self.database))
     }
 
     fn members(&self) -> StoreFuture<'_, Result<Vec<MemberRecord>, Unavailable>> {

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use replicator_types::ids::{NamespaceId, StoreIncarnation};
+use replicator_types::ids::{NamespaceId, RangeId, ShardId, StoreIncarnation};
 use uuid::Uuid;
 
 use super::{
@@ -287,6 +287,11 @@ pub(crate) async fn delete_cluster<D: Database>(database: &D, name: &str) -> Res
     let mut values = Values::default();
     values.add(name);
     Ok(execute_idempotent(database, "DELETE FROM cluster WHERE name = $1", values).await? > 0)
+}
+
+/// The range ids of all shards.
+pub(crate) async fn ranges<D: Database>(database: &D) -> Result<BTreeMap<ShardId, RangeId>, Unavailable> {
+    Ok(database.query(table::shard::RANGES, Values::default(), table::shard::read_range).await?.into_iter().collect())
 }
 
 /// The processes of this cluster.

@@ -37,7 +37,7 @@ use bytes::Bytes;
 use environment::Spawner;
 use replicator_types::{
     history::Branch,
-    ids::{EventId, NamespaceId, RunId, ShardId, StoreIncarnation, WorkflowId, WorkflowKey},
+    ids::{EventId, NamespaceId, RangeId, RunId, ShardId, StoreIncarnation, WorkflowId, WorkflowKey},
     io::{CommitOutcome, Load, Loaded, Transaction},
 };
 use sqlx::{
@@ -588,6 +588,13 @@ impl Store for SqliteStore {
                 Ok(row.is_some())
             })
         }))
+    }
+
+    fn ranges(&self) -> StoreFuture<'_, Result<BTreeMap<ShardId, RangeId>, Unavailable>> {
+        Box::pin(async move {
+            let rows = read::table(&self.readers, table::shard::RANGES, Values::default(), table::shard::read_range);
+            Ok(rows.await?.into_iter().collect())
+        })
     }
 
     fn members(&self) -> StoreFuture<'_, Result<Vec<MemberRecord>, Unavailable>> {

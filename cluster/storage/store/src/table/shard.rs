@@ -31,6 +31,14 @@ impl Row {
     }
 }
 
+/// Selects the range ids of all shards.
+pub(crate) const RANGES: &str = "SELECT s.id, s.range FROM shard AS s";
+
+/// Read a row of [`RANGES`].
+pub(crate) fn read_range(row: &impl Columns) -> Result<(ShardId, RangeId), Malformed> {
+    Ok((ShardId(column(row, 0)?), RangeId(column(row, 1)?)))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

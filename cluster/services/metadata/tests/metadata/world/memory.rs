@@ -10,7 +10,7 @@ use std::{
 use bytes::Bytes;
 use replicator_types::{
     history::Branch,
-    ids::{EventId, NamespaceId, RunId, ShardId, StoreIncarnation, WorkflowId, WorkflowKey},
+    ids::{EventId, NamespaceId, RangeId, RunId, ShardId, StoreIncarnation, WorkflowId, WorkflowKey},
     io::{CommitOutcome, Load, Loaded, Transaction},
 };
 use store::{
@@ -308,6 +308,10 @@ impl Store for MemoryStore {
         _: usize,
     ) -> StoreFuture<'a, Result<Vec<ScannedRun>, Unavailable>> {
         panic!("{RUNS}")
+    }
+
+    fn ranges(&self) -> StoreFuture<'_, Result<BTreeMap<ShardId, RangeId>, Unavailable>> {
+        panic!("{PROCESSES}")
     }
 
     fn members(&self) -> StoreFuture<'_, Result<Vec<MemberRecord>, Unavailable>> {
