@@ -64,6 +64,9 @@ pub struct Plan {
     /// Whether a failover retries the activity attempts that a lost cluster has started.
     #[serde(default)]
     pub retries_activities: bool,
+    /// Whether a new namespace names its initial members, which then need no resync of it.
+    #[serde(default)]
+    pub has_initial_members: bool,
     /// Whether workers and operators use more of the API, and make mistakes with it.
     #[serde(default)]
     pub is_varied: bool,

@@ -6,7 +6,9 @@ use alloc::{
 };
 
 use bytes::Bytes;
-use proto::meridian::persistence::v1::{BacklogSegment, Membership, PeerLoss, Restore, ShardCount, ShardRecord};
+use proto::meridian::persistence::v1::{
+    BacklogSegment, Membership, MissedNamespaces, PeerLoss, Restore, ShardCount, ShardRecord,
+};
 
 use super::streams::{self, Parent, Peer, Slice, gcd};
 use crate::{ids::ClusterId, stability::Gaps};
@@ -45,6 +47,7 @@ pub(super) fn merge(ours: Slice, parents: &[Parent<'_>], peers: &[ShardCount]) -
         acknowledged: Vec::new(),
         source_features: Vec::new(),
         source_frontiers: Vec::new(),
+        missed: None,
     };
     for peer in peers {
         let peer = Peer { id: ClusterId(peer.cluster_id), before: peer.count, now: peer.count };
@@ -52,8 +55,11 @@ pub(super) fn merge(ours: Slice, parents: &[Parent<'_>], peers: &[ShardCount]) -
     }
     // If a parent has not begun its first resync of a namespace, the new shard requests all of it.
     let begun = of_all(|it| it.seeded.iter().chain(it.seeding.iter().map(|row| &row.namespace)).cloned().collect());
-    record.seeding.retain(|row| begun.contains(&row.namespace));
-    record
+    let dropped = record.seeding.extract_if(.., |row| !begun.contains(&row.namespace)).map(|row| row.namespace);
+    let missed = || records().filter_map(|record| record.missed.as_ref());
+    let namespaces = BTreeSet::from_iter(missed().flat_map(|it| it.namespaces.iter().cloned()).chain(dropped));
+    let missed = MissedNamespaces { namespaces: Vec::from_iter(namespaces), is_all: missed().any(|it| it.is_all) };
+    ShardRecord { missed: Some(missed).filter(|it| *it != MissedNamespaces::default()), ..record }
 }
 
 /// The estimated size of the replication queue: the shard's share of each parent's.

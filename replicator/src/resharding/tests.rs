@@ -96,6 +96,7 @@ fn a_merged_shard_resumes_the_resync_that_has_made_the_least_progress() {
             ..ShardRecord::default()
         },
     ]);
+    assert_eq!(merged.missed.unwrap().namespaces, [row(&unknown, "m").namespace], "even for an initial member");
     assert_eq!((merged.seeding, merged.seeded), ([row(&resyncing, "c")].into(), [seeded].into()));
 }
 

@@ -19,7 +19,6 @@ use crate::{
 impl Shard {
     /// Handles a durable write: releases the outputs that waited for it.
     pub(super) fn on_committed(&mut self, now: Timestamp, id: TransactionId, in_flight: InFlightWrite) {
-        self.postpone_ownership_check(now);
         for (category, key) in &in_flight.completed {
             self.queues.remove(*category, *key, in_flight.workflow.as_ref());
         }
@@ -38,6 +37,7 @@ impl Shard {
         if let Some(gaps) = in_flight.record_gaps {
             self.receiver.on_gaps_stored(gaps);
             self.stability.on_saved();
+            self.drop_missed_tasks(now);
         }
         self.on_applied(now, &in_flight.applied);
         self.on_runs_resynced(now, &in_flight.resynced_runs);
@@ -67,6 +67,9 @@ impl Shard {
             }
         }
         self.announce_quiesced();
+        if !self.awaits_ownership_proof() {
+            self.timers.clear(Timer::OwnershipProof);
+        }
         self.schedule_send_of_write(now, has_tasks);
         // The committed state can be evicted.
         self.evict_some();

@@ -43,7 +43,7 @@ impl Shard {
             self.barriers.on_request(from, request, self.storage.next_task_id(), self.storage.next_write());
         }
         if self.is_multi_host && !frame.barrier_requests.is_empty() {
-            self.prove_ownership();
+            self.prove_ownership(now);
         }
         for response in &frame.barrier_responses {
             if self.stability.on_response(from, response, &self.meta.namespaces, &self.meta.topology) {

@@ -2,7 +2,10 @@
 
 use alloc::vec::Vec;
 
-use super::work::{RejectedTask, Work};
+use super::{
+    receiver::RecordedGaps,
+    work::{RejectedTask, Work},
+};
 use crate::{
     ids::{NamespaceId, RunKey, TaskId, WorkflowKey},
     io::{BacklogTask, StreamKey},
@@ -31,9 +34,8 @@ pub(super) struct InFlightWrite {
     pub(super) work_to_retry: Vec<Work>,
     /// Runs for which the write adds the tasks of a peer's resync.
     pub(super) resynced_runs: Vec<(StreamKey, RunKey)>,
-    /// Set if the write includes the shard record: the watermarks of peers that announced a gap. They take effect once
-    /// the record is durable.
-    pub(super) record_gaps: Option<Vec<(StreamKey, TaskId)>>,
+    /// Set if the write includes the shard record.
+    pub(super) record_gaps: Option<RecordedGaps>,
     /// A peer's task that the write quarantines.
     pub(super) quarantined: Option<RejectedTask>,
     /// The stream to which the write replicates removed runs, and the last of those runs.

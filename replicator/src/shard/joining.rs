@@ -4,8 +4,9 @@ use alloc::{boxed::Box, collections::BTreeSet, vec::Vec};
 
 use super::failover::{Completeness, InboundStreams};
 use crate::{
-    ids::{ClusterId, NamespaceId, RunKey, TaskId, WorkflowKey},
+    ids::{ClusterId, NamespaceId, RunKey, StoreIncarnation, TaskId, WorkflowKey},
     io::{LoadId, Loaded, Output, Report, StreamKey, StreamRole},
+    namespace::Namespace,
     placement::{IdSet, VersionMap},
     shard::{Shard, sender::MembershipChange, timers::Timer, work::Work},
     stream::{relay::Relay, resync::ResyncProgress},
@@ -14,6 +15,18 @@ use crate::{
 };
 
 impl Shard {
+    /// Adds what a namespace's initial members imply to what the shard record says, which was written by `store`.
+    ///
+    /// The result is the state of a shard that had resynced the namespace while it was empty, and has been down since. So no other
+    /// rule needs to know of initial members.
+    pub(super) fn adopt(&mut self, namespace: &Namespace, store: StoreIncarnation) {
+        let is_initial_member = namespace.initial_members.has_store(self.meta.topology.current_id(), store);
+        self.receiver.adopt(namespace.id, is_initial_member);
+        if is_initial_member {
+            self.sender.adopt(namespace, &self.meta.topology);
+        }
+    }
+
     /// Requests the resyncs that a change of a namespace's members makes necessary.
     pub(super) fn update_memberships(&mut self, now: Timestamp, id: NamespaceId) {
         for (cluster, change) in self.sender.record_members(now, id, &self.meta, &self.storage, &mut self.timers) {

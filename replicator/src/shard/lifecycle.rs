@@ -17,11 +17,11 @@ use super::{
 };
 use crate::{
     defects::{Defect, planted},
-    ids::{ClusterId, StoreIncarnation, TaskId},
+    ids::{ClusterId, RangeId, StoreIncarnation, TaskId},
     io::{CommitOutcome, Load, Loaded, Report, Transaction},
     resharding,
-    shard::{sender::schedule_frontier, timers::aligned},
-    stability::{Barriers, StabilityTracker},
+    shard::sender::schedule_frontier,
+    stability::{Barriers, PendingBarrier, StabilityTracker},
     task::{Category, TaskKey},
     time::Timestamp,
 };
@@ -73,7 +73,10 @@ impl Shard {
             return;
         };
         // An unreadable record is treated as missing: peers are sent tasks that they may already have.
-        let mut record = ShardRecord::decode(state).unwrap_or_default();
+        let mut record = ShardRecord::decode(state).unwrap_or_else(|_| {
+            self.receiver.assume_all_missed();
+            ShardRecord::default()
+        });
         let retired = self.meta.topology.retired();
         let has_retired_peer =
             record.peer_shard_counts.iter().any(|peer| retired.contains(&ClusterId(peer.cluster_id)));
@@ -88,6 +91,7 @@ impl Shard {
         if self.used_task_ids.may_contain(store_incarnation, self.storage.next_task_id()) {
             return self.acquire_range(true);
         }
+        let has_had_other_owner = self.last_range.replace(range).is_none_or(|last| last.next(skip_ahead) != range);
         self.confirmations.on_acquired(self.storage.next_task_id());
         if written_in != Some(store_incarnation) || has_retired_peer {
             self.timers.set(Timer::Record, now);
@@ -111,12 +115,7 @@ impl Shard {
             self.stability.on_restored();
             self.meta.is_record_loaded = false;
         }
-        // After the first load, the in-memory state is newer than the record.
-        let is_first = !core::mem::replace(&mut self.meta.is_record_loaded, true);
-        self.sender.restore(&record, self.storage.next_task_id(), is_first);
-        if is_first {
-            self.receiver.restore(now, &record);
-        }
+        self.restore_streams(now, &record, written_in.unwrap_or(store_incarnation), has_had_other_owner);
         if is_restored {
             self.sender.assume_sent_below(self.storage.next_task_id());
             self.recoveries.begin_recovery(
@@ -138,6 +137,27 @@ impl Shard {
         self.tombstones.clear();
         let load = self.queues.read_first_transfer_page();
         self.storage.begin_read(ReadPurpose::Queue(Category::Transfer), load);
+    }
+
+    /// Restores replication from a record that was `written_in` a store incarnation. After the first load, the in-memory state is
+    /// newer than the record, except for what another owner has added.
+    fn restore_streams(
+        &mut self,
+        now: Timestamp,
+        record: &ShardRecord,
+        written_in: StoreIncarnation,
+        has_had_other_owner: bool,
+    ) {
+        let is_first = !core::mem::replace(&mut self.meta.is_record_loaded, true);
+        self.sender.restore(record, self.storage.next_task_id(), is_first);
+        if is_first {
+            self.receiver.restore(now, record);
+            for namespace in self.meta.namespaces.clone().values() {
+                self.adopt(namespace, written_in);
+            }
+        } else if has_had_other_owner {
+            self.receiver.inherit_resyncs(record, &self.meta);
+        }
     }
 
     fn load_queue(&mut self, category: Category, after: Option<TaskKey>, limit: usize) {
@@ -185,7 +205,6 @@ impl Shard {
 
     fn become_ready(&mut self, now: Timestamp, are_queues_new: bool) {
         self.storage.set_queues_loaded(true);
-        self.postpone_ownership_check(now);
         if let Some(range) = self.storage.range() {
             self.storage.report(Report::Ready { range, tasks: self.queues.held() });
         }
@@ -230,15 +249,29 @@ impl Shard {
         self.send_to_all_peers(now);
     }
 
-    /// Postpones the next ownership check, because a write has just proved ownership.
-    pub(super) fn postpone_ownership_check(&mut self, now: Timestamp) {
-        if self.is_multi_host {
-            self.timers.set(Timer::OwnershipCheck, aligned(now + OWNERSHIP_CHECK_INTERVAL, &self.meta));
+    /// The range under which this host believes that it owns the shard.
+    #[must_use]
+    pub fn range(&self) -> Option<RangeId> {
+        self.storage.range()
+    }
+
+    /// Handles the range that the driver has read from the store. An idle shard writes nothing, so it would not learn otherwise that
+    /// another host has owned it, nor of the tasks that that host has scheduled. The read may be stale, so a write decides.
+    pub fn handle_stored_range(&mut self, now: Timestamp, stored: Option<RangeId>) {
+        if self.storage.is_retained() && self.storage.range() != stored {
+            self.prove_ownership(now);
         }
     }
 
+    /// Whether an announcement or the response to a barrier waits for a write that proves ownership.
+    pub(super) fn awaits_ownership_proof(&self) -> bool {
+        let is_unproved = |barrier: &PendingBarrier| !self.storage.has_committed_since(barrier.write);
+        self.is_multi_host && (self.gates.awaits_proof() || self.barriers.pending().any(is_unproved))
+    }
+
     /// Begins an empty write, which fails if another host has acquired the shard.
-    pub(super) fn prove_ownership(&mut self) {
+    pub(super) fn prove_ownership(&mut self, now: Timestamp) {
+        self.timers.set(Timer::OwnershipProof, now + PROOF_RETRY_DELAY);
         if let Some(transaction) = self.storage.new_transaction() {
             self.storage.begin_write(transaction, InFlightWrite::without_task_ids());
         }
@@ -312,8 +345,8 @@ impl Shard {
             peer_shard_counts: resharding::peer_shard_counts(&self.meta.topology),
             ..ShardRecord::default()
         };
-        self.sender.save(&mut record, !self.recoveries.is_empty());
-        self.receiver.save(&mut record);
+        self.sender.save(&mut record, !self.recoveries.is_empty(), &self.meta);
+        self.receiver.save(&mut record, &self.meta);
         self.earlier_writes.save(&mut record);
         self.recoveries.save(&mut record);
         self.stability.save(&mut record, &self.meta.namespaces);
@@ -346,5 +379,5 @@ const PAGE_SIZE: usize = 1000;
 /// and the clock that started it may have been ahead.
 const STARTED_TASK_HORIZON: Duration = Duration::from_secs(20 * 60);
 
-/// A shard that has written nothing for this long makes an empty write, to check that it is still the owner.
-const OWNERSHIP_CHECK_INTERVAL: Duration = Duration::from_secs(5);
+/// The delay before a write that was to prove ownership is repeated.
+const PROOF_RETRY_DELAY: Duration = Duration::from_secs(1);

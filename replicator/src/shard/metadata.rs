@@ -88,6 +88,12 @@ impl Metadata {
         name.zip(self.namespaces.get(&id)).is_some_and(|(name, namespace)| namespace.is_on(name))
     }
 
+    /// Whether the namespace was registered with this cluster, and with its present store.
+    pub(super) fn is_initial_member(&self, id: NamespaceId) -> bool {
+        let known = self.namespaces.get(&id).zip(self.store_incarnation);
+        known.is_some_and(|(namespace, store)| namespace.initial_members.has_store(self.topology.current_id(), store))
+    }
+
     /// Whether the namespace goes on without this cluster.
     pub(super) fn has_left(&self, id: NamespaceId) -> bool {
         self.namespaces.get(&id).is_some_and(|known| !known.is_on(self.topology.current()) && !known.is_removed())

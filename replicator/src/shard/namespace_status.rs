@@ -46,11 +46,9 @@ impl Shard {
             let Some(name) = self.meta.topology.name_of(peer) else { continue };
             let (losses, features) = (self.receiver.losses(), self.sender.peer_features());
             let is_older = features.contains(peer) && !features.supports(peer, Feature::ChainConflicts);
-            let is_quarantined =
-                |stream| !self.quarantine.is_counted() || self.quarantine.namespaces_of(stream).contains(&namespace.id);
             let conditions = [
                 (CaveatKind::NotCaughtUp, first_failover.is_some() && !self.has_all_writes(peer, namespace)),
-                (CaveatKind::Quarantined, self.inbound_streams(peer).any(is_quarantined)),
+                (CaveatKind::Quarantined, self.may_have_quarantined_from(peer, namespace.id)),
                 (CaveatKind::OlderPeer, first_failover.is_some() && is_older && namespace.is_on(name)),
             ];
             caveats
@@ -63,6 +61,18 @@ impl Shard {
             );
         }
         caveats
+    }
+
+    /// Whether any task of a namespace may be quarantined. [`Self::quarantined`] lists only those in memory.
+    #[must_use]
+    pub fn may_have_quarantined(&self, id: NamespaceId) -> bool {
+        self.sender.known_members(id).any(|peer| self.may_have_quarantined_from(peer, id))
+    }
+
+    fn may_have_quarantined_from(&self, peer: ClusterId, id: NamespaceId) -> bool {
+        let is_quarantined =
+            |stream| !self.quarantine.is_counted() || self.quarantine.namespaces_of(stream).contains(&id);
+        self.meta.topology.name_of(peer).is_some() && self.inbound_streams(peer).any(is_quarantined)
     }
 
     /// Whether this shard has everything that a peer wrote before the last failover, as far as it can tell.

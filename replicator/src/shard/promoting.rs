@@ -71,7 +71,7 @@ impl Shard {
         if is_proving {
             self.timers.set(Timer::Record, now);
         } else {
-            self.prove_ownership();
+            self.prove_ownership(now);
         }
     }
 

@@ -57,6 +57,7 @@ impl Shard {
         if let Some(extension) = &messages.meridian {
             self.on_barrier_messages(now, (key.cluster, key.shard), extension);
             if extension.gap {
+                self.receiver.record_unknown_in_gap(extension.gap_namespaces.as_ref(), &self.meta);
                 return self.on_gap(now, key, high);
             }
         }
@@ -120,9 +121,8 @@ impl Shard {
     /// Drops the parked tasks of closed streams, because another host may have owned the shard. If their sender was
     /// restored, that host has resynced it without them. Any other sender delivers them again.
     pub(super) fn abandon_tasks_of_closed_streams(&mut self) {
-        self.workflows.retain_parked(|work| {
-            let Work::Incoming(inbound) = work else { return true };
-            !inbound.task_to_ack().is_some_and(|(key, task)| self.receiver.abandon(key, task))
+        self.workflows.abandon_inbound_tasks(|inbound| {
+            inbound.task_to_ack().is_some_and(|(key, task)| self.receiver.abandon(key, task))
         });
     }
 
@@ -155,8 +155,24 @@ impl Shard {
         }
     }
 
+    /// Drops the expired tasks that have waited for the shard record to be written.
+    pub(super) fn drop_missed_tasks(&mut self, now: Timestamp) {
+        for namespace in self.receiver.unknown_namespaces() {
+            if self.receiver.has_missed(namespace) {
+                self.expire_unknown_namespace(now, namespace);
+            }
+        }
+    }
+
     fn expire_unknown_namespace(&mut self, now: Timestamp, namespace: NamespaceId) {
-        let Some(tasks) = self.receiver.take_expired(now, namespace, &mut self.storage) else { return };
+        if !self.receiver.is_expired(now, namespace) {
+            return;
+        }
+        let Some(tasks) = self.receiver.drop_expired(namespace, &mut self.storage) else {
+            // The commit of the record leads here again.
+            self.timers.set(Timer::Record, now);
+            return self.write_record(now);
+        };
         // Temporal cannot resync them later.
         let (held, tasks): (Vec<_>, Vec<_>) =
             tasks.into_iter().partition(|inbound| self.meta.topology.is_temporal(inbound.stream.cluster));

@@ -69,6 +69,8 @@ pub struct Shard {
     pub(super) workflows: Workflows,
     /// Transfer and timer tasks.
     pub(super) queues: Queues,
+    /// The range under which the shard record was last loaded.
+    pub(super) last_range: Option<RangeId>,
     /// The range that has run out of task ids, while the next one is being acquired.
     pub(super) exhausted_range: Option<RangeId>,
     /// Requests of runs to other workflows and to Nexus handlers.
@@ -131,6 +133,7 @@ impl Shard {
             routings: Arc::default(),
             workflows: Workflows::new(),
             queues: Queues::default(),
+            last_range: None,
             exhausted_range: None,
             outbound: Outbound::default(),
             archiving: Archiving::default(),
@@ -163,9 +166,8 @@ impl Shard {
         self
     }
 
-    /// Declares that other hosts may acquire the shard without notice. An idle shard then writes its record
-    /// periodically. Otherwise it would not learn that it had lost ownership, nor of the tasks that the new owner
-    /// schedules.
+    /// Declares that other hosts may acquire the shard without notice. The shard then proves its ownership with a write before it
+    /// tells a peer that it has stopped writing. Its driver must call [`Self::handle_stored_range`] regularly.
     #[must_use]
     pub fn with_multiple_hosts(self) -> Self {
         Self { is_multi_host: true, ..self }
@@ -417,6 +419,9 @@ impl Shard {
         let before = core::mem::replace(&mut self.meta.namespaces, snapshot.clone());
         for namespace in changed.iter().filter_map(|id| snapshot.get(id)) {
             let (id, previous) = (namespace.id, before.get(&namespace.id));
+            if let Some(store) = self.meta.store_incarnation.filter(|_| previous.is_none()) {
+                self.adopt(namespace, store);
+            }
             let is_resumed = self.update_pause(now, namespace);
             self.update_sync_replica(previous, namespace);
             self.update_active_cluster(now, previous, namespace);

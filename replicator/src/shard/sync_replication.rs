@@ -5,7 +5,7 @@ use super::{
     failover::{Buffers, Disposition},
     metadata::Metadata,
     sender::Sender,
-    status::ConfirmationStatus,
+    status::{ConfirmationStatus, ReplicaStatus},
     work::Work,
 };
 use crate::{
@@ -121,6 +121,29 @@ impl Shard {
         self.write_times.sample(self.storage.next_task_id(), now);
         let oldest_buffered = Buffers::new(&self.meta, &self.workflows, &self.queues).oldest_event(namespace);
         self.write_times.lags(now, namespace, oldest_buffered, &applied_by(&self.sender, &self.meta))
+    }
+
+    /// Whether every poll until the shard's next input would repeat `status`, which was just polled. The driver may then skip those
+    /// polls. It calls [`Self::sample_write_time`] before that input instead.
+    #[must_use]
+    pub fn is_steady(&self, id: NamespaceId, status: &ReplicaStatus) -> bool {
+        let Some(namespace) = self.meta.namespaces.get(&id) else { return true };
+        let (has_applied, end) = (applied_by(&self.sender, &self.meta), self.storage.next_task_id());
+        let caught_up = &status.confirmation.caught_up;
+        let has_buffered_events =
+            Buffers::new(&self.meta, &self.workflows, &self.queues).oldest_event(namespace).is_some();
+        let is_lag_growing = has_buffered_events || status.lags.keys().any(|name| !caught_up.contains(name));
+        let is_waiting = self.confirmations.has_waiting_output(id) || self.earlier_writes.awaits_announcement(id);
+        !is_lag_growing
+            && !is_waiting
+            && namespace.clusters.iter().filter(|name| has_applied(name, id, end)).eq(caught_up)
+    }
+
+    /// Records that the shard has written nothing since its last poll. Otherwise the lag of its next write would count from that poll.
+    pub fn sample_write_time(&mut self, now: Timestamp) {
+        if self.is_ready() {
+            self.write_times.sample(self.storage.next_task_id(), now);
+        }
     }
 }
 

@@ -60,7 +60,7 @@ impl Shard {
             | Timer::UnknownNamespaces
             | Timer::KeepAlive
             | Timer::Send
-            | Timer::OwnershipCheck
+            | Timer::OwnershipProof
             | Timer::StoreAcks
             | Timer::Record => self.timers.get(timer),
         }
@@ -102,10 +102,8 @@ impl Shard {
             Timer::Barriers => self.advance_barriers(now),
             Timer::EarlierWrites => self.check_earlier_writes(now),
             Timer::LostTargets => self.recheck_callers(now),
-            Timer::OwnershipCheck => {
-                self.postpone_ownership_check(now);
-                self.prove_ownership();
-            }
+            Timer::OwnershipProof if self.awaits_ownership_proof() => self.prove_ownership(now),
+            Timer::OwnershipProof => {}
             Timer::StoreAcks => self.timers.set_no_later_than(Timer::Record, now),
             Timer::Record => {
                 self.write_record(now);

@@ -58,8 +58,8 @@ timers! {
     Frontier,
     /// Request barriers, and respond to those that have been passed.
     Barriers,
-    /// Issue a write to check that the shard is still owned.
-    OwnershipCheck,
+    /// Repeat a write that was to prove that the shard is still owned.
+    OwnershipProof,
     /// Persist the progress of the streams. Unlike `Record`, it adds the record to no write before it is due.
     StoreAcks,
     /// Write the shard record.
@@ -146,7 +146,7 @@ pub(super) fn staggered(shard: ShardId, delay: Duration) -> Duration {
 pub(super) const LARGE_RECORD_NAMESPACES: usize = 50;
 
 /// Moves a deadline in a wide cluster back to a tick that all shards share, so that their writes share a group commit.
-pub(super) fn aligned(due: Timestamp, meta: &Metadata) -> Timestamp {
+fn aligned(due: Timestamp, meta: &Metadata) -> Timestamp {
     if is_wide(meta) { Timestamp(due.0 - due.0.rem_euclid(SHARED_TICK_NANOS)) } else { due }
 }
 

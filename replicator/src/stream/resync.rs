@@ -91,26 +91,29 @@ impl Resyncs {
 
     /// Load from the shard's record, keeping whatever peers have sent since this host acquired the shard.
     pub fn restore(&mut self, record: &ShardRecord) {
-        let id = |bytes: &Bytes| Some(NamespaceId::from_bytes(bytes.as_ref().try_into().ok()?));
+        self.restore_pending(record);
+        record.seeded.iter().filter_map(parse_id).for_each(|id| self.complete_without_sources(id));
+    }
+
+    /// Add the resyncs that are pending in a record.
+    pub fn restore_pending(&mut self, record: &ShardRecord) {
         let pending = record.seeding.iter().filter_map(|row| {
             let cluster = ClusterId(row.cluster_id);
             let key = StreamKey { cluster, shard: ShardId(row.shard_id), role: StreamRole::Target };
             let run = row.run.as_ref().try_into().ok().map(RunId::from_bytes);
             let after = run.map(|run| (WorkflowId::from(row.workflow.as_str()), run));
-            Some(((id(&row.namespace)?, key), PendingResync { after, request_number: None }))
+            Some(((parse_id(&row.namespace)?, key), PendingResync { after, request_number: None }))
         });
         for (key, pending) in pending {
             self.awaiting_streams.remove(&key.0);
             self.pending.entry(key).or_insert(pending);
         }
-        record.seeded.iter().filter_map(id).for_each(|id| self.completed.insert(id, ()));
-        self.awaiting_streams.retain(|namespace| !self.completed.contains_key(namespace));
     }
 
-    /// Save to the shard's record.
-    pub fn store(&self, record: &mut ShardRecord) {
+    /// Save to the shard's record. A completed resync needs no row if it `is_implied` by the namespace's record.
+    pub fn store(&self, record: &mut ShardRecord, is_implied: impl Fn(NamespaceId) -> bool) {
         let bytes = |id: &[u8; 16]| Bytes::copy_from_slice(id);
-        record.seeded = self.completed.keys().map(|id| bytes(id.as_bytes())).collect();
+        record.seeded = self.completed.keys().filter(|id| !is_implied(*id)).map(|id| bytes(id.as_bytes())).collect();
         record.seeding = (self.pending.iter())
             .filter(|((namespace, _), _)| !self.awaiting_streams.contains(namespace))
             .map(|((namespace, key), pending)| stored::Seeding {
@@ -167,7 +170,7 @@ impl Resyncs {
         self.pending.insert((namespace, stream), PendingResync::default());
     }
 
-    /// Count the namespace as resynced, because no peer could resync it.
+    /// Count the namespace as resynced, because no peer could resync it or needs to.
     pub fn complete_without_sources(&mut self, namespace: NamespaceId) {
         self.awaiting_streams.remove(&namespace);
         self.completed.insert(namespace, ());
@@ -248,6 +251,11 @@ impl Resyncs {
     }
 }
 
+/// Reads a namespace ID of sixteen bytes.
+pub(crate) fn parse_id(bytes: &Bytes) -> Option<NamespaceId> {
+    bytes.as_ref().try_into().ok().map(NamespaceId::from_bytes)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -308,14 +316,14 @@ mod tests {
         assert_eq!(next_request(&mut resyncs, 1), Some((1, None)));
         resyncs.on_progress(stream(1), progress(1, 3, false));
         let mut record = ShardRecord::default();
-        resyncs.store(&mut record);
+        resyncs.store(&mut record, |_| false);
         let mut resyncs = restored(&record);
         assert_eq!(next_request(&mut resyncs, 1), Some((1, Some(cursor(3)))));
         resyncs.on_opened(stream(1));
         assert!(resyncs.has_unsent_request(stream(1), namespace()), "a new stream is asked again");
         assert_eq!(next_request(&mut resyncs, 1), Some((2, Some(cursor(3)))));
         resyncs.on_progress(stream(1), ResyncProgress { after: None, ..progress(2, 0, true) });
-        resyncs.store(&mut record);
+        resyncs.store(&mut record, |_| false);
         assert!(record.seeding.is_empty());
         assert!(restored(&record).is_started(namespace()));
     }

@@ -75,6 +75,7 @@ impl Background {
                     ready!(thaw.insert(Box::pin(sleep_until(until))).as_mut().poll(context));
                 }
                 ready!(gate.poll_open(context));
+                ledger.count_wake_up();
                 task.as_mut().poll(context)
             });
             if let Err(panic) = AssertUnwindSafe(task).catch_unwind().await {

@@ -2,7 +2,10 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
     time::Duration,
 };
 
@@ -27,6 +30,7 @@ struct Inner {
     counts: Mutex<BTreeMap<&'static str, u64>>,
     methods: Mutex<BTreeSet<String>>,
     log: Mutex<Vec<(Duration, String)>>,
+    wake_ups: AtomicU64,
 }
 
 impl Ledger {
@@ -41,6 +45,7 @@ impl Ledger {
             counts: Mutex::default(),
             methods: Mutex::default(),
             log: Mutex::default(),
+            wake_ups: AtomicU64::new(0),
         }))
     }
 
@@ -48,6 +53,17 @@ impl Ledger {
     #[must_use]
     pub fn elapsed(&self) -> Duration {
         self.0.begin.elapsed()
+    }
+
+    /// Counts that a task of a process was polled.
+    pub fn count_wake_up(&self) {
+        self.0.wake_ups.fetch_add(1, Relaxed);
+    }
+
+    /// How often the tasks of all processes were polled.
+    #[must_use]
+    pub fn wake_ups(&self) -> u64 {
+        self.0.wake_ups.load(Relaxed)
     }
 
     /// Reports a violation. Only the first one is kept.

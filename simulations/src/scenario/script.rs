@@ -94,6 +94,7 @@ impl Script {
             suspension: None,
             archives: false,
             retries_activities: false,
+            has_initial_members: false,
             duration: Duration::from_secs(1),
             steps: vec![Step { at: Duration::ZERO, what: StepKind::Register(0) }],
         };

@@ -92,6 +92,7 @@ fn empty(seed: u64, clusters: &[usize], random: &mut Random) -> Plan {
         has_rule: false,
         archives: false,
         retries_activities: Random::of(seed, "lost attempts", 0).chance(300_000),
+        has_initial_members: Random::of(seed, "initial members", 0).chance(500_000),
         is_varied: false,
         memory: None,
         window: generate_window(seed),

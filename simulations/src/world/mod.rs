@@ -283,6 +283,8 @@ enum Event {
     Step,
     /// A shard's timer fires, unless it was rearmed meanwhile.
     Timeout(NodeId, u64),
+    /// A host reads the range of a shard from the store.
+    CheckRange(NodeId),
     /// A shard receives a namespace record.
     NamespaceAnnounced(NodeId, NamespaceId),
     /// A shard learns whether a run was archived.
@@ -486,6 +488,7 @@ impl World {
                 }
             }
             Event::Timeout(node, arming) => self.on_timeout(node, arming),
+            Event::CheckRange(node) => self.check_range(node),
             Event::NamespaceAnnounced(node, namespace) => self.on_namespace_announced(node, namespace),
             Event::Archived(node, namespace, key, is_archived) => {
                 self.drive(node, |core, now| core.handle_archived(now, namespace, key, is_archived))
@@ -535,6 +538,7 @@ impl World {
         let of_node = |node: &NodeId| self.nodes.get(node).map(|node| node.cluster);
         let cluster = match event {
             Event::Timeout(node, _)
+            | Event::CheckRange(node)
             | Event::NamespaceAnnounced(node, _)
             | Event::Archived(node, ..)
             | Event::CommitResult(node, ..)

@@ -51,6 +51,13 @@ impl World {
         if self.plan.retries_activities {
             record.data.insert(Namespace::RETRY_ACTIVITIES_KEY.into(), "true".into());
         }
+        // As in the server, every member must be of this release.
+        if self.plan.has_initial_members && !self.plan.old_wire.contains(&true) {
+            self.coverage.hit("path: namespace with initial members");
+            let members = self.clusters.iter().enumerate().filter(|(cluster, _)| !self.late.contains(cluster));
+            record.initial_members =
+                members.map(|(_, it)| (it.topology.current_id(), it.store.store_incarnation())).collect();
+        }
         // As in the server, a new namespace needs no recovery.
         let store_incarnation = self.clusters[first_cluster].store.store_incarnation();
         record.resumed_in = Some(store_incarnation).filter(|it| it.is_restored());

@@ -85,6 +85,7 @@ impl World {
         }
         if self.has_shard_moves {
             core = core.with_multiple_hosts();
+            self.after(RANGE_CHECK_INTERVAL, Event::CheckRange(id));
         }
         if let Some(rows) = self.plan.backlog {
             core = core.with_backlog_limit(BacklogLimit { rows, ..BacklogLimit::default() });
@@ -154,6 +155,13 @@ impl World {
     /// Whether a host still owns its shard, so that the store reflects the shard's state.
     pub(super) fn is_owner(&self, id: NodeId) -> bool {
         self.nodes.get(&id).is_some_and(|node| node.range == self.clusters[node.cluster].store.range(node.shard))
+    }
+
+    pub(super) fn check_range(&mut self, id: NodeId) {
+        let Some(node) = self.nodes.get(&id) else { return };
+        let stored = self.clusters[node.cluster].store.range(node.shard);
+        self.drive(id, |core, now| core.handle_stored_range(now, stored));
+        self.after(RANGE_CHECK_INTERVAL, Event::CheckRange(id));
     }
 
     pub(super) fn on_timeout(&mut self, id: NodeId, generation: u64) {
@@ -378,3 +386,6 @@ const TICK: Duration = Duration::from_micros(1);
 pub(super) fn limits() -> RunLimits {
     RunLimits { cross_namespace_commands: true, blob_size: MAX_PAYLOAD_BYTES, ..RunLimits::default() }
 }
+
+/// As in the server.
+const RANGE_CHECK_INTERVAL: Duration = Duration::from_secs(5);

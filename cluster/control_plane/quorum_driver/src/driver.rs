@@ -249,6 +249,7 @@ impl Driver {
     /// Executes the member's outputs. The lease state is published first, so that the frontend knows what it may serve.
     fn process_outputs(&mut self) {
         self.publish_lease_state();
+        let mut sync_replicas = BTreeMap::new();
         while let Some(output) = self.member.poll() {
             self.publish_lease_state();
             match output {
@@ -275,12 +276,7 @@ impl Driver {
                         let _ = reply.send(verdict);
                     }
                 }
-                Output::SetSyncReplica(namespace, sync_replica) => {
-                    if let Some(namespaces) = self.parts.metadata.as_ref().map(|it| it.namespaces().clone()) {
-                        let set = follower::set_sync_replica(namespaces, self.handle.clone(), namespace, sync_replica);
-                        (self.parts.spawn)(Box::pin(set));
-                    }
-                }
+                Output::SetSyncReplica(namespace, enforced) => _ = sync_replicas.insert(namespace, enforced),
                 Output::HandOver { namespace, ids, to, reason } => {
                     let name = self.member.decisions().namespaces.get(&namespace).map(|it| it.name.clone());
                     info!(namespace = name, %ids, %to, why = reason, "the quorum asks this cluster to hand a namespace over");
@@ -289,6 +285,10 @@ impl Driver {
             }
         }
         self.publish_lease_state();
+        if let Some(metadata) = self.parts.metadata.as_ref().filter(|_| !sync_replicas.is_empty()) {
+            let set = follower::set_sync_replicas(metadata.namespaces().clone(), self.handle.clone(), sync_replicas);
+            (self.parts.spawn)(Box::pin(set));
+        }
     }
 
     /// The newest rules that no rollback can take from this member. A witness has nothing to finalize.

@@ -11,7 +11,7 @@ use metadata::Namespaces;
 use quorum::{Enforced, Governed, LeaseState};
 use replicator::{
     ids::NamespaceId,
-    namespace::{Namespace, handover::change},
+    namespace::{Change, Federation, Namespace, handover::change},
     placement::Placement,
 };
 use tokio::{sync::watch, time::sleep};
@@ -67,14 +67,13 @@ async fn follow(mut lease_state: watch::Receiver<Arc<LeaseState>>, namespaces: N
     let mut seen = 0;
     loop {
         let decisions = lease_state.borrow_and_update().decisions.clone();
-        let mut is_done = true;
-        for (id, governed) in decisions.namespaces.iter().filter(|_| seen < decisions.index) {
-            let Some(namespace) = namespaces.get_by_id(*id) else { continue };
-            if !namespace.placement.covers(&governed.placement) {
-                is_done &= apply_decision(&namespaces, &namespace.name, governed.clone()).await;
-            }
-        }
-        if !is_done {
+        let is_behind = |(id, governed): &(&NamespaceId, &Governed)| {
+            seen < decisions.index
+                && namespaces.get_by_id(**id).is_some_and(|it| !it.placement.covers(&governed.placement))
+        };
+        let behind = decisions.namespaces.iter().filter(is_behind).map(|(id, governed)| (*id, governed.clone()));
+        if let Err(status) = namespaces.change_each(&behind.collect(), apply_decision).await {
+            warn!(status = status.message(), "cannot record a quorum decision yet");
             sleep(WRITE_RETRY_INTERVAL).await;
             continue;
         }
@@ -85,39 +84,25 @@ async fn follow(mut lease_state: watch::Receiver<Arc<LeaseState>>, namespaces: N
     }
 }
 
-/// Sets or clears a namespace's synchronous replica: the cluster that must have every write before it is acknowledged.
-pub(super) async fn set_sync_replica(namespaces: Namespaces, member: LocalMember, id: NamespaceId, enforced: Enforced) {
-    while let Some(namespace) = namespaces.get_by_id(id) {
-        let Enforced { replica, next } = enforced.clone();
-        let decide =
-            move |old: &Namespace, _, _: &_| Ok(change::set_sync_replica(old, replica.as_ref(), next.as_ref()));
-        match namespaces.change_if(namespace.name.clone(), decide).await {
-            Ok(_) => break,
-            Err(status) => {
-                warn!(
-                    namespace = namespace.name,
-                    status = status.message(),
-                    "cannot record the synchronous replica; retrying"
-                );
-                sleep(WRITE_RETRY_INTERVAL).await;
-            }
-        }
+/// Sets or clears the synchronous replicas of namespaces: the clusters that must have every write before it is acknowledged.
+pub(super) async fn set_sync_replicas(
+    namespaces: Namespaces,
+    member: LocalMember,
+    all: BTreeMap<NamespaceId, Enforced>,
+) {
+    let decide = |old: &Namespace, it: &Enforced, _: &Federation| {
+        change::set_sync_replica(old, it.replica.as_ref(), it.next.as_ref())
+    };
+    while let Err(status) = namespaces.change_each(&all, decide).await {
+        warn!(status = status.message(), "cannot record the synchronous replica; retrying");
+        sleep(WRITE_RETRY_INTERVAL).await;
     }
-    member.send(Event::SyncReplicaSet(id));
+    all.into_keys().for_each(|id| member.send(Event::SyncReplicaSet(id)));
 }
 
-/// Writes a decision to the namespace record. Returns whether it was written, or never can be.
-async fn apply_decision(namespaces: &Namespaces, name: &str, governed: Governed) -> bool {
+fn apply_decision(old: &Namespace, governed: &Governed, federation: &Federation) -> Option<Change> {
     let at = governed.shares.values().map(|share| share.since).max().unwrap_or_default();
-    let decide =
-        move |old: &Namespace, _, federation: &_| Ok(change::quorum_failover(old, &governed.placement, at, federation));
-    match namespaces.change_if(name.to_owned(), decide).await {
-        Ok(_) => true,
-        Err(status) => {
-            warn!(namespace = name, status = status.message(), "cannot record a quorum decision yet");
-            status.code() == tonic::Code::NotFound
-        }
-    }
+    change::quorum_failover(old, &governed.placement, at, federation)
 }
 
 /// The delay before a failed write is retried.

@@ -10,7 +10,7 @@ use documents::{document::Document, evacuations::evacuated_clusters};
 use futures_util::future::{join, join_all};
 use history::{CheckedNamespace, History, ShardHealth};
 use host_calls::{Host, HostCallError, Hosts, Service};
-use multi_host::{AllShards, missing_service, quarantined_at_least};
+use multi_host::{AllShards, missing_service};
 use proto::meridian::{
     evacuation::v1::Evacuations,
     internal::v1::{
@@ -162,37 +162,49 @@ async fn ask(host: &Host, namespaces: &[CheckedNamespace]) -> Result<GetHealthRe
 
 /// The health of this host's shards.
 async fn of_shards(history: &History, namespaces: &[CheckedNamespace]) -> GetHealthResponse {
-    let mut health = GetHealthResponse { fault: history.failure_summary().unwrap_or_default(), ..Default::default() };
-    for (number, some) in namespaces.chunks(NAMESPACES_PER_MESSAGE).enumerate() {
-        let shards = history.health(some).await;
-        if number == 0 {
-            health.shard_ids = shards.keys().map(|shard| shard.0).collect();
-        }
-        let has_same_shards = shards.keys().map(|shard| &shard.0).eq(&health.shard_ids);
-        let mut shards = Vec::from_iter(shards.into_values().map(Vec::into_iter));
-        for (_, in_sync_at) in some {
-            let states = shards.iter_mut().filter_map(Iterator::next).collect();
-            health.namespaces.push(of_namespace(states, has_same_shards, in_sync_at.is_some()));
-        }
+    let mut totals = Vec::from_iter(namespaces.iter().map(|_| Total::default()));
+    let add =
+        |answer: &[ShardHealth], shards| totals.iter_mut().zip(answer).for_each(|(total, it)| total.add(it, shards));
+    let shards = history.health(namespaces, add).await;
+    let of_namespace = |(total, (_, in_sync_at)): (Total, &CheckedNamespace)| total.into_health(in_sync_at.is_some());
+    GetHealthResponse {
+        fault: history.failure_summary().unwrap_or_default(),
+        shard_ids: shards.iter().map(|shard| shard.0).collect(),
+        namespaces: totals.into_iter().zip(namespaces).map(of_namespace).collect(),
     }
-    health
 }
 
-fn of_namespace(shards: Vec<ShardHealth>, has_all_shards: bool, is_replica: bool) -> NamespaceHealth {
-    let is_complete = has_all_shards && shards.iter().all(|shard| shard.replica.is_some());
-    NamespaceHealth {
-        quarantined_tasks: shards
-            .iter()
-            .map(|it| quarantined_at_least(it.status.as_ref(), it.quarantined) as u64)
-            .sum(),
-        // The replica has all that was acknowledged. The source of its resync may be waiting for its takeover.
-        shards_needing_resync: shards.iter().filter(|it| !it.is_synced && !is_replica).count() as u64,
-        ..shards
-            .into_iter()
-            .filter_map(|it| it.replica.filter(|_| is_complete))
-            .map(of_shard)
-            .reduce(merge)
-            .unwrap_or_default()
+/// The state of a namespace in the shards that have answered so far.
+#[derive(Default)]
+struct Total {
+    quarantined_tasks: usize,
+    shards_needing_resync: usize,
+    /// Whether a shard does not know yet how its writes are confirmed.
+    has_unknown_replica: bool,
+    /// The merged replicas, and the last one that was merged. Most shards have that one too, and merging it again changes nothing.
+    replicas: Option<(NamespaceHealth, ReplicaStatus)>,
+}
+
+impl Total {
+    /// Adds an answer that so many shards have given.
+    fn add(&mut self, health: &ShardHealth, shards: usize) {
+        self.quarantined_tasks += shards * health.quarantined;
+        self.shards_needing_resync += if health.is_synced { 0 } else { shards };
+        let Some(replica) = &health.replica else { return self.has_unknown_replica = true };
+        if self.replicas.as_ref().is_none_or(|(_, last)| last != replica) {
+            let earlier = self.replicas.take().map(|(merged, _)| merged);
+            let merged = earlier.into_iter().chain([of_shard(replica.clone())]).reduce(merge);
+            self.replicas = merged.map(|merged| (merged, replica.clone()));
+        }
+    }
+
+    fn into_health(self, is_replica: bool) -> NamespaceHealth {
+        NamespaceHealth {
+            quarantined_tasks: self.quarantined_tasks as u64,
+            // The replica has all that was acknowledged. The source of its resync may be waiting for its takeover.
+            shards_needing_resync: if is_replica { 0 } else { self.shards_needing_resync as u64 },
+            ..self.replicas.filter(|_| !self.has_unknown_replica).map(|(merged, _)| merged).unwrap_or_default()
+        }
     }
 }
 
@@ -306,8 +318,6 @@ const HOST_TIMEOUT: Duration = Duration::from_millis(1_200);
 /// How long the other hosts have to take over from a lost one before the cluster reports a fault.
 const HOST_GRACE_PERIOD: Duration = Duration::from_secs(5);
 
-/// Bounds the memory of the shards' replies.
-const NAMESPACES_PER_MESSAGE: usize = 8;
 #[cfg(test)]
 mod tests {
     use super::*;

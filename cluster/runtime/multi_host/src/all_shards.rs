@@ -46,14 +46,9 @@ impl Lacking {
     /// At least how many tasks of the namespace are quarantined, given that so many are listed. Shards list only those
     /// that they hold in memory.
     pub fn quarantined(&self, listed: usize) -> usize {
-        quarantined_at_least(self.status.as_ref(), listed)
+        let mut caveats = self.status.iter().flat_map(|status| &status.caveats);
+        listed.max(caveats.any(|caveat| caveat.kind() == CaveatKind::Quarantined).into())
     }
-}
-
-/// See [`Lacking::quarantined`].
-pub fn quarantined_at_least(status: Option<&NamespaceStatus>, listed: usize) -> usize {
-    let mut caveats = status.iter().flat_map(|status| &status.caveats);
-    listed.max(caveats.any(|caveat| caveat.kind() == CaveatKind::Quarantined).into())
 }
 
 impl AllShards {

@@ -23,7 +23,7 @@ mod shard_service;
 pub mod workflow_routes;
 
 pub use self::{
-    all_shards::{AllShards, broadcast_progress, is_driven_elsewhere, quarantined_at_least},
+    all_shards::{AllShards, broadcast_progress, is_driven_elsewhere},
     claims::Claims,
     follow::{Follower, NAMESPACE_REPLICATION_SINGLETON},
     host_service::HostHandler,

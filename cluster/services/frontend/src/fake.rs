@@ -57,6 +57,7 @@ pub(crate) fn namespace(name: &str) -> Namespace {
     let mut id = [0; 16];
     id[..name.len()].copy_from_slice(name.as_bytes());
     Namespace {
+        initial_members: Default::default(),
         resumed_in: None,
         version_floor: Default::default(),
         min_next_version: Default::default(),

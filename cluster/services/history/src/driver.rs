@@ -30,6 +30,7 @@ use crate::{
     byte_budget::Reservation,
     event::{Event, QuarantineRequest, RepairRequest, Waiter},
     health,
+    inbox::Activity,
     memory::MemoryShare,
     peer_history::peer_history,
     ports::{AcquireReason, Ports},
@@ -102,6 +103,10 @@ pub(crate) struct Driver {
     ownership: ShardOwnership,
     /// Whether the shard is being released because a peer's shard count has changed.
     is_outdated: bool,
+    /// What the process knows of the shard without asking it.
+    pub(crate) activity: Arc<Activity>,
+    /// Whether health checks may have skipped the shard since its last input.
+    is_steady: bool,
 }
 
 /// Why a shard's task has ended.
@@ -142,6 +147,8 @@ impl Driver {
             writing: BTreeMap::new(),
             next_request: 0,
             is_outdated: false,
+            activity: Arc::default(),
+            is_steady: false,
             ownership: ShardOwnership::Owned(AcquireReason::Assigned),
         }
     }
@@ -172,27 +179,34 @@ impl Driver {
             };
             tokio::select! {
                 biased;
-                Some(answer) = self.in_flight.next(), if !self.in_flight.is_empty() => self.handle_completion(answer),
+                Some(answer) = self.in_flight.next(), if !self.in_flight.is_empty() => {
+                    self.begin_input();
+                    self.handle_completion(answer);
+                }
                 event = inbox.recv() => match event {
                     None | Some(Event::Stop) => return Ending::Stopped,
                     Some(event) => self.handle(event),
                 },
                 Ok(()) = clusters.changed() => {
+                    self.begin_input();
                     let view = clusters.borrow_and_update().clone();
                     if !self.is_outdated {
                         self.handle_topology(&view.federation.topology);
                     }
                 }
                 () = self.share.under_pressure() => {
+                    self.begin_input();
                     self.apply_memory_limits();
                     self.shard.trim_cache();
                 }
                 () = sleep => {
+                    self.begin_input();
                     let now = self.now();
                     self.shard.handle_timeout(now);
                 }
             }
             self.drain();
+            self.activity.set_range(self.shard.range());
             self.undecided
                 .retain(|(id, workflow, _)| self.callers.contains_key(id) && self.shard.is_busy_with(workflow));
             self.apply_memory_limits();
@@ -201,6 +215,14 @@ impl Driver {
                 self.end(inbox);
                 return ending;
             }
+        }
+    }
+
+    /// Must precede every input of the shard, so that a shard that gets stuck in the input is not taken for idle.
+    fn begin_input(&mut self) {
+        self.activity.count_input();
+        if std::mem::take(&mut self.is_steady) {
+            self.shard.sample_write_time((self.ports.clock)());
         }
     }
 
@@ -285,6 +307,9 @@ impl Driver {
     }
 
     fn handle(&mut self, event: Event) {
+        if !event.is_question() {
+            self.begin_input();
+        }
         let now = self.now();
         match event {
             // The caller may have stopped waiting.
@@ -350,7 +375,9 @@ impl Driver {
             }
             Event::IsResynced(..) => {}
             Event::Health(namespaces, caller) if self.shard.is_ready() => {
-                let _ = caller.send(namespaces.iter().map(|it| health::check(&mut self.shard, now, it)).collect());
+                let answer = health::check(&mut self.shard, now, &namespaces);
+                self.is_steady |= answer.is_steady;
+                let _ = caller.send(answer);
             }
             Event::Health(..) => {}
             Event::Cancelled(workflow) => {
@@ -369,6 +396,7 @@ impl Driver {
             Event::UnstableRuns(caller) => drop(caller.send(self.shard.unstable_runs().collect())),
             Event::Quarantine(ask) => self.handle_quarantine(now, ask),
             Event::OfferAgain => self.shard.redispatch_tasks(now),
+            Event::StoredRange(stored) => self.shard.handle_stored_range(now, stored),
             Event::Reacquire => self.shard.reacquire(now),
             Event::Release => self.release(),
             Event::Stop => {}

@@ -26,12 +26,11 @@ use replicator::{
     stream::outgoing::versions_to_wire,
     version::{FailoverVersion, VersionHistoryItem},
 };
-use tokio::sync::mpsc;
 use tonic::{Request, Response, Status};
 
 use crate::{
-    event::Event,
     history::History,
+    inbox::Inbox,
     ports::Ports,
     stream_wire::ShardSet,
     streams::{self, Bandwidth, Sources},
@@ -230,7 +229,7 @@ impl Sources for History {
         Arc::clone(&self.bandwidth)
     }
 
-    fn events(&self, shard: ShardId) -> Option<mpsc::UnboundedSender<Event>> {
+    fn events(&self, shard: ShardId) -> Option<Inbox> {
         self.handle(shard).map(|handle| handle.events.clone())
     }
 }

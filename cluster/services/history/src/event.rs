@@ -9,7 +9,7 @@ use replicator::{
     workflow::{chains::record::StartClock, repair::Repair},
 };
 use replicator::{
-    ids::{ClusterId, NamespaceId, TaskId, WorkflowKey},
+    ids::{ClusterId, NamespaceId, RangeId, TaskId, WorkflowKey},
     io::{Frame, QuarantinedTask, Reply, Request, StreamKey},
     namespace::NamespaceSnapshot,
     shard::{NamespaceStatus, PeerReplicationStatus},
@@ -24,7 +24,7 @@ use tracing::Span;
 use crate::{
     admission::Permit,
     byte_budget::Reservation,
-    health::{CheckedNamespace, ShardHealth},
+    health::{Answer, Question},
     stream_wire::FrameSink,
 };
 
@@ -58,7 +58,7 @@ pub(crate) enum Event {
     /// Asks whether the shard has completed a resync of a namespace.
     IsResynced(NamespaceId, oneshot::Sender<bool>),
     /// Asks for the health of some namespaces. Only a ready shard replies.
-    Health(Arc<[CheckedNamespace]>, oneshot::Sender<Vec<ShardHealth>>),
+    Health(Question, oneshot::Sender<Answer>),
     /// A caller of this workflow has stopped waiting.
     Cancelled(WorkflowKey),
     /// Asks which clusters' writes to a namespace may be missing.
@@ -73,12 +73,31 @@ pub(crate) enum Event {
     UnstableRuns(oneshot::Sender<Vec<(NamespaceId, Waiting)>>),
     /// Matching has lost some tasks.
     OfferAgain,
+    /// The store has this range for the shard, which is not the shard's own.
+    StoredRange(Option<RangeId>),
     /// Other hosts declared this host dead, so the shard must be reacquired.
     Reacquire,
     /// The shard moves to another host.
     Release,
     /// The process is about to end.
     Stop,
+}
+
+impl Event {
+    /// Whether the event changes no answer of the shard. Any other event is an input.
+    pub(crate) fn is_question(&self) -> bool {
+        matches!(
+            self,
+            Self::ReplicationLag(_)
+                | Self::IsResynced(..)
+                | Self::Health(..)
+                | Self::MissingWriters(..)
+                | Self::NamespaceStatus(..)
+                | Self::Unarchived(_)
+                | Self::UnstableRuns(_)
+                | Self::Quarantine(QuarantineRequest::List(_))
+        )
+    }
 }
 
 /// An operator's request about the quarantine of one shard.

@@ -26,12 +26,14 @@ use tokio::sync::oneshot;
 use crate::{
     admission::AdmissionStats,
     event::Event,
-    health::{CheckedNamespace, ShardHealth},
+    health::Checks,
+    inbox::Kept,
     memory::Memory,
+    ownership,
     page::Events,
     ports::Ports,
     recent::RecentBatches,
-    shards::{Handle, Shards},
+    shards::{Handle, KeptAnswers, Shards},
     streams::Bandwidth,
     watches::{RunWatch, Watches},
 };
@@ -43,6 +45,7 @@ pub struct History {
     ports: Ports,
     watches: Arc<Watches>,
     pub(crate) bandwidth: Arc<Bandwidth>,
+    pub(crate) health_checks: Arc<Checks>,
     scrub_rate: Arc<AtomicU32>,
     repairs_automatically: Arc<AtomicBool>,
 }
@@ -52,11 +55,17 @@ impl History {
     #[must_use]
     pub fn new(count: u32, ports: Ports) -> Self {
         let watches = Arc::new(Watches::default());
+        let shards = Shards::new(count, ports.clone(), Arc::clone(&watches));
+        let has_other_hosts = ports.claim.is_some();
+        if has_other_hosts {
+            (ports.spawn)(Box::pin(ownership::check_ranges(Arc::downgrade(&shards))));
+        }
         Self {
-            shards: Shards::new(count, ports.clone(), Arc::clone(&watches)),
+            shards,
             ports,
             watches,
             bandwidth: Arc::default(),
+            health_checks: Arc::default(),
             scrub_rate: Arc::new(DEFAULT_SCRUB_RATE.into()),
             repairs_automatically: Arc::new(true.into()),
         }
@@ -119,7 +128,8 @@ impl History {
 
     /// The hidden runs that wait for other clusters, for each namespace in each shard that replies.
     pub async fn unstable_runs(&self) -> Vec<(NamespaceId, Waiting)> {
-        self.query_shards(Event::UnstableRuns).await.into_values().flatten().collect()
+        let by_shard = self.query_active_shards(Event::UnstableRuns, |kept| &kept.unstable_runs, Vec::is_empty).await;
+        by_shard.into_values().flatten().collect()
     }
 
     /// Applies a replication task of a workflow that came on no stream, and waits until it is durable. Missing events are
@@ -236,7 +246,10 @@ impl History {
     /// The replication lag of each peer, from every shard that replies. Counts at most `limit` tasks that are only in
     /// the store. If there are more, [`PeerReplicationStatus::uncounted_through`] remains set.
     pub async fn replication_lag(&self, limit: usize) -> BTreeMap<ShardId, Vec<PeerReplicationStatus>> {
-        let mut lags = self.query_shards(Event::ReplicationLag).await;
+        let is_small = |lags: &Vec<PeerReplicationStatus>| {
+            lags.iter().all(|lag| lag.unreplicated.is_empty() && lag.resyncing.is_empty() && lag.recovering.is_empty())
+        };
+        let mut lags = self.query_active_shards(Event::ReplicationLag, |kept| &kept.lags, is_small).await;
         for (shard, shard_lags) in &mut lags {
             // A shard without a range id is waiting for its store. A read would wait, too.
             for lag in shard_lags.iter_mut().filter(|lag| lag.has_range()) {
@@ -272,13 +285,6 @@ impl History {
         self.query_shards(|reply_to| Event::IsResynced(namespace, reply_to)).await
     }
 
-    /// For every ready shard: the health of each of these namespaces.
-    pub async fn health(&self, namespaces: &[CheckedNamespace]) -> BTreeMap<ShardId, Vec<ShardHealth>> {
-        let namespaces = Arc::<[_]>::from(namespaces);
-        namespaces.iter().for_each(|(id, _)| self.shards.publish_if_new(*id));
-        self.query_shards(|reply_to| Event::Health(namespaces.clone(), reply_to)).await
-    }
-
     /// A wrapping counter of the history that this host has written, in the slots of admission control.
     #[must_use]
     pub fn written_slots(&self) -> usize {
@@ -306,7 +312,10 @@ impl History {
 
     /// For each shard and namespace: how many runs are waiting for archival, and since when.
     pub async fn unarchived(&self) -> impl Iterator<Item = (NamespaceId, usize, Timestamp)> {
-        self.query_shards(Event::Unarchived).await.into_values().flatten()
+        self.query_active_shards(Event::Unarchived, |kept| &kept.unarchived, Vec::is_empty)
+            .await
+            .into_values()
+            .flatten()
     }
 
     /// Has every shard reacquired: other hosts declared this host dead, and may have taken its shards.
@@ -316,13 +325,34 @@ impl History {
 
     /// Sends a request to every shard of this host. Stopped shards do not reply.
     pub(crate) async fn query_shards<T>(&self, event: impl Fn(oneshot::Sender<T>) -> Event) -> BTreeMap<ShardId, T> {
-        let ask = |(shard, handle): (ShardId, Arc<Handle>)| {
-            let (reply_to, reply) = oneshot::channel();
-            handle.events.send(event(reply_to)).ok().map(|()| (shard, reply))
-        };
+        let ask = |(shard, handle): (ShardId, Arc<Handle>)| (shard, handle.events.ask(&event));
         let mut replies = BTreeMap::new();
-        for (shard, reply) in Vec::from_iter(self.shards.all().into_iter().filter_map(ask)) {
+        for (shard, reply) in Vec::from_iter(self.shards.all().into_iter().map(ask)) {
             replies.extend(reply.await.ok().map(|reply| (shard, reply)));
+        }
+        replies
+    }
+
+    /// The same for a question whose answer does not depend on the time. A shard that has had no input since its last answer is not
+    /// woken. An answer is kept only if it `is_small`.
+    pub(crate) async fn query_active_shards<T: Clone>(
+        &self,
+        event: impl Fn(oneshot::Sender<T>) -> Event,
+        kept: fn(&KeptAnswers) -> &Kept<T>,
+        is_small: fn(&T) -> bool,
+    ) -> BTreeMap<ShardId, T> {
+        let (mut replies, mut asked) = (BTreeMap::new(), Vec::new());
+        for (shard, handle) in self.shards.all() {
+            let inputs = handle.events.activity.inputs();
+            match kept(&handle.kept).get(inputs) {
+                Some(answer) => _ = replies.insert(shard, answer),
+                None => asked.push((shard, inputs, handle.events.ask(&event), handle)),
+            }
+        }
+        for (shard, asked_at, reply, handle) in asked {
+            let Ok(answer) = reply.await else { continue };
+            kept(&handle.kept).set(asked_at, is_small(&answer).then(|| answer.clone()));
+            replies.insert(shard, answer);
         }
         replies
     }

@@ -8,7 +8,9 @@
 //! workflows. `budgets` divides a host's memory among its uses, `memory` among its shards, and `byte_budget` among
 //! the calls of namespaces. `quarantine` has the operators' requests about tasks that
 //! could not be applied. `ports` has what the shards need from the process, and `event` the messages that a shard's
-//! task receives. `admission` orders and sheds calls under overload, and `health` answers the quorum's check.
+//! task receives. `inbox` spares idle shards repeated questions, and `ownership` notices when another host has taken
+//! one. `admission` orders and sheds calls under overload, and `health` and `health_checks` answer
+//! the quorum's check.
 
 mod admission;
 mod budgets;
@@ -17,9 +19,12 @@ mod driver;
 mod endpoint;
 mod event;
 mod health;
+mod health_checks;
 mod history;
+mod inbox;
 mod memory;
 mod outcomes;
+mod ownership;
 mod page;
 mod peer_history;
 mod ports;

@@ -16,7 +16,8 @@ use crate::{
 impl History {
     /// The quarantined tasks of every shard that replies, in order of arrival.
     pub async fn quarantined(&self) -> BTreeMap<ShardId, Vec<QuarantinedTask>> {
-        let mut found = self.query_shards(|reply_to| Event::Quarantine(QuarantineRequest::List(reply_to))).await;
+        let list = |reply_to| Event::Quarantine(QuarantineRequest::List(reply_to));
+        let mut found = self.query_active_shards(list, |kept| &kept.quarantined, Vec::is_empty).await;
         found.values_mut().for_each(|tasks| tasks.sort_by_key(|entry| entry.task));
         found
     }

@@ -10,13 +10,16 @@ use std::{
 use futures_util::FutureExt as _;
 use replicator::{
     ids::{NamespaceId, ShardId, WorkflowKey, shard_of},
-    io::{Failure, Reply, Request},
+    io::{Failure, QuarantinedTask, Reply, Request},
     namespace::{Namespace, NamespaceSnapshot},
-    shard::Shard,
+    shard::{PeerReplicationStatus, Shard},
+    stability::Waiting,
+    time::Timestamp,
     workflow::transaction::limits::Limits,
 };
+use store::Store;
 use tokio::{
-    sync::{mpsc, oneshot},
+    sync::oneshot,
     time::{Instant, sleep, sleep_until},
 };
 use tracing::{Level, Span};
@@ -26,6 +29,8 @@ use crate::{
     byte_budget::Reservation,
     driver::{CALLS, Driver, Ending},
     event::{Event, Waiter},
+    health::KeptHealth,
+    inbox::{Inbox, Kept},
     memory::{MemoryBudget, MemoryShare},
     ports::Ports,
     recent::RecentBatches,
@@ -77,16 +82,27 @@ struct State {
 
 /// One shard, as seen from outside its task.
 pub(crate) struct Handle {
-    pub(crate) events: mpsc::UnboundedSender<Event>,
+    pub(crate) events: Inbox,
+    pub(crate) kept: KeptAnswers,
     pub(crate) recent: Arc<Mutex<RecentBatches>>,
     /// Closes when its task has ended.
     ended: watch::Receiver<()>,
 }
 
+/// A shard's answers to the questions that are asked regularly.
+#[derive(Default)]
+pub(crate) struct KeptAnswers {
+    pub(crate) health: Kept<KeptHealth>,
+    pub(crate) lags: Kept<Vec<PeerReplicationStatus>>,
+    pub(crate) quarantined: Kept<Vec<QuarantinedTask>>,
+    pub(crate) unarchived: Kept<Vec<(NamespaceId, usize, Timestamp)>>,
+    pub(crate) unstable_runs: Kept<Vec<(NamespaceId, Waiting)>>,
+}
+
 /// A request that a shard has. Dropping it before the reply cancels it.
 struct Pending<'a> {
     reply: oneshot::Receiver<Reply>,
-    events: &'a mpsc::UnboundedSender<Event>,
+    events: &'a Inbox,
     workflow: Option<WorkflowKey>,
 }
 
@@ -196,6 +212,10 @@ impl Shards {
         &self.scans
     }
 
+    pub(crate) fn store(&self) -> &dyn Store {
+        &*self.ports.store
+    }
+
     pub(crate) fn count(&self) -> u32 {
         self.count
     }
@@ -276,7 +296,7 @@ impl Shards {
     }
 
     fn start(&self, state: &mut State, id: ShardId) {
-        let (events, inbox) = mpsc::unbounded_channel();
+        let (events, inbox) = Inbox::new();
         let (alive, ended) = watch::channel(());
         let recent = Arc::new(Mutex::new(RecentBatches::default()));
         let topology = self.ports.clusters.borrow().federation.topology.clone();
@@ -298,6 +318,7 @@ impl Shards {
             router,
         ));
         (driver.written, driver.links) = (Arc::clone(&self.written), Arc::clone(&self.links));
+        driver.activity = Arc::clone(&events.activity);
         // The shard's task has not started, so this cannot fail.
         let _ = events.send(Event::Namespaces(state.namespaces.clone(), state.namespaces.keys().copied().collect()));
         let _ = events.send(Event::Limits(Arc::clone(&state.limits)));
@@ -322,7 +343,7 @@ impl Shards {
         let (ports, calls) = (Arc::clone(&self.ports), Arc::clone(&self.calls));
         let follow = streams::follow_clusters(ports, calls, id, self.count, events.clone(), ended.clone());
         (self.ports.spawn)(Box::pin(follow));
-        state.held.insert(id, Arc::new(Handle { events, recent, ended }));
+        state.held.insert(id, Arc::new(Handle { events, kept: KeptAnswers::default(), recent, ended }));
     }
 
     /// Waits until this host no longer owns a shard, and the shard's writes have finished.

@@ -271,6 +271,7 @@ impl TaskSink for Worker {
 
 fn namespace() -> Namespace {
     Namespace {
+        initial_members: Default::default(),
         resumed_in: None,
         version_floor: Default::default(),
         min_next_version: Default::default(),

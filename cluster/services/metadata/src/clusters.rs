@@ -18,8 +18,8 @@ use proto::{
 };
 use replicator_types::{
     identity::{Database, Evidence},
-    ids::ClusterId,
-    namespace::{Federation, Namespace, archival::ArchivalSupport, federation::RetentionBounds},
+    ids::{ClusterId, StoreIncarnation},
+    namespace::{Federation, InitialMembers, Namespace, archival::ArchivalSupport, federation::RetentionBounds},
     version::{ClusterName, Feature, Topology, failover::TopologyError},
 };
 use store::{ClusterRecord, Unavailable};
@@ -100,6 +100,22 @@ impl View {
     pub fn database_of(&self, name: &ClusterName, cluster_id: &str) -> Database {
         let known = self.records.get(name).map_or("", |record| &record.cluster_id);
         Evidence::of_cluster_ids(known, cluster_id).verdict()
+    }
+
+    /// The initial members of a new namespace. `own` is this cluster's store. There are none unless every member is connected, and has
+    /// named its store: an earlier release would not remember the tasks that it misses.
+    pub(crate) fn initial_members(&self, namespace: &Namespace, own: StoreIncarnation) -> InitialMembers {
+        let topology = &self.federation.topology;
+        if !namespace.is_replicated() || topology.withheld().contains(&Feature::InitialMembers) {
+            return InitialMembers::default();
+        }
+        let with_store = |name: &ClusterName| {
+            if name == self.current() {
+                return Some((topology.current_id(), own));
+            }
+            Some((self.peers.get(name)?.id, peer_tags::store(self.records.get(name)?)?))
+        };
+        namespace.members().map(with_store).collect::<Option<_>>().unwrap_or_default()
     }
 
     /// The connected Temporal cluster that has a namespace, if there is one.

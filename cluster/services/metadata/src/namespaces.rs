@@ -294,6 +294,26 @@ impl Namespaces {
         .await
     }
 
+    /// Changes many namespaces, in few writes. `decide` gets the current record of each that exists, and the value that belongs to it.
+    ///
+    /// # Errors
+    ///
+    /// When the store is unavailable. Some of the namespaces may have been changed.
+    pub async fn change_each<T: Clone + Send + 'static>(
+        &self,
+        values: &BTreeMap<NamespaceId, T>,
+        decide: fn(&Namespace, &T, &Federation) -> Option<Change>,
+    ) -> Result<(), Status> {
+        let values = Vec::from_iter(values.iter().map(|(id, value)| (*id, value.clone())));
+        for some in Vec::from_iter(values.chunks(MAX_CHANGES_PER_WRITE).map(<[_]>::to_vec)) {
+            self.write_all(move |table, federation| {
+                Ok(some.iter().filter_map(|(id, value)| decide(table.by_id.get(id)?, value, federation)).collect())
+            })
+            .await?;
+        }
+        Ok(())
+    }
+
     /// Checks that a change does not add a namespace to a cluster where another one has its name. This calls other
     /// clusters, so no lock is held: the change is decided again when it is written.
     pub(crate) async fn check_names(
@@ -396,6 +416,8 @@ impl Namespaces {
                 // A new namespace has lost nothing by the restore.
                 change.namespace.resumed_in =
                     shared.store_incarnation.is_restored().then_some(shared.store_incarnation);
+                change.namespace.initial_members =
+                    shared.clusters.view().initial_members(&change.namespace, shared.store_incarnation);
                 Ok(Some(change))
             })
             .await?;
@@ -406,10 +428,17 @@ impl Namespaces {
         &self,
         decide: impl Fn(&Table, &Federation) -> Result<Option<Change>, Refusal> + Send + 'static,
     ) -> Result<Option<Arc<Namespace>>, Status> {
+        Ok(self.write_all(move |table, federation| decide(table, federation).map(Vec::from_iter)).await?.pop())
+    }
+
+    async fn write_all(
+        &self,
+        decide: impl Fn(&Table, &Federation) -> Result<Vec<Change>, Refusal> + Send + 'static,
+    ) -> Result<Vec<Arc<Namespace>>, Status> {
         let shared = self.shared.clone();
         detached(&self.shared.ports.spawn, async move {
             let wrote = shared.write(decide).await;
-            if !matches!(wrote, Ok(None)) {
+            if !wrote.as_ref().is_ok_and(Vec::is_empty) {
                 // The lock is released first: other hosts may be about to notify this one of a change, too.
                 shared.ports.notify_hosts().await;
             }
@@ -433,43 +462,44 @@ impl Namespaces {
 }
 
 impl Shared {
+    /// Writes the changes of different namespaces together, and returns their new records.
     async fn write(
         &self,
-        decide: impl Fn(&Table, &Federation) -> Result<Option<Change>, Refusal>,
-    ) -> Result<Option<Arc<Namespace>>, Status> {
+        decide: impl Fn(&Table, &Federation) -> Result<Vec<Change>, Refusal>,
+    ) -> Result<Vec<Arc<Namespace>>, Status> {
         let mut writer = self.writer.lock().await;
-        // The record that a write with an unknown outcome would have stored.
-        let mut unconfirmed: Option<Namespace> = None;
+        // The records that a write with an unknown outcome would have stored.
+        let mut unconfirmed: Option<Vec<Arc<Namespace>>> = None;
         for _ in 0..MAX_ATTEMPTS {
-            if let Some(namespace) = unconfirmed.take()
-                && let Some(now) = self.table.borrow().by_id.get(&namespace.id)
-                && **now == namespace
-            {
-                return Ok(Some(now.clone()));
+            let stored = |namespace: &Arc<Namespace>| {
+                self.table.borrow().by_id.get(&namespace.id).filter(|now| *now == namespace).cloned()
+            };
+            if let Some(written) = unconfirmed.take().and_then(|records| records.iter().map(stored).collect()) {
+                return Ok(written);
             }
             let decided = decide(&self.table.borrow(), &self.clusters.view().federation);
-            let Some(change) = decided.map_err(|refusal| refused(&refusal))? else { return Ok(None) };
-            let publish: Vec<Bytes> = change
-                .publish
-                .map(|operation| replication::task(&change.namespace, operation).encode_to_vec().into())
-                .into_iter()
-                .collect();
+            let changes = decided.map_err(|refusal| refused(&refusal))?;
+            if changes.is_empty() {
+                return Ok(Vec::new());
+            }
+            let message = |it: &Change| Some(replication::task(&it.namespace, it.publish?).encode_to_vec().into());
+            let publish: Vec<Bytes> = changes.iter().filter_map(message).collect();
             let is_published = !publish.is_empty();
-            let write = NamespaceWrite::Put(change.namespace.id, stored::encode(&change.namespace).into());
-            match self.ports.store.write_namespaces(writer.notification, vec![write], publish).await {
+            let records = Vec::from_iter(changes.into_iter().map(|change| Arc::new(change.namespace)));
+            let writes = records.iter().map(|it| NamespaceWrite::Put(it.id, stored::encode(it).into())).collect();
+            match self.ports.store.write_namespaces(writer.notification, writes, publish).await {
                 Ok(NamespacesWritten::Committed { notification }) => {
                     writer.notification = notification;
-                    let namespace = Arc::new(change.namespace);
-                    self.install(&writer, namespace.clone());
+                    records.iter().for_each(|namespace| self.install(&writer, namespace.clone()));
                     if is_published {
                         self.published.send_modify(|step| *step += 1);
                     }
-                    return Ok(Some(namespace));
+                    return Ok(records);
                 }
                 Ok(NamespacesWritten::Conflict) => self.reload(&mut writer).await?,
                 Ok(NamespacesWritten::Unknown) => {
-                    tracing::warn!(namespace = change.namespace.name, "the outcome of a namespace write is unknown");
-                    unconfirmed = Some(change.namespace);
+                    tracing::warn!(namespace = records[0].name, "the outcome of a namespace write is unknown");
+                    unconfirmed = Some(records);
                     self.reload_with_retry(&mut writer).await;
                     // If it was written, so was its message to peers.
                     self.published.send_modify(|step| *step += 1);
@@ -627,3 +657,6 @@ pub enum Ruling {
         suspended: Option<FailoverVersion>,
     },
 }
+
+/// Bounds the size of a write, and the time for which it holds other changes back.
+const MAX_CHANGES_PER_WRITE: usize = 64;

@@ -55,6 +55,11 @@ impl Confirmations {
         self.waiting.values().any(|waiting| waiting.writes.has_writes() || !waiting.outputs.is_empty())
     }
 
+    /// Whether an output of a namespace is waiting for an acknowledgement, or has timed out without one.
+    pub(crate) fn has_waiting_output(&self, namespace: NamespaceId) -> bool {
+        self.waiting.get(&namespace).is_some_and(|waiting| waiting.oldest().is_some())
+    }
+
     /// Whether the outputs of a namespace wait for a replica.
     pub(crate) fn has_replicas(&self, namespace: NamespaceId) -> bool {
         self.sync_replicas.contains_key(&namespace)

@@ -154,6 +154,11 @@ impl Gates {
         self.ownership_proof.replace(write).is_some()
     }
 
+    /// Whether the announcements are held.
+    pub(crate) fn awaits_proof(&self) -> bool {
+        self.ownership_proof.is_some()
+    }
+
     /// Stops holding the announcements if such a write has committed.
     pub(crate) fn check_proof(&mut self, has_committed_since: impl FnOnce(TransactionId) -> bool) {
         self.ownership_proof.take_if(|write| has_committed_since(*write));

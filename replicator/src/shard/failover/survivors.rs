@@ -59,6 +59,11 @@ impl EarlierWrites {
         self.complete.contains_key(&id)
     }
 
+    /// Whether the next check of a namespace depends on the time.
+    pub(crate) fn awaits_announcement(&self, id: NamespaceId) -> bool {
+        self.missing_since.contains_key(&id)
+    }
+
     /// Schedules the check of a namespace that has just failed over.
     pub(crate) fn schedule(&mut self, now: Timestamp, namespace: &Namespace, timers: &mut Timers) {
         if 2 < namespace.clusters.len() {

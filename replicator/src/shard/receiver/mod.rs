@@ -3,6 +3,7 @@
 mod acknowledged;
 mod frontiers;
 mod losses;
+mod missed;
 mod receiving;
 mod resyncing;
 mod temporal;
@@ -15,17 +16,26 @@ pub(super) use self::{
     unknown_namespaces::UNKNOWN_NAMESPACE_TIMEOUT,
 };
 
-use alloc::{collections::BTreeMap, vec::Vec};
+use alloc::{
+    collections::{BTreeMap, BTreeSet},
+    vec::Vec,
+};
 
 use proto::meridian::persistence::v1::ShardRecord;
 
-use self::{acknowledged::AckedWatermarks, losses::PeerLosses, unknown_namespaces::UnknownNamespaces};
+use self::{acknowledged::AckedWatermarks, losses::PeerLosses, missed::Missed, unknown_namespaces::UnknownNamespaces};
 use crate::{
     ids::{NamespaceId, TaskId},
     io::StreamKey,
-    shard::work::{InboundOrigin, InboundTask},
+    shard::{
+        metadata::Metadata,
+        work::{InboundOrigin, InboundTask},
+    },
     stability::Backup,
-    stream::{Target, resync::Resyncs},
+    stream::{
+        Target,
+        resync::{Resyncs, parse_id},
+    },
     tables::TablePool,
     time::Timestamp,
     version::Topology,
@@ -50,6 +60,18 @@ pub(crate) struct Receiver {
     losses: PeerLosses,
     /// Peers' tasks of namespaces that are not known here yet.
     unknown: UnknownNamespaces,
+    /// The namespaces that are not known here yet, and of which tasks may have been lost.
+    missed: Missed,
+    /// Those of them that the stored record has.
+    stored_missed: Missed,
+}
+
+/// The losses that a write of the shard record stores. The lost tasks are acknowledged only once the record is durable.
+#[derive(Debug)]
+pub(crate) struct RecordedGaps {
+    /// The watermarks of peers that have announced a gap.
+    watermarks: Vec<(StreamKey, TaskId)>,
+    missed: Missed,
 }
 
 impl Receiver {
@@ -134,11 +156,35 @@ impl Receiver {
         self.acknowledged.restore(now, record);
         self.frontiers.restore(record);
         self.losses.restore(record);
+        self.stored_missed = Missed::from_stored(record.missed.as_ref());
+        self.missed.merge(&self.stored_missed);
+    }
+
+    /// Adds the resyncs that another host has found necessary while it owned the shard. That host has acknowledged the gaps, so no
+    /// peer announces them again.
+    pub(in crate::shard) fn inherit_resyncs(&mut self, record: &ShardRecord, meta: &Metadata) {
+        self.stored_missed = Missed::from_stored(record.missed.as_ref());
+        self.missed.merge(&self.stored_missed);
+        let listed = BTreeSet::from_iter(record.seeded.iter().filter_map(parse_id));
+        for &id in meta.namespaces.keys() {
+            if self.missed.take(id) && meta.is_initial_member(id) && !listed.contains(&id) {
+                self.resyncs.forget(id);
+            }
+        }
+        self.resyncs.restore_pending(record);
+    }
+
+    /// Records that any namespace may lack tasks, because the shard record is unreadable.
+    pub(crate) fn assume_all_missed(&mut self) {
+        self.missed = Missed::All;
     }
 
     /// Saves the state to the shard record.
-    pub(crate) fn save(&self, record: &mut ShardRecord) {
-        self.resyncs.store(record);
+    pub(in crate::shard) fn save(&self, record: &mut ShardRecord, meta: &Metadata) {
+        let is_implied = |id| meta.is_initial_member(id) && !self.missed.contains(id);
+        self.resyncs.store(record, is_implied);
+        let incomplete = meta.namespaces.keys().copied().filter(|id| !self.resyncs.has_completed(*id));
+        record.missed = self.missed.to_stored(incomplete.filter(|id| is_implied(*id)));
         self.acknowledged.save(record);
         self.frontiers.save(record);
         self.losses.save(record);
@@ -150,13 +196,14 @@ impl Receiver {
     }
 
     /// Takes the gap watermarks, which take effect once the record that is about to be written is durable.
-    pub(crate) fn take_gaps(&mut self) -> Vec<(StreamKey, TaskId)> {
-        core::mem::take(&mut self.gaps)
+    pub(crate) fn take_gaps(&mut self) -> RecordedGaps {
+        RecordedGaps { watermarks: core::mem::take(&mut self.gaps), missed: self.missed.clone() }
     }
 
     /// Applies the gap watermarks once that record is durable.
-    pub(crate) fn on_gaps_stored(&mut self, gaps: Vec<(StreamKey, TaskId)>) {
-        for (key, high) in gaps {
+    pub(crate) fn on_gaps_stored(&mut self, gaps: RecordedGaps) {
+        self.stored_missed = gaps.missed;
+        for (key, high) in gaps.watermarks {
             if let Some(target) = self.targets.get_mut(&key) {
                 target.on_watermark(high);
             }
@@ -164,8 +211,8 @@ impl Receiver {
     }
 
     /// Puts the gap watermarks back for the next record after a failed write.
-    pub(crate) fn requeue_gaps(&mut self, gaps: Vec<(StreamKey, TaskId)>) {
-        self.gaps.extend(gaps);
+    pub(crate) fn requeue_gaps(&mut self, gaps: RecordedGaps) {
+        self.gaps.extend(gaps.watermarks);
     }
 
     /// Drops the streams of clusters that were removed.

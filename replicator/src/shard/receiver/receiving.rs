@@ -143,7 +143,9 @@ impl Receiver {
             incoming.clear_digests();
         }
         let inbound = |incoming, origin| Box::new(InboundTask { stream: key, incoming, origin });
-        let preceding = incoming.preceding.take().filter(|_| meta.namespaces.contains_key(&namespace));
+        // A task of Temporal is quarantined if its namespace stays unknown, and is parsed again then.
+        let may_wait = meta.namespaces.contains_key(&namespace) || !meta.topology.is_temporal(key.cluster);
+        let preceding = incoming.preceding.take().filter(|_| may_wait);
         Received::Task(
             preceding.map(|it| inbound(*it, InboundOrigin::Piggybacked)),
             inbound(incoming, InboundOrigin::Streamed(Box::new(task))),
@@ -314,17 +316,28 @@ impl Receiver {
         timers.set_if_unset(Timer::UnknownNamespaces, now + UNKNOWN_NAMESPACE_TIMEOUT);
     }
 
-    /// Takes an unknown namespace's tasks if there are too many or they have waited for too long.
-    pub(in crate::shard) fn take_expired(
+    /// Whether an unknown namespace has too many waiting tasks, or they have waited for too long.
+    pub(in crate::shard) fn is_expired(&self, now: Timestamp, namespace: NamespaceId) -> bool {
+        let is_expected = self.resyncs.is_started(namespace) || self.resyncs.is_resyncing(namespace);
+        !is_expected && self.unknown.is_over_limit(now, namespace)
+    }
+
+    /// Whether tasks of an unknown namespace were lost, or are about to be dropped.
+    pub(in crate::shard) fn has_missed(&self, namespace: NamespaceId) -> bool {
+        self.missed.contains(namespace)
+    }
+
+    /// Takes those tasks. `None`: the shard record must be written first, so that no restart forgets their loss.
+    pub(in crate::shard) fn drop_expired(
         &mut self,
-        now: Timestamp,
         namespace: NamespaceId,
         storage: &mut Storage,
     ) -> Option<Vec<InboundTask>> {
-        if self.resyncs.is_started(namespace) || self.resyncs.is_resyncing(namespace) {
+        if !self.stored_missed.contains(namespace) {
+            self.missed.insert(namespace);
             return None;
         }
-        let DroppedTasks { tasks, is_first_drop } = self.unknown.drop_if_over_limit(now, namespace)?;
+        let DroppedTasks { tasks, is_first_drop } = self.unknown.drop_tasks(namespace)?;
         if let Some(last) = tasks.last().filter(|_| is_first_drop) {
             storage.report(Report::UnknownNamespace { namespace, from: last.stream.cluster });
         }

@@ -3,7 +3,9 @@
 
 use alloc::{collections::BTreeSet, vec::Vec};
 
-use super::Receiver;
+use proto::meridian::replication::v1::NamespaceIds;
+
+use super::{Receiver, missed::Missed};
 use crate::{
     ids::{ClusterId, NamespaceId, StoreIncarnation, TaskId},
     io::{Report, StreamKey, StreamRole},
@@ -13,12 +15,30 @@ use crate::{
         storage::Storage,
         timers::{Timer, Timers},
     },
-    stream::{resync::ResyncProgress, target::Target},
+    stream::{
+        resync::{ResyncProgress, parse_id},
+        target::Target,
+    },
     time::Timestamp,
     workflow::transaction::task_ids::TaskIds,
 };
 
 impl Receiver {
+    /// Handles a namespace that has become known. If this store `is_initial_member`, it lacks only the tasks that it has missed.
+    pub(in crate::shard) fn adopt(&mut self, id: NamespaceId, is_initial_member: bool) {
+        let has_missed_tasks = self.missed.take(id);
+        if is_initial_member && !has_missed_tasks {
+            self.resyncs.complete_without_sources(id);
+        }
+    }
+
+    /// Remembers which of the namespaces in a gap are not known here. An earlier release does not list them.
+    pub(in crate::shard) fn record_unknown_in_gap(&mut self, listed: Option<&NamespaceIds>, meta: &Metadata) {
+        let Some(listed) = listed else { return self.missed = Missed::All };
+        let unknown = listed.ids.iter().filter_map(parse_id).filter(|id| !meta.namespaces.contains_key(id));
+        unknown.for_each(|id| self.missed.insert(id));
+    }
+
     /// Starts the first resync of those of these namespaces that need one, and has unsent requests sent.
     pub(in crate::shard) fn start_resyncs(
         &mut self,
@@ -90,6 +110,9 @@ impl Receiver {
             && meta.namespaces.get(&id).is_some_and(|namespace| !namespace.is_on(me));
         if knows_it_left || self.resyncs.pending_streams(id).any(|stream| stream == key) {
             return;
+        }
+        if !meta.namespaces.contains_key(&id) {
+            self.missed.insert(id);
         }
         self.resyncs.start_for_gap(key, id);
         timers.set(Timer::Record, now);

@@ -2,9 +2,9 @@
 //!
 //! Usually the namespace record is about to arrive, and the tasks wait for it in memory. If there are too many, or the
 //! record takes too long, they are dropped: they must neither exhaust memory nor block the stream. That loses nothing,
-//! because a shard requests a resync of any namespace that it has never had (`resyncing.rs`). If it has had the
-//! namespace before, the shard has just started and will soon receive its namespaces. In that case the tasks wait,
-//! bounded by the stream's window.
+//! because the shard first stores that the namespace needs a resync (`missed.rs`). If the shard record has a resync of the
+//! namespace, the shard has just started and will soon receive its namespaces. In that case the tasks wait, bounded by the
+//! stream's window.
 
 use alloc::{collections::BTreeMap, vec::Vec};
 use core::time::Duration;
@@ -43,11 +43,16 @@ impl UnknownNamespaces {
         self.0.values().any(|waiting| !waiting.tasks.is_empty())
     }
 
-    /// Drops the namespace's tasks if there are too many or they have waited for too long.
-    pub(super) fn drop_if_over_limit(&mut self, now: Timestamp, namespace: NamespaceId) -> Option<DroppedTasks> {
-        let waiting = self.0.get_mut(&namespace)?;
-        let is_over_limit = waiting.tasks.len() > MAX_WAITING_TASKS || now >= waiting.since + UNKNOWN_NAMESPACE_TIMEOUT;
-        (is_over_limit && !waiting.tasks.is_empty()).then(|| DroppedTasks {
+    /// Whether too many of the namespace's tasks wait, or they have waited for too long.
+    pub(super) fn is_over_limit(&self, now: Timestamp, namespace: NamespaceId) -> bool {
+        self.0.get(&namespace).filter(|waiting| !waiting.tasks.is_empty()).is_some_and(|waiting| {
+            waiting.tasks.len() > MAX_WAITING_TASKS || now >= waiting.since + UNKNOWN_NAMESPACE_TIMEOUT
+        })
+    }
+
+    /// Drops the namespace's tasks.
+    pub(super) fn drop_tasks(&mut self, namespace: NamespaceId) -> Option<DroppedTasks> {
+        self.0.get_mut(&namespace).map(|waiting| DroppedTasks {
             tasks: core::mem::take(&mut waiting.tasks),
             is_first_drop: !core::mem::replace(&mut waiting.has_dropped, true),
         })

@@ -91,8 +91,8 @@ impl Memberships {
         self.known.keys().map(|key| (key, self.absent.get(&key).copied().unwrap_or(Membership::Member)))
     }
 
-    /// Saves the memberships to the shard record.
-    pub(super) fn save(&self, record: &mut ShardRecord) {
+    /// Saves the memberships to the shard record. A member needs no row if that `is_implied` by the namespace's record.
+    pub(super) fn save(&self, record: &mut ShardRecord, is_implied: impl Fn(NamespaceId, ClusterId) -> bool) {
         let write = |((namespace, cluster), membership): ((NamespaceId, ClusterId), Membership)| stored::Membership {
             namespace: Bytes::copy_from_slice(namespace.as_bytes()),
             cluster_id: cluster.0,
@@ -100,7 +100,10 @@ impl Memberships {
             heard: membership.absence().map_or(0, |absence| absence.acked.0),
             has_asked: matches!(membership, Membership::Resyncing(_)),
         };
-        record.memberships = self.all().map(write).collect();
+        let needs_row = |((id, cluster), membership): &((NamespaceId, ClusterId), Membership)| {
+            *membership != Membership::Member || !is_implied(*id, *cluster)
+        };
+        record.memberships = self.all().filter(needs_row).map(write).collect();
         record.has_memberships = true;
     }
 

@@ -27,6 +27,7 @@ use crate::{
     ids::{ClusterId, NamespaceId, ShardId, TaskId},
     io::{BacklogTask, Frame, Output, StreamKey, StreamRole},
     placement::VersionMap,
+    shard::metadata::Metadata,
     stream::{BacklogLimit, ReplicationQueue, Source},
     tables::TablePool,
     time::Timestamp,
@@ -177,7 +178,7 @@ impl Sender {
     }
 
     /// Saves the state to the shard record.
-    pub(crate) fn save(&mut self, record: &mut ShardRecord, is_recovering: bool) {
+    pub(in crate::shard) fn save(&mut self, record: &mut ShardRecord, is_recovering: bool, meta: &Metadata) {
         record.readers = self.sources.values().map(shard_record_reader).collect();
         for (source, reader) in self.sources.values_mut().zip(&mut record.readers) {
             // A recovery must not take the peer's lack of a run for its removal, even after a restart.
@@ -185,7 +186,9 @@ impl Sender {
             source.is_recorded_as_closed = reader.left != 0;
         }
         self.queue.store(record);
-        self.memberships.save(record);
+        self.memberships.save(record, |id, cluster| {
+            meta.is_initial_member(id) && meta.namespaces[&id].initial_members.has_cluster(cluster)
+        });
         self.source_features.save(record);
     }
 

@@ -9,6 +9,7 @@ use super::{
 use crate::{
     ids::{ClusterId, NamespaceId, TaskId},
     io::StreamKey,
+    namespace::Namespace,
     shard::{
         metadata::Metadata,
         storage::Storage,
@@ -28,6 +29,16 @@ pub(crate) enum MembershipChange {
 }
 
 impl Sender {
+    /// Takes the other initial members of a namespace for members, unless the shard record says that they have left.
+    pub(in crate::shard) fn adopt(&mut self, namespace: &Namespace, topology: &Topology) {
+        for cluster in namespace.initial_members.clusters() {
+            let is_peer = cluster != topology.current_id() && !topology.retired().contains(&cluster);
+            if is_peer && self.memberships.get((namespace.id, cluster)).is_none() {
+                self.memberships.set((namespace.id, cluster), Membership::Member);
+            }
+        }
+    }
+
     /// Records which other clusters are members of the namespace, and which have left it. Returns the changes.
     pub(in crate::shard) fn record_members(
         &mut self,

@@ -127,13 +127,16 @@ impl Sender {
     }
 
     /// Announces a gap, because tasks that the peer lacks were deleted. The stream continues with new writes.
-    fn send_gap(&mut self, key: StreamKey, end: TaskId, storage: &mut Storage) {
+    fn send_gap(&mut self, key: StreamKey, end: TaskId, meta: &Metadata, storage: &mut Storage) {
         let Some(source) = self.sources.get_mut(&key) else { return };
         let is_new = source.acked == TaskId(0);
         source.skip_gap(TaskId(end.0 - 1));
+        let shared = meta.namespaces.values().filter(|it| it.initial_members.has_cluster(key.cluster));
+        let ids = shared.map(|it| bytes::Bytes::copy_from_slice(it.id.as_bytes())).collect();
+        let gap_namespaces = Some(proto::meridian::replication::v1::NamespaceIds { ids });
         let messages = wire::WorkflowReplicationMessages {
             exclusive_high_watermark: end.0,
-            meridian: Some(StreamExtension { gap: true, ..StreamExtension::default() }),
+            meridian: Some(StreamExtension { gap: true, gap_namespaces, ..StreamExtension::default() }),
             ..wire::WorkflowReplicationMessages::default()
         };
         storage.emit(Output::Frame(key, Box::new(Frame::Tasks(messages))));
@@ -389,7 +392,7 @@ impl Sender {
                 if end <= floor {
                     return false;
                 }
-                self.send_gap(key, end, storage);
+                self.send_gap(key, end, meta, storage);
                 continue;
             }
             self.fill_lanes(now, key, end, meta, storage, timers);

@@ -13,6 +13,7 @@ mod failovers;
 mod features;
 mod frames;
 mod handovers;
+mod initial_members;
 mod limits;
 mod long_outages;
 mod lost_tasks;

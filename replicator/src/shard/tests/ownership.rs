@@ -4,7 +4,7 @@
 use std::vec;
 
 use super::{
-    resync::{cut, exchange, reconnect, streaming_world},
+    resync::{cut, exchange, reconnect, set_backlog_limit, streaming_world},
     world::{A, B, World, signal_call, topology, workflow},
 };
 use crate::{
@@ -28,6 +28,28 @@ fn a_reacquired_shard_applies_no_task_of_a_closed_stream() {
     world.run_outputs(B);
     world.tick(1_000);
     assert_eq!(world.signals(B, run), "");
+    reconnect(&mut world, A);
+    exchange(&mut world);
+    assert_eq!(world.signals(B, run), "one");
+}
+
+/// The same holds for the events that were fetched for such a task.
+#[test]
+fn a_reacquired_shard_applies_nothing_that_was_fetched_for_a_closed_stream() {
+    let mut world = streaming_world(2);
+    let run = world.start(A, 0);
+    world.flush();
+    world.frames.clear();
+    world.clusters[B].store.writes_left = Some(0);
+    world.signal(A, "one");
+    exchange(&mut world);
+    assert!(!world.fetches.is_empty(), "`b` has fetched the start");
+    cut(&mut world, A);
+    world.clusters[B].store.writes_left = None;
+    world.clusters[B].shard.reacquire(world.now);
+    world.run_outputs(B);
+    world.tick(1_000);
+    assert!(!world.has(B, run));
     reconnect(&mut world, A);
     exchange(&mut world);
     assert_eq!(world.signals(B, run), "one");
@@ -73,7 +95,7 @@ fn a_shard_that_is_being_acquired_can_be_released() {
 /// receive the task, but still detects the change of ownership.
 #[test]
 fn an_idle_shard_detects_that_another_host_owned_it() {
-    for trigger in ["by itself", "told"] {
+    for trigger in ["a read of the range", "told"] {
         let mut world = World::new(1);
         let run = world.start(A, 0);
         let task = world.poll(A);
@@ -93,12 +115,47 @@ fn an_idle_shard_detects_that_another_host_owned_it() {
                 world.clusters[A].shard.reacquire(now);
                 world.run_outputs(A);
             }
-            _ => world.tick(6_000),
+            _ => {
+                world.tick(6_000);
+                assert_eq!(world.clusters[A].dispatches, [], "an idle shard writes nothing");
+                let (now, stored) = (world.now, world.clusters[A].store.range());
+                world.clusters[A].shard.handle_stored_range(now, stored);
+                world.run_outputs(A);
+            }
         }
         assert_eq!(world.clusters[A].dispatches.len(), 1, "{trigger}: the task that the signal wants");
         world.signal(A, "second");
         assert_eq!(world.signals(A, run), "first second");
     }
+}
+
+/// The other host may have acknowledged the gap, and `a` then does not announce it again.
+#[test]
+fn a_reacquired_shard_continues_the_resync_that_another_host_has_begun() {
+    let mut world = streaming_world(2);
+    set_backlog_limit(&mut world, 2);
+    cut(&mut world, B);
+    let run = world.start(A, 0);
+    (0..10).for_each(|_| world.write_another(A));
+    world.tick(10_000);
+
+    let first_host = std::mem::replace(&mut world.clusters[B].shard, Shard::new(ShardId(1), topology(B, 2), 7));
+    world.open(B);
+    reconnect(&mut world, B);
+    while world.clusters[B].shard.pending_resyncs().count() == 0 {
+        assert!(world.deliver_frame(), "`a` announces a gap");
+    }
+    world.tick(20);
+    cut(&mut world, B);
+
+    world.clusters[B].shard = first_host;
+    world.clusters[B].shard.reacquire(world.now);
+    world.run_outputs(B);
+    assert_eq!(world.clusters[B].shard.pending_resyncs().count(), 1);
+    reconnect(&mut world, B);
+    exchange(&mut world);
+    assert!(world.has(B, run));
+    world.assert_converged();
 }
 
 /// A namespace is being handed over, and the target cluster has everything that this host knows of. But another host

@@ -49,6 +49,15 @@ struct Node {
 }
 
 impl Store {
+    pub(super) fn range(&self) -> Option<RangeId> {
+        Some(RangeId(self.range))
+    }
+
+    /// The stored record of the shard.
+    pub(super) fn shard_record(&self) -> proto::meridian::persistence::v1::ShardRecord {
+        prost::Message::decode(self.record.clone()).expect("it is readable")
+    }
+
     /// The store incarnation.
     pub(super) fn store_incarnation(&self) -> StoreIncarnation {
         StoreIncarnation::from_number(1 + self.restored)

@@ -29,7 +29,7 @@ pub(crate) use self::{
 };
 use crate::{
     ids::{NamespaceId, WorkflowKey},
-    shard::work::Work,
+    shard::work::InboundTask,
     time::Timestamp,
 };
 
@@ -189,11 +189,11 @@ impl Workflows {
         rest.iter().for_each(|key| self.update_size(key));
     }
 
-    /// Drops the parked work that `keep` rejects.
-    pub(super) fn retain_parked(&mut self, mut keep: impl FnMut(&Work) -> bool) {
+    /// Drops the parked tasks of peers that `abandon` selects.
+    pub(super) fn abandon_inbound_tasks(&mut self, mut abandon: impl FnMut(&InboundTask) -> bool) {
         for key in self.with_parked_work() {
             let slot = self.slots.get_mut(&key).expect("it has parked work");
-            slot.parked.retain(&mut keep);
+            slot.abandon_inbound_tasks(&mut abandon);
             if slot.is_idle() { self.remove(&key) } else { self.update_size(&key) }
         }
     }
@@ -233,7 +233,7 @@ mod tests {
         let mut slots = cache_with(4);
         slots.touch(&key(1)).phase = Phase::Committing(crate::io::TransactionId(7));
         let run = crate::ids::RunKey { workflow: key(0), run: crate::ids::RunId::from_bytes([0; 16]) };
-        slots.touch(&key(0)).parked.push_back(Work::FlushBuffer(run));
+        slots.touch(&key(0)).parked.push_back(crate::shard::work::Work::FlushBuffer(run));
         slots.touch(&key(2));
         slots.touch(&key(3));
         slots.set_limit(0);

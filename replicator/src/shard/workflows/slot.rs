@@ -170,6 +170,24 @@ impl Slot {
         }
     }
 
+    /// Drops the parked tasks that `abandon` selects, with the events that were fetched for them. No stream tracks those events, so
+    /// a restored sender's resync would not wait for them, and only this cluster would ever have them.
+    pub(super) fn abandon_inbound_tasks(&mut self, mut abandon: impl FnMut(&InboundTask) -> bool) {
+        let mut runs = BTreeSet::new();
+        self.parked.retain(|work| {
+            let Work::Incoming(inbound) = work else { return true };
+            let is_abandoned = abandon(inbound);
+            runs.extend(is_abandoned.then_some(inbound.incoming.run.run));
+            !is_abandoned
+        });
+        if !runs.is_empty() {
+            self.forget_unapplied_fetches();
+        }
+        let is_orphaned =
+            |inbound: &InboundTask| matches!(inbound.origin, InboundOrigin::Fetched(run) if runs.contains(&run));
+        self.parked.retain(|work| !matches!(work, Work::Incoming(inbound) if is_orphaned(inbound)));
+    }
+
     /// Parks work behind all other.
     pub(crate) fn park(&mut self, work: Work) {
         self.parked.push_back(work);

@@ -532,6 +532,7 @@ fn announced() -> AnnouncedFeatures {
 /// A namespace in clusters `a` and `b`, active in `a`.
 pub(super) fn namespace() -> Namespace {
     Namespace {
+        initial_members: Default::default(),
         resumed_in: None,
         version_floor: Default::default(),
         min_next_version: Default::default(),

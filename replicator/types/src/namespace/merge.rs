@@ -25,7 +25,7 @@ use prost::Message;
 use proto::temporal::server::api::{enums::v1::NamespaceOperation, replication::v1::NamespaceTaskAttributes};
 
 use super::{
-    Namespace, NamespaceState, ReplicationState, Stamps,
+    InitialMembers, Namespace, NamespaceState, ReplicationState, Stamps,
     federation::distinct,
     recovery,
     refusal::{Refusal, invalid},
@@ -223,6 +223,9 @@ fn parse(task: &NamespaceTaskAttributes) -> Result<Namespace, Refusal> {
         is_global: true,
         placement,
         clusters,
+        initial_members: (task.meridian.as_ref())
+            .map(|ours| InitialMembers::from_wire(&ours.initial_members))
+            .unwrap_or_default(),
         replication_state: ReplicationState::Normal,
         config_version: task.config_version,
         stamps: Stamps::from_wire(task.meridian.as_ref(), task.config_version),

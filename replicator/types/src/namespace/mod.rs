@@ -5,6 +5,7 @@
 
 pub mod closed_runs;
 pub mod group;
+mod initial_members;
 mod snapshot;
 pub mod stamps;
 pub mod workers;
@@ -42,6 +43,7 @@ pub use federation::Federation;
 pub use group::GroupMembership;
 pub use handover::{AbandonReason, Handover, HandoverParams, Outcome, Step};
 pub use holds::{Hold, Holds};
+pub use initial_members::InitialMembers;
 pub use record::{Archival, ExtraConfig, Namespace, NamespaceState, Pause, ReplicationState};
 pub use refusal::Refusal;
 pub use snapshot::NamespaceSnapshot;

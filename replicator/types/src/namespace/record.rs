@@ -8,7 +8,7 @@ use proto::temporal::api::{
     namespace::v1::BadBinaryInfo,
 };
 
-use super::{ClosedRuns, Stamps};
+use super::{ClosedRuns, InitialMembers, Stamps};
 use crate::{
     defects::{Defect, planted},
     ids::{ClusterId, NamespaceId, StoreIncarnation, WorkflowId},
@@ -42,6 +42,8 @@ pub struct Namespace {
     pub placement: Placement,
     /// The configured clusters. Two concurrent changes can leave an active one out: see [`Self::members`].
     pub clusters: Vec<ClusterName>,
+    /// The clusters of the registration. A cluster keeps those of the first record that it gets, because its shard records rely on them.
+    pub initial_members: InitialMembers,
     /// Whether the active cluster accepts writes.
     pub replication_state: ReplicationState,
     /// Grows with each change of settings. Orders records whose stamps are absent or not comparable.
@@ -215,6 +217,7 @@ impl Namespace {
             is_global: false,
             placement: Placement::whole(cluster.clone(), FailoverVersion::EMPTY),
             clusters: alloc::vec![cluster],
+            initial_members: InitialMembers::default(),
             replication_state: ReplicationState::Normal,
             config_version: 0,
             stamps: Stamps::default(),

@@ -81,6 +81,7 @@ pub fn describe(namespace: &Namespace) -> GetNamespaceResponse {
             min_next_version: namespace.min_next_version.0,
             version_map: namespace.placement.to_wire(),
             split_version: namespace.split_version.0,
+            initial_members: namespace.initial_members.to_wire(),
             ..namespace.stamps.to_wire()
         }),
     }

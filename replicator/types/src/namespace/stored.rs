@@ -7,7 +7,7 @@ use prost::Message;
 use proto::{meridian::persistence::v1 as rows, temporal::api::enums::v1 as enums};
 
 use super::{
-    Namespace, NamespaceState, Pause, ReplicationState, Stamps,
+    InitialMembers, Namespace, NamespaceState, Pause, ReplicationState, Stamps,
     replication::{extra_config_to_wire, failover_history, parse_extra_config, parse_failover_history},
 };
 use crate::{
@@ -40,6 +40,7 @@ pub fn encode(namespace: &Namespace) -> Vec<u8> {
         failover_version: namespace.home().version.0,
         version_map: namespace.placement.to_wire(),
         split_version: namespace.split_version.0,
+        initial_members: namespace.initial_members.to_wire(),
         largest_version_step: namespace.largest_version_step,
         failover_history: failover_history(&namespace.failover_history),
         version_floor: namespace.version_floor.0,
@@ -102,6 +103,7 @@ pub fn decode(bytes: &[u8]) -> Result<Namespace, Corrupt> {
         placement: Placement::from_wire(&row.active_cluster, row.failover_version, &row.version_map)
             .ok_or(Corrupt("version map"))?,
         clusters: row.clusters.into_iter().map(ClusterName::from).collect(),
+        initial_members: InitialMembers::from_wire(&row.initial_members),
         replication_state: replication_state(row.replication_state, row.pause).ok_or(Corrupt("replication state"))?,
         config_version: row.config_version,
         stamps: Stamps::from_wire(row.stamps.as_ref(), row.config_version),

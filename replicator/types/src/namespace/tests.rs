@@ -106,6 +106,10 @@ pub(super) fn any_namespace() -> impl Strategy<Value = Namespace> {
             version_floor: crate::ids::FailoverVersion(i64::from(states.1 == 1)),
             min_next_version: Default::default(),
             resumed_at: None,
+            initial_members: (states.1 == 0)
+                .then(|| (ClusterId(2), crate::ids::StoreIncarnation::of_new_store(7)))
+                .into_iter()
+                .collect(),
             resumed_in: (states.1 == 1).then(|| crate::ids::StoreIncarnation::from_number(2)),
             next_sync_replica: (states.1 == 1).then(|| "c".into()),
             sync_replica: (states.1 == 1).then(|| "b".into()),

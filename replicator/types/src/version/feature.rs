@@ -52,11 +52,13 @@ pub enum Feature {
     SoftDeletion = 19,
     /// Batch jobs that reset workflows to a time.
     Rewind = 20,
+    /// Namespaces that need no resync in the clusters with which they were registered.
+    InitialMembers = 21,
 }
 
 impl Feature {
     /// The features that this release supports.
-    pub const ALL: [Self; 20] = [
+    pub const ALL: [Self; 21] = [
         Self::OtherWorkflows,
         Self::Updates,
         Self::ActivityControl,
@@ -77,6 +79,7 @@ impl Feature {
         Self::PlannedChanges,
         Self::SoftDeletion,
         Self::Rewind,
+        Self::InitialMembers,
     ];
 
     /// The features of Temporal, which announces none.
@@ -127,6 +130,7 @@ impl fmt::Display for Feature {
             Self::PlannedChanges => "planned changes in the quorum's log",
             Self::SoftDeletion => "soft deletions and holds",
             Self::Rewind => "rewinds",
+            Self::InitialMembers => "new namespaces without a resync",
         })
     }
 }

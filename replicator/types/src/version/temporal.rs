@@ -39,7 +39,8 @@ impl TemporalServer {
             | Feature::Shares
             | Feature::PlannedChanges
             | Feature::SoftDeletion
-            | Feature::Rewind => false,
+            | Feature::Rewind
+            | Feature::InitialMembers => false,
         }
     }
 

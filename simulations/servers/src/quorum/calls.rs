@@ -37,12 +37,12 @@ pub(super) struct Calls(pub(super) Vec<Channel>);
 pub(crate) type CallResult<T = ()> = Result<T, String>;
 
 impl Calls {
-    /// Registers the namespace in the first cluster only.
-    pub(super) async fn register(&self) -> CallResult {
+    /// Registers a namespace in the first `count` clusters.
+    pub(super) async fn register(&self, namespace: &str, count: usize) -> CallResult {
         let request = RegisterNamespaceRequest {
-            namespace: NAMESPACE.into(),
+            namespace: namespace.into(),
             workflow_execution_retention_period: Some(proto_duration(Duration::from_secs(86_400))),
-            clusters: clusters(1),
+            clusters: clusters(count),
             active_cluster_name: NAMES[0].into(),
             is_global_namespace: true,
             ..Default::default()
@@ -64,12 +64,17 @@ impl Calls {
 
     /// Adds all clusters to the namespace.
     pub(super) async fn share(&self) -> CallResult {
-        self.update(0, NamespaceReplicationConfig { clusters: clusters(self.0.len()), ..Default::default() }).await
+        self.update(NAMESPACE, 0, NamespaceReplicationConfig { clusters: clusters(self.0.len()), ..Default::default() })
+            .await
     }
 
-    pub(super) async fn force(&self, to: usize) -> CallResult {
-        self.update(to, NamespaceReplicationConfig { active_cluster_name: NAMES[to].into(), ..Default::default() })
-            .await
+    pub(super) async fn force(&self, namespace: &str, to: usize) -> CallResult {
+        self.update(
+            namespace,
+            to,
+            NamespaceReplicationConfig { active_cluster_name: NAMES[to].into(), ..Default::default() },
+        )
+        .await
     }
 
     pub(super) async fn force_ids(&self, ids: &IdSet, to: usize) -> CallResult {
@@ -117,6 +122,7 @@ impl Calls {
     /// Returns the notice that says what is not in force yet, if anything.
     pub(super) async fn set_policy(
         &self,
+        namespace: &str,
         plan: &Plan,
         durability: Durability,
         minimum_stay: Duration,
@@ -132,7 +138,7 @@ impl Calls {
             max_lag: plan.max_lag.map(proto_duration),
             ..Policy::default()
         };
-        let request = SetPolicyRequest { namespace: NAMESPACE.into(), policy: Some(policy), ..Default::default() };
+        let request = SetPolicyRequest { namespace: namespace.into(), policy: Some(policy), ..Default::default() };
         with_timeout(self.quorum(0).set_policy(request)).await.map(|response| response.notice)
     }
 
@@ -160,9 +166,9 @@ impl Calls {
         Ok(known)
     }
 
-    async fn update(&self, at: usize, config: NamespaceReplicationConfig) -> CallResult {
+    async fn update(&self, namespace: &str, at: usize, config: NamespaceReplicationConfig) -> CallResult {
         let request = UpdateNamespaceRequest {
-            namespace: NAMESPACE.into(),
+            namespace: namespace.into(),
             replication_config: Some(config),
             ..Default::default()
         };
@@ -180,7 +186,12 @@ impl Calls {
 
 /// Where each workflow ID is active, as the cluster behind a channel knows it.
 pub(crate) async fn placement(channel: Channel) -> CallResult<Placement> {
-    let request = GetPlacementRequest { namespace: NAMESPACE.into() };
+    placement_of(channel, NAMESPACE).await
+}
+
+/// The same for any namespace.
+pub(super) async fn placement_of(channel: Channel, namespace: &str) -> CallResult<Placement> {
+    let request = GetPlacementRequest { namespace: namespace.into() };
     let entries = with_timeout(ShareServiceClient::new(channel).get_placement(request)).await?.entries;
     Ok(Placement::from_wire(&entries[0].cluster, entries[0].version, &entries).expect("a well-formed placement"))
 }

@@ -1,4 +1,5 @@
-//! Worlds in which whole clusters and witnesses form a quorum, with one namespace in automatic mode.
+//! Worlds in which whole clusters and witnesses form a quorum, with a namespace in automatic mode. A few have many shards,
+//! and idle namespaces too.
 //!
 //! Members crash, stall and are partitioned, and so do single processes of a multi-host cluster. An operator restores clusters from backups of any age, removes and adds
 //! members, and fails the namespace or parts of it over. The operator never pauses automation or bypasses the quorum.
@@ -8,6 +9,8 @@ mod application;
 mod auditor;
 pub(crate) mod calls;
 mod faults;
+#[cfg(test)]
+mod idle_tests;
 mod parts;
 mod plan;
 #[cfg(test)]
@@ -24,7 +27,7 @@ use std::{
 };
 
 use config::Config;
-use futures_util::future::{join, join_all};
+use futures_util::future::{join, join_all, try_join_all};
 use proto::meridian::quorum::v1::{Durability, GetQuorumResponse, Kind};
 use quorum::Governed;
 use replicator::placement::{IdSet, Placement};
@@ -40,6 +43,7 @@ use self::{
     writers::Writers,
 };
 use crate::{
+    client::NAMESPACE,
     configuration,
     host::{Background, Clock, Host},
     ledger::Ledger,
@@ -188,7 +192,9 @@ impl World {
         for cluster in clusters.clone() {
             retry(STEP_TIMEOUT, async || calls.quorum_at(cluster).await).await?;
         }
-        retry(STEP_TIMEOUT, async || calls.register().await).await?;
+        if !plan.has_initial_members {
+            retry(STEP_TIMEOUT, async || calls.register(NAMESPACE, 1).await).await?;
+        }
         self.reached(Stage::Alone);
         for (here, there) in clusters.clone().flat_map(|here| clusters.clone().map(move |there| (here, there))) {
             if here != there {
@@ -196,7 +202,14 @@ impl World {
             }
         }
         self.reached(Stage::Joined);
-        retry(STEP_TIMEOUT, async || calls.share().await).await?;
+        if plan.has_initial_members {
+            retry(STEP_TIMEOUT, async || calls.register(NAMESPACE, plan.clusters).await).await?;
+        } else {
+            retry(STEP_TIMEOUT, async || calls.share().await).await?;
+        }
+        for namespace in self.idle_namespaces() {
+            retry(STEP_TIMEOUT, async || calls.register(&namespace, plan.clusters).await).await?;
+        }
         for cluster in clusters {
             retry(STEP_TIMEOUT, async || calls.active_cluster(cluster).await).await?;
         }
@@ -210,16 +223,23 @@ impl World {
             self.split().await?;
         }
         // Outages must be tolerated from the moment that the policy is said to be in force.
-        let set_policy = async || match calls.set_policy(plan, plan.durability, MINIMUM_STAY).await? {
+        let set_policy = async |name: &str| match calls.set_policy(name, plan, plan.durability, MINIMUM_STAY).await? {
             notice if notice.is_empty() || plan.outages.is_empty() => Ok(()),
             notice => Err(notice),
         };
-        retry(STEP_TIMEOUT, set_policy).await?;
+        for some in Vec::from_iter(self.idle_namespaces()).chunks(POLICIES_AT_ONCE) {
+            try_join_all(some.iter().map(|name| retry(STEP_TIMEOUT, async || set_policy(name).await))).await?;
+        }
+        retry(STEP_TIMEOUT, async || set_policy(NAMESPACE).await).await?;
         self.reached(Stage::Governed);
         if plan.split.is_some_and(|split| !split.precedes_policy) {
             self.split().await?;
         }
         Ok(())
+    }
+
+    fn idle_namespaces(&self) -> impl Iterator<Item = String> {
+        (0..self.plan.idle_namespaces).map(|number| format!("idle-{number}"))
     }
 
     async fn split(&self) -> CallResult {
@@ -270,22 +290,30 @@ impl World {
     async fn force(&self, ids: &IdSet, to: usize) -> CallResult {
         self.writers.auditor.waive();
         self.has_forced.store(true, Ordering::Relaxed);
-        if ids.is_all() { self.calls.force(to).await } else { self.calls.force_ids(ids, to).await }
+        if ids.is_all() { self.calls.force(NAMESPACE, to).await } else { self.calls.force_ids(ids, to).await }
     }
 
     /// If a restore has erased the only current copy, does what the quorum advises.
     async fn accept_loss(&self, quorum: &GetQuorumResponse) -> CallResult {
         let has_restored =
             self.plan.steps.iter().any(|(_, step)| matches!(step, Step::Restore(..) | Step::RollBack(..)));
-        let governed =
-            quorum.decisions.iter().flat_map(|it| &it.namespaces).filter_map(|it| Governed::try_from(it).ok());
-        let shares = Vec::from_iter(governed.flat_map(|it| it.shares.into_values()));
-        let erased = shares.iter().flat_map(|it| it.parts()).filter(|it| it.in_sync.is_empty() || !it.lost.is_empty());
-        let advised = NAMES.iter().position(|name| quorum.unprotected.iter().any(|it| it.force_target == *name));
-        let Some(to) = advised.filter(|_| has_restored) else { return Ok(()) };
-        for erased in Vec::from_iter(erased.filter(|it| it.cluster.as_str() != NAMES[to])) {
-            self.ledger.count("operator: accepted a loss");
-            self.force(&erased.ids, to).await?;
+        let all = quorum.decisions.iter().flat_map(|it| &it.namespaces).filter_map(|it| Governed::try_from(it).ok());
+        for governed in Vec::from_iter(all.filter(|_| has_restored)) {
+            let is_advised = |name: &&str| {
+                quorum.unprotected.iter().any(|it| it.namespace == governed.name && it.force_target == *name)
+            };
+            let Some(to) = NAMES.iter().position(is_advised) else { continue };
+            let parts = governed.shares.values().flat_map(|it| it.parts());
+            let erased = parts.filter(|it| it.in_sync.is_empty() || !it.lost.is_empty());
+            for erased in Vec::from_iter(erased.filter(|it| it.cluster.as_str() != NAMES[to])) {
+                self.ledger.count("operator: accepted a loss");
+                if governed.name == NAMESPACE {
+                    self.force(&erased.ids, to).await?;
+                } else {
+                    self.has_forced.store(true, Ordering::Relaxed);
+                    self.calls.force(&governed.name, to).await?;
+                }
+            }
         }
         Ok(())
     }
@@ -381,27 +409,40 @@ impl World {
                 let (first, second) = join(self.move_part(one), self.move_part(other)).await;
                 ("operator: raced two moves", first.or(second))
             }
-            Step::SetDurability(durability) => {
-                ("operator: policy set", self.calls.set_policy(&self.plan, durability, MINIMUM_STAY).await.map(drop))
-            }
+            Step::SetDurability(durability) => (
+                "operator: policy set",
+                self.calls.set_policy(NAMESPACE, &self.plan, durability, MINIMUM_STAY).await.map(drop),
+            ),
         };
         self.ledger.count(if result.is_ok() { what } else { "operator: refused" });
         self.ledger.note(format!("{what}: {result:?}"));
+    }
+
+    async fn check_placement(&self, Governed { name: namespace, placement: decided, .. }: &Governed) -> CallResult {
+        for (channel, name) in self.calls.0.iter().zip(NAMES) {
+            let known = calls::placement_of(channel.clone(), namespace).await.map_err(|it| format!("{name}: {it}"))?;
+            if known != *decided {
+                return Err(format!("{name} says {known:?} of {namespace}, and the quorum {decided:?}"));
+            }
+        }
+        Ok(())
     }
 
     /// Checks that the quorum is healthy and can decide, the clusters agree with it, and the active one accepts a
     /// write.
     async fn check_quiescent(&self) -> CallResult {
         self.accept_loss(&self.calls.healthy_quorum().await?).await?;
-        self.calls.set_policy(&self.plan, self.plan.durability, 2 * MINIMUM_STAY).await?;
+        self.calls.set_policy(NAMESPACE, &self.plan, self.plan.durability, 2 * MINIMUM_STAY).await?;
         let decisions = self.calls.healthy_quorum().await?.decisions.unwrap_or_default();
-        let governed = decisions.namespaces.first().ok_or("the quorum has no namespace")?;
-        let decided = Governed::try_from(governed).map_err(|malformed| malformed.to_string())?.placement;
-        for (cluster, name) in NAMES.iter().enumerate().take(self.plan.clusters) {
-            let known = self.calls.placement(cluster).await.map_err(|reason| format!("{name}: {reason}"))?;
-            if known != decided {
-                return Err(format!("{name} says {known:?}, and the quorum {decided:?}"));
-            }
+        let mut placements = BTreeMap::new();
+        for governed in &decisions.namespaces {
+            let governed = Governed::try_from(governed).map_err(|malformed| malformed.to_string())?;
+            self.check_placement(&governed).await?;
+            placements.insert(governed.name, governed.placement);
+        }
+        let decided = placements.remove(NAMESPACE).ok_or("the quorum lacks the namespace")?;
+        if placements.len() != self.plan.idle_namespaces {
+            return Err(format!("the quorum has {} of the idle namespaces", placements.len()));
         }
         for part in 0..self.plan.parts() {
             let active = active_cluster(&decided, part);
@@ -463,6 +504,7 @@ const OUTAGE: Duration = Duration::from_secs(20);
 const REBOOT: Duration = Duration::from_millis(1_500);
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 const BETWEEN_WRITES: Range = Range::millis(50, 450);
+const POLICIES_AT_ONCE: usize = 50;
 const MINIMUM_STAY: Duration = Duration::from_secs(10);
 
 /// Timeout for one step of the operator.

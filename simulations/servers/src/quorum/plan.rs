@@ -37,6 +37,10 @@ pub(super) struct Plan {
     /// How far each member's wall clock is ahead.
     pub(super) skews: [Duration; NAMES.len()],
     pub(super) shards: u32,
+    /// Further namespaces under the same policy. They are registered in all clusters, and have no workflows.
+    pub(super) idle_namespaces: usize,
+    /// Whether the namespace is registered in all clusters, and not in the first one before it has peers.
+    pub(super) has_initial_members: bool,
     /// The latency between members.
     pub(super) far: Range,
     pub(super) disk_profile: DiskProfile,
@@ -76,7 +80,7 @@ pub(super) struct Move {
 /// The stages of the operator's setup.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum Stage {
-    /// The namespace is in the first cluster, which has no peers.
+    /// The first cluster has no peers. It has the namespace, unless that is to have initial members.
     Alone,
     /// The clusters are connected.
     Joined,
@@ -137,7 +141,11 @@ pub(super) enum HostFault {
 
 impl Plan {
     pub(super) fn from_seed(seed: u64) -> Self {
-        let plan = Self::of_whole_namespace(seed);
+        let (mut plan, mut random) = (Self::of_whole_namespace(seed), Random::of(seed, "width of a quorum", 0));
+        plan.has_initial_members = random.chance(500_000);
+        if random.chance(30_000) {
+            (plan.shards, plan.idle_namespaces) = (64, 20);
+        }
         if SPLITS <= seed { plan.with_split(&mut Random::of(seed, "shares of a quorum", 0)) } else { plan }
     }
 
@@ -197,6 +205,8 @@ impl Plan {
             hosts: [1; CLUSTERS],
             must_stay: false,
             split: None,
+            idle_namespaces: 0,
+            has_initial_members: false,
             redirection: Redirection::Noop,
             allows_data_loss: false,
             max_lag: None,

@@ -3,12 +3,11 @@
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use replicator::io::{Frame, StreamKey};
-use tokio::sync::mpsc;
 
-use crate::{event::Event, stream_wire::FrameSink};
+use crate::{event::Event, inbox::Inbox, stream_wire::FrameSink};
 
 /// The channel on which a shard receives the events of its streams.
-pub(crate) type Events = mpsc::UnboundedSender<Event>;
+pub(crate) type Events = Inbox;
 
 /// A stream that its shard considers open until this is dropped.
 pub(super) struct OpenStream {

@@ -106,7 +106,9 @@ impl AdminService for Admin {
                 return Err(Status::not_found(format!("Cluster {name} is not found.")));
             };
             if name == *view.current() {
-                record.tags.extend([crate::peer_tags::own_features(&view.federation.topology)]);
+                let (topology, store) = (&view.federation.topology, self.metadata.namespaces().store_incarnation());
+                record.tags.extend([crate::peer_tags::own_features(topology)]);
+                record.tags.extend(crate::peer_tags::own_store(topology, store));
             }
             let about = self.about.clone();
             Ok(Response::new(DescribeClusterResponse {

@@ -26,7 +26,7 @@ pub(super) const NEXT: Release = Release {
         Format { number: 2, features: &[Feature::InSyncSets, Feature::CausalStability], backfills: &[] },
         Format {
             number: 3,
-            features: &[Feature::PlannedChanges, Feature::SoftDeletion, Feature::Rewind],
+            features: &[Feature::PlannedChanges, Feature::SoftDeletion, Feature::Rewind, Feature::InitialMembers],
             backfills: &[],
         },
         Format {

@@ -83,7 +83,7 @@ const THIS: Release = Release {
         },
         Format {
             number: 3,
-            features: &[Feature::PlannedChanges, Feature::SoftDeletion, Feature::Rewind],
+            features: &[Feature::PlannedChanges, Feature::SoftDeletion, Feature::Rewind, Feature::InitialMembers],
             backfills: &[],
         },
     ],
