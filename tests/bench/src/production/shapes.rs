@@ -39,13 +39,21 @@ pub(crate) async fn measure(options: &Options, misses: &mut Misses) -> anyhow::R
             let cost = load.median(&deployment, options.runs).await?;
             let mut row = json!({"shape": shape, "replication": replication, "per_workflow": cost});
             match (shape.processes, shape.shards, replication) {
-                (1, 8, Replication::Synchronous) => smallest = Some(cost.cpu_ms),
+                (1, 8, Replication::Synchronous) => {
+                    let percent = 100.0 * cost::cores_at_rest(&deployment).await?;
+                    row["percent_of_a_core_at_rest"] = json!(percent);
+                    smallest = Some((cost.cpu_ms, percent));
+                }
                 (3, 512, Replication::Synchronous) => {
-                    let (percent, ratio) =
-                        (100.0 * cost::cores_at_rest(&deployment).await?, smallest.map(|it| cost.cpu_ms / it));
+                    let percent = 100.0 * cost::cores_at_rest(&deployment).await?;
                     misses.at_most("the percentage of a core at rest", percent, 5.0);
-                    ratio.into_iter().for_each(|ratio| misses.at_most("the cost of 3x512 relative to 1x8", ratio, 1.7));
-                    (row["percent_of_a_core_at_rest"], row["relative_to_1x8"]) = (json!(percent), json!(ratio));
+                    row["percent_of_a_core_at_rest"] = json!(percent);
+                    if let Some((cpu_ms, at_rest)) = smallest {
+                        misses.at_most("the cost of 3x512 relative to 1x8", cost.cpu_ms / cpu_ms, 1.7);
+                        misses.at_most("the cost of 3x512 at rest relative to 1x8", percent / at_rest, 2.0);
+                        row["relative_to_1x8"] = json!(cost.cpu_ms / cpu_ms);
+                        row["at_rest_relative_to_1x8"] = json!(percent / at_rest);
+                    }
                 }
                 _ => {}
             }

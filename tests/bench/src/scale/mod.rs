@@ -3,6 +3,7 @@
 mod backlog;
 mod data;
 mod resync;
+mod takeover;
 mod width;
 
 use std::time::{Duration, Instant};
@@ -18,7 +19,7 @@ use crate::goals::Misses;
 #[derive(Debug, Args)]
 pub(crate) struct Options {
     /// The parts to run.
-    #[arg(long, value_delimiter = ',', default_value = "sqlite,postgres,resync,width")]
+    #[arg(long, value_delimiter = ',', default_value = "sqlite,postgres,resync,width,takeover")]
     parts: Vec<Part>,
     /// Waiting tasks, far timers and closed runs, each: the smaller size.
     #[arg(long, default_value_t = 100_000)]
@@ -29,7 +30,7 @@ pub(crate) struct Options {
     /// Shards of the wide clusters.
     #[arg(long, default_value_t = 4096)]
     shards: usize,
-    /// Namespaces of the wide clusters.
+    /// Namespaces of the wide clusters, and of the larger takeover.
     #[arg(long, default_value_t = 500)]
     namespaces: usize,
 }
@@ -44,6 +45,8 @@ enum Part {
     Resync,
     /// Two idle clusters with many shards and namespaces.
     Width,
+    /// The loss of a region that is active for one namespace, and for many.
+    Takeover,
 }
 
 /// Returns the figures, and whether they meet the goals.
@@ -56,6 +59,7 @@ pub(crate) async fn measure(options: &Options) -> anyhow::Result<(Value, anyhow:
             Part::Postgres => data::measure(sizes, data::Store::Postgres, &mut misses).await,
             Part::Resync => resync::measure(options.small, &mut misses).await,
             Part::Width => width::measure(options.shards, options.namespaces, &mut misses).await,
+            Part::Takeover => takeover::measure(options.namespaces, &mut misses).await,
         };
         let name = format!("{part:?}").to_lowercase();
         figures.insert(name.clone(), measured.context(name)?);

@@ -29,6 +29,11 @@ pub(super) async fn measure(shards: usize, namespaces: usize, misses: &mut Misse
     let acknowledged = began.elapsed().as_secs_f64();
     misses.at_most("the seconds to register the namespaces", acknowledged, 30.0);
     let mut registered = at_rest(&servers, began, "namespace-0", misses).await?;
+    misses.at_most(
+        "the seconds until they are at rest",
+        registered["at_rest_after_seconds"].as_f64().context("no time")?,
+        30.0,
+    );
     registered["acknowledged_after_seconds"] = json!(acknowledged);
     servers.iter_mut().for_each(Server::kill);
     let began = Instant::now();
@@ -63,6 +68,7 @@ async fn at_rest(servers: &[Server; 2], began: Instant, namespace: &str, misses:
     let moved = command(a, &format!("failover {namespace} --to b")).await?;
     let failover = began.elapsed().as_secs_f64();
     megabytes.iter().for_each(|megabytes| misses.at_most("the memory of a wide cluster", *megabytes, 400.0));
+    rest.iter().for_each(|usage| misses.at_most("its peak memory", usage.peak_bytes / 1e6, 400.0));
     percent.iter().for_each(|percent| misses.at_most("the percentage of a core at rest", *percent, 5.0));
     misses.at_most("the failover of a wide cluster", failover, 1.0);
     Ok(json!({
