@@ -13,7 +13,8 @@ use alloc::{
 
 use proto::{
     meridian::errand::v1::{
-        AskChild, Cancel, ChildClosed, CloseChild, Errand as ExternalRequest, Sender, Signal, StartChild, errand,
+        AskChild, Cancel, ChildClosed, CloseChild, CurrentChild, Errand as ExternalRequest, Sender, Signal, StartChild,
+        errand,
     },
     temporal::{
         api::{
@@ -41,7 +42,7 @@ use proto::{
 
 use super::{
     lost_children,
-    pending::{Child, ExternalKind, MAX_WAIT_FOR_TARGET, PendingExternal},
+    pending::{Child, ExternalKind, MAX_TIME_IN_FLIGHT, MAX_WAIT_FOR_TARGET, PendingExternal},
     revocation,
 };
 use crate::{
@@ -91,7 +92,7 @@ pub fn build_request(
             let may_move_alone = namespace_id != namespace.id || namespace.was_split_since(external.version);
             match current.is_some_and(|current| current.has_taken_over_child(state, event)) {
                 true => spare_child(child),
-                false => close_child(state, namespace, child, may_move_alone),
+                false => close_child(state, namespace, (event, child), may_move_alone),
             }
         }
         ExternalKind::Child(child @ Child { attributes, started: Some((_, run)), restart: None, .. }) => {
@@ -129,7 +130,7 @@ pub fn build_request(
                 && schedules::is_initiated_by_schedule(cancel.workflow_task_completed_event_id) =>
         {
             let to = cancel.workflow_execution.clone().unwrap_or_default();
-            (to, errand::What::CloseChild(CloseChild { asks: false, parent_close_time: None }))
+            (to, errand::What::CloseChild(CloseChild { asks: false, ..CloseChild::default() }))
         }
         ExternalKind::Cancel(cancel) => request_cancel(cancel, name, request_id),
         ExternalKind::NotifyParent(closed) if state.execution.start.attributes.parent_workflow_execution.is_none() => {
@@ -183,12 +184,23 @@ fn request_to(namespace: NamespaceId, to: &WorkflowExecution, message: ExternalR
 type TargetAndBody = (WorkflowExecution, errand::What);
 
 /// `may_move_alone`: the child may fail over without its parent, which then repeats the request.
-fn close_child(state: &MutableState, namespace: &Namespace, child: &Child, may_move_alone: bool) -> TargetAndBody {
+fn close_child(
+    state: &MutableState,
+    namespace: &Namespace,
+    (initiated, child): (EventId, &Child),
+    may_move_alone: bool,
+) -> TargetAndBody {
     let asks = child.attributes.parent_close_policy() == ParentClosePolicy::RequestCancel;
     let run = child.started.map_or_else(Default::default, |(_, run)| run.to_string());
     let has_failed_over = state.last_write_version() < namespace.assignment(&state.run.workflow.workflow).version;
     let close = state.execution.close().filter(|_| has_failed_over || may_move_alone);
-    let request = CloseChild { asks, parent_close_time: close.map(|close| close.time.into()) };
+    // A child that the closing batch itself initiated was never asked to start.
+    let close_during_start = state.execution.close().filter(|close| child.started.is_none() && initiated < close.batch);
+    let request = CloseChild {
+        asks,
+        parent_close_time: close.map(|close| close.time.into()),
+        start_in_flight_until: close_during_start.map(|close| (close.time + MAX_TIME_IN_FLIGHT).into()),
+    };
     (execution(&child.attributes.workflow_id, &run), errand::What::CloseChild(request))
 }
 
@@ -306,9 +318,21 @@ fn notify_parent(
         is_revocable: revocation::is_revocable(state, current.map(|it| it.run.run), namespace, closed),
         initiated_event_version: start.attributes.parent_initiated_event_version,
         is_superseded: current.is_some_and(|current| current.run != state.run && current.is_same_chain(state)),
+        current_child: current.and_then(|current| other_child_of_parent(state, current)),
     };
     let parent = start.attributes.parent_workflow_execution.clone().unwrap_or_default();
     (parent, errand::What::ChildClosed(closed))
+}
+
+/// Describes the current run, if it is another child of the run that started `child`.
+fn other_child_of_parent(child: &MutableState, current: &MutableState) -> Option<CurrentChild> {
+    let (own, other) = (&child.execution.start, &current.execution.start);
+    let has_same_parent = own.attributes.parent_workflow_execution == other.attributes.parent_workflow_execution;
+    (has_same_parent && own.first_run != other.first_run && current.is_visible()).then(|| CurrentChild {
+        first_run_id: other.first_run.to_string(),
+        initiated_event_id: other.attributes.parent_initiated_event_id,
+        initiated_event_version: other.attributes.parent_initiated_event_version,
+    })
 }
 
 /// The workflow that [`build_request`] addresses.

@@ -492,3 +492,7 @@ impl Item<EventId> for PendingExternal {
 /// that has just sent the sender's, on another stream. A peer without Meridian's protocol extension never says that it has
 /// sent everything.
 pub(in crate::workflow) const MAX_WAIT_FOR_TARGET: Duration = Duration::from_secs(120);
+
+/// How long after it was sent a request may still reach its target. A call to another process times out after 10 s, and the target
+/// then drops the request. The rest allows for clock skew.
+pub(super) const MAX_TIME_IN_FLIGHT: Duration = Duration::from_secs(20);

@@ -252,6 +252,9 @@ fn close_child(
         state.execution.is_running() && is_parent(state, from) && (is_same || is_twin || is_schedule(from))
     };
     if current_child(draft, from).is_none() && !draft.resolve(None).is_some_and(|run| is_child(&run)) {
+        if body.start_in_flight_until.is_some_and(|until| draft.now < Timestamp::from(until)) {
+            return Err(Failure::Unavailable("the request that starts the child may still arrive".into()));
+        }
         compensation::wait_for_writer(draft, message, from)?;
     }
     let Some(run) = draft.resolve(None).filter(is_child) else {
@@ -292,7 +295,11 @@ fn handle_recheck(
 ) -> Result<Handled, Failure> {
     // A rewind may have continued the child from any run of its chain, also after a result.
     let after_rewind = from.rewound_to.and_then(|_| current_child(draft, from));
-    let named = scheduled_run(draft, from).or(after_rewind).map_or_else(|| find::run(draft, request), Ok);
+    // Two clusters may each have started the child. The one that has kept the workflow id counts (`awaits_current_child`).
+    let other_start =
+        current_child(draft, from).filter(|run| Some(draft.runs[run].state.execution.start.first_run) != request.run);
+    let named =
+        scheduled_run(draft, from).or(after_rewind).or(other_start).map_or_else(|| find::run(draft, request), Ok);
     let has_open_twin = compensation::find_orphan(draft, from, &body.parent_history)
         .is_some_and(|twin| draft.runs[&twin].state.execution.is_running());
     match (named.and_then(|first| report_close(draft, request, from, first)), current_child(draft, from)) {
@@ -407,7 +414,7 @@ fn child_closed(
     let parent = &draft.runs[&run].state;
     let is_undone = closed.is_superseded && parent.rewound_to().is_some();
     let is_lost = is_same_namespace && is_from_losing_twin(parent, initiated, initiated_at, from, closed);
-    if closed.event.is_none() || is_undone || is_lost {
+    if closed.event.is_none() || is_undone || is_lost || awaits_current_child(parent, initiated, closed) {
         draft.runs.get_mut(&run).expect("the run is loaded").recheck_child(initiated);
         return Ok(Response::Done);
     }
@@ -438,6 +445,20 @@ fn is_from_losing_twin(
         && !branch.contains(initiated_at)
         && Some(FailoverVersion(from.version)) < branch.version_of(awaited)
         && started.map(|(_, run)| run) != RunId::parse(&closed.first_run_id).ok()
+}
+
+/// Whether the parent waits for the child that has replaced the sender. If the parent took the sender's close for its result, that
+/// child would run on without a parent.
+///
+/// For example, `a` and `b` each start the child of one event. The child in `a` closes, and the child in `b` keeps the workflow id.
+fn awaits_current_child(parent: &MutableState, awaited: EventId, closed: &ChildClosed) -> bool {
+    let Some(current) = &closed.current_child else { return false };
+    let started = parent.pending_externals.child(awaited).and_then(|child| child.started);
+    let has_recorded_its_start = started.is_some_and(|(_, run)| RunId::parse(&current.first_run_id).ok() == Some(run));
+    let version = parent.histories.current().versions.version_of(awaited);
+    let has_initiated_it = (awaited, version)
+        == (EventId(current.initiated_event_id), Some(FailoverVersion(current.initiated_event_version)));
+    has_recorded_its_start || has_initiated_it
 }
 
 fn record_child_close(
