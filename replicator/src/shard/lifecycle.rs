@@ -10,7 +10,7 @@ use proto::meridian::persistence::v1::ShardRecord;
 use super::{
     Shard,
     in_flight::InFlightWrite,
-    restore::{Restore, gaps_of},
+    restore::{Restore, gaps_of, narrow_gap},
     storage::ReadPurpose,
     timers::{LARGE_RECORD_NAMESPACES, RETRY_DELAY, Timer},
     work::Work,
@@ -22,7 +22,7 @@ use crate::{
     resharding,
     shard::sender::schedule_frontier,
     stability::{Barriers, PendingBarrier, StabilityTracker},
-    task::{Category, TaskKey},
+    task::{Category, HistoryTask, TaskKey},
     time::Timestamp,
 };
 
@@ -194,12 +194,32 @@ impl Shard {
                     None => self.load_queue(Category::TombstoneOverflow, None, 1),
                 }
             }
+            Category::Replication => self.on_backup_tasks_loaded(now, &tasks),
             _ => {
                 if !tasks.is_empty() {
                     self.tombstones.on_overflow_found(now);
                 }
-                self.become_ready(now, true);
+                match self.meta.gaps.last_start().filter(|_| !self.recoveries.is_empty()) {
+                    Some(id) => {
+                        let after = TaskKey { fire_time: Timestamp::ZERO, id }.previous();
+                        self.load_queue(Category::Replication, Some(after), PAGE_SIZE);
+                    }
+                    None => self.become_ready(now, true),
+                }
             }
+        }
+    }
+
+    /// Handles a page of the replication tasks that a backup has beyond those that its record knows. The restore has not skipped
+    /// their ids, so peers can prove that they have had the runs of these tasks.
+    fn on_backup_tasks_loaded(&mut self, now: Timestamp, tasks: &[HistoryTask]) {
+        let in_backup = tasks.iter().take_while(|task| narrow_gap(&mut self.meta.gaps, task.key.id)).count();
+        if in_backup > 0 {
+            self.timers.set(Timer::Record, now);
+        }
+        match tasks.last().filter(|_| in_backup >= PAGE_SIZE) {
+            Some(last) => self.load_queue(Category::Replication, Some(last.key), PAGE_SIZE),
+            None => self.become_ready(now, true),
         }
     }
 

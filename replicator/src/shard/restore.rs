@@ -71,7 +71,7 @@ pub(super) fn gaps_of(record: &ShardRecord, next_task: TaskId) -> Gaps {
     let last_known = TaskId(queued.chain(acknowledged).fold(record.floor, i64::max));
     let first_unknown = last_known.next().max(gaps.end());
     if is_across_restore(first_unknown, next_task) {
-        // The queue may have later tasks than the record knows. They narrow the gap when they are read.
+        // The queue may have later tasks than the record knows. They narrow the gap before the shard is ready.
         gaps.add(first_unknown..next_task);
     }
     gaps

@@ -121,12 +121,6 @@ impl Shard {
 
     /// Sends older tasks that were read from the store.
     pub(super) fn send_backlog(&mut self, now: Timestamp, key: StreamKey, id: LoadId, loaded: Loaded) {
-        let rows = if let Loaded::Backlog(rows) = &loaded { rows.as_slice() } else { &[] };
-        for row in rows {
-            if super::restore::narrow_gap(&mut self.meta.gaps, row.task.key.id) {
-                self.timers.set(Timer::Record, now);
-            }
-        }
         if self.sender.on_backlog_loaded(now, key, (id, loaded), &self.meta, &mut self.timers) {
             self.send_to_peer(now, key);
             self.check_handovers();

@@ -28,6 +28,12 @@ impl Gaps {
         self.0.iter().find(|gap| gap.contains(&task)).map(|gap| gap.start)
     }
 
+    /// The first id of the highest gap.
+    #[must_use]
+    pub fn last_start(&self) -> Option<TaskId> {
+        self.0.last().map(|gap| gap.start)
+    }
+
     /// The id after the highest gap; zero if there is none.
     #[must_use]
     pub fn end(&self) -> TaskId {
