@@ -25,13 +25,7 @@ use crate::{
 
 /// Adds a run that is new to this cluster, and decides whether it becomes current.
 pub fn create(draft: &mut Draft<'_>, id: RunId, run: Run) {
-    let change = if is_own_run_beaten_by_erased_run(draft, &run.state) {
-        RunUpdate::Updated { survives_deletion: false }
-    } else {
-        let has_successor = run.state.execution.close().is_some_and(|close| close.next_run.is_some());
-        RunUpdate::Created { has_successor }
-    };
-    let placement = policy::place(change, RunClock::from_state(&run.state), describe_current(draft, id));
+    let placement = place_as_new(draft, id, &run.state);
     assert_ne!(placement, Placement::StaysCurrent, "a new run is not the current one");
     let earlier = draft.runs.insert(id, Box::new(run));
     debug_assert!(earlier.is_none(), "run {id} is created twice");
@@ -51,10 +45,34 @@ pub fn on_branch_switched(draft: &mut Draft<'_>, id: RunId) {
     if *draft.current != Some(id) {
         run.state.local.has_late_branch = true;
     }
-    match place_updated(draft, id) {
+    let placement = if is_last_run_yet_to_arrive(draft) {
+        place_as_new(draft, id, &draft.runs[&id].state)
+    } else {
+        place_updated(draft, id)
+    };
+    match placement {
         Placement::StaysCurrent => undo_loss(draft, id),
         placement => carry_out(draft, id, placement),
     }
+}
+
+/// Whether the workflow lacks a current run although it has lost none to a removal. The order of two branches must not matter then:
+///
+/// 1. `b` receives run 1, which has continued as run 2. Run 1 does not become current, because run 2 is on its way.
+/// 2. A branch of run 1 arrives that wins, and that has no successor. Run 1 becomes current, as if this branch had arrived first.
+/// 3. Run 2 arrives, and loses to run 1.
+fn is_last_run_yet_to_arrive(draft: &Draft<'_>) -> bool {
+    draft.current.is_none() && draft.erased.highest_version.is_none() && draft.erased.deleted_clock.is_none()
+}
+
+fn place_as_new(draft: &Draft<'_>, id: RunId, state: &MutableState) -> Placement {
+    let change = if is_own_run_beaten_by_erased_run(draft, state) {
+        RunUpdate::Updated { survives_deletion: false }
+    } else {
+        let has_successor = state.execution.close().is_some_and(|close| close.next_run.is_some());
+        RunUpdate::Created { has_successor }
+    };
+    policy::place(change, RunClock::from_state(state), describe_current(draft, id))
 }
 
 fn place_updated(draft: &Draft<'_>, id: RunId) -> Placement {
