@@ -207,10 +207,12 @@ fn check_completion<'a>(
     let is_unpaused = is_running(after) && after.execution.options.pause.is_none();
     if is_unpaused && after.execution.versioning.is_none() {
         let asked = completion.sticky_attributes.as_ref().and_then(|it| it.worker_task_queue.as_ref());
+        // As in Temporal, a worker that has seen nothing but a discarded first task does not keep the run.
+        let has_completed_a_task = EventId::NONE < after.workflow_task.last_completed;
         same(
             "whether it has a sticky queue",
             after.local.sticky.is_some(),
-            asked.is_some_and(|queue| !queue.name.is_empty()),
+            has_completed_a_task && asked.is_some_and(|queue| !queue.name.is_empty()),
         )?;
     }
     if let Some(next) = exchange.current.filter(|current| current.run != after.run) {
@@ -271,8 +273,8 @@ fn is_discarded(claim: &TaskClaim, completion: &RespondWorkflowTaskCompletedRequ
         && completion.commands.is_empty()
         && !completion.force_create_new_workflow_task
         && messages.all(|it| it.body.as_ref().is_some_and(|body| body.type_url.ends_with("Rejection")))
-        && 0 < completed
-        && claim.scheduled.0 - completed - 1 <= if can_forget { 10 } else { 0 }
+        && (0 < completed || before.execution.backoff_pending)
+        && claim.scheduled.0 - completed.max(1) - 1 <= if can_forget { 10 } else { 0 }
 }
 
 /// A rejection has a valid cause and fails the task, so that another task can follow. Only an exceeded size limit

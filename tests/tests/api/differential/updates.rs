@@ -464,3 +464,23 @@ fn only_an_accepted_update_ends_a_start_delay() {
         side.history("run").await;
     });
 }
+
+/// The worker asks for its sticky queue and never polls it. So the second update arrives only if its task goes to the normal queue.
+#[test]
+fn a_discarded_first_task_makes_no_queue_sticky() {
+    compare("sticky queue of a discarded first task", async |side| {
+        side.start_with("run", json!({"workflowStartDelay": "600s"})).await;
+        let asked = ask(side, "UpdateWorkflowExecution", update(side, "run", "refused", COMPLETED));
+        let task = side.workflow_task().await;
+        let queue = json!({"name": "unpolled", "kind": "TASK_QUEUE_KIND_STICKY", "normalName": side.script});
+        let sticky = json!({"workerTaskQueue": queue, "scheduleToStartTimeout": "600s"});
+        let fields = json!({"messages": [reject(&task, "refused")], "stickyAttributes": sticky});
+        side.complete_with(&task, json!([]), fields).await;
+        record_outcome(side, "rejected", asked).await;
+        let asked = ask(side, "UpdateWorkflowExecution", update(side, "run", "u", COMPLETED));
+        let task = side.workflow_task().await;
+        complete_with_messages(side, &task, &[accept(&task, "u"), respond("u")]).await;
+        record_outcome(side, "accepted", asked).await;
+        side.history("run").await;
+    });
+}
