@@ -670,7 +670,7 @@ impl Member {
     }
 
     fn apply(&mut self, entries: &[Entry]) {
-        let mut results = Vec::new();
+        let (mut results, mut place) = (Vec::new(), None);
         for one in entries {
             let command = entry::command(one);
             if let Some(change) = command.as_ref().and_then(entry::change) {
@@ -683,15 +683,16 @@ impl Member {
             let log = self.node.mut_store();
             log.applied = (one.index, one.term);
             if let Some(command) = command {
+                place.get_or_insert_with(|| self.outbox.place_for_decisions());
                 let verdict = Arc::make_mut(&mut log.decisions).apply(one.index, &command);
                 results.push((command.ticket, verdict));
             }
         }
-        if !results.is_empty() {
+        if let Some(place) = place {
             let log = self.node.mut_store();
             log.compact();
             self.reports.set_members(&log.decisions.members, self.now);
-            self.outbox.push_after_write(Output::Decided(log.decisions.clone()));
+            self.outbox.insert_decisions(place, log.decisions.clone());
             results.into_iter().for_each(|(ticket, verdict)| self.complete_proposal(ticket, verdict));
         }
     }

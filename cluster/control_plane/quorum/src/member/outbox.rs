@@ -72,6 +72,29 @@ impl Outbox {
         self.next.push_back(output);
     }
 
+    /// Makes room for the next decisions, and returns their place among the outputs that wait for the next write.
+    ///
+    /// Queued decisions are a copy of the state of all namespaces. When a region with 500 namespaces is lost, 500 entries commit one
+    /// by one during a single write. So in such a burst the next decisions replace the last ones, and only a few are copied.
+    pub(super) fn place_for_decisions(&mut self) -> usize {
+        let queued = Vec::from_iter(self.next.iter().enumerate().filter_map(|(place, output)| match output {
+            Output::Decided(decisions) => Some((place, decisions.index)),
+            _ => None,
+        }));
+        match queued[..] {
+            [.., (_, before), (place, last)] if BURST_LENGTH <= queued.len() && last < before + MAX_ENTRIES_AT_ONCE => {
+                self.next.remove(place);
+                place
+            }
+            _ => self.next.len(),
+        }
+    }
+
+    /// Queues decisions at the place that [`Self::place_for_decisions`] has returned.
+    pub(super) fn insert_decisions(&mut self, place: usize, decisions: Arc<Decisions>) {
+        self.next.insert(place, Output::Decided(decisions));
+    }
+
     /// Queues an output that need not wait for a write.
     pub(super) fn push_now(&mut self, output: Output) {
         self.ready.push_back(output);
@@ -97,5 +120,38 @@ impl Outbox {
             self.decided = decisions.clone();
         }
         Some(Next::Output(output))
+    }
+}
+
+/// So many decisions that wait for one write are a burst.
+const BURST_LENGTH: usize = 8;
+
+/// The driver logs the journal of the decisions that it gets. The journal has room for what so many entries add to it.
+const MAX_ENTRIES_AT_ONCE: u64 = 32;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_burst_keeps_few_decisions_and_each_result_follows_decisions_that_have_it() {
+        let mut outbox = Outbox::default();
+        for index in 1..=500 {
+            let place = outbox.place_for_decisions();
+            outbox.insert_decisions(place, Arc::new(Decisions { index, ..Decisions::default() }));
+            outbox.push_after_write(Output::ProposalResult(index, Ok(())));
+        }
+        let (mut decided, mut copies) = (0, 0);
+        while let Some(Next::Output(output)) = outbox.take() {
+            match output {
+                Output::Decided(decisions) => {
+                    assert!((decided + 1..=decided + MAX_ENTRIES_AT_ONCE).contains(&decisions.index));
+                    (decided, copies) = (decisions.index, copies + 1);
+                }
+                Output::ProposalResult(index, _) => assert!(index <= decided),
+                other => panic!("{other:?} was not queued"),
+            }
+        }
+        assert_eq!((decided, copies), (500, 23));
     }
 }
