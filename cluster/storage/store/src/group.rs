@@ -12,7 +12,7 @@ use replicator_types::{
 };
 use tokio::{
     sync::{mpsc, oneshot},
-    time::timeout,
+    time::{Instant, timeout},
 };
 
 use crate::{Unavailable, plan};
@@ -114,21 +114,45 @@ pub(crate) enum WriteErrorKind {
     InvalidRow,
 }
 
+/// What a commit costs apart from its rows. That decides how long a group waits to grow.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum CommitCost {
+    /// Little CPU time, as for an fsync in this process.
+    Low,
+    /// A database server executes a statement over all tables. The processes of a cluster divide the callers among them, so each
+    /// has few writers.
+    High,
+}
+
+impl CommitCost {
+    /// How long a group waits for so many writers, if it waits at all. `last_write` is the duration of the last write,
+    /// less the time for which the writer has been idle since.
+    fn delay(self, writers: usize, last_write: Duration) -> Option<Duration> {
+        match self {
+            Self::Low => (MIN_WRITERS_FOR_DELAY <= writers).then_some(COMMIT_DELAY),
+            Self::High => {
+                (MIN_WRITERS_FOR_SERVER_DELAY <= writers).then(|| last_write.clamp(COMMIT_DELAY, MAX_COMMIT_DELAY))
+            }
+        }
+    }
+}
+
 /// The writer's job queue.
 pub(crate) struct Queue<C> {
     jobs: mpsc::Receiver<Job<C>>,
     /// Jobs that were received but did not fit into the group being formed.
     waiting: VecDeque<Job<C>>,
     closing: Vec<oneshot::Sender<()>>,
-    /// The size of the last group.
-    last_group_size: usize,
+    cost: CommitCost,
+    /// The size of the last group, and when its write began.
+    last_group: Option<(usize, Instant)>,
     /// How many more standalone jobs may overtake the next group.
     overtakes: usize,
 }
 
 impl<C> Queue<C> {
-    pub(crate) fn new(jobs: mpsc::Receiver<Job<C>>) -> Self {
-        Self { jobs, waiting: VecDeque::new(), closing: Vec::new(), last_group_size: 0, overtakes: 0 }
+    pub(crate) fn new(jobs: mpsc::Receiver<Job<C>>, cost: CommitCost) -> Self {
+        Self { jobs, waiting: VecDeque::new(), closing: Vec::new(), cost, last_group: None, overtakes: 0 }
     }
 
     /// Takes a standalone job out of turn. Leases and probes must not wait behind the writes of callers.
@@ -144,7 +168,10 @@ impl<C> Queue<C> {
 
     /// The next job; `None`: the store is closed, or no caller is left.
     pub(crate) async fn next(&mut self) -> Option<Turn<C>> {
-        let writers = std::mem::take(&mut self.last_group_size) + self.waiting.len() + self.jobs.len();
+        let (last_size, last_write) =
+            self.last_group.take().map_or_else(Default::default, |(size, at)| (size, at.elapsed()));
+        let idle_since = Instant::now();
+        let writers = last_size + self.waiting.len() + self.jobs.len();
         loop {
             let job = match self.take_standalone().or_else(|| self.waiting.pop_front()) {
                 Some(job) => job,
@@ -153,9 +180,9 @@ impl<C> Queue<C> {
             match job {
                 Job::Member(first) => {
                     self.linger().await;
-                    self.wait_for(writers).await;
+                    self.wait_for(writers, last_write.saturating_sub(idle_since.elapsed())).await;
                     let group = self.gather(first);
-                    self.last_group_size = group.len();
+                    self.last_group = Some((group.len(), Instant::now()));
                     self.overtakes = if self.waiting.is_empty() && self.jobs.is_empty() { 0 } else { MAX_OVERTAKES };
                     return Some(Turn::Group(group));
                 }
@@ -191,10 +218,8 @@ impl<C> Queue<C> {
 
     /// The callers of the last group will write again soon. If there are many writers, wait briefly for them. Otherwise
     /// they would alternate in small groups, each of which writes the same pages.
-    async fn wait_for(&mut self, writers: usize) {
-        if writers < MIN_WRITERS_FOR_DELAY || !self.waiting.is_empty() {
-            return;
-        }
+    async fn wait_for(&mut self, writers: usize, last_write: Duration) {
+        let Some(delay) = self.cost.delay(writers, last_write).filter(|_| self.waiting.is_empty()) else { return };
         let others = async {
             while self.waiting.len() + 1 < writers.min(TARGET_GROUP_SIZE)
                 && let Some(job) = self.jobs.recv().await
@@ -202,7 +227,7 @@ impl<C> Queue<C> {
                 self.waiting.push_back(job);
             }
         };
-        let _ = timeout(COMMIT_DELAY, others).await;
+        let _ = timeout(delay, others).await;
     }
 
     /// Form the group that starts with `first`, from all queued jobs that may share a write. The others stay in
@@ -258,14 +283,58 @@ const MAX_OVERTAKES: usize = 4;
 /// nothing.
 const MIN_WRITERS_FOR_DELAY: usize = 24;
 
+/// The same for a database server.
+const MIN_WRITERS_FOR_SERVER_DELAY: usize = 8;
+
 /// A group of this size stops waiting for more.
 const TARGET_GROUP_SIZE: usize = 128;
 
-/// Maximum time that a group waits. Timers round it up to the next millisecond.
+/// The time that a group waits for its writers. Timers round it up to the next millisecond.
 const COMMIT_DELAY: Duration = Duration::from_micros(500);
+
+/// The group of a database server waits as long as the last write took, up to this time.
+const MAX_COMMIT_DELAY: Duration = Duration::from_millis(10);
 
 /// Maximum number of times that the writer yields before a write.
 const MAX_LINGER_YIELDS: usize = 8;
 
 /// Capacity of the writer's queue. Further callers wait for a free slot.
 pub(crate) const QUEUE_CAPACITY: usize = 1024;
+
+#[cfg(test)]
+mod tests {
+    use futures_util::future::join;
+    use tokio::time::sleep;
+
+    use super::*;
+
+    /// So many writers share a write of 8 ms. One writes again at once, and the others 3 ms later. Returns the size of the next group.
+    async fn second_group(cost: CommitCost, writers: u32) -> usize {
+        let (jobs, inbox) = mpsc::channel::<Job<()>>(QUEUE_CAPACITY);
+        let send = |count| {
+            for shard in 0..count {
+                assert!(
+                    jobs.try_send(Job::Member(Member::Acquire(ShardId(shard), false, oneshot::channel().0))).is_ok()
+                );
+            }
+        };
+        let mut queue = Queue::new(inbox, cost);
+        send(writers);
+        queue.next().await;
+        sleep(Duration::from_millis(8)).await;
+        send(1);
+        let late = async {
+            sleep(Duration::from_millis(3)).await;
+            send(writers - 1);
+        };
+        let (Some(Turn::Group(group)), ()) = join(queue.next(), late).await else { panic!("no group") };
+        group.len()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_group_of_a_database_server_waits_only_for_many_writers() {
+        assert_eq!(second_group(CommitCost::High, 8).await, 8);
+        assert_eq!(second_group(CommitCost::High, 4).await, 1);
+        assert_eq!(second_group(CommitCost::Low, 8).await, 1);
+    }
+}

@@ -51,7 +51,7 @@ use crate::{
     cassandra::tables::Tables,
     copy::{CopyableStore, Counters, Inventory},
     group,
-    group::{Job, Queue},
+    group::{CommitCost, Job, Queue},
     page,
     page::{MAX_HISTORY_PAGE_BYTES, PageRequest},
     reads,
@@ -127,7 +127,7 @@ impl CassandraStore {
         let mut writers = self.writers.lock().unwrap_or_else(PoisonError::into_inner);
         let jobs = writers.as_mut().ok_or_else(reads::closed)?.entry(shard).or_insert_with(|| {
             let (jobs, queue) = mpsc::channel(group::QUEUE_CAPACITY);
-            (self.spawner)(Box::pin(Writer::new(self.tables.clone(), shard).run(Queue::new(queue))));
+            (self.spawner)(Box::pin(Writer::new(self.tables.clone(), shard).run(Queue::new(queue, CommitCost::Low))));
             jobs
         });
         Ok(jobs.clone())

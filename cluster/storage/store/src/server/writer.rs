@@ -17,7 +17,7 @@ use tokio::{
 use super::Options;
 use crate::{
     group,
-    group::{Job, Member, Outcome, Queue, Turn, WriteError, WriteErrorKind},
+    group::{CommitCost, Job, Member, Outcome, Queue, Turn, WriteError, WriteErrorKind},
 };
 
 /// How groups are written to one database.
@@ -58,7 +58,7 @@ impl Writers {
         let backends = [first].into_iter().chain((1..options.writers()).map(|_| other(shared.clone())));
         let start = |backend| {
             let (jobs, queue) = mpsc::channel(group::QUEUE_CAPACITY);
-            spawner(Box::pin(run(backend, Queue::new(queue), options.session_timeout)));
+            spawner(Box::pin(run(backend, Queue::new(queue, CommitCost::High), options.session_timeout)));
             jobs
         };
         Self(backends.map(start).collect())

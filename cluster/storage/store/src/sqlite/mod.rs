@@ -61,7 +61,7 @@ use self::{
 use crate::{
     ClusterRecord, Failed, HistoryError, HistoryPage, Identity, MemberRecord, NamespaceRecord, NamespaceTable,
     NamespaceWrite, NamespacesWritten, ScannedRun, Store, StoreFuture, Unavailable, group,
-    group::{Job, Queue, WriteError, WriteErrorKind},
+    group::{CommitCost, Job, Queue, WriteError, WriteErrorKind},
     page::{MAX_HISTORY_PAGE_BYTES, PageRequest},
     plan::{Numbers, View},
     reads,
@@ -147,7 +147,7 @@ pub fn open_tuned<'a>(
             },
         };
         let (jobs, queue) = mpsc::channel(group::QUEUE_CAPACITY);
-        let (view, queue) = (View::default(), Queue::new(queue));
+        let (view, queue) = (View::default(), Queue::new(queue, CommitCost::Low));
         spawner(Box::pin(Writer { connection, options, queue, numbers, view, runner, lock }.run()));
         Ok(SqliteStore { jobs, readers, store_incarnation })
     })
