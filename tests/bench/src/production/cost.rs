@@ -81,8 +81,24 @@ pub(super) async fn warm_up(deployment: &Deployment) -> anyhow::Result<()> {
 /// The cores that all processes and the database use together, from five seconds after a load on.
 pub(super) async fn cores_at_rest(deployment: &Deployment) -> anyhow::Result<f64> {
     sleep(Duration::from_secs(5)).await;
+    cores_during(deployment, Duration::from_secs(10)).await
+}
+
+/// The same after the warm-up, as the median of three measurements. The scrubber and the verification each make a pass over all runs
+/// soon after a start, so this waits until both have ended.
+pub(super) async fn cores_between_passes(deployment: &Deployment) -> anyhow::Result<f64> {
+    sleep(Duration::from_secs(25)).await;
+    let mut cores = [0.0; 3];
+    for measured in &mut cores {
+        *measured = cores_during(deployment, Duration::from_secs(5)).await?;
+    }
+    cores.sort_by(f64::total_cmp);
+    Ok(cores[1])
+}
+
+async fn cores_during(deployment: &Deployment, time: Duration) -> anyhow::Result<f64> {
     let (before, began) = (cpu_seconds(deployment)?.iter().sum::<f64>(), Instant::now());
-    sleep(Duration::from_secs(10)).await;
+    sleep(time).await;
     Ok((cpu_seconds(deployment)?.iter().sum::<f64>() - before) / began.elapsed().as_secs_f64())
 }
 

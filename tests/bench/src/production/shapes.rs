@@ -36,18 +36,13 @@ pub(crate) async fn measure(options: &Options, misses: &mut Misses) -> anyhow::R
         for &replication in &options.replication {
             let deployment = Deployment::start(Side::Meridian, shape, replication).await?;
             cost::warm_up(&deployment).await?;
+            let percent = 100.0 * cost::cores_between_passes(&deployment).await?;
             let cost = load.median(&deployment, options.runs).await?;
-            let mut row = json!({"shape": shape, "replication": replication, "per_workflow": cost});
+            let mut row = json!({"shape": shape, "replication": replication, "per_workflow": cost, "percent_of_a_core_at_rest": percent});
             match (shape.processes, shape.shards, replication) {
-                (1, 8, Replication::Synchronous) => {
-                    let percent = 100.0 * cost::cores_at_rest(&deployment).await?;
-                    row["percent_of_a_core_at_rest"] = json!(percent);
-                    smallest = Some((cost.cpu_ms, percent));
-                }
+                (1, 8, Replication::Synchronous) => smallest = Some((cost.cpu_ms, percent)),
                 (3, 512, Replication::Synchronous) => {
-                    let percent = 100.0 * cost::cores_at_rest(&deployment).await?;
                     misses.at_most("the percentage of a core at rest", percent, 5.0);
-                    row["percent_of_a_core_at_rest"] = json!(percent);
                     if let Some((cpu_ms, at_rest)) = smallest {
                         misses.at_most("the cost of 3x512 relative to 1x8", cost.cpu_ms / cpu_ms, 1.7);
                         misses.at_most("the cost of 3x512 at rest relative to 1x8", percent / at_rest, 2.0);
