@@ -36,7 +36,8 @@ def of_rust_and_python(sources: list[Path]) -> Iterator[Step]:
         ruff: list[str | Path] = [PYTHON_TOOLS / "ruff", *command, "--no-cache", *python]
         yield Step(f"ruff {command[0]}", ruff, subject="python", needs_python_packages=True)
     mypy: list[str | Path] = [PYTHON_TOOLS / "mypy", "--strict", "--scripts-are-modules"]
-    mypy += ["--cache-dir=tests/.provision/mypy", *filter(needs_types, python)]
+    # No cache: with one, mypy has passed code that it rejects on a clean clone.
+    mypy += [f"--cache-dir={os.devnull}", *filter(needs_types, python)]
     yield Step("mypy", mypy, subject="python", needs_python_packages=True)
 
 

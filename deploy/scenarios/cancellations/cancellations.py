@@ -4,7 +4,7 @@ from dataclasses import dataclass, field
 from datetime import timedelta
 
 from temporalio import activity, workflow
-from temporalio.client import Client
+from temporalio.client import Client, WorkflowHandle
 from temporalio.service import RPCError, RPCStatusCode
 
 TIMEOUT = timedelta(seconds=5)
@@ -47,7 +47,7 @@ class Delivery:
 
 async def cancel_order(client: Client, order: str, is_fixed: bool) -> str:
     """The handler of the shop's API. Returns the reply to the customer."""
-    delivery = client.get_workflow_handle_for(Delivery.run, order)
+    delivery: WorkflowHandle[Delivery, str] = client.get_workflow_handle(order, result_type=str)
     try:
         await delivery.signal(Delivery.cancel)
     except RPCError as error:
