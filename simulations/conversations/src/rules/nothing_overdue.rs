@@ -122,7 +122,9 @@ fn check_run(context: Context<'_>, run: &MutableState) -> Verdict {
     let is_asked_for =
         |event: &_| run.is_open() && run.pending_externals.started_children().any(|(it, _)| it == *event);
     let pending = run.pending_externals.table.iter().filter(|(event, _)| !may_arrive || !is_asked_for(event));
-    let mut due = pending.filter(|(_, external)| external.needs_call() && !waits_for_rival(context, run, external));
+    let mut due = pending.filter(|(event, external)| {
+        external.needs_call() && !waits_for_rival(context, run, external) && !waits_for_start(context, run, **event)
+    });
     let unanswered = due.next().map(|(event, _)| event);
     same("an external request that is not sent", unanswered.filter(|_| is_free && is_sole_writer), None)?;
     let (tasks, end) =
@@ -155,6 +157,15 @@ fn waits_for_rival(context: Context<'_>, run: &MutableState, external: &PendingE
     child.started.is_none()
         && !context.is_free_of(&[Disturbance::NamespaceChange], 30_000 + 10_500)
         && context.here().states().any(is_rival)
+}
+
+/// For 20 seconds after a run's close, its parent close policy is retried for a child whose start was sent and not answered. That
+/// start may still arrive. The last retry follows within the maximum backoff.
+fn waits_for_start(context: Context<'_>, run: &MutableState, initiated: EventId) -> bool {
+    let is_unanswered = run.pending_externals.child(initiated).is_some_and(|child| child.started.is_none());
+    run.execution.close().is_some_and(|close| {
+        is_unanswered && initiated < close.batch && context.testbed.now.since(close.time).as_millis() < 20_000 + 10_500
+    })
 }
 
 /// A run outlives its retention only while it has pending work. A standby gives the active cluster two minutes for that
