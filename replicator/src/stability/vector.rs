@@ -70,6 +70,18 @@ impl VersionVector {
         is_within_bound && (!is_in_gap || backed_up_store_has_responded)
     }
 
+    /// Whether an event of a workflow is in a gap of its writer. The vector then covers the event only for some backups.
+    #[must_use]
+    pub fn is_in_gap(
+        &self,
+        topology: &Topology,
+        workflow: &WorkflowKey,
+        (version, task): (FailoverVersion, TaskId),
+    ) -> bool {
+        let writer = topology.owner(version).and_then(|cluster| self.bound_of(cluster, workflow));
+        writer.is_some_and(|writer| writer.position.gaps.contains(task))
+    }
+
     /// The bound of the shard that writes a workflow in a cluster.
     fn bound_of(&self, cluster: ClusterId, workflow: &WorkflowKey) -> Option<&Bound> {
         let mut bounds = self.0.iter().filter(|((writer, _), _)| *writer == cluster);

@@ -39,18 +39,14 @@ pub(crate) enum RemovalReason {
 /// How an erased run could come back.
 pub(crate) struct Exposure {
     /// The clusters that may have it open.
-    awaits: Vec<ClusterId>,
+    pub(crate) awaits: Vec<ClusterId>,
     /// Whether peers' tasks of its workflow are pending, or a resync in flight may have read it.
-    has_late_tasks: bool,
+    pub(crate) has_late_tasks: bool,
     /// Whether this shard has ever had a complete copy of the namespace.
-    is_synced: bool,
-    relay: Relay,
-}
-
-impl Exposure {
-    pub(crate) fn new(awaits: Vec<ClusterId>, has_late_tasks: bool, is_synced: bool, relay: Relay) -> Self {
-        Self { awaits, has_late_tasks, is_synced, relay }
-    }
+    pub(crate) is_synced: bool,
+    /// Whether the run was started by a store that was lost afterwards, and restored from a backup without the run.
+    pub(crate) is_start_in_gap: bool,
+    pub(crate) relay: Relay,
 }
 
 /// A task that has no id yet.
@@ -148,11 +144,13 @@ impl Erasure<'_> {
         has_reason && !planted(Defect::ErasedRunLeavesNoTombstone)
     }
 
-    /// A restored writer asks its peers whether they still have its runs. Before this shard's first complete copy of the
-    /// namespace, its lack of the run would prove nothing. A cluster that has left the namespace expects no copy.
+    /// A restored cluster asks its peers whether they still have its open runs. This shard's lack of the run would prove nothing
+    /// if its version vector leaves the run's start out, or before its first complete copy of the namespace. A cluster that has
+    /// left the namespace expects no copy.
     fn is_absence_no_proof(&self) -> bool {
         let is_closed_by_peer = self.footprint.is_some_and(RunFootprint::is_closed_by_peer);
-        is_closed_by_peer && self.namespace.is_on(self.topology.current()) && !self.exposure.is_synced
+        let awaits_first_copy = self.namespace.is_on(self.topology.current()) && !self.exposure.is_synced;
+        (self.exposure.is_start_in_gap && self.has_peers()) || (is_closed_by_peer && awaits_first_copy)
     }
 
     /// If every cluster knows that the run has closed, then a cluster that continues the run has a winning branch, and the

@@ -26,7 +26,7 @@ use crate::{
     ndc::RunClock,
     tables::Table,
     version::Topology,
-    workflow::MutableState,
+    workflow::{MutableState, chains::record::StartClock},
 };
 
 /// Which other clusters are members of each namespace, and which have left it.
@@ -182,6 +182,8 @@ impl Absence {
 
 /// The facts about a removed run that determine which clusters may have a copy.
 pub(crate) struct RunFootprint {
+    /// The position of the run's first event among the writes of its cluster.
+    pub(crate) start_clock: StartClock,
     /// The shard's next task id when the run was first written here. Zero if any peer may have had the run before.
     start_task_id: TaskId,
     /// The replication task that carries the run's close, if this cluster wrote it.
@@ -222,6 +224,7 @@ impl RunFootprint {
         let came_back =
             topology.is_mine(start.version) && backup_end.is_some_and(|end| start.task < end && end <= first_write);
         Self {
+            start_clock: state.start_clock(),
             start_task_id: if came_back { TaskId(0) } else { first_write },
             close_task_id: state.local.close_replication_task_id,
             writers,

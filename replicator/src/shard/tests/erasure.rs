@@ -141,3 +141,30 @@ fn two_restored_clusters_do_not_wait_for_each_other_to_ask_about_an_open_run() {
     world.stabilize();
     assert!([A, B].iter().all(|it| !world.clusters[*it].shard.is_recovering() && world.has(*it, open)));
 }
+
+/// `a` has lost the run's start and got it back from `b`, so the start is in a gap. Then both clusters erase the run, and `b` is
+/// restored from a backup in which the run is open. The store of that backup has not responded in the last round.
+#[test]
+fn a_run_that_started_in_a_gap_stays_erased_after_another_restore() {
+    let mut world = streaming_world(2);
+    let of_a = world.back_up(A);
+    let run = world.start(A, 0);
+    exchange(&mut world);
+    let of_b = world.back_up(B);
+    let recover = |world: &mut World, cluster, backup| {
+        world.restore(cluster, backup);
+        reconnect(world, cluster);
+        resume_namespace(world, cluster, backup);
+        world.stabilize();
+        assert!(!world.clusters[cluster].shard.is_recovering());
+    };
+    recover(&mut world, A, &of_a);
+    recover(&mut world, B, &of_b);
+    world.terminate(A);
+    exchange(&mut world);
+    pass_days(&mut world, 1);
+    assert!(!world.has(A, run) && !world.has(B, run));
+
+    recover(&mut world, B, &of_b);
+    assert!(!world.has(A, run) && !world.has(B, run));
+}

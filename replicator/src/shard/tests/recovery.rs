@@ -22,8 +22,13 @@ pub(super) fn resume_namespace(world: &mut World, cluster: usize, backup: &(Stor
     // Peers do not receive the fields that are local to this cluster.
     let replicated = Namespace { resumed_in: None, version_floor: Default::default(), ..resumed.clone() };
     world.namespace = replicated;
-    let all: Vec<usize> = (0..world.clusters.len()).filter(|other| *other != cluster).collect();
-    world.deliver_namespace(&all);
+    for peer in (0..world.clusters.len()).filter(|peer| *peer != cluster) {
+        let own = world.clusters[peer].shard.meta.namespaces.get(&resumed.id);
+        let resumed_in = own.and_then(|own| own.resumed_in);
+        deliver_namespace(world, peer, Namespace { resumed_in, ..world.namespace.clone() });
+    }
+    // Let any gate time out.
+    world.tick(300);
     deliver_namespace(world, cluster, resumed.clone());
     resumed
 }
