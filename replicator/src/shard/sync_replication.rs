@@ -23,7 +23,7 @@ impl Shard {
     /// Updates the namespace's synchronous replicas from its record.
     pub(super) fn update_sync_replica(&mut self, previous: Option<&Namespace>, namespace: &Namespace) {
         let has_new_version = previous.is_none_or(|previous| !previous.placement.covers(&namespace.placement));
-        if has_new_version && namespace.sync_replica.is_some() {
+        if has_new_version && namespace.needs_version_in_acks() {
             self.receiver.announce_failover(namespace.id);
         }
         let share = namespace.share_of(self.meta.topology.current());

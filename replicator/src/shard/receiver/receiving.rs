@@ -268,7 +268,7 @@ impl Receiver {
                         (Vec::from_iter(ids.iter().filter_map(|id| meta.namespaces.get(id))), Default::default())
                     }
                     None => (
-                        meta.namespaces.values().filter(|it| it.sync_replica.is_some()).collect(),
+                        meta.namespaces.values().filter(|it| it.needs_version_in_acks()).collect(),
                         self.acknowledged.by_incarnation(target.key),
                     ),
                 };

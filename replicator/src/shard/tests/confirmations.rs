@@ -4,7 +4,10 @@ use std::vec;
 
 use super::handovers::damage_tasks;
 use super::world::{A, B, C, World, signal_call, workflow};
-use crate::io::{Call, Failure, Request, RequestId, Response};
+use crate::{
+    ids::FailoverVersion,
+    io::{Call, Failure, Request, RequestId, Response},
+};
 
 /// Two clusters that both have a run, whose workflow task is still pending if `is_worked_on`. `b` is the synchronous
 /// replica of `a`.
@@ -100,6 +103,26 @@ fn a_signal_that_was_buffered_before_an_unseen_takeover_waits_for_its_event() {
     world.commit_delayed(A);
     world.exchange();
     check(&mut world, one, "taken");
+}
+
+/// `b` has taken over, and serves without a replica. It acknowledges the signal of `a`, which does not know of the failover.
+#[test]
+fn a_new_side_without_a_replica_confirms_nothing_to_the_old_side() {
+    for is_stream_reopened in [false, true] {
+        let mut world = world(false);
+        world.namespace.sync_replica = None;
+        world.namespace.failover_history.push((world.now, FailoverVersion(2)));
+        world.failover(B, &[B]);
+        world.exchange();
+        let one = signal(&mut world, "one");
+        if is_stream_reopened {
+            world.set_link(false);
+            world.set_link(true);
+        }
+        world.exchange();
+        assert_eq!(world.signals(B, world.current(A).unwrap().run.run).matches("one").count(), 1);
+        check(&mut world, one, "waits");
+    }
 }
 
 /// `c` has taken over, and only `a` does not know.

@@ -255,6 +255,13 @@ impl Namespace {
         namespace
     }
 
+    /// Whether acknowledgements must name the failover versions, because a deposed cluster may take them for confirmations. After
+    /// a failover, this record does not tell whether the deposed cluster waits for a replica: the new side may have none.
+    #[must_use]
+    pub fn needs_version_in_acks(&self) -> bool {
+        self.sync_replica.is_some() || !self.failover_history.is_empty()
+    }
+
     /// Assigns those of the IDs that have a lower version, and records that as a failover.
     pub(super) fn assign(&mut self, ids: &IdSet, to: &Assignment, now: Timestamp) {
         let is_moved = |old: &Assignment| old.version < to.version || planted(Defect::FailoverVersionDecreases);
