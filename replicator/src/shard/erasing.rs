@@ -196,9 +196,9 @@ impl Shard {
         let has_late_tasks =
             has_inbound_tasks || self.receiver.is_receiving_resync(id) || self.quarantine.contains_workflow(workflow);
         let is_start_in_gap = (self.stability.vector(id).zip(footprint))
-            .is_some_and(|(vector, run)| vector.is_in_gap(&self.meta.topology, workflow, run.start_clock));
+            .is_some_and(|(vector, run)| vector.is_in_gap(&self.meta.topology, workflow, run.start_clock()));
         let is_synced = self.receiver.resyncs().has_completed(id);
-        let exposure = Exposure { awaits, has_late_tasks, is_synced, is_start_in_gap, relay: self.relay(workflow) };
+        let exposure = Exposure::new(awaits, has_late_tasks, is_synced, is_start_in_gap, self.relay(workflow));
         let rows =
             tombstone_rows(now, &self.meta.topology, &self.meta.namespaces[&id], footprint, removal, reason, exposure);
         self.assign_ids(run, rows)

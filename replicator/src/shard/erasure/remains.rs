@@ -39,14 +39,26 @@ pub(crate) enum RemovalReason {
 /// How an erased run could come back.
 pub(crate) struct Exposure {
     /// The clusters that may have it open.
-    pub(crate) awaits: Vec<ClusterId>,
+    awaits: Vec<ClusterId>,
     /// Whether peers' tasks of its workflow are pending, or a resync in flight may have read it.
-    pub(crate) has_late_tasks: bool,
+    has_late_tasks: bool,
     /// Whether this shard has ever had a complete copy of the namespace.
-    pub(crate) is_synced: bool,
+    is_synced: bool,
     /// Whether the run was started by a store that was lost afterwards, and restored from a backup without the run.
-    pub(crate) is_start_in_gap: bool,
-    pub(crate) relay: Relay,
+    is_start_in_gap: bool,
+    relay: Relay,
+}
+
+impl Exposure {
+    pub(crate) fn new(
+        awaits: Vec<ClusterId>,
+        has_late_tasks: bool,
+        is_synced: bool,
+        is_start_in_gap: bool,
+        relay: Relay,
+    ) -> Self {
+        Self { awaits, has_late_tasks, is_synced, is_start_in_gap, relay }
+    }
 }
 
 /// A task that has no id yet.

@@ -183,7 +183,7 @@ impl Absence {
 /// The facts about a removed run that determine which clusters may have a copy.
 pub(crate) struct RunFootprint {
     /// The position of the run's first event among the writes of its cluster.
-    pub(crate) start_clock: StartClock,
+    start_clock: StartClock,
     /// The shard's next task id when the run was first written here. Zero if any peer may have had the run before.
     start_task_id: TaskId,
     /// The replication task that carries the run's close, if this cluster wrote it.
@@ -239,6 +239,10 @@ impl RunFootprint {
     /// `ended`.
     pub(crate) fn end_task_id(&self, ended: TaskId) -> TaskId {
         ended.max(self.close_task_id)
+    }
+
+    pub(crate) fn start_clock(&self) -> StartClock {
+        self.start_clock
     }
 
     /// Whether another cluster wrote the close.
