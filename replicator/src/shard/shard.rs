@@ -423,7 +423,7 @@ impl Shard {
                 self.adopt(namespace, store);
             }
             let is_resumed = self.update_pause(now, namespace);
-            self.update_sync_replica(previous, namespace);
+            self.update_sync_replica(now, previous, namespace);
             self.update_active_cluster(now, previous, namespace);
             if previous.is_some_and(Namespace::is_soft_deleted) && !namespace.is_soft_deleted() {
                 self.resume_work(now, id);

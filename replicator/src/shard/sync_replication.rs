@@ -21,10 +21,10 @@ use core::time::Duration;
 
 impl Shard {
     /// Updates the namespace's synchronous replicas from its record.
-    pub(super) fn update_sync_replica(&mut self, previous: Option<&Namespace>, namespace: &Namespace) {
+    pub(super) fn update_sync_replica(&mut self, now: Timestamp, previous: Option<&Namespace>, namespace: &Namespace) {
         let has_new_version = previous.is_none_or(|previous| !previous.placement.covers(&namespace.placement));
         if has_new_version && namespace.needs_version_in_acks() {
-            self.receiver.announce_failover(namespace.id);
+            self.receiver.announce_failover(now, namespace.id, &mut self.timers);
         }
         let share = namespace.share_of(self.meta.topology.current());
         let held = self.confirmations.set_replicas(namespace, share, has_new_version, self.storage.next_task_id());

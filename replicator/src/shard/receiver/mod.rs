@@ -29,6 +29,7 @@ use crate::{
     io::StreamKey,
     shard::{
         metadata::Metadata,
+        timers::{Timer, Timers},
         work::{InboundOrigin, InboundTask},
     },
     stability::Backup,
@@ -115,10 +116,13 @@ impl Receiver {
         &self.resyncs
     }
 
-    /// Makes the next acknowledgement of each stream name the namespace's failover version.
-    pub(crate) fn announce_failover(&mut self, namespace: NamespaceId) {
-        for failed_over in self.targets.values_mut().filter_map(|target| target.failed_over.as_mut()) {
+    /// Acknowledges on every open stream, naming the namespace's failover version. The first acknowledgement of a stream names it anyway.
+    pub(crate) fn announce_failover(&mut self, now: Timestamp, namespace: NamespaceId, timers: &mut Timers) {
+        for target in self.targets.values_mut().filter(|target| target.is_open) {
+            let Some(failed_over) = &mut target.failed_over else { continue };
             failed_over.insert(namespace);
+            target.force_ack();
+            timers.set_if_unset(Timer::Ack, now);
         }
     }
 
