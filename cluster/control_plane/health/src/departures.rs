@@ -30,6 +30,7 @@ pub fn departed_ids<'a>(
         let (known, ids) = (lent.entry(&it.namespace).or_default(), IdSet::from_wire(&it.ids).unwrap_or_default());
         *known = if it.from_cluster == cluster && it.is_temporary { known.union(&ids) } else { known.without(&ids) };
     }
+    let borrowed = borrowed_ids(cluster, &entries);
     let moves = entries.into_iter().map(|it| {
         (&it.namespace, IdSet::from_wire(&it.ids).unwrap_or_default(), it.from_cluster == cluster && is_unplanned(it))
     });
@@ -40,12 +41,35 @@ pub fn departed_ids<'a>(
         let known = departed.entry(name).or_default();
         *known = if belongs_back { known.union(&ids) } else { known.without(&ids) };
     }
+    for ((name, _), borrowed) in borrowed {
+        departed.entry(name).and_modify(|ids| *ids = ids.without(&borrowed));
+    }
     departed.retain(|_, ids| !ids.is_empty());
     // What a canary or a drill had taken away belongs wherever the rest does.
     for (name, ids) in &mut departed {
         *ids = lent.get(name).map_or_else(|| ids.clone(), |lent| ids.union(lent));
     }
     departed
+}
+
+/// The IDs that last came to a cluster with a canary or a drill, by namespace and by the cluster that they belong to. A failback
+/// does not send them to the target again. If the rest of their cluster's IDs has followed them, they belong with the rest.
+fn borrowed_ids<'a>(cluster: &str, by_version: &[&'a FailoverEntry]) -> BTreeMap<(&'a String, &'a String), IdSet> {
+    let mut borrowed = BTreeMap::<(&String, &String), IdSet>::new();
+    for arrival in by_version.iter().filter(|it| it.to_cluster == cluster) {
+        let (origin, ids) =
+            ((&arrival.namespace, &arrival.from_cluster), IdSet::from_wire(&arrival.ids).unwrap_or_default());
+        for (_, earlier) in borrowed.iter_mut().filter(|((name, _), _)| **name == arrival.namespace) {
+            *earlier = earlier.without(&ids);
+        }
+        if arrival.is_temporary {
+            let known = borrowed.entry(origin).or_default();
+            *known = known.union(&ids);
+        } else {
+            borrowed.remove(&origin);
+        }
+    }
+    borrowed
 }
 
 /// The [`evacuated_namespaces`], each with the share that the cluster had.

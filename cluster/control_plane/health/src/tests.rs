@@ -12,12 +12,12 @@ use proto::meridian::{
 use replicator_types::{
     ids::NamespaceId,
     namespace::{GroupMembership, Namespace},
-    placement::Placement,
+    placement::{IdSet, Placement},
     time::{Timestamp, proto_duration},
     version::FailoverVersion,
 };
 
-use crate::{Contact, Observations, Route, Skew, departed, diagnose};
+use crate::{Contact, Observations, Route, Skew, departed, departed_ids, diagnose};
 
 /// As seen by `b`: `shop` and `bank` are active in `a`.
 fn healthy() -> Observations {
@@ -177,6 +177,22 @@ fn a_failback_returns_what_has_left_without_a_plan() {
     assert!(returns(vec![FailoverEntry { is_automatic: true, ..graceful.clone() }]));
     assert!(!returns(vec![graceful]));
     assert!(!returns(vec![failover("b", "a", 11), failover("a", "b", 2)]), "it is back, whatever the clocks say");
+}
+
+#[test]
+fn a_failback_does_not_repeat_a_drill_whose_target_has_failed() {
+    let (drilled, eu) = (IdSet::select("us-", 100), IdSet::select("eu-", 100));
+    let moved = |from, to, version, ids: &IdSet| FailoverEntry { ids: ids.to_wire(), ..failover(from, to, version) };
+    let drill = FailoverEntry { is_temporary: true, ..moved("a", "b", 12, &drilled) };
+    let returned = |entries: &[FailoverEntry]| {
+        let log = FailoverLog { entries: entries.into() };
+        departed_ids("b", &Evacuations::default(), &log).into_values().next()
+    };
+    assert_eq!(returned(&[drill.clone(), moved("b", "a", 21, &drilled)]), None);
+    let with_own_share = [moved("a", "b", 2, &eu), drill.clone(), moved("b", "a", 21, &drilled.union(&eu))];
+    assert_eq!(returned(&with_own_share), Some(eu));
+    let rest_has_followed = [drill, moved("a", "b", 22, &IdSet::ALL.without(&drilled)), failover("b", "a", 31)];
+    assert_eq!(returned(&rest_has_followed), Some(IdSet::ALL));
 }
 
 #[test]
