@@ -17,7 +17,7 @@ pub struct Unprotected {
     pub name: String,
     /// The share that is worst off.
     pub ids: IdSet,
-    /// A clause, such as "there is no synchronous replica".
+    /// A clause, such as "there is no synchronous replica". Other shares whose replica is silent follow it.
     pub reason: String,
     /// Whether the namespace takes no writes for that reason.
     pub blocks_writes: bool,
@@ -34,9 +34,20 @@ impl Evaluator<'_> {
             let parts = Judged::shares(namespace).flat_map(|judged| {
                 judged.share.parts().filter_map(move |share| self.judge_protection(Judged { share: &share, ..judged }))
             });
-            parts.min_by_key(|it| (it.force_target.is_none(), !it.blocks_writes, it.is_restored))
+            let mut worst = parts.min_by_key(|it| (it.force_target.is_none(), !it.blocks_writes, it.is_restored))?;
+            let others = Judged::shares(namespace).filter(|other| !other.share.ids.overlaps(&worst.ids));
+            let silent = Vec::from_iter(others.filter_map(|other| self.describe_silent_replica(other)));
+            silent.iter().for_each(|clause| worst.reason += clause);
+            Some(worst)
         };
         synchronous.filter_map(worst).collect()
+    }
+
+    /// The decisions go on naming a silent replica. So its share would look protected, if only a share that is worse off were described.
+    fn describe_silent_replica(&self, judged: Judged<'_>) -> Option<String> {
+        let (ids, replica) = (&judged.share.ids, judged.share.sync_replica.as_ref()?);
+        let is_silent = self.decisions.is_leased(judged.governed) && self.is_silent(judged, replica);
+        is_silent.then(|| format!(". Also, for {ids}, the synchronous replica {replica} does not respond"))
     }
 
     fn judge_protection(&self, judged: Judged<'_>) -> Option<Unprotected> {

@@ -156,7 +156,7 @@ impl Policy {
     /// Whether the cluster says that it does not hear from this replica, and so cannot know what has become of its database.
     pub(super) fn misses(&self, replica: &Member) -> bool {
         let clause = format!("the synchronous replica {} does not respond", replica.name);
-        self.unprotected.as_ref().is_some_and(|reason| reason.ends_with(&clause))
+        self.unprotected.as_ref().is_some_and(|reason| reason.split(". Also, ").any(|share| share.ends_with(&clause)))
     }
 
     pub(super) fn is_synchronous(&self) -> bool {
