@@ -112,9 +112,11 @@ impl Browser {
     }
 
     fn click_on(&mut self, what: &str) {
-        // A page that is still loading may lack the element, or the options of a list.
-        let what_if_loaded = format!("document.readyState !== 'loading' && {what}");
-        let click = json!({"expression": format!("((it) => it ? (it.click(), true) : false)({what_if_loaded})")});
+        // A page that is still loading may lack the element, or the options of a list. And a page whose link was followed stays
+        // until the next one arrives, perhaps with a button of the same name.
+        let what_if_loaded = format!("document.readyState !== 'loading' && !document.isLeft && {what}");
+        let click = "document.isLeft = !!it.href && !it.hash && !it.hasAttribute('download'), it.click()";
+        let click = json!({"expression": format!("((it) => it ? ({click}, true) : false)({what_if_loaded})")});
         wait::until(what, || {
             let clicked = self.call("Runtime.evaluate", click.clone());
             if clicked["result"]["value"] == true { Ok(()) } else { Err(clicked) }
