@@ -1,4 +1,4 @@
-# Builds, tests and publishes a release for a tag such as v0.5.0. docs/contributing/releasing.md has the settings that it needs.
+# Builds, tests and publishes a release for a tag such as v0.6.0. docs/contributing/releasing.md has the settings that it needs.
 # The steps are in deploy/release, where the packaging tests run them.
 name: release
 
