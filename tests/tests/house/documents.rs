@@ -36,10 +36,17 @@ fn the_release_has_notes() {
     let manifest = text(&root().join("Cargo.toml"));
     let version = manifest.lines().find_map(|line| line.strip_prefix("version = \"")?.strip_suffix('"'));
     let release = version.and_then(|version| version.rsplit_once('.')).expect("a number of three parts").0;
-    let notes = text(&root().join("docs/reference/releases.md"));
+    let notes = text(&root().join("CHANGELOG.md"));
     let newest =
         notes.lines().filter_map(|line| line.strip_prefix("## ")).find(|line| line.starts_with(char::is_numeric));
-    assert_eq!(newest, Some(release), "docs/reference/releases.md begins with the notes of this release");
+    assert_eq!(newest, Some(release), "CHANGELOG.md begins with the notes of this release");
+}
+
+/// The changelog is also read in the book, in a package and on a release's page, where a relative link leads nowhere.
+#[test]
+fn the_changelog_has_no_relative_links() {
+    let found = links(&text(&root().join("CHANGELOG.md")));
+    none(&Vec::from_iter(found.iter().map(|link| format!("CHANGELOG.md links to {link}; name the page instead"))));
 }
 
 #[test]
