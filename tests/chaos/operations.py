@@ -11,14 +11,14 @@ from pathlib import Path
 
 from temporalio.service import RPCError
 
-from harness import Failed, earlier_meridian, meridian, release_of, until
+from harness import Failed, earlier_meridian, meridian, until
 
 from .application import LEDGERS
 from .deployment import CLUSTERS, NAMESPACE, NO_FORWARDING, WITNESS, other
 from .evidence import Input
 from .faults import Faults
 from .load import Load
-from .regions import PROCESSES, Regions, processes_of
+from .regions import Regions
 
 # The mode of the deployment in which each operation runs. With synchronous replication, a cluster that is cut off could
 # acknowledge nothing whether or not it had a lease.
@@ -30,6 +30,9 @@ OPERATIONS = {
     "reshard": "remote",
     "replace": "remote",
 }
+
+# An upgrade has the smallest clusters that can be upgraded without a stop: one process serves while the other restarts.
+PROCESSES_IN_AN_UPGRADE = 2
 
 ROUNDS = 5
 FREEZE_SECONDS = 20
@@ -65,14 +68,14 @@ class Operations(Faults):
         for _ in range(ROUNDS):
             active, _ = await self.regions.agreement()
             killed = time.time()
-            await asyncio.gather(*map(self.regions.kill, processes_of(active)))
+            await asyncio.gather(*map(self.regions.kill, self.regions.processes_of(active)))
             # Only a worker can complete an update.
             async with self.probes(other(active), is_signal=False) as updates:
                 first = await until("an update in the other cluster", partial(first_acknowledgement, updates))
             self.log(
                 f"killed all of {active}: a worker of {other(active)} completed an update after {first - killed:.1f} s"
             )
-            for process in processes_of(active):
+            for process in self.regions.processes_of(active):
                 await self.regions.start_process(process)
             self.forced_versions.add((await self.regions.agreement())[1])
             await self.settle()
@@ -96,7 +99,7 @@ class Operations(Faults):
             "restarted": self.restart,
         }
         for (done, fault), cluster in itertools.product(faults.items(), CLUSTERS):
-            for process in processes_of(cluster):
+            for process in self.regions.processes_of(cluster):
                 await fault(process)
                 await self.settle()
                 if (now := await regions.agreement()) != before:
@@ -127,7 +130,6 @@ class Operations(Faults):
         regions = self.regions
         earlier: Release = (regions.program, {})
         later: Release = (meridian(), {} if earlier_meridian() else NEXT_RELEASE)
-        lacks_in_sync_sets = release_of(regions.program) < (0, 4)
         async with self.calls_with_retries():
             for regions.program, regions.variables in (later, earlier, later):
                 await self.restart_witness()
@@ -138,15 +140,13 @@ class Operations(Faults):
                     await until(f"a failover to {to}", partial(regions.json, to, f"failover {NAMESPACE} --to {to}"))
                     await self.settle()
                     self.log(f"failed over to {to}")
-                is_pending = lacks_in_sync_sets and cluster != CLUSTERS[-1]
-                await until("the state of the guarantee", partial(self.expect_guarantee, cluster, is_pending))
+                await until("zero RPO to be in force", partial(self.expect_zero_rpo, cluster))
 
-    async def expect_guarantee(self, cluster: str, is_pending: bool) -> None:
-        """In-sync sets are in force only when every member has finalized release 0.4, and `status` says so."""
+    async def expect_zero_rpo(self, cluster: str) -> None:
         findings = str((await self.regions.json(cluster, "status"))["findings"])
-        if ("Zero RPO is not in force" in findings, "finalized its upgrade" in findings) != (is_pending, is_pending):
+        if "Zero RPO is not in force" in findings:
             raise Failed(findings)
-        self.log(f"{cluster} says that zero RPO is {'not ' if is_pending else ''}in force")
+        self.log(f"{cluster} says that zero RPO is in force")
 
     async def restart_witness(self) -> None:
         async def has_spare(members: int) -> None:
@@ -167,7 +167,7 @@ class Operations(Faults):
         regions.program, regions.variables = later
         self.log((await regions.run("schema", "update", "--store", regions.url(cluster))).strip())
         for regions.program, regions.variables in (later, earlier, later):
-            for process in processes_of(cluster):
+            for process in self.regions.processes_of(cluster):
                 await self.restart(process)
                 await self.settle()
             seen.append(await until("all processes to run one release", partial(self.release_and_format, cluster)))
@@ -179,9 +179,9 @@ class Operations(Faults):
         if status["state"] != "finalized":
             raise Failed(f"the upgrade of {cluster} is not finalized: {status}")
         self.log(f"finalized {cluster}: format {status['format']}")
-        await until("the backfills", partial(self.backfills_are_complete, cluster))
-        if status["format"] != old_format:
-            await self.expect_refusal(processes_of(cluster)[0], earlier, later)
+        if status["format"] <= old_format:
+            raise Failed(f"{cluster} still writes format {status['format']}")
+        await self.expect_refusal(self.regions.processes_of(cluster)[0], earlier, later)
         if (now := await regions.agreement()) != before:
             raise Failed(f"the namespace has moved to {now} during the upgrade of {cluster}")
 
@@ -189,7 +189,7 @@ class Operations(Faults):
         """The release that all processes run, and the format that they write."""
         status = await self.regions.json(cluster, "upgrade status")
         releases = [process["release"] for process in status["processes"]]
-        if len(releases) != PROCESSES or len(set(releases)) != 1:
+        if len(releases) != self.regions.size or len(set(releases)) != 1:
             raise Failed(status)
         self.log(f"{cluster} runs {releases[0]}: {status['state']}, format {status['format']}")
         return releases[0], status["format"]
@@ -212,20 +212,16 @@ class Operations(Faults):
         await regions.start_process(process)
         await self.settle()
 
-    async def backfills_are_complete(self, cluster: str) -> None:
-        if pending := (await self.regions.json(cluster, "upgrade status"))["backfills"]:
-            raise Failed(pending)
-
     async def reshard(self) -> None:
         regions = self.regions
         await asyncio.sleep(10)
         await regions.json("a", "quorum pause --reason reshard")
-        await asyncio.gather(*map(regions.stop_process, processes_of("a")))
+        await asyncio.gather(*map(regions.stop_process, self.regions.processes_of("a")))
         await regions.create_database("a64")
         copy = ["store", "copy", "--from", regions.url("a"), "--to", regions.url("a64"), "--shards", "64"]
         self.log((await regions.run(*copy)).strip())
         regions.configure("a", version=1, shards=64, database="a64")
-        for process in processes_of("a"):
+        for process in self.regions.processes_of("a"):
             await regions.start_process(process)
         await until("the quorum to resume", partial(regions.json, "a", "quorum resume"))
         await self.settle()
@@ -239,10 +235,10 @@ class Operations(Faults):
                 self.log(f"{step}: {await regions.json('b', step)}")
             # The clients of `a` go to `c`.
             regions.behind["a"] = "c"
-            for process in processes_of("a"):
+            for process in self.regions.processes_of("a"):
                 await self.restart(process)
             self.log(f"cluster retire a: {await regions.json('b', 'cluster retire a --yes')}")
-            await asyncio.gather(*map(regions.stop_process, processes_of("a")))
+            await asyncio.gather(*map(regions.stop_process, self.regions.processes_of("a")))
             await self.settle()
 
     async def restart(self, process: str) -> None:

@@ -1,4 +1,4 @@
-"""A deployment as in production: clusters of four processes on PostgreSQL, each behind a load balancer."""
+"""A deployment as in production: clusters of several processes on PostgreSQL, each behind a load balancer."""
 
 import asyncio
 import contextlib
@@ -16,10 +16,6 @@ from .deployment import CLUSTERS, Deployment
 PROCESSES = 4
 
 
-def processes_of(cluster: str) -> list[str]:
-    return [f"{cluster}-{number}" for number in range(PROCESSES)]
-
-
 class RegionNetwork(Network):
     def client_of(self, connection: asyncio.StreamWriter) -> str | None:
         """Links are between clusters. Commands also reach clusters at the addresses that their peers use."""
@@ -29,8 +25,10 @@ class RegionNetwork(Network):
 class Regions(Deployment):
     """The load balancers choose among the processes that run. They leave open connections alone."""
 
-    def __init__(self, mode: str, folder: Path, cleanup: contextlib.AsyncExitStack) -> None:
+    def __init__(self, mode: str, folder: Path, cleanup: contextlib.AsyncExitStack, size: int = PROCESSES) -> None:
         super().__init__(mode, folder, cleanup)
+        # The number of processes in each cluster.
+        self.size = size
         self.network = RegionNetwork(self.network.process_ids)
         self.forwarding = ""
         self.socket = harness.temporary_folder(cleanup)
@@ -45,6 +43,9 @@ class Regions(Deployment):
         self.behind = {name: name for name in CLUSTERS}
         self.turns = itertools.count()
 
+    def processes_of(self, cluster: str) -> list[str]:
+        return [f"{cluster}-{number}" for number in range(self.size)]
+
     async def start_servers(self, forwarding: str) -> None:
         self.forwarding = forwarding
         harness.postgres_on_socket(self.cleanup, self.socket)
@@ -57,17 +58,17 @@ class Regions(Deployment):
         port, self.proxy_ports[name] = harness.free_ports(self.cleanup, 2)
         await self.balance(port, lambda: name)
         await self.network.listen(self.cleanup, self.proxy_ports[name], name, port)
-        for process in processes_of(name):
+        for process in self.processes_of(name):
             self.process_ports[process] = harness.free_ports(self.cleanup, 3)
         await self.create_database(name)
         self.configure(name, version, shards, database=name)
-        for process in processes_of(name):
+        for process in self.processes_of(name):
             await self.start_process(process)
 
     def configure(self, name: str, version: int, shards: int, database: str) -> None:
         login = {"connectProtocol": "unix", "connectAddr": str(self.socket), "user": "postgres", "maxConns": 6}
         store, address = {"sql": {"pluginName": "postgres12", "databaseName": database, **login}}, self.proxy(name)
-        for process in processes_of(name):
+        for process in self.processes_of(name):
             port, internal, gossip = self.process_ports[process]
             config = harness.cluster_config(
                 name, version, port, address, store, shards=shards, forwarding=self.forwarding
@@ -108,7 +109,7 @@ class Regions(Deployment):
 
     async def balance(self, port: int, cluster: Callable[[], str]) -> None:
         async def accept(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-            running = [it for it in processes_of(cluster()) if it in self.processes and it not in self.frozen]
+            running = [it for it in self.processes_of(cluster()) if it in self.processes and it not in self.frozen]
             with contextlib.closing(writer), contextlib.suppress(asyncio.CancelledError):
                 turn = next(self.turns) % max(len(running), 1)
                 for process in running[turn:] + running[:turn]:

@@ -14,8 +14,8 @@ from .deployment import CLUSTERS, Deployment
 from .evidence import Evidence, Input, Promise, Violation
 from .faults import Faults
 from .load import Load
-from .operations import OPERATIONS, Operations
-from .regions import Regions
+from .operations import OPERATIONS, PROCESSES_IN_AN_UPGRADE, Operations
+from .regions import PROCESSES, Regions
 from .workers import DRIVERS, Worker
 
 
@@ -29,7 +29,8 @@ class Options:
 
 async def run(options: Options, folder: Path) -> list[Violation]:
     async with contextlib.AsyncExitStack() as cleanup:
-        regions = Regions(OPERATIONS[options.mode], folder, cleanup) if options.mode in OPERATIONS else None
+        size = PROCESSES_IN_AN_UPGRADE if options.mode == "upgrade" else PROCESSES
+        regions = Regions(OPERATIONS[options.mode], folder, cleanup, size) if options.mode in OPERATIONS else None
         deployment = regions or Deployment(options.mode, folder, cleanup)
         if options.mode == "upgrade":
             deployment.program = earlier_meridian() or deployment.program

@@ -10,7 +10,7 @@ Importing the package removes the environment variables that would send a comman
 import os
 
 from .cleanup import temporary_folder
-from .commands import capture, capture_async, describe, output, release_of, run
+from .commands import capture, capture_async, describe, output, run
 from .configuration import (
     VERSION_INCREMENT,
     Json,
@@ -34,7 +34,7 @@ __all__ = [
     "TESTS", "VERSION_INCREMENT", "capture", "capture_async", "clock_library", "cluster_config", "connect", "describe",
     "dynamic_config", "earlier_meridian", "eventually", "example_config", "expect", "free_port", "free_ports",
     "is_listening", "is_ready", "kill_piped", "mariadb", "meridian", "output", "page", "poll", "postgres",
-    "postgres_on_socket", "release_of", "reserve_ports", "run", "sqlite_store", "start", "start_meridian",
+    "postgres_on_socket", "reserve_ports", "run", "sqlite_store", "start", "start_meridian",
     "start_piped", "temporary_folder", "tool", "until", "witness_config", "write_config",
 ]  # fmt: skip
 

@@ -23,12 +23,6 @@ def capture(*command: object, **options: Any) -> CompletedProcess[str]:
     return subprocess.run([*map(str, command)], text=True, check=False, **options)
 
 
-def release_of(program: object) -> tuple[int, int]:
-    """The first two numbers that a binary of Meridian prints as its version. Release 0.3 prints 0.2."""
-    major, minor, *_ = run(program, "--version").split()[1].split(".")
-    return int(major), int(minor)
-
-
 async def output(*command: object, **options: Any) -> str:
     """The standard output of a command that must succeed."""
     done = await capture_async(*command, **options)

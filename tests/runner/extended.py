@@ -12,11 +12,9 @@ from . import cargo, suites
 from .scheduler import Scheduler
 from .steps import ROOT, Finished, Outcome, Step, TestSet, by_exit_code, output_of
 
-# The commits of the earlier releases, which are upgraded under load.
-RELEASES = ("4c97147", "250960a6", "f98a7849", "915f2542")
-# These cannot share a cluster with a later release. The others are also upgraded one process at a time.
-RELEASES_THAT_NEED_A_STOP = ("4c97147", "250960a6")
-# Inputs a second. At the default rate, eight unoptimised servers saturate two cores.
+# The commit of release 0.5, the one before this. It is upgraded under load.
+PREVIOUS_RELEASE = "4a35d08f"
+# Inputs a second. At the default rate, the unoptimised servers saturate two cores.
 UPGRADE_RATE = 3
 
 ELASTICSEARCH_RELEASES = ("7.10.2", "8.15.3")
@@ -136,21 +134,19 @@ def oldest_postgres(scheduler: Scheduler) -> None:
 
 def upgrades(scheduler: Scheduler) -> None:
     folder = cargo.target_folder() / "earlier"
-    for commit in RELEASES:
-        program = folder / f"meridian-{commit}"
-        variables = {**suites.UNDER_TEST, "MERIDIAN_EARLIER": program}
-        with_a_stop = suites.python(ROOT / "tests/packaging/test_upgrade.py", variables)
-        steps = [replace(with_a_stop, name=f"upgrade from {commit}")]
-        if commit not in RELEASES_THAT_NEED_A_STOP:
-            steps.append(replace(rolling_upgrade(), name=f"upgrade from {commit} without a stop", variables=variables))
-        if not (steps := selected(scheduler, steps)):
-            continue
-        if not program.exists():
-            # Outside the repository, or cargo would take it for a part of this workspace.
-            with tempfile.TemporaryDirectory() as source:
-                scheduler.report.require(earlier_build(commit, Path(source), folder))
-            (folder / "debug/meridian").replace(program)
-        scheduler.run(steps)
+    program = folder / f"meridian-{PREVIOUS_RELEASE}"
+    variables = {**suites.UNDER_TEST, "MERIDIAN_EARLIER": program}
+    name = f"upgrade from {PREVIOUS_RELEASE}"
+    with_a_stop = replace(suites.python(ROOT / "tests/packaging/test_upgrade.py", variables), name=name)
+    without_a_stop = replace(rolling_upgrade(), name=f"{name} without a stop", variables=variables)
+    if not (steps := selected(scheduler, [with_a_stop, without_a_stop])):
+        return
+    if not program.exists():
+        # Outside the repository, or cargo would take it for a part of this workspace.
+        with tempfile.TemporaryDirectory() as source:
+            scheduler.report.require(earlier_build(PREVIOUS_RELEASE, Path(source), folder))
+        (folder / "debug/meridian").replace(program)
+    scheduler.run(steps)
 
 
 def rolling_upgrade() -> Step:
