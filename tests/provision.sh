@@ -59,7 +59,7 @@ go_sdk() {
 java_sdk() {
     rm -rf "$provision/java"
     mvn -q -B -f sdk/java/pom.xml dependency:copy-dependencies "-DoutputDirectory=$PWD/$provision/java"
-    javac -Xlint:all,-classfile -Werror -proc:none -cp "$provision/java/*" -d "$provision/java" sdk/java/*.java
+    javac --release 25 -Xlint:all,-classfile -Werror -proc:none -cp "$provision/java/*" -d "$provision/java" sdk/java/*.java
 }
 
 has() {
@@ -69,7 +69,7 @@ has() {
 mkdir -p "$provision"
 once python python_sdk "$python" "$compatibility"
 if [ "$tests" = default ]; then exit; fi
-requirements/check --install postgresql mariadb java chromium iproute2 curl openssl haproxy nginx pgbouncer >&2 || true
+requirements/check --install postgresql mariadb java17 chromium iproute2 curl openssl haproxy nginx pgbouncer >&2 || true
 if [ "$tests" = long ]; then once temporal-1.29 old_temporal "$python"; fi
 if has node; then
     once typescript typescript_sdk "$typescript/package.json" "$typescript/package-lock.json"
@@ -77,7 +77,7 @@ if has node; then
 fi
 if has go; then once go go_sdk sdk/go/*; fi
 if has java; then once java java_sdk sdk/java/pom.xml sdk/java/*.java; fi
-for server in s3 $(has java && echo cassandra opensearch) $(has micromamba && echo mysql); do
+for server in s3 $(has java17 && echo cassandra opensearch) $(has micromamba && echo mysql); do
     mkdir -p "$provision/$server"
     flock "$provision/$server" "scratch_servers/$server" provision "$provision/$server"
 done

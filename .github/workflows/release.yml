@@ -30,13 +30,15 @@ jobs:
           - {architecture: amd64, runner: ubuntu-24.04}
           - {architecture: arm64, runner: ubuntu-24.04-arm}
     runs-on: ${{ matrix.runner }}
-    container: rust:1.94-bookworm
+    container: rust:1.100-bookworm
     timeout-minutes: 180
     steps:
       - uses: actions/checkout@v4
+      - uses: astral-sh/setup-uv@v7
       - name: Prepare the container
         run: |
-          apt-get update && apt-get install -y --no-install-recommends python3-venv
+          uv python install --default
+          uv python dir --bin >> "$GITHUB_PATH"
           rustup component add clippy rustfmt
           git config --global --add safe.directory "$PWD"
       - run: tests/run

@@ -1,5 +1,5 @@
 # docker build --tag=meridian --file deploy/container/Dockerfile .
-FROM rust:1.94-slim-bookworm AS build
+FROM rust:1.100-slim-bookworm AS build
 RUN apt-get update && apt-get install -y --no-install-recommends python3 && rm -rf /var/lib/apt/lists/*
 WORKDIR /source
 COPY . .

@@ -5,9 +5,8 @@ import unittest
 from collections.abc import Callable
 from contextlib import AsyncExitStack
 from pathlib import Path
-from typing import TypeAlias
 
-Owner: TypeAlias = unittest.TestCase | AsyncExitStack
+type Owner = unittest.TestCase | AsyncExitStack
 
 
 def defer(owner: Owner, release: Callable[[], object]) -> None:

@@ -3,15 +3,12 @@
 import asyncio
 import time
 from collections.abc import Awaitable, Callable
-from typing import TypeVar
 
 from temporalio.service import RPCError
 
 # How many seconds a step may take in blocking code, and on an event loop. Only a broken server exceeds them.
 PATIENCE = 60
 DEADLINE = 90
-
-T = TypeVar("T")
 
 
 class Failed(Exception):
@@ -23,7 +20,7 @@ def expect(condition: object, what: object) -> None:
         raise Failed(what)
 
 
-def poll(what: str, look: Callable[[], T]) -> T:
+def poll[T](what: str, look: Callable[[], T]) -> T:
     """The first true result of `look`. A failed assertion ends the wait."""
     deadline = time.monotonic() + PATIENCE
     while not (result := look()):
@@ -33,7 +30,7 @@ def poll(what: str, look: Callable[[], T]) -> T:
     return result
 
 
-def eventually(what: str, look: Callable[[], T], seconds: float = 120) -> T:
+def eventually[T](what: str, look: Callable[[], T], seconds: float = 120) -> T:
     """The first true result of `look`. A failed assertion counts as "not yet", and is shown if the time runs out."""
     deadline, pause = time.monotonic() + seconds, 0.1
     while True:
@@ -49,7 +46,7 @@ def eventually(what: str, look: Callable[[], T], seconds: float = 120) -> T:
         pause = min(pause * 1.5, 2)
 
 
-async def until(what: str, attempt: Callable[[], Awaitable[T]]) -> T:
+async def until[T](what: str, attempt: Callable[[], Awaitable[T]]) -> T:
     """The result of the first attempt that does not fail."""
     started = time.monotonic()
     while True:

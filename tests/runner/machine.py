@@ -7,7 +7,7 @@ from .steps import ROOT, Stop
 
 # What every test needs, each with a command that succeeds if it is there.
 NEEDED = {
-    "Rust 1.94 or newer: https://rustup.rs": "cargo --version",
+    "Rust 1.100 or newer: https://rustup.rs": "cargo --version",
     "a C compiler named cc (Debian: apt-get install gcc libc6-dev)": "command -v cc",
 }
 

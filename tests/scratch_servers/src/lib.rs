@@ -32,7 +32,7 @@ impl Server {
     #[must_use]
     pub fn start(script: &str, variables: &[&str]) -> Self {
         let tools: &[&str] = match script {
-            "cassandra" | "elasticsearch" | "opensearch" => &["java"],
+            "cassandra" | "elasticsearch" | "opensearch" => &["java17"],
             "mysql" => &["micromamba", "mariadb"],
             "pgbouncer" => &["pgbouncer"],
             "s3-durable" => &["go"],

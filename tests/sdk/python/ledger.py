@@ -71,7 +71,7 @@ class Ledger:
         child = f"audit-{workflow.info().workflow_id}-{state.audits}"
         try:
             await workflow.execute_child_workflow(Audit.run, state.audits, id=child, task_timeout=TIMEOUT)
-        except (ChildWorkflowError, WorkflowAlreadyStartedError):
+        except ChildWorkflowError, WorkflowAlreadyStartedError:
             state.failed_audits.append(child)
         state.audits += 1
         while not self.has(state.inputs_per_run):

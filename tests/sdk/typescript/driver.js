@@ -38,7 +38,9 @@ function tlsOf(environment) {
   if (!serverRootCACertificate) return undefined;
   const crt = read('TEMPORAL_TLS_CLIENT_CERT_PATH');
   const clientCertPair = crt && { crt, key: read('TEMPORAL_TLS_CLIENT_KEY_PATH') };
-  return { serverRootCACertificate, clientCertPair, serverNameOverride: environment.TEMPORAL_TLS_SERVER_NAME };
+  // Node.js refuses an IP address as the name of a server. Every certificate of the tests is valid for localhost too.
+  const serverNameOverride = environment.TEMPORAL_TLS_SERVER_NAME ?? 'localhost';
+  return { serverRootCACertificate, clientCertPair, serverNameOverride };
 }
 
 const tls = tlsOf(process.env);
