@@ -120,7 +120,7 @@ class PointInTime(Guide):
         await self.start_postgres()
         await self.deploy(f"--store a={self.url(self.port)}")
         await self.register("bank")
-        self.open("point-in-time.md")
+        self.open("backups.md", "Point-in-time recovery with PostgreSQL")
         await self.follow("Archive the WAL")
         await self.follow("Take base backups")
         await self.back_up_without_the_right_to_write()

@@ -72,8 +72,11 @@ class Guide(Deployment):
         """The guides show the default detection time."""
         return super().init_line(witness).replace(" --detection fast", "")
 
-    def open(self, name):
+    def open(self, name, section=None):
+        """Opens a page, or only one of its sections with their subsections."""
         page = (TESTS.parent / "docs/guides" / name).read_text()
+        if section:
+            (page,) = (part for part in re.split(r"(?m)^(?=## )", page) if part.startswith(f"## {section}\n"))
         self.steps = steps_of(page)
         for policies in re.findall(r"```yaml\n(policies:.*?)```", page, re.S):
             (self.folder / "a/policies.yaml").write_text(policies)
@@ -205,19 +208,21 @@ class Guides(Guide):
         self.start("a")
         await self.until_healthy()
         await self.register("bank", "billing")
-        for heading in "Policies", "Stop a majority for maintenance", "Groups":
+        await self.until_ready("meridian failback a")
+        await self.output("meridian failback a")
+        for heading in "Groups", "Evacuate a cluster", "Fail back", "Policies":
             await self.follow(heading)
         self.expect_end_of_page()
 
-    async def test_evacuation_and_drills(self):
-        await self.deploy(places="ab")
+    async def test_maintenance_and_drills(self):
+        await self.deploy()
         await self.register("bank", "billing")
-        await self.output("meridian group set payments bank billing")
-        self.open("evacuation.md")
-        await self.follow("Evacuate a cluster")
-        await self.follow("Fail back")
+        self.open("maintenance.md")
+        await self.follow("Check that a failover would work")
+        await self.follow("Stop a majority for maintenance", "a")
         self.expect_end_of_page()
 
+        await self.until_protected()
         self.open("drills.md")
         for heading in "Run a drill", "Schedule drills", "Keep the evidence":
             await self.follow(heading)
@@ -262,11 +267,10 @@ class Guides(Guide):
     async def test_disaster_recovery(self):
         await self.deploy(has_links=True)
         await self.register("bank", "billing")
-        self.open("disaster-recovery.md")
-        await self.follow("Choose RPO and RTO")
-        await self.follow("Be prepared")
+        await self.output("meridian group set payments bank billing")
+        await self.output("meridian store backup --from a/meridian.db --to a/backup.db")
         await self.output("temporal workflow start -n bank --type T --task-queue q -w one", "a")
-        await self.follow("Leave a region that is still up")
+        self.open("disaster-recovery.md")
 
         async with await self.workers("a", broken_echo), await self.workers("b"):
             await self.follow_under_load("A region is up, but its workers fail", "b", count=1)
@@ -303,3 +307,5 @@ class Guides(Guide):
             self.start(name)
         await self.follow("A majority of the quorum is lost")
         self.expect_end_of_page()
+        history = await self.output("temporal workflow show -n bank -w one", "a")
+        self.assertEqual(history.count("WorkflowExecutionSignaled"), 2, history)

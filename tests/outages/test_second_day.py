@@ -144,7 +144,7 @@ class Guides(test_guides.Guide):
         print(f"{before} starts and signals before the loss, none failed; all {len(self.started)} starts survive")
 
     async def change_certificates(self):
-        self.open("certificates.md")
+        self.open("tls.md", "Renew certificates and rotate the CA")
         await self.follow("See what expires")
         await self.follow("Renew")
         await self.deliver(["a", "application", "w", "operator", "b"])
@@ -164,7 +164,7 @@ class Guides(test_guides.Guide):
         self.assertIn("does not accept the certificate", refused.stderr)
 
     async def add_members(self):
-        self.open("extending.md")
+        self.open("topology.md", "Add a region or a witness")
         await self.follow("Add a region", count=1)
         self.copy("c")
         self.start("c")

@@ -21,24 +21,29 @@ FOUNDATIONS = (
     "tests/workspace_hack/",
 )
 
+# The names in all of these pages are checked, whatever else reads them.
+MANUAL = ("README.md", "docs/")
+
 # Files that are read by the tests of other packages than their own. The first prefix that matches names all readers.
 READERS = {
     "docs/reference/http-api.md": ["tests api http_api"],
     "docs/reference/supported.md": ["config", "simulations"],
     "docs/guides/active-active.md": ["outages guides"],
-    "docs/guides/certificates.md": ["outages second_day"],
-    "docs/guides/disaster-recovery.md": ["tests replication runbooks", "outages guides"],
+    "docs/guides/backups.md": ["outages backups"],
+    "docs/guides/disaster-recovery.md": ["outages guides"],
     "docs/guides/drills.md": ["outages guides"],
-    "docs/guides/evacuation.md": ["outages guides"],
-    "docs/guides/extending.md": ["outages second_day"],
     "docs/guides/failover.md": ["outages guides"],
+    "docs/guides/maintenance.md": ["outages guides"],
+    "docs/guides/tls.md": ["config", "outages second_day"],
+    "docs/guides/topology.md": ["outages second_day"],
     "docs/guides/undo.md": ["outages undo_guide"],
     "docs/guides/zero-rpo.md": ["outages guides"],
     "docs/start/production.md": ["config", "outages setup"],
     "tests/tests/api/request_fields.txt": ["tests"],
-    "README.md": ["tests replication runbooks", "scenarios examples"],
+    "README.md": ["tests replication readme", "scenarios examples"],
     "docs/": ["config"],
     "deploy/cluster-": ["config", "cluster", "fuzz-targets", "tests", "compatibility"],
+    "deploy/chart/values.schema.json": ["compatibility manual"],
     "deploy/tls/": ["config", "cluster", "tests", "compatibility"],
     "simulations/corpus/": ["simulate", "worlds"],
     "simulations/defects.txt": ["simulate"],
@@ -73,25 +78,20 @@ PROCESS_SUITES = ["tests", "compatibility", "chaos", "migration", "outages", "sc
 MIGRATIONS = [
     "migration",
     "compatibility migration",
-    "compatibility interface",
+    "compatibility manual",
     "tests api history_files",
     "compatibility sqlite",
     "tests deployment authorization",
     "tests replication import_backup",
     "tests replication restore",
 ]
-LOCAL_CLUSTERS = ["scenarios", "tests replication demo", "compatibility interface"]
+LOCAL_CLUSTERS = ["scenarios", "tests replication demo", "compatibility manual"]
 
 # The parts of the server that only some process tests reach. The first prefix that matches counts.
 SERVER_PARTS = {
     "cluster/control_plane/procedures/src/migration/": MIGRATIONS,
-    "cluster/control_plane/procedures/src/replacement/": [
-        "tests replication",
-        "outages",
-        "chaos",
-        "compatibility interface",
-    ],
-    "cluster/services/http_api/": ["tests api", "tests replication console", "migration", "compatibility interface"],
+    "cluster/control_plane/procedures/src/replacement/": ["tests replication", "outages", "chaos"],
+    "cluster/services/http_api/": ["tests api", "tests replication console", "migration"],
     "cluster/storage/archive/": ["tests deployment stores", "tests replication", "compatibility"],
     "cluster/storage/store/src/cassandra/": ["tests deployment stores", "compatibility cassandra"],
     "cluster/storage/store/src/mysql/": ["tests deployment", "tests replication", "compatibility mariadb"],
@@ -104,11 +104,11 @@ SERVER_PARTS = {
         "tests deployment tls",
         "outages",
         "scenarios",
-        "compatibility interface",
+        "compatibility manual",
         "compatibility sqlite",
         "migration holdups",
     ],
-    "cluster/tools/console/": ["tests replication", "tests deployment authorization", "compatibility interface"],
+    "cluster/tools/console/": ["tests replication", "tests deployment authorization"],
     "cluster/tools/demo/": LOCAL_CLUSTERS,
     "cluster/tools/scenario/": LOCAL_CLUSTERS,
     "cluster/tools/scenario_runner/": LOCAL_CLUSTERS,
@@ -144,6 +144,8 @@ def affected_by(files: Iterable[str], packages: list[Package]) -> Affected | Non
             return None
         affected.names.add(LANGUAGES.get(Path(name).suffix, "tests house"))
         affected.names.update(affected_by_file(name, packages))
+        if name.startswith(MANUAL):
+            affected.names.add("compatibility manual")
     return affected
 
 

@@ -28,7 +28,7 @@ class Changes(unittest.TestCase):
 
     def test_an_edit_of_a_command_reaches_no_database_migration_or_simulated_world(self):
         steps = steps_after("cluster/tools/cli/src/status.rs")
-        self.assertLessEqual({"cli lib", "tests replication runbooks", "compatibility interface"}, steps)
+        self.assertLessEqual({"cli lib", "tests replication readme", "compatibility manual"}, steps)
         others = {"compatibility cassandra", "tests deployment stores", "migration move", "tests api sdk", "simulation"}
         self.assertEqual(others & steps, set())
         self.assertIn("migration move", steps_after("cluster/tools/cli/src/migration/migrate.rs"))
