@@ -11,7 +11,7 @@ from pathlib import Path
 from servers import Cluster, Json, Witness
 from stores import Cassandra, Mariadb, OpenSearch, Postgresql, Sqlite, Store
 
-from harness import RECORDED_PORTS, free_port, reserve_ports, temporary_folder
+from harness import RECORDED_PORTS, reserve_ports, temporary_folder
 
 # A store holds the addresses of its peers, so each kind has fixed ports. Add new kinds at the end.
 KINDS: dict[str, type[Store]] = {"sqlite": Sqlite, "postgresql": Postgresql, "mariadb": Mariadb, "cassandra": Cassandra}
@@ -36,13 +36,10 @@ class Deployment:
     From 0.2 on, `a` has an archive, and `b` keeps visibility in a second file. With Cassandra, `a` uses OpenSearch.
     """
 
-    def __init__(self, owner: unittest.TestCase, release: str, kind: str, *, any_ports: bool = False) -> None:
+    def __init__(self, owner: unittest.TestCase, release: str, kind: str) -> None:
         self.release, self.kind, self.folder = release, kind, temporary_folder(owner)
-        if any_ports:
-            port = free_port(owner, [0, 2, 4])
-        else:
-            port = RECORDED_PORTS + 6 * list(KINDS).index(kind)
-            reserve_ports(owner, [port, port + 2, port + 4])
+        port = RECORDED_PORTS + 6 * list(KINDS).index(kind)
+        reserve_ports(owner, [port, port + 2, port + 4])
         self.stores: dict[str, Store] = {"a": KINDS[kind](), "b": Sqlite()}
         self.witness = None
         if kind == "cassandra":

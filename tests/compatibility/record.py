@@ -1,4 +1,4 @@
-"""Records the fixtures and interface lists of a release, using that release's binary."""
+"""Records the fixtures of a release, using that release's binary."""
 
 import argparse
 import contextlib
@@ -13,14 +13,10 @@ from pathlib import Path
 
 from deployment import Deployment, kinds_of, pack, version
 from from_temporal import Migration
-from interface import LISTS, Interface
 from scenario import Scenario
 from support import RELEASES
 
 from harness import REPOSITORY, temporary_folder
-
-# It lasts only for a moment, but a slow machine shows it in every run.
-MOMENTARY = {"meridian status: .clusters[].resynced_runs number"}
 
 
 @contextlib.contextmanager
@@ -59,29 +55,17 @@ def record_store(release: Path, kind: str) -> None:
         pack(folder, release / f"{kind}.tar.xz")
 
 
-def record_interface(release: Path) -> None:
-    """What appears only by chance, such as the metric of a retry, is left out: the lists have what three runs share."""
-    runs = []
-    for _ in range(3):
-        with new_owner() as owner:
-            interface = Interface(owner, release.name)
-            runs.append({name: interface.entries(name) for name in LISTS})
-    for name in LISTS:
-        entries = set.intersection(*(run[name] for run in runs)) - MOMENTARY
-        (release / f"{name}.txt").write_text("".join(f"{entry}\n" for entry in sorted(entries)))
-
-
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("release", help="its name, such as 0.3")
     parser.add_argument("program", type=Path, help="the `meridian` of the release")
-    parser.add_argument("parts", nargs="*", help="`interface`, `migration`, or kinds of store. Default: those missing")
+    parser.add_argument("parts", nargs="*", help="`migration`, or kinds of store. Default: those missing")
     arguments = parser.parse_args()
     os.environ["MERIDIAN_BIN"] = str(arguments.program)
     if not re.fullmatch(r"\d+\.\d+", arguments.release):
         parser.error("the name of a release has two numbers, such as 0.3")
     release = RELEASES / arguments.release
-    files = {kind: f"{kind}.tar.xz" for kind in kinds_of(release.name)} | {"interface": "commands.txt"}
+    files = {kind: f"{kind}.tar.xz" for kind in kinds_of(release.name)}
     if version(release.name) >= version("0.3"):
         files["migration"] = "migration.tar.xz"
     if unknown := set(arguments.parts) - set(files):
@@ -89,10 +73,7 @@ def main() -> None:
     release.mkdir(parents=True, exist_ok=True)
     for part in arguments.parts or [part for part, file in files.items() if not (release / file).exists()]:
         print(f"recording {part} of {release.name}", flush=True)
-        if part == "interface":
-            record_interface(release)
-        else:
-            record_store(release, part)
+        record_store(release, part)
 
 
 if __name__ == "__main__":

@@ -5,7 +5,9 @@ import re
 import time
 from pathlib import Path
 
+import batch_job
 import shares
+import undo
 from deployment import ARCHIVE, Deployment
 from servers import Cluster, Json, clock, command_json, payload, payloads, start_worker
 from stores import Sqlite
@@ -21,6 +23,8 @@ SYNCHRONOUS = {"payments": "remote", "ledger": "remote-or-wait"}
 EVACUATED = ["bank", "billing"]
 # Since release 0.4, the workflows `deleted` and `hidden` stay on the disk of `a` while `b` is down.
 HIDDEN_RUNS = 2
+# The reason that the journal gives for `quorum rebuild`.
+REBUILD_REASON = "the witness has lost its file"
 
 
 def quarantine(workflow: Workflow, standby: Cluster, store: Sqlite) -> bytes:
@@ -98,6 +102,10 @@ class Scenario:
             self.nexus_and_versions()
             self.archive()
             self.quorum()
+        if deployment.since("0.5"):
+            self.rebuild_quorum()
+            undo.prepare(a, b)
+            batch_job.prepare(a, b)
         if deployment.since("0.3"):
             self.evacuation()
         if deployment.since("0.4"):
@@ -107,9 +115,12 @@ class Scenario:
         worker.stop()
         self.buffered_signal()
         self.ask()
+        if deployment.since("0.5"):
+            self.handles["job_interrupted"] = batch_job.interrupt(a)
         if deployment.since("0.2") and deployment.kind != "cassandra":
             command_json("store", "backup", "--from", deployment.stores["a"].url, "--to", folder / "backup.db")
-        a.stop()
+        if not deployment.since("0.5"):
+            a.stop()
         if deployment.witness:
             deployment.witness.stop()
         deployment.dump(folder)
@@ -380,6 +391,18 @@ class Scenario:
         policy = ["--mode", "automatic", "--order", "a,b", "--minimum-stay", "10m", "--reason", "nobody is on call"]
         a.meridian("policy", "reports", *policy)
 
+    def rebuild_quorum(self) -> None:
+        """The witness loses its file while `b` is down. `a` founds a new quorum, which both join when they return."""
+        a, b, witness = self.a, self.b, self.deployment.witness
+        b.stop()
+        witness.stop()
+        for file in witness.folder.glob("witness.db*"):
+            file.unlink()
+        eventually("the rebuild", lambda: a.meridian("quorum", "rebuild", "--yes", "--reason", REBUILD_REASON))
+        b.start()
+        witness.start()
+        wait_for_quorum(a)
+
     def replication_backlog(self) -> None:
         """Stop `b` with a task in quarantine, and write what it is still to be sent."""
         a, b, store = self.a, self.b, self.deployment.stores["b"]
@@ -428,6 +451,8 @@ class Scenario:
         for namespace in self.note_call("ListNamespaces")["namespaces"]:
             name = namespace["namespaceInfo"]["name"]
             self.note_call("DescribeNamespace", namespace=name)
+            if name == batch_job.NAMESPACE:
+                continue  # The job is about to change these runs.
             self.note_call("CountWorkflowExecutions", namespace=name, query="GROUP BY ExecutionStatus")
             for run in self.note_call("ListWorkflowExecutions", namespace=name).get("executions", []):
                 self.note_call("GetWorkflowExecutionHistory", namespace=name, execution=run["execution"])
@@ -453,6 +478,9 @@ class Scenario:
         if self.deployment.since("0.4"):
             for namespace in (shares.MANUAL, shares.GOVERNED):
                 self.note_command("placement", namespace)
+        if self.deployment.since("0.5"):
+            for line in undo.COMMANDS:
+                self.note_command(*line.split())
         for query in queries:
             assert self.note_call("ListWorkflowExecutions", namespace="shop", query=query), query
 

@@ -37,8 +37,8 @@ class InProgress(unittest.TestCase):
 
         steps = migration.migrate("copying")["namespaces"][0]["steps"]
         self.assertEqual([step["name"] for step in steps], ["copy", "verify", "switch"])
-        # The copy of release 0.4 was interrupted before it had stored any progress, so it begins again.
-        progress = f"{len(ORDERS)} runs were copied" if release.name == "0.4" else f"{len(copied)} of them before"
+        # Only the copy of release 0.3 had stored any progress when it was interrupted. The others begin again.
+        progress = f"{len(copied)} of them before" if release.name == "0.3" else f"{len(ORDERS)} runs were copied"
         self.assertIn(progress, steps[0]["outcome"])
         migration.migrate("copying", "finish", "-n", "switched", "--yes")
         self.assertEqual([cluster["name"] for cluster in b.meridian("status")["clusters"]], ["b"])

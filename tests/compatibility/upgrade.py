@@ -6,17 +6,21 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
+import batch_job
 import shares
+import undo
 from backup_import import check_import
 from deployment import Deployment, kinds_of, unpack, version
 from scenario import (
     EVACUATED,
+    REBUILD_REASON,
     SYNCHRONOUS,
+    hidden_runs,
     wait_for_quorum,
     wait_for_recovery_to_block,
     wait_for_replica,
 )
-from servers import Cluster, Json, clock, command_json, decoded, payloads, start_worker
+from servers import Cluster, Json, Server, clock, command_json, decoded, payloads, start_worker
 from stores import Sqlite, Store
 from support import PROCESS, releases
 
@@ -25,19 +29,24 @@ from workflows import Workflow, listed, move, set_clusters
 
 # Fields that are not stored: they depend on the clock, or on which peers are currently in contact.
 NOT_STORED = {"last_heard_seconds", "lease_seconds", "leader", "spare", "findings", "trouble"}
+NOT_STORED |= {"unreached_clusters", "may_be_outdated", "unprotected"}
 # A restored cluster continues under a new failover version, and joins its quorum again. Until then, the quorum may
 # fail its namespace over.
 CHANGED_BY_A_RESTORE = {"failoverVersion", "failoverHistory", "members", "deeds", "active", "activeClusterName"}
-# Since release 0.4 the quorum always does that, and also moves the cluster's share of a split namespace.
+# A synchronous namespace always fails over, and so does the cluster's share of a split namespace.
 MOVED_BY_A_RESTORE = {"confirmed_by", "shares", "meridian.shares", "entries"}
+# Fields that the manual never named, with their names of today.
+RENAMED = {"deed": "kind"}
+MAX_ERASURE_BACKOFF = 6 * 3600
 
 
 def differences(recorded: Any, found: Any, ignored: set[str], path: str = "") -> Iterator[str]:
     """Where a response lacks part of the recorded one, or differs from it. Additional fields are allowed."""
     if isinstance(recorded, dict) and isinstance(found, dict):
         for key in sorted(recorded.keys() - ignored):
-            if key in found:
-                yield from differences(recorded[key], found[key], ignored, f"{path}.{key}")
+            name = key if key in found else RENAMED.get(key, key)
+            if name in found:
+                yield from differences(recorded[key], found[name], ignored, f"{path}.{key}")
             else:
                 yield f"{path}.{key} is missing; it was {recorded[key]!r:.200}"
     elif isinstance(recorded, list) and isinstance(found, list):
@@ -104,6 +113,8 @@ class Upgrade:
             self.a.stop()
         for server in [self.a] if is_witness_late else first:
             server.start(stopped)
+        if self.restored and self.lacks_in_sync_sets:
+            self.accept_the_replica()
         self.compare_answers([call for call in self.expected["calls"] if not self.waits_for_b(call)])
         # A quorum member may know its policies and its journal only after contact with the other members.
         for line in self.expected["commands"]:
@@ -117,7 +128,7 @@ class Upgrade:
             # Without `b`, `remote` falls back to asynchronous replication, and `remote-or-wait` does not.
             self.a.call("UpdateNamespace", namespace="payments", updateInfo={"description": "written alone"})
             wait_for_replica(self.a, "payments", None)
-            wait_for_replica(self.a, "ledger", "b")
+            wait_for_replica(self.a, "ledger", None if self.lacks_in_sync_sets else "b")
         if self.restored:
             self.check_new_failover_version()
         elif self.witness:
@@ -143,8 +154,24 @@ class Upgrade:
             self.write_synchronously()
         if self.deployment.since("0.4"):
             shares.continue_shares(self.test, self.a, self.b)
-            self.check_hidden_run(self.a, self.b, is_stored=False)
+        if self.deployment.since("0.5"):
+            self.check_rebuilt_quorum()
+            undo.continue_all(self.test, self.a, self.b)
+            batch_job.finish(self.test, self.a, self.expected["handles"]["job_interrupted"])
         self.compare_standby()
+        if self.deployment.since("0.4"):
+            self.check_erasure(servers)
+
+    @property
+    def lacks_in_sync_sets(self) -> bool:
+        """The quorum of 0.3 named a replica without knowing that it was complete. So the upgrade makes the replica enter again."""
+        return self.deployment.since("0.3") and not self.deployment.since("0.4")
+
+    def accept_the_replica(self) -> None:
+        """No cluster is known to have every write of a restored cluster, so the operator decides, as the changelog says."""
+        for namespace in SYNCHRONOUS:
+            force = ["failover", namespace, "--to", "b", "--force", "--yes"]
+            eventually(f"the failover of {namespace}", lambda force=force: self.b.meridian(*force))
 
     def recorded(self, method: str) -> list[Json]:
         return [call for call in self.expected["calls"] if call["method"] == method]
@@ -158,7 +185,7 @@ class Upgrade:
     def ignored(self) -> set[str]:
         if not self.restored:
             return NOT_STORED
-        return NOT_STORED | CHANGED_BY_A_RESTORE | (MOVED_BY_A_RESTORE if self.deployment.since("0.4") else set())
+        return NOT_STORED | CHANGED_BY_A_RESTORE | (MOVED_BY_A_RESTORE if self.deployment.since("0.3") else set())
 
     def compare_answers(self, calls: list[Json]) -> None:
         found = []
@@ -231,6 +258,16 @@ class Upgrade:
         eventually("a decision", lambda: a.meridian("policy", "reports", "--mode", "manual", "--reason", "upgraded"))
         eventually("the journal in b", lambda: "upgraded" in str(self.b.meridian("quorum", "journal")))
 
+    def check_rebuilt_quorum(self) -> None:
+        """All three members vote, and both clusters have the rebuild and a new decision in their journals."""
+        wait_for_quorum(self.b)
+        eventually(
+            "a decision", lambda: self.b.meridian("policy", "reports", "--mode", "recommend", "--reason", "anew")
+        )
+        for cluster in (self.a, self.b):
+            eventually("the decision", lambda cluster=cluster: "anew" in str(cluster.meridian("quorum", "journal")))
+            self.test.assertIn(REBUILD_REASON, str(cluster.meridian("quorum", "journal")))
+
     def check_removed_runs(self) -> None:
         """`b` has open copies of two runs that `a` has removed. Without its tombstone, `expired` would reopen."""
         a, b = self.a, self.b
@@ -246,6 +283,16 @@ class Upgrade:
             eventually("the run to be hidden", Workflow(cluster, "shop", "hidden").is_absent)
             if isinstance(store := self.deployment.stores[cluster.name], Sqlite):
                 eventually(f"its rows in {cluster.name}", lambda store=store: store.has_workflow("hidden") == is_stored)
+
+    def check_erasure(self, servers: list[Server]) -> None:
+        """`b` has the events of the hidden run now. After so long a wait, the erasure is retried only hours later."""
+        eventually("the end of the wait for b", lambda: hidden_runs(self.a, "shop") == 0)
+        for server in servers:
+            server.stop()
+        later = clock(self.expected["stopped"] + self.expected["due"] + 2 * 3600 + MAX_ERASURE_BACKOFF, frozen=False)
+        for server in servers:
+            server.start(later)
+        self.check_hidden_run(self.a, self.b, is_stored=False)
 
     def fail_back(self) -> None:
         moves = self.a.meridian("failback", "b", "--max-pause", "60s")["moves"]

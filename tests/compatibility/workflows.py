@@ -37,10 +37,10 @@ class Workflow:
         self.cluster, self.namespace, self.id = cluster, namespace, workflow_id
         self.execution = {"workflowId": workflow_id, "runId": run_id}
 
-    def at(self, cluster: Frontend) -> "Workflow":
+    def at(self, cluster: Frontend) -> Workflow:
         return Workflow(cluster, self.namespace, self.id, self.execution["runId"])
 
-    def start(self, *steps: str, queue: str = "main", **more: object) -> "Workflow":
+    def start(self, *steps: str, queue: str = "main", **more: object) -> Workflow:
         self.cluster.call(
             "StartWorkflowExecution",
             namespace=self.namespace,
@@ -76,7 +76,7 @@ class Workflow:
         assert "nextPageToken" not in answer, f"the history of {self.id} has several pages"
         return answer["history"]["events"]
 
-    def wait_for(self, event_type: str, count: int = 1) -> "Workflow":
+    def wait_for(self, event_type: str, count: int = 1) -> Workflow:
         """Wait until the history has the given number of events of a type."""
 
         def has_them() -> bool:
@@ -87,7 +87,7 @@ class Workflow:
         eventually(f"{event_type} of {self.id} in {self.cluster.name}", has_them)
         return self
 
-    def wait_until_idle(self) -> "Workflow":
+    def wait_until_idle(self) -> Workflow:
         """Wait until the worker has seen every event."""
         eventually(f"the worker of {self.id}", lambda: "pendingWorkflowTask" not in self.describe())
         return self
