@@ -151,8 +151,6 @@ impl Base {
         let upgrades =
             Upgrades::new(store.clone(), ports.release, membership.clone(), hosts.clone(), metadata.clone(), upgrade);
         (ports.spawn)(upgrades.clone().follow());
-        let sealing = checked.clone();
-        upgrades.on_finalized(store::release::SEALED_BATCHES, move || sealing.seal_batches(), &ports.spawn);
         let (clusters, spawn) = (metadata.clusters().clone(), ports.spawn.clone());
         let parts = documents::document::Parts { store: store.clone(), clusters, hosts: hosts.clone(), spawn };
         let documents = Documents::open(&parts).await.map_err(StartError::Unavailable)?;

@@ -11,7 +11,6 @@ use os::Failed;
 use crate::commands::{Cli, Command};
 
 /// Executes the command line of this process.
-#[must_use]
 pub fn main() -> ExitCode {
     let done = match Cli::read() {
         Ok(cli) => execute(&cli),

@@ -116,7 +116,7 @@ async fn start_connected(
     contents: &Contents,
 ) -> Result<(Vec<Member>, String), Failed> {
     // An SDK's test environment uses its namespace as soon as any call succeeds.
-    let (mut running, initial) = (Vec::new(), Some(contents).filter(|_| members.len() == 1));
+    let (mut running, initial) = (Vec::new(), (members.len() == 1).then_some(contents));
     let clusters = members.len();
     for (config, listeners) in members {
         running.push(Member::start(config, listeners, overrides, initial, clusters).await?);

@@ -56,7 +56,7 @@ impl Store for Panicking {
     store::forward!(store);
 
     fn commit(&self, transaction: Transaction) -> StoreFuture<'_, Result<CommitOutcome, Unavailable>> {
-        let take = || self.left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1));
+        let take = || self.left.try_update(Ordering::Relaxed, Ordering::Relaxed, |left| left.checked_sub(1));
         assert!(transaction.runs.is_empty() || take().is_err(), "the test wants this panic");
         self.store.commit(transaction)
     }

@@ -226,7 +226,7 @@ witness:
 # Creates the schema before the server is installed.
 schema:
   enabled: true
-  # Also upgrades an older schema. Servers of release 0.2 must be stopped first: see docs/guides/upgrading.md.
+  # Also upgrades an older schema. See docs/guides/upgrading.md.
   update: false
   backoffLimit: 20
   # This section also takes the settings of a pod that `server` lists. To reach the stores, the Job has the variables, volumes and

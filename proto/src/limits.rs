@@ -41,7 +41,7 @@ impl Limits {
             "meridian.quorum.v1",
             "meridian.shares.v1",
         ];
-        // What a peer tells may have been accepted by an earlier release.
+        // What a peer tells may have been stored before there were limits.
         if WITH_COMMANDS.contains(&M::PACKAGE) && !M::NAME.starts_with("Tell") {
             Self::COMMAND
         } else if M::PACKAGE.starts_with("temporal.api.") {

@@ -136,7 +136,6 @@ pub const EXPECTED: &[&str] = &[
     "path: start refused",
     "path: stream reconnected",
     "path: terminated",
-    "path: frame in the older wire format",
     "path: workflow calls another namespace",
     "path: workflow calls another one",
     "path: Nexus operation started",

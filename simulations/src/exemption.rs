@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use self::Limit::{EffectsThatStay, OlderPeers, RemovedRuns, RepeatedWork, Restores, WorkerOnBothSides};
+use self::Limit::{EffectsThatStay, RemovedRuns, RepeatedWork, Restores, TemporalPeer, WorkerOnBothSides};
 
 /// Why an exemption exists.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -31,8 +31,8 @@ pub enum Limit {
     RemovedRuns,
     /// A restore loses what no peer has.
     Restores,
-    /// Older peers resolve less.
-    OlderPeers,
+    /// Temporal resolves less.
+    TemporalPeer,
 }
 
 impl Limit {
@@ -45,7 +45,7 @@ impl Limit {
             WorkerOnBothSides => "A worker must not serve both sides",
             RemovedRuns => "Removed runs are not merged",
             Restores => "A restore loses what no peer has",
-            OlderPeers => "Older peers resolve less",
+            TemporalPeer => "Temporal resolves less",
         }
     }
 }
@@ -133,9 +133,9 @@ exemptions! {
         Inherent("an update id belongs to one run"),
         "An update that its caller sends again may take effect again in a later run of its chain, unless it was \
          reapplied to a run that is still retained.";
-    InputRepeatedWithOldPeer = "input-repeated-with-old-peer",
-        KnownLimit(OlderPeers),
-        "A signal or update may take effect again in a later run of its chain if a cluster runs an earlier release.";
+    InputRepeatedWithTemporal = "input-repeated-with-temporal",
+        KnownLimit(TemporalPeer),
+        "A signal or update may take effect again in a later run of its chain if a cluster is Temporal.";
     StartRepeatedWithIdReuse = "start-repeated-with-id-reuse",
         Inherent("only the current run deduplicates a start"),
         "One request may start several runs of a workflow whose id may be reused.";
@@ -181,9 +181,9 @@ exemptions! {
         KnownLimit(WorkerOnBothSides),
         "A worker's cache may differ from the history if it includes a task that the worker got from the old active \
          cluster after a task of the same run from the new one.";
-    OlderOptionWithOldPeer = "older-option-with-old-peer",
-        KnownLimit(OlderPeers),
-        "An older change of an option may follow a newer one in an earlier run if a cluster runs an earlier release.";
+    OlderOptionWithTemporal = "older-option-with-temporal",
+        KnownLimit(TemporalPeer),
+        "An older change of an option may follow a newer one in an earlier run if a cluster is Temporal.";
     BatchProgressOnOtherBranch = "batch-progress-on-other-branch",
         Inherent("each branch has its own progress"),
         "The progress of a batch job may go back when another branch becomes current.";
@@ -217,7 +217,7 @@ exemptions! {
         "A removed run is not checked for staying closed if a cluster continues another branch although it knows of \
          the close; each skip counts.";
     ErasedByTemporal = "erased-by-temporal",
-        KnownLimit(OlderPeers),
+        KnownLimit(TemporalPeer),
         "If Temporal erases a run while a branch of it is unreplicated, a higher version may reopen the run, the \
          children of that branch may keep running, and its tasks may be quarantined until they are salvaged.";
     RemovedRunRemains = "removed-run-remains",
@@ -262,16 +262,16 @@ exemptions! {
         KnownLimit(RemovedRuns),
         "A task of a workflow with a requested deletion may be quarantined because its sender lacks the events \
          before it.";
-    CurrentRunWithOldPeer = "current-run-with-old-peer",
-        KnownLimit(OlderPeers),
-        "Clusters may disagree on the current run of a workflow with a requested deletion if one of them runs an \
-         earlier release.";
-    ChainRecordWithOldPeer = "chain-record-with-old-peer",
-        KnownLimit(OlderPeers),
-        "Clusters may differ in the chain record of a run if one of them runs an earlier release.";
-    StartRequestIdWithOldPeer = "start-request-id-with-old-peer",
-        KnownLimit(OlderPeers),
-        "The runs of a chain may differ in their start request id if a cluster runs an earlier release.";
+    CurrentRunWithTemporal = "current-run-with-temporal",
+        KnownLimit(TemporalPeer),
+        "Clusters may disagree on the current run of a workflow with a requested deletion if one of them is \
+         Temporal.";
+    ChainRecordWithTemporal = "chain-record-with-temporal",
+        KnownLimit(TemporalPeer),
+        "Clusters may differ in the chain record of a run if one of them is Temporal.";
+    StartRequestIdWithTemporal = "start-request-id-with-temporal",
+        KnownLimit(TemporalPeer),
+        "The runs of a chain may differ in their start request id if a cluster is Temporal.";
 
     // Calls and views.
     CallWithRetryableError = "call-with-retryable-error",
@@ -292,10 +292,6 @@ exemptions! {
     CallNotIsolated = "call-not-isolated",
         Inherent("its effect cannot be told from others"),
         "Most rules of the API are skipped for a call if something else changed its run before the reply; each skip \
-         counts.";
-    CallRefusedUntilAnnounced = "call-refused-until-announced",
-        Inherent("the features of a peer are not known yet"),
-        "A call that needs a feature may be refused until its shard has heard from every other cluster; each skip \
          counts.";
     EagerTaskNotRequired = "eager-task-not-required",
         Inherent("the task may be for other workers"),

@@ -19,9 +19,7 @@ pub struct Plan {
     pub kind: FailoverKind,
     /// The shard count of each cluster.
     pub shards: Vec<u32>,
-    /// Whether each cluster sends and receives the wire format without our newest fields.
-    pub old_wire: Vec<bool>,
-    /// The cluster that stands for Temporal, if there is one. It also has `old_wire`.
+    /// The cluster that stands for Temporal, if there is one.
     #[serde(default)]
     pub temporal: Option<TemporalShape>,
     /// Whether the runs of the first cluster are imported, in several passes, into a cluster outside the world.
@@ -44,7 +42,7 @@ pub struct Plan {
     #[serde(default)]
     pub retention: Option<u64>,
     /// Whether the cluster after the active one is its synchronous replica, which must confirm every write.
-    #[serde(default, rename = "is_paired")]
+    #[serde(default)]
     pub has_sync_replica: bool,
     /// Whether workers are versioned, with continuous rollouts.
     #[serde(default)]
@@ -98,7 +96,6 @@ pub enum FailoverKind {
     /// faults occur.
     HandedOver,
     /// By force, in a world where replication is much faster than the time that a promoted cluster waits.
-    #[serde(rename = "Heard")]
     ForcedConnected,
     /// By force, whatever other faults occur: both sides may write to one run, and their writes must converge.
     Forced,
@@ -259,7 +256,6 @@ pub enum StepKind {
     /// All messages from one cluster to another are lost.
     Cut(usize, usize, #[serde(with = "written::time")] Duration),
     /// Messages are held back until the link is free.
-    #[serde(rename = "Clog")]
     Congest(usize, usize, #[serde(with = "written::time")] Duration),
     /// The latency is multiplied by a factor.
     Slow(usize, usize, u32, #[serde(with = "written::time")] Duration),
@@ -270,10 +266,8 @@ pub enum StepKind {
     /// A cluster's clock runs fast or slow, by parts per million.
     Drift(usize, i64, #[serde(with = "written::time")] Duration),
     /// A cluster's matching loses all tasks, and asks the shards to offer them again.
-    #[serde(rename = "ForgetOffers")]
     LoseMatchingTasks(usize),
     /// The host of a cluster's shards learns that other hosts declared it dead.
-    #[serde(rename = "Doubt")]
     DeclareDead(usize),
     /// A store is slow to sync.
     Stall(usize, #[serde(with = "written::time")] Duration),
@@ -341,13 +335,10 @@ pub enum ClientCall {
     /// Unpause the workflow's activities.
     Unpause,
     /// Reset the workflow's activities.
-    #[serde(rename = "Anew")]
     ResetActivities,
     /// Pause the workflow.
-    #[serde(rename = "Rest")]
     PauseWorkflow,
     /// Unpause the workflow.
-    #[serde(rename = "GoOn")]
     UnpauseWorkflow,
     /// Create a schedule with this name and a few actions.
     Schedule,
@@ -378,12 +369,10 @@ pub enum ClientCall {
     /// Reset the workflow to the first completed workflow task of the first run of its chain.
     ResetFirst,
     /// Update the options of the workflow's activities, or restore the original ones.
-    #[serde(rename = "Retune")]
     UpdateActivityOptions,
     /// Change the workflow's priority.
     Prioritize,
     /// Reset the workflow's sticky queue.
-    #[serde(rename = "Unstick")]
     ResetStickyQueue,
 }
 
@@ -415,7 +404,7 @@ impl Plan {
         (self.network.loss, self.store.unknown, self.store.failed, self.backlog) == (0, 0, 0, None)
             && self.network.latency.1 <= Duration::from_millis(20)
             && self.late.is_empty()
-            && !self.old_wire.contains(&true)
+            && self.temporal.is_none()
             && self.steps.iter().all(is_plain)
     }
 

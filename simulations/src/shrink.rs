@@ -188,7 +188,6 @@ impl Search<'_> {
 /// Removes a cluster and all of its steps.
 pub fn drop_cluster(plan: &mut Plan, gone: usize) {
     plan.shards.remove(gone);
-    plan.old_wire.remove(gone);
     plan.temporal = None;
     plan.has_sync_replica &= 1 < plan.shards.len();
     let renumbered = |cluster: &mut usize| *cluster -= usize::from(*cluster > gone);

@@ -44,11 +44,8 @@ fn check(plan: &Plan) -> Result<(), String> {
     if let Some(active) = plan.namespaces.iter().find(|active| **active >= clusters) {
         return Err(format!("namespaces: there is no cluster {active}"));
     }
-    if plan.old_wire.len() != clusters {
-        return Err(format!("old_wire: {} clusters, and there are {clusters}", plan.old_wire.len()));
-    }
-    if plan.temporal.is_some_and(|temporal| clusters != 2 || plan.old_wire.get(temporal.cluster) != Some(&true)) {
-        return Err("temporal: it must be one of two clusters, and have old_wire".into());
+    if plan.temporal.is_some_and(|temporal| clusters != 2 || clusters <= temporal.cluster) {
+        return Err("temporal: it must be one of two clusters".into());
     }
     if plan.store.page == 0 {
         return Err("store.page: nothing would ever be read".into());

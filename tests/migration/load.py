@@ -66,7 +66,7 @@ class Load:
         try:
             # The SDK waits for the outcome of an update without a limit, also on a side that has become a standby.
             await asyncio.wait_for(send(self.pair.clients[side], ledger, entry), 2 * CALL_TIMEOUT.seconds)
-        except (TimeoutError, RPCError, WorkflowUpdateFailedError, WorkflowUpdateRPCTimeoutOrCancelledError):
+        except TimeoutError, RPCError, WorkflowUpdateFailedError, WorkflowUpdateRPCTimeoutOrCancelledError:
             self.unknown[ledger].add(entry)
             return None
         self.acknowledged[ledger].append(entry)

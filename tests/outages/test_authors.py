@@ -44,7 +44,7 @@ class Authors(Deployment):
 
     async def test_the_certificate_names_the_caller(self):
         await self.deploy()
-        await self.until_journaled("b", "the configuration", deed="got a policy")
+        await self.until_journaled("b", "the configuration", kind="got a policy")
 
         # The standby forwards the command to the active cluster, whose caller is then the standby.
         await self.eventually("a failover", lambda: self.output("meridian failover shop --to b", "b"))

@@ -42,7 +42,7 @@ async def complete(clients, name):
             continue
         try:
             return await asyncio.wait_for(handle.result(), 5)
-        except (RPCError, TimeoutError):
+        except RPCError, TimeoutError:
             continue
 
 

@@ -73,7 +73,7 @@ class Places(unittest.TestCase):
 
     def joins(self):
         deeds = json.loads(self.east.call("meridian", "quorum", "journal", "-o", "json"))["deeds"]
-        return [deed for deed in deeds if deed["deed"] == "joined"]
+        return [deed for deed in deeds if deed["kind"] == "joined"]
 
     def fails_over(self):
         """All servers of the active region are killed. The other one goes on with what that has acknowledged."""

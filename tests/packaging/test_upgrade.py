@@ -72,14 +72,9 @@ class Upgrade(unittest.TestCase):
         def signals(cluster):
             return re.findall(r'"signalName": "(\w+)"', cluster.temporal("workflow", "show", *order, "-o", "json"))
 
-        def has_older_peer():
-            report = json.loads(b.meridian("replication", "report", "shop", "-o", "json"))
-            return any(caveat["kind"] == "older-peer" for caveat in report["caveats"])
-
         poll("both signals, once each", lambda: signals(a) == signals(b) == ["won", "lost"])
         report = json.loads(b.meridian("replication", "report", "shop", "-o", "json"))
         self.assertEqual([run["workflow_id"] for run in report["runs"]], ["order"])
-        poll("the report to treat a as a current peer", lambda: not has_older_peer())
         self.upgrade(a, lambda cluster: None)
         self.assertEqual(signals(b), ["won", "lost"])
         b.meridian("replication", "verify", "shop", "--to", "a")

@@ -104,6 +104,9 @@ def commands(targets: Collection[Target]) -> Iterator[list[str]]:
             if group := [target for target in wanted if (target.package in with_library) == needs_library]:
                 names = sorted({WORKSPACE_HACK, *(target.package for target in group)})
                 selection = [*(f"--package={name}" for name in names), *sorted(set(map(option, group)))]
+                if SIMULATE.package in names:
+                    # Nothing can depend on a program, so `workspace-hack` cannot name this feature.
+                    selection.append(f"--features={SIMULATE.package}/defects")
                 yield ["cargo", *verb, "--locked", "--message-format=json-render-diagnostics", *selection]
 
 

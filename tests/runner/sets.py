@@ -18,7 +18,7 @@ class Entry:
     pattern: str | None
 
     @staticmethod
-    def parse(text: str) -> "Entry":
+    def parse(text: str) -> Entry:
         step, _, pattern = text.partition(": ")
         return Entry(step, pattern or None)
 
@@ -42,14 +42,14 @@ class Sets:
     substitutes: Sequence[Entry]
 
     @staticmethod
-    def parse(text: str) -> "Sets":
+    def parse(text: str) -> Sets:
         file = tomllib.loads(text)
         members = [(Entry.parse(name), test_set) for test_set in TestSet for name in file[test_set.value]]
         substitutes = [Entry.parse(name) for name in file[TestSet.LONG.value].values()]
         return Sets(members, [Entry.parse(name) for name in file["alone"]], substitutes)
 
     @staticmethod
-    def read() -> "Sets":
+    def read() -> Sets:
         return Sets.parse((ROOT / FILE).read_text())
 
     def set_of(self, step: Step, test: str | None = None) -> TestSet:

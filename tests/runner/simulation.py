@@ -7,7 +7,7 @@ from dataclasses import replace
 from functools import partial
 from pathlib import Path
 
-from .cargo import LINTING, SIMULATE, WITHOUT_COMMIT, WORKSPACE_HACK
+from .cargo import SIMULATE
 from .steps import ROOT, Finished, Outcome, Step, TestSet, Word, by_exit_code
 
 SEEDS = 2_000
@@ -41,18 +41,8 @@ def fixed() -> Iterator[Step]:
 
 
 def planted_defects() -> Step:
-    """The defects need a build of their own. It keeps both cores busy, so the step runs alone."""
-    build = ["--locked", "--profile=test", "--package=simulate", f"--package={WORKSPACE_HACK}"]
-    script = f'cargo build {" ".join(build)} --bin=simulate --features=simulate/defects && exec "$@"'
-    return Step(
-        "planted defects",
-        ["sh", "-c", script, "sh", SIMULATE, "power", "--recorded=simulations/defects.txt"],
-        subject=SIMULATE.package,
-        variables={**WITHOUT_COMMIT, **LINTING},
-        needs=["clippy"],
-        test_set=TestSet.INTEGRATION,
-        is_alone=True,
-    )
+    command: list[Word] = [SIMULATE, "power", "--recorded=simulations/defects.txt"]
+    return Step("planted defects", command, subject=SIMULATE.package, test_set=TestSet.INTEGRATION)
 
 
 def runbook() -> Iterator[Step]:

@@ -72,7 +72,7 @@ class Finished:
     seconds: float = 0
     processor_seconds: float = 0
 
-    def followed_by(self, other: "Finished") -> "Finished":
+    def followed_by(self, other: Finished) -> Finished:
         seconds, processor_seconds = self.seconds + other.seconds, self.processor_seconds + other.processor_seconds
         return Finished(other.code, self.output + other.output, seconds, processor_seconds)
 
@@ -113,7 +113,7 @@ class Step:
         words = [*self.command, *self.variables.values(), *self.builds]
         return {word for word in words if isinstance(word, Target)}
 
-    def with_paths(self, paths: Mapping[Target, Path]) -> "Step":
+    def with_paths(self, paths: Mapping[Target, Path]) -> Step:
         """The step with each target replaced by the file that cargo has built."""
 
         def resolved(word: Word) -> Word:

@@ -75,8 +75,7 @@ def modules(program: Step, target: Target) -> Iterator[Step]:
 
 def compatibility() -> Iterator[Step]:
     for file in sorted((ROOT / "tests/compatibility").glob("test_*.py")):
-        # The list of JSON fields has those of `meridian simulate`, which starts the simulator.
-        yield replace(python(file, UNDER_TEST), builds=[SIMULATE] if file.stem == "test_interface" else [])
+        yield python(file, UNDER_TEST)
 
 
 def python_package(package: str) -> Iterator[Step]:

@@ -133,11 +133,12 @@ expect: {lost: 0, doubled: 0, rpo: 0s, failovers: 4}
         clean = self.json("simulate", self.write(SMALL))
         for text in SMALL.replace("\n", "\r\n"), "\ufeff" + SMALL, SMALL.replace(" 0", ' "0"').replace("1\n", "'1'\n"):
             self.assertEqual(self.json("simulate", self.write(text)), clean)
+        self.assertEqual(self.json("simulate", self.write(SMALL, "utf-16")), clean)
         for command in ["simulate"], ["test"], ["scenario", "validate"]:
             for text, encoding, message in [
                 (SMALL.replace("lost: 0", "lost: "), "utf-8", "it.yaml:4: expect.lost: is empty"),
                 (SMALL.replace("load", "laod"), "utf-8", "it.yaml:2: laod: is not a known key; is load meant?"),
-                (SMALL, "utf-16", "it.yaml: is UTF-16 text; save it as UTF-8"),
+                (SMALL + "# \xe9\n", "latin-1", "it.yaml: is not UTF-8 text"),
                 ("", "utf-8", "it.yaml: is empty"),
             ]:
                 self.assertIn(message, self.meridian(*command, self.write(text, encoding), code=2).stderr)

@@ -189,7 +189,7 @@ mod tests {
             "meridian replication quarantine show 1-16777300",
             "meridian replication quarantine retry --task 1-16777300 --task 2-7",
             "meridian replication quarantine skip --from listing.json --dry-run",
-            "meridian replication quarantine skip -n default --workflow order-1 --run r --yes",
+            "meridian replication quarantine skip -n default --workflow-id order-1 --run-id r --yes",
             "meridian --output json workflow tree -n default -w order-1 -r 3d3a2c5e-0000-4000-8000-000000000000",
         ] {
             Cli::try_parse_from(line.split(' ')).unwrap_or_else(|error| panic!("{line}: {error}"));

@@ -55,8 +55,7 @@ pub enum Tables {
         #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
         replicas: Option<u32>,
     },
-    /// Migrate the schema to the version of this program. Servers may keep running, unless they are of release 0.2 or
-    /// earlier.
+    /// Migrate the schema to the version of this program. Servers of the previous release may keep running.
     Update(Database),
     /// Show the schema version.
     Version(Database),

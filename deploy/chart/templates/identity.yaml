@@ -1,7 +1,6 @@
 {{- /*
-Refuses an upgrade that changes what the stored data belongs to. The installed configuration is the record, so this also
-protects an installation of an earlier chart. `confirmChange` repeats the new value and is no switch, because
-`--reuse-values` would keep a switch on.
+Refuses an upgrade that changes what the stored data belongs to. The installed configuration is the record.
+`confirmChange` repeats the new value and is no switch, because `--reuse-values` would keep a switch on.
 */}}
 {{- $isWitness := include "meridian.isWitness" . }}
 {{- $config := dict "witness" (dict "name" .Values.currentCluster) }}

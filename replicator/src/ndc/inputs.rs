@@ -10,7 +10,7 @@ use crate::{
     history::event::{self, Attributes, HistoryEvent, event_type},
     ids::{ClusterId, RunId, TaskId},
     schedule,
-    version::{FailoverVersion, Feature},
+    version::FailoverVersion,
     workflow::{
         EventMeta, MutableState,
         conflicts::{failover, reapplied::reapplied_attributes, settings},
@@ -139,10 +139,10 @@ pub(super) fn unquiesced_since(draft: &Draft<'_>, event: &HistoryEvent) -> impl 
 }
 
 /// Whether a cluster that knew of a termination may have started another run that has not arrived. Reapplying the termination would
-/// then leave no run open. An older peer may never announce the end of its writes, so its open stream must suffice.
+/// then leave no run open. Temporal never announces the end of its writes, so its open stream must suffice.
 fn may_have_replacement(draft: &Draft<'_>, termination: &HistoryEvent) -> bool {
     unquiesced_since(draft, termination)
-        .any(|peer| !draft.peers.is_connected(peer) || draft.peer_features.supports(peer, Feature::ChainConflicts))
+        .any(|peer| !draft.peers.is_connected(peer) || !draft.topology.is_temporal(peer))
 }
 
 /// Check that an input of `source` is meant for `winner`, too.

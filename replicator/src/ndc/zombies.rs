@@ -8,7 +8,6 @@ use core::time::Duration;
 use super::{losers, suppression};
 use crate::{
     ids::RunId,
-    version::Feature,
     workflow::{
         conflicts::reapplied,
         transaction::{
@@ -23,7 +22,7 @@ pub(crate) fn abandon_if_stable(draft: &mut Draft<'_>, id: RunId) {
     let zombie = &draft.runs[&id].state;
     assert!(zombie.execution.is_zombie(), "only a zombie is abandoned");
     let unstable_for = draft.horizon.wait_for(zombie.local.changed_below);
-    if let Some(delay) = unstable_for.or_else(|| wait_for_older_peer(draft)) {
+    if let Some(delay) = unstable_for.or_else(|| wait_for_temporal(draft)) {
         let run = draft.runs.get_mut(&id).expect("it was just read");
         run.state.local.zombie_check = Some(draft.now + delay);
         run.changes.set(CloseStep::AwaitStability, unstable_for.is_some());
@@ -37,9 +36,9 @@ pub(crate) fn abandon_if_stable(draft: &mut Draft<'_>, id: RunId) {
     losers::judge_and_record(draft, id);
 }
 
-/// A peer of an earlier release would take the termination for the workflow's newest event. With such a peer, the zombie
+/// Temporal would take the termination for the workflow's newest event. With such a peer, the zombie
 /// stays until the winner has expired.
-fn wait_for_older_peer(draft: &Draft<'_>) -> Option<Duration> {
-    let has_older_peer = draft.require_feature(Feature::CausalStability).is_err();
-    (has_older_peer && draft.current_run().is_some()).then_some(draft.namespace.retention)
+fn wait_for_temporal(draft: &Draft<'_>) -> Option<Duration> {
+    let lacks_barriers = draft.is_shared_with_temporal() || !draft.topology.has_barriers();
+    (lacks_barriers && draft.current_run().is_some()).then_some(draft.namespace.retention)
 }

@@ -18,7 +18,7 @@ use crate::{
     ids::{ClusterId, RangeId, ShardId, WorkflowKey, shard_of},
     io::StoredRun,
     task::{Category, HistoryTask, TaskKind},
-    version::{ClusterName, Feature, Topology},
+    version::{ClusterName, Topology},
     workflow::{
         MutableState,
         state::{checked::ItemChecksums, encoding::MalformedRun},
@@ -61,7 +61,7 @@ pub enum Refusal {
     NoShards,
     /// Neither the number nor this peer's is a multiple of the other.
     Incompatible(ClusterName, u32),
-    /// This peer has not announced that it can follow the change.
+    /// This peer is a Temporal cluster, which cannot follow the change.
     PeerCannotFollow(ClusterName),
     /// The cluster was stopped during its recovery from a backup.
     Recovering,
@@ -78,8 +78,7 @@ impl fmt::Display for Refusal {
             }
             Self::PeerCannotFollow(peer) => write!(
                 f,
-                "cluster {peer} has not announced that it supports {}: upgrade it and let it connect, or remove it",
-                Feature::Resharding
+                "cluster {peer} is Temporal, which cannot follow a change of the shard count: finish the migration"
             ),
             Self::Recovering => f.write_str("the cluster is recovering from a backup: start it, and let it finish"),
             Self::Malformed(shard) => write!(f, "the record of shard {shard} cannot be read"),
@@ -121,8 +120,7 @@ impl Resharding {
             if gcd(count, self.to) != count.min(self.to) {
                 return Err(Refusal::Incompatible(name.clone(), count));
             }
-            // A peer cannot take the announcement back: it is made only after its upgrade was finalized.
-            if !records().any(|record| can_follow(record, peer)) {
+            if self.topology.is_temporal(peer) {
                 return Err(Refusal::PeerCannotFollow(name.clone()));
             }
         }
@@ -200,10 +198,4 @@ impl Resharding {
         let peers = self.topology.clusters().map(|(_, id)| id).filter(|id| *id != self.topology.current_id());
         peers.filter(|peer| task.is_for(*peer) && !has_acknowledged(*peer)).collect()
     }
-}
-
-fn can_follow(record: &ShardRecord, ClusterId(peer): ClusterId) -> bool {
-    let acknowledged = record.readers.iter().filter(|row| row.cluster_id == peer).map(|row| &row.features);
-    let shown = record.source_features.iter().filter(|row| row.cluster_id == peer).map(|row| &row.features);
-    acknowledged.chain(shown).any(|features| features.contains(&(Feature::Resharding as i32)))
 }

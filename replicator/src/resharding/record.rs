@@ -45,7 +45,6 @@ pub(super) fn merge(ours: Slice, parents: &[Parent<'_>], peers: &[ShardCount]) -
         readers: Vec::new(),
         seeding: Vec::new(),
         acknowledged: Vec::new(),
-        source_features: Vec::new(),
         source_frontiers: Vec::new(),
         missed: None,
     };

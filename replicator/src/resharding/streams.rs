@@ -1,12 +1,9 @@
 //! Derives what a shard record holds for each stream from the streams that carried the same workflows before.
 
-use alloc::{
-    collections::{BTreeMap, BTreeSet},
-    vec::Vec,
-};
+use alloc::{collections::BTreeMap, vec::Vec};
 
 use proto::meridian::{
-    persistence::v1::{Acknowledged, Reader, Seeding, ShardRecord, SourceFeatures, SourceFrontier},
+    persistence::v1::{Acknowledged, Reader, Seeding, ShardRecord, SourceFrontier},
     replication::v1::Frontier,
 };
 
@@ -66,7 +63,6 @@ pub(super) struct Peer {
 #[derive(Default)]
 struct Rows<'a> {
     reader: Option<&'a Reader>,
-    features: Option<&'a SourceFeatures>,
     frontier: Option<&'a Frontier>,
     acknowledged: Vec<&'a Acknowledged>,
     resyncs: Vec<&'a Seeding>,
@@ -78,7 +74,6 @@ type OldStream<'a> = (&'a Parent<'a>, &'a Rows<'a>);
 /// Removes the rows that name shards of a peer.
 pub(super) fn remove_peer(record: &mut ShardRecord, ClusterId(peer): ClusterId) {
     record.readers.retain(|row| row.cluster_id != peer);
-    record.source_features.retain(|row| row.cluster_id != peer);
     record.source_frontiers.retain(|row| row.cluster_id != peer);
     record.acknowledged.retain(|row| row.cluster_id != peer);
     record.seeding.retain(|row| row.cluster_id != peer);
@@ -102,9 +97,6 @@ pub(super) fn inherit(record: &mut ShardRecord, ours: Slice, parents: &[Parent<'
         record.readers.extend(reader(&old, record.floor).map(|row| Reader { shard_id, ..row }));
         record.acknowledged.extend(acknowledged(&old).map(|row| Acknowledged { shard_id, ..row }));
         record.seeding.extend(resyncs(&old).map(|row| Seeding { shard_id, ..row }));
-        let shown: Option<Vec<_>> = old.iter().map(|(_, rows)| Some(&rows.features?.features)).collect();
-        let features = shown.and_then(common_features);
-        record.source_features.extend(features.map(|features| SourceFeatures { cluster_id, shard_id, features }));
         let frontier = old.iter().filter_map(|(_, rows)| rows.frontier.cloned()).reduce(least_frontier);
         record.source_frontiers.extend(frontier.map(|it| SourceFrontier { cluster_id, shard_id, frontier: Some(it) }));
     }
@@ -115,9 +107,6 @@ fn index(record: &ShardRecord, ClusterId(peer): ClusterId) -> BTreeMap<u32, Rows
     let mut index: BTreeMap<u32, Rows<'_>> = BTreeMap::new();
     for row in record.readers.iter().filter(|row| row.cluster_id == peer) {
         index.entry(row.shard_id).or_default().reader = Some(row);
-    }
-    for row in record.source_features.iter().filter(|row| row.cluster_id == peer) {
-        index.entry(row.shard_id).or_default().features = Some(row);
     }
     for row in record.source_frontiers.iter().filter(|row| row.cluster_id == peer) {
         index.entry(row.shard_id).or_default().frontier = row.frontier.as_ref();
@@ -144,9 +133,8 @@ fn reader(old: &[OldStream<'_>], floor: i64) -> Option<Reader> {
         left: if was_open { 0 } else { shifted(|reader| reader.left).max()? },
         lacks_some: readers.iter().any(|(_, reader)| reader.lacks_some),
         held_task_id: shifted(|reader| reader.held_task_id).filter(|id| *id != 0).min().unwrap_or(0),
-        features: common_features(readers.iter().map(|(_, reader)| &reader.features))?,
-        never_acknowledged: readers.iter().any(|(_, reader)| reader.never_acknowledged),
-        ..readers.first()?.1.clone()
+        are_features_unknown: true,
+        ..*readers.first()?.1
     })
 }
 
@@ -170,11 +158,6 @@ fn resyncs<'a>(old: &[OldStream<'a>]) -> impl Iterator<Item = Seeding> {
     pending.sort_by_key(|row| (&row.namespace, &row.workflow, &row.run));
     pending.dedup_by_key(|row| row.namespace.clone());
     pending.into_iter().cloned()
-}
-
-fn common_features<'a>(lists: impl IntoIterator<Item = &'a Vec<i32>>) -> Option<Vec<i32>> {
-    let sets = lists.into_iter().map(|list| BTreeSet::from_iter(list.iter().copied()));
-    sets.reduce(|common, set| &common & &set).map(Vec::from_iter)
 }
 
 /// A frontier that claims no more than either.

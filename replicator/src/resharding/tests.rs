@@ -13,7 +13,7 @@ use crate::{
     ids::{ClusterId, EventId, NamespaceId, RangeId, RunId, RunKey, ShardId, TaskId, WorkflowKey, shard_of},
     task::{HistoryTask, Removal, ReplicationTask, TaskKey, TaskKind},
     time::Timestamp,
-    version::{FailoverVersion, Feature, Topology, VersionHistory, VersionHistoryItem},
+    version::{FailoverVersion, TemporalServer, Topology, VersionHistory, VersionHistoryItem},
     workflow::transaction::task_ids::TaskIds,
 };
 
@@ -124,10 +124,10 @@ fn a_change_that_a_peer_could_not_follow_is_refused() {
     assert_eq!(refusal(|_| {}, 8), None);
     assert_eq!(refusal(|_| {}, 0), Some(Refusal::NoShards));
     assert_eq!(refusal(|_| {}, 6), Some(Refusal::Incompatible("b".into(), 4)));
-    assert_eq!(
-        refusal(|it| it.readers.retain(|it| it.cluster_id != 3), 8),
-        Some(Refusal::PeerCannotFollow("c".into()))
-    );
+    let mut with_temporal = topology.clone();
+    let server = TemporalServer { version: "1.32.0".into(), visibility_store: "".into(), http_address: "".into() };
+    with_temporal.set_temporal(ClusterId(3), server);
+    assert_eq!(Resharding::new(with_temporal, &old(|_| {}), 8).err(), Some(Refusal::PeerCannotFollow("c".into())));
     assert_eq!(refusal(|it| it.recovering.push(Default::default()), 8), Some(Refusal::Recovering));
 }
 
@@ -169,9 +169,8 @@ fn topology(ours: u32, theirs: u32) -> Topology {
 fn merged(records: [ShardRecord; 2]) -> ShardRecord {
     let mut topology = topology(2, 1);
     topology.remove(&"c".into());
-    let reader = Reader { cluster_id: 2, shard_id: 1, features: Feature::numbers(&Feature::ALL), ..Reader::default() };
-    let stored =
-        |record| (RangeId(1), ShardRecord { readers: [reader.clone()].into(), ..record }.encode_to_vec().into());
+    let reader = Reader { cluster_id: 2, shard_id: 1, ..Reader::default() };
+    let stored = |record| (RangeId(1), ShardRecord { readers: [reader].into(), ..record }.encode_to_vec().into());
     let old = shards(2).zip(records.map(stored)).collect();
     record(&Resharding::new(topology, &old, 1).unwrap().shard(ShardId(1)))
 }
@@ -185,9 +184,9 @@ fn generated(shard: ShardId, topology: &Topology, entropy: &mut Entropy) -> OldS
     for (peer, theirs) in
         PEERS.iter().flat_map(|peer| topology.overlapping_shards(shard, *peer).map(move |it| (peer, it)))
     {
-        let (cluster_id, shard_id, features) = (peer.0, theirs.0, Feature::numbers(&Feature::ALL));
+        let (cluster_id, shard_id) = (peer.0, theirs.0);
         let acked_task_id = first + below(TASKS_PER_SHARD);
-        record.readers.push(Reader { cluster_id, shard_id, acked_task_id, features, ..Reader::default() });
+        record.readers.push(Reader { cluster_id, shard_id, acked_task_id, ..Reader::default() });
         record.acknowledged.push(Acknowledged {
             cluster_id,
             shard_id,

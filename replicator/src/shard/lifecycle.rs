@@ -81,6 +81,7 @@ impl Shard {
         let has_retired_peer =
             record.peer_shard_counts.iter().any(|peer| retired.contains(&ClusterId(peer.cluster_id)));
         resharding::follow_topology(&mut record, self.meta.shard, &self.meta.topology);
+        super::old_records::convert(&mut record, now);
         let written_in = store_incarnation_of(&record);
         let is_restored = written_in.is_some_and(|written| written != store_incarnation)
             && !planted(Defect::RestoredStoreReusesVersion);
@@ -115,7 +116,7 @@ impl Shard {
             self.stability.on_restored();
             self.meta.is_record_loaded = false;
         }
-        self.restore_streams(now, &record, written_in.unwrap_or(store_incarnation), has_had_other_owner);
+        self.restore_streams(&record, written_in.unwrap_or(store_incarnation), has_had_other_owner);
         if is_restored {
             self.sender.assume_sent_below(self.storage.next_task_id());
             self.recoveries.begin_recovery(
@@ -141,17 +142,11 @@ impl Shard {
 
     /// Restores replication from a record that was `written_in` a store incarnation. After the first load, the in-memory state is
     /// newer than the record, except for what another owner has added.
-    fn restore_streams(
-        &mut self,
-        now: Timestamp,
-        record: &ShardRecord,
-        written_in: StoreIncarnation,
-        has_had_other_owner: bool,
-    ) {
+    fn restore_streams(&mut self, record: &ShardRecord, written_in: StoreIncarnation, has_had_other_owner: bool) {
         let is_first = !core::mem::replace(&mut self.meta.is_record_loaded, true);
         self.sender.restore(record, self.storage.next_task_id(), is_first);
         if is_first {
-            self.receiver.restore(now, record);
+            self.receiver.restore(record);
             for namespace in self.meta.namespaces.clone().values() {
                 self.adopt(namespace, written_in);
             }

@@ -30,6 +30,7 @@ mod workflows;
 mod decisions;
 mod in_flight;
 mod metadata;
+mod old_records;
 mod restore;
 mod soft_deletion;
 mod status;

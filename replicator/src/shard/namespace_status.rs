@@ -10,7 +10,7 @@ use crate::{
     io::{StreamKey, StreamRole},
     namespace::Namespace,
     time::Timestamp,
-    version::{ClusterName, Feature},
+    version::ClusterName,
 };
 
 impl Shard {
@@ -18,18 +18,7 @@ impl Shard {
     #[must_use]
     pub fn namespace_status(&self, id: NamespaceId) -> Option<NamespaceStatus> {
         let namespace = self.meta.namespaces.get(&id).filter(|_| self.is_ready())?;
-        let is_known = |name: &ClusterName| {
-            let (topology, announced) = (&self.meta.topology, self.sender.peer_features());
-            topology
-                .id_of(name)
-                .is_some_and(|id| topology.is_temporal(id) || topology.features_of(id, announced).is_some())
-        };
-        let unannounced = namespace.members().filter(|name| *name != self.meta.topology.current() && !is_known(name));
-        Some(NamespaceStatus {
-            versions: namespace.placement.versions(),
-            unannounced: unannounced.cloned().collect(),
-            caveats: self.caveats(namespace),
-        })
+        Some(NamespaceStatus { versions: namespace.placement.versions(), caveats: self.caveats(namespace) })
     }
 
     fn caveats(&self, namespace: &Namespace) -> Vec<Caveat> {
@@ -44,12 +33,11 @@ impl Shard {
         let first_failover = namespace.failover_history.first().map(|(time, _)| *time);
         for peer in self.sender.known_members(namespace.id) {
             let Some(name) = self.meta.topology.name_of(peer) else { continue };
-            let (losses, features) = (self.receiver.losses(), self.sender.peer_features());
-            let is_older = features.contains(peer) && !features.supports(peer, Feature::ChainConflicts);
+            let (losses, is_temporal) = (self.receiver.losses(), self.meta.topology.is_temporal(peer));
             let conditions = [
                 (CaveatKind::NotCaughtUp, first_failover.is_some() && !self.has_all_writes(peer, namespace)),
                 (CaveatKind::Quarantined, self.may_have_quarantined_from(peer, namespace.id)),
-                (CaveatKind::OlderPeer, first_failover.is_some() && is_older && namespace.is_on(name)),
+                (CaveatKind::OlderPeer, first_failover.is_some() && is_temporal && namespace.is_on(name)),
             ];
             caveats
                 .extend(conditions.into_iter().filter(|(_, holds)| *holds).map(|(kind, _)| caveat(name, kind, None)));

@@ -41,11 +41,8 @@ impl Shard {
     }
 
     fn on_frame(&mut self, now: Timestamp, key: StreamKey, mut messages: wire::WorkflowReplicationMessages) {
-        let Some(target) = self.receiver.target(key) else { return };
-        if !target.has_shown_features
-            && self.sender.learn_features_from_frame(now, key, messages.meridian.as_ref(), &mut self.timers)
-        {
-            self.receiver.on_features_shown(key);
+        if self.receiver.target(key).is_none() {
+            return;
         }
         self.receiver.begin_frame(now, key, &messages, &self.meta);
         self.on_tasks(now, key, core::mem::take(&mut messages.replication_tasks));

@@ -17,7 +17,7 @@ use crate::{
 pub(super) struct Restore {
     /// When the shard noticed it.
     pub(super) time: Timestamp,
-    /// The backup was taken at this time or later. Zero if an earlier release wrote it.
+    /// The backup was taken at this time or later. Zero if that is unknown.
     pub(super) backup_time: Timestamp,
     /// The store incarnation in which the backup was taken.
     pub(super) backup_incarnation: StoreIncarnation,
@@ -62,10 +62,6 @@ impl Restore {
 /// The gaps of a shard that has loaded this record, and has a range that begins at `next_task`.
 pub(super) fn gaps_of(record: &ShardRecord, next_task: TaskId) -> Gaps {
     let mut gaps = Gaps::from_wire(&record.gaps);
-    // An earlier release has recorded where its last restore continued, but not where the backup ended.
-    if let Some(restore) = Restore::from_record(record).filter(|_| record.gaps.is_empty()) {
-        gaps.add(TaskId(1)..restore.backup_end);
-    }
     let queued = record.backlog.iter().map(|segment| segment.last_task_id);
     let acknowledged = record.readers.iter().map(|reader| reader.acked_task_id);
     let last_known = TaskId(queued.chain(acknowledged).fold(record.floor, i64::max));

@@ -400,9 +400,6 @@ impl Shard {
         if before.retired() != self.meta.topology.retired() {
             self.timers.set(Timer::Record, now);
         }
-        if before.withheld() != self.meta.topology.withheld() {
-            self.receiver.announce_new_features(now, &mut self.timers);
-        }
         self.request_resyncs(now);
     }
 

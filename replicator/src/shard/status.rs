@@ -127,8 +127,6 @@ impl Unreplicated {
 pub struct NamespaceStatus {
     /// The failover versions in the shard's copy of the namespace record.
     pub versions: VersionMap,
-    /// The other clusters whose features are unknown. While there is one, the shard rejects every feature.
-    pub unannounced: BTreeSet<ClusterName>,
     /// What the conflict report cannot list: at most one of each kind for each cluster.
     pub caveats: Vec<Caveat>,
 }
@@ -138,7 +136,6 @@ impl NamespaceStatus {
     #[must_use]
     pub fn merge(mut self, other: Self) -> Self {
         self.versions = self.versions.zip(&other.versions, |ours, theirs| *ours.min(theirs));
-        self.unannounced.extend(other.unannounced);
         self.caveats.extend(other.caveats);
         // The latest of each stays.
         self.caveats.sort_by_key(|it| (it.kind, it.cluster.clone(), Reverse(it.time.map(Timestamp::from))));

@@ -92,7 +92,6 @@ impl Shard {
             assignment: namespace.assignment(&key.workflow),
             namespaces: &self.meta.namespaces,
             topology: &self.meta.topology,
-            peer_features: self.sender.peer_features(),
             peers: &peers,
             limits: self.limits.for_namespace(&namespace.name),
             endpoints: &self.endpoints,

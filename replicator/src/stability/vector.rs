@@ -18,7 +18,7 @@ pub struct VersionVector(BTreeMap<(ClusterId, ShardId), Bound>);
 /// How far a shard has written, as it says in its response to a barrier.
 #[derive(Clone, Debug, Default, Eq, Hash, PartialEq)]
 pub struct WriterPosition {
-    /// The incarnation of its store; `None` if an earlier release has responded.
+    /// The incarnation of its store; `None` if the response names none.
     pub incarnation: Option<StoreIncarnation>,
     /// The members have applied its tasks below this id, except for those in the gaps.
     pub below: TaskId,

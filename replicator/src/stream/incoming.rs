@@ -431,7 +431,7 @@ fn parse_activity_task(attributes: &wire::SyncActivityTaskAttributes) -> Result<
 }
 
 /// Temporal carries a deletion entirely in `raw_task_info`. Only Meridian clusters add how far the run had progressed;
-/// the previous release added only its last event.
+/// a stored task of an old form has only the last event.
 fn parse_deletion(task: &wire::ReplicationTask) -> Result<(RunKey, IncomingKind), Malformed> {
     let row = task.raw_task_info.as_ref().ok_or(Malformed("raw_task_info is missing"))?;
     let run = parse_run_key(&row.namespace_id, &row.workflow_id, &row.run_id)?;

@@ -65,7 +65,7 @@ impl Lanes {
     pub fn add(&mut self, row: BacklogTask, out_of_order: bool) {
         self.scanned = self.scanned.max(row.task.key.id);
         // Once all namespaces share one lane, they keep sharing it until it is empty.
-        let key = Some(row.task.run.workflow.namespace).filter(|_| out_of_order && !self.lanes.contains_key(&None));
+        let key = (out_of_order && !self.lanes.contains_key(&None)).then_some(row.task.run.workflow.namespace);
         let lane = self.lanes.entry(key).or_default();
         if lane.spilled_after.is_some() {
             return;

@@ -20,7 +20,6 @@ use crate::{
         window::{self, Window},
     },
     time::Timestamp,
-    version::Feature,
 };
 
 /// The sender's state for one shard of a peer.
@@ -75,8 +74,6 @@ pub struct Source {
     pub first_quarantined: Option<TaskId>,
     /// The namespaces of all tasks that the peer has quarantined; `None` until it reports them.
     pub quarantined_namespaces: Option<BTreeSet<NamespaceId>>,
-    /// The features in the peer's last acknowledgement; `None` until it sends one.
-    pub features: Option<BTreeSet<Feature>>,
     /// Quiesced namespaces, each to be announced once every task below its task id has been sent.
     pub unannounced_quiesced: Vec<(TaskId, NamespaceId, VersionMap)>,
     /// Those of them that were announced ahead of the watermark.
@@ -123,7 +120,6 @@ impl Source {
             last_resync: TaskId(0),
             first_quarantined: None,
             quarantined_namespaces: None,
-            features: None,
             unannounced_quiesced: Vec::new(),
             announced_ahead: BTreeSet::new(),
             announced_rejoins: BTreeSet::new(),

@@ -63,8 +63,6 @@ pub struct Target {
     pub has_named_incarnation: bool,
     /// The synchronous namespaces that have failed over since the last acknowledgement; `None` before the first.
     pub failed_over: Option<BTreeSet<NamespaceId>>,
-    /// Whether the current stream has shown which features the peer supports.
-    pub has_shown_features: bool,
     /// When the peer last sent anything.
     pub last_contact: Timestamp,
     /// When the newest received task was written, by the peer's clock.
@@ -144,7 +142,6 @@ impl Target {
             last_backup_task: None,
             has_named_incarnation: false,
             failed_over: None,
-            has_shown_features: false,
             last_contact: Timestamp::ZERO,
             newest_task_time: None,
             is_catching_up: false,
@@ -170,7 +167,6 @@ impl Target {
     /// The stream opened: the source resumes after the last acknowledgement that it received.
     pub fn open(&mut self) {
         self.is_open = true;
-        self.has_shown_features = false;
         (self.has_named_incarnation, self.failed_over, self.last_backup_task) = (false, None, None);
         (self.high_watermark, self.awaited_below, self.lanes) = (TaskId(0), TaskId(0), None);
         self.acknowledged = TaskId(0);

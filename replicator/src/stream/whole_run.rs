@@ -12,7 +12,7 @@ use crate::{
     io::BacklogTask,
     task::{HistoryReplicationTask, HistoryTask, Removal, ReplicationTask, TaskKey, TaskKind, WrittenBatch},
     time::Timestamp,
-    version::{FailoverVersion, Feature, VersionHistoryItem, histories::BranchHistory},
+    version::{FailoverVersion, VersionHistoryItem, histories::BranchHistory},
     workflow::{
         MutableState,
         activities::sync_activity,
@@ -57,7 +57,7 @@ pub fn build_tasks(draft: &mut Draft<'_>, id: RunId, to: ClusterId) -> Result<Ve
     tasks.extend(attempted.into_iter().filter_map(|scheduled| attempt_task(state, scheduled, draft.now, to)));
     tasks.extend(state.callback_sync_task(draft.now, Some(to)).map(|task| (task, Vec::new())));
     let signals = state.buffer_resync_task(draft.now, to);
-    let signals = signals.filter(|_| draft.peer_features.supports(to, Feature::BufferedSignals));
+    let signals = signals.filter(|_| !draft.topology.is_temporal(to));
     tasks.extend(signals.map(|task| (task, Vec::new())));
     let mut rows = assign_ids(state, tasks, draft.task_ids);
     rows.extend(deletion_task(draft, id, Some(to)));
@@ -77,8 +77,7 @@ pub fn deletion_task(draft: &mut Draft<'_>, id: RunId, to: Option<ClusterId>) ->
 /// version, so the active cluster delivers them.
 pub fn buffer_tasks(draft: &mut Draft<'_>, id: RunId, events: &[HistoryEvent]) -> Vec<BacklogTask> {
     let state = &draft.runs[&id].state;
-    let peers =
-        draft.namespace.peers(draft.topology).filter(|peer| draft.peer_features.supports(*peer, Feature::InSyncSets));
+    let peers = draft.namespace.peers(draft.topology).filter(|peer| !draft.topology.is_temporal(*peer));
     let tasks = peers.filter_map(|peer| state.buffer_task(events.into(), draft.now, Some(peer)));
     assign_ids(state, tasks.map(|task| (task, Vec::new())).collect(), draft.task_ids)
 }

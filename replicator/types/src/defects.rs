@@ -4,7 +4,7 @@
 //! `simulations/defects.txt` has the world in which CI finds each defect.
 //!
 //! [`planted`] is a constant `false` in every ordinary build, so the code that it guards is compiled out. Only a build
-//! with the feature `defects`, which the simulator makes for its own use, can plant one. A house test checks that
+//! with the feature `defects`, such as that of `tests/run`, can plant one, and only `simulate power` does. A house test checks that
 //! nothing else enables the feature.
 
 macro_rules! defects {

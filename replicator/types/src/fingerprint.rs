@@ -14,7 +14,7 @@ pub(crate) fn fingerprint32(bytes: &[u8]) -> u32 {
     let mut g = C1.wrapping_mul(length(bytes));
     let mut f = g.wrapping_add(tail(20)).rotate_right(19).wrapping_add(113);
     g = stir(stir(g ^ tail(8)) ^ tail(12));
-    for block in bytes.chunks_exact(20).take((n - 1) / 20) {
+    for block in bytes.as_chunks::<20>().0.iter().take((n - 1) / 20) {
         let (a, b, c) = (word(block, 0), word(block, 4), word(block, 8));
         let (d, e) = (word(block, 12), word(block, 16));
         h = h.wrapping_add(a);

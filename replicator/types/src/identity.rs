@@ -103,7 +103,11 @@ mod tests {
             ("a disk snapshot", [Agrees, Agrees, Agrees, Differs], Database::Copy),
             ("a restore, as others see it", [Agrees, Differs, Unavailable, Unavailable], Database::Copy),
             ("a start without the volume", [Differs, Differs, Unavailable, Unavailable], Database::Another),
-            ("a new database of release 0.4", [Differs, Agrees, Unavailable, Unavailable], Database::Another),
+            (
+                "a new database with the legacy incarnation",
+                [Differs, Agrees, Unavailable, Unavailable],
+                Database::Another,
+            ),
             (
                 "a new member that states no cluster ID",
                 [Unavailable, Differs, Unavailable, Unavailable],

@@ -1,7 +1,7 @@
 //! The checksum that a stored message carries of itself.
 //!
-//! A sealed message begins with the protobuf field 2047, whose value is the checksum of the bytes that follow. An earlier release
-//! skips that field like any unknown one, and no message of an earlier release begins with its tag.
+//! A sealed message begins with the protobuf field 2047, whose value is the checksum of the bytes that follow. A decoder
+//! skips that field like any unknown one, and no message that was stored without a seal begins with its tag.
 //!
 //! The checksum also covers the message's *place*, such as the key of its row. So a valid row in the wrong place is damage too.
 

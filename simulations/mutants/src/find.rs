@@ -141,7 +141,7 @@ impl<'ast> Visit<'ast> for Finder<'_> {
                 let is_formatting = |path: &syn::Path| {
                     path.segments.last().is_some_and(|last| FORMATTING_TRAITS.contains(&&*last.ident.to_string()))
                 };
-                (&block.attrs, block.trait_.as_ref().is_some_and(|(_, path, _)| is_formatting(path)))
+                (&block.attrs, block.trait_.as_ref().is_some_and(|(path, _)| is_formatting(path)))
             }
             _ => (&[], false),
         };

@@ -411,8 +411,8 @@ impl Host {
 fn check_format(release: &'static Release, name: &str, ledger: &Ledger) -> impl Fn(&Tables) + use<> {
     let (name, ledger) = (name.to_owned(), ledger.clone());
     move |tables| {
-        if release.newest_format() < tables.format() {
-            ledger.report_violation("an earlier release writes nothing after an upgrade is finalized", &name);
+        if release.format < tables.format() {
+            ledger.report_violation("the previous release writes nothing after an upgrade is finalized", &name);
         }
     }
 }

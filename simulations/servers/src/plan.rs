@@ -138,7 +138,7 @@ pub enum Maintenance {
     Upgrade {
         /// The cluster.
         cluster: usize,
-        /// Whether the first process goes back to the earlier release once.
+        /// Whether the first process goes back to the previous release once.
         rolls_back: bool,
         /// Whether the last process is suspended for so long that the upgrade is finalized without it.
         suspends: bool,

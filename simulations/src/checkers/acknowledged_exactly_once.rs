@@ -35,8 +35,8 @@ use crate::{
 
 /// Collects all acknowledgements.
 pub(super) struct AcknowledgedExactlyOnce {
-    /// Whether each cluster is Temporal or an earlier release, which does not know what a chain has consumed.
-    old_wire: Vec<bool>,
+    /// The cluster that stands for Temporal, which does not know what a chain has consumed.
+    temporal: Option<usize>,
     facts: Vec<Fact>,
     lost: LostWrites,
     /// The buffered signals that a conflict report has as discarded, by request id.
@@ -44,8 +44,8 @@ pub(super) struct AcknowledgedExactlyOnce {
 }
 
 impl AcknowledgedExactlyOnce {
-    pub(super) fn new(old_wire: Vec<bool>) -> Self {
-        Self { old_wire, facts: Vec::new(), lost: LostWrites::default(), discarded: BTreeSet::new() }
+    pub(super) fn new(temporal: Option<usize>) -> Self {
+        Self { temporal, facts: Vec::new(), lost: LostWrites::default(), discarded: BTreeSet::new() }
     }
 
     /// No cluster writes or buffers an input twice, not even on a branch that will lose.
@@ -57,16 +57,16 @@ impl AcknowledgedExactlyOnce {
             if let Some(Input::Signal(id)) = input_of(event) {
                 require(signals.insert(id), "a run has a signal once")?;
                 let is_repeated = has_inherited_signal(run, id);
-                require(!is_repeated || self.is_written_by_old_peer(event), "a chain has a signal once")?;
-                exemptions.hit_if(is_repeated, Exemption::InputRepeatedWithOldPeer);
+                require(!is_repeated || self.is_written_by_temporal(event), "a chain has a signal once")?;
+                exemptions.hit_if(is_repeated, Exemption::InputRepeatedWithTemporal);
             }
         }
         Ok(())
     }
 
-    fn is_written_by_old_peer(&self, event: &HistoryEvent) -> bool {
+    fn is_written_by_temporal(&self, event: &HistoryEvent) -> bool {
         let writer = usize::try_from(event.version % INCREMENT - 1).ok();
-        writer.and_then(|writer| self.old_wire.get(writer)) == Some(&true)
+        self.temporal.is_some() && writer == self.temporal
     }
 
     fn note_discarded(&mut self, task: &HistoryTask) {
@@ -106,7 +106,7 @@ impl AcknowledgedExactlyOnce {
                 let is_concurrent = if is_copy { origin.version.0 < version } else { follows_copy };
                 let exemption = first_applicable([
                     (matches!(input, Input::Update(_)) && !is_concurrent, Exemption::UpdateRepeatedInLaterRun),
-                    (self.old_wire.contains(&true), Exemption::InputRepeatedWithOldPeer),
+                    (self.temporal.is_some(), Exemption::InputRepeatedWithTemporal),
                 ]);
                 exemptions.hit(exemption.ok_or_else(|| twice("the surviving chain"))?);
             }

@@ -86,7 +86,7 @@ impl ChainInheritance {
     ) -> Verdict {
         if let Some(first) = self.records.get(&state.run.run) {
             let result = same("its chain record", &state.chain, first);
-            return exemptions.excuse(result, !self.has_ids, Exemption::ChainRecordWithOldPeer);
+            return exemptions.excuse(result, !self.has_ids, Exemption::ChainRecordWithTemporal);
         }
         self.records.insert(state.run.run, state.chain.clone());
         let starts_it =
@@ -102,7 +102,7 @@ impl ChainInheritance {
         let start = &state.execution.start;
         if let Some(first) = self.starts.get(&start.first_run) {
             let result = same("its start request id", &start.request_id, &first.request_id);
-            exemptions.excuse(result, !self.has_ids, Exemption::StartRequestIdWithOldPeer)?;
+            exemptions.excuse(result, !self.has_ids, Exemption::StartRequestIdWithTemporal)?;
         }
         if self.starts.contains_key(&state.run.run) {
             return Ok(());

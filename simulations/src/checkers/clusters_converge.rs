@@ -23,9 +23,7 @@ use crate::{
 pub(super) struct ClustersConverge {
     /// Workflows of which a run is being deleted.
     deleting: BTreeSet<WorkflowKey>,
-    /// Whether a cluster runs an earlier release, whose deletions do not say that the deleted run was the current one.
-    has_old_wire: bool,
-    /// The cluster that stands for Temporal.
+    /// The cluster that stands for Temporal. Its deletions do not say that the deleted run was the current one.
     temporal: Option<usize>,
     erased_by_temporal: BTreeSet<RunKey>,
     /// The workflows of which a cluster has found a damaged run.
@@ -33,8 +31,8 @@ pub(super) struct ClustersConverge {
 }
 
 impl ClustersConverge {
-    pub(super) fn new(has_old_wire: bool, temporal: Option<usize>) -> Self {
-        Self { has_old_wire, temporal, ..Self::default() }
+    pub(super) fn new(temporal: Option<usize>) -> Self {
+        Self { temporal, ..Self::default() }
     }
 }
 
@@ -105,13 +103,13 @@ impl Checker for ClustersConverge {
                 .iter()
                 .map(|store| snapshot_of(store, run))
                 .collect::<Result<Vec<RunSnapshot>, Finding>>()?;
-            let may_miss_deletion = self.has_old_wire && self.deleting.contains(&run.workflow);
+            let may_miss_deletion = self.temporal.is_some() && self.deleting.contains(&run.workflow);
             for (cluster, snapshot) in snapshots.iter().enumerate().skip(1) {
                 if let Some(part) = snapshots[0].difference(snapshot, may_miss_deletion) {
                     let text = format!("{part} between {} and {}", name(0), name(cluster));
                     return Err(Finding::of(run, text));
                 }
-                exemptions.hit_if(snapshots[0].is_current != snapshot.is_current, Exemption::CurrentRunWithOldPeer);
+                exemptions.hit_if(snapshots[0].is_current != snapshot.is_current, Exemption::CurrentRunWithTemporal);
             }
         }
         Ok(())

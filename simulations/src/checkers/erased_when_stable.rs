@@ -17,7 +17,7 @@ pub(super) struct ErasedWhenStable {
 
 impl ErasedWhenStable {
     pub(super) fn new(plan: &Plan) -> Self {
-        Self { is_promised: !plan.old_wire.contains(&true) && plan.late.is_empty(), open: BTreeSet::new() }
+        Self { is_promised: plan.temporal.is_none() && plan.late.is_empty(), open: BTreeSet::new() }
     }
 }
 

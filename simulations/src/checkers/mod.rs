@@ -445,7 +445,8 @@ impl Checkers {
     }
 
     pub(crate) fn new(plan: &Plan) -> Self {
-        let has_old_wire = plan.old_wire.contains(&true);
+        let temporal = plan.temporal.map(|it| it.cluster);
+        let has_temporal = temporal.is_some();
         Self::of(vec![
             Box::new(history_is_contiguous::HistoryIsContiguous::default()),
             Box::new(branches_diverge::BranchesDiverge),
@@ -458,10 +459,10 @@ impl Checkers {
             Box::new(only_pending_dispatched::OnlyPendingDispatched),
             Box::new(one_worker_per_attempt::OneWorkerPerAttempt::default()),
             Box::new(no_conflict_when_connected::NoConflictWhenConnected::new(plan)),
-            Box::new(clusters_converge::ClustersConverge::new(has_old_wire, plan.temporal.map(|it| it.cluster))),
+            Box::new(clusters_converge::ClustersConverge::new(temporal)),
             Box::new(namespaces_converge::NamespacesConverge),
             Box::new(latest_setting_wins::LatestSettingWins::default()),
-            Box::new(acknowledged_exactly_once::AcknowledgedExactlyOnce::new(plan.old_wire.clone())),
+            Box::new(acknowledged_exactly_once::AcknowledgedExactlyOnce::new(temporal)),
             Box::new(sync_replica_has_writes::SyncReplicaHasWrites),
             Box::new(peer_signals_delivered::PeerSignalsDelivered::default()),
             Box::new(signals_stay_ordered::SignalsStayOrdered::default()),
@@ -478,11 +479,11 @@ impl Checkers {
             Box::new(workflow_rules_enforced::WorkflowRulesEnforced { has_rule: plan.has_rule }),
             Box::new(child_started_once::ChildStartedOnce),
             Box::new(orphans_are_closed::OrphansAreClosed::new(plan)),
-            Box::new(newest_option_wins::NewestOptionWins { has_old_wire }),
+            Box::new(newest_option_wins::NewestOptionWins { has_temporal }),
             Box::new(replaced_run_survives::ReplacedRunSurvives),
             Box::new(worker_state_matches_history::WorkerStateMatchesHistory),
             Box::new(api_conformance::ApiConformance),
-            Box::new(chain_inheritance::ChainInheritance::new(!has_old_wire)),
+            Box::new(chain_inheritance::ChainInheritance::new(!has_temporal)),
             Box::new(describe_matches_history::DescribeMatchesHistory::every(5)),
             Box::new(inputs_reapplied_in_order::InputsReappliedInOrder),
             Box::new(visibility_matches_state::VisibilityMatchesState::default()),
@@ -504,7 +505,7 @@ impl Checkers {
             Box::new(queues_match_state::QueuesMatchState::default()),
             Box::new(no_early_timers::NoEarlyTimers::default()),
             Box::new(clusters_converge::ClustersConverge::default()),
-            Box::new(acknowledged_exactly_once::AcknowledgedExactlyOnce::new(Vec::new())),
+            Box::new(acknowledged_exactly_once::AcknowledgedExactlyOnce::new(None)),
         ])
         .with_log(may_conflict)
     }
@@ -525,7 +526,7 @@ impl Checkers {
             Box::new(chain_inheritance::ChainInheritance::new(true)),
             Box::new(versioning_matches_history::VersioningMatchesHistory),
             Box::new(summary_matches_state::SummaryMatchesState),
-            Box::new(acknowledged_exactly_once::AcknowledgedExactlyOnce::new(Vec::new())),
+            Box::new(acknowledged_exactly_once::AcknowledgedExactlyOnce::new(None)),
             Box::new(sync_replica_has_writes::SyncReplicaHasWrites),
             Box::new(nexus_operation_ends_once::NexusOperationEndsOnce::new(true)),
             Box::new(schedule_acts_once::ScheduleFollowsCallers { has_two_clusters: clusters <= 2 }),

@@ -20,8 +20,8 @@ use crate::exemption::{Exemption, Exemptions};
 
 /// Compares the changes in all histories once the world is quiescent.
 pub(super) struct NewestOptionWins {
-    /// Whether a cluster runs an earlier release, which does not pass on the versions of a chain's settings.
-    pub(super) has_old_wire: bool,
+    /// Whether a cluster is Temporal, which does not pass on the versions of a chain's settings.
+    pub(super) has_temporal: bool,
 }
 
 impl Checker for NewestOptionWins {
@@ -61,9 +61,9 @@ impl NewestOptionWins {
             }
             let Some(last) = latest.insert(change.value.option(), change) else { continue };
             if origin.version < last.origin.version {
-                let is_inherited = self.has_old_wire && last.history.run.id() != run.id();
+                let is_inherited = self.has_temporal && last.history.run.id() != run.id();
                 let finding = broken(format!("comes after the change of {:?}", last.origin));
-                exemptions.excuse(Err(finding), is_inherited, Exemption::OlderOptionWithOldPeer)?;
+                exemptions.excuse(Err(finding), is_inherited, Exemption::OlderOptionWithTemporal)?;
             }
         }
         Ok(())

@@ -197,7 +197,6 @@ impl Host {
             }
         }
         self.with(|member| {
-            member.handle_finalized(quorum::Rules::NEWEST);
             member.handle_state(fault, statuses);
             member.handle_time(monotonic_now, now);
         });

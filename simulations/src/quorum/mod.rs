@@ -267,20 +267,12 @@ impl QuorumWorld {
                 before.index < entry.index && entry.subject == old.name && *entry.ids.value_at(position)
             });
             let (source, target) = (old.share_at(position), new.share_at(position));
-            let (failovers, others): (Vec<_>, Vec<_>) =
-                since.partition(|entry| matches!(entry.kind, Kind::FailedOver { .. }));
-            let (is_guaranteed, is_plain) = match before.has_in_sync_sets() {
-                // Only an operator may cause a loss, and the journal must then say so.
-                true => (
-                    old.policy.is_synchronous()
-                        && before.is_leased(old)
-                        && failovers
-                            .iter()
-                            .all(|it| it.requester == "the quorum" || !it.reason.contains("may be lost")),
-                    failovers.len() == 1 && old.governed_from == new.governed_from,
-                ),
-                false => (source.sync_replica.is_some(), others.is_empty()),
-            };
+            let failovers = Vec::from_iter(since.filter(|entry| matches!(entry.kind, Kind::FailedOver { .. })));
+            // Only an operator may cause a loss, and the journal must then say so.
+            let is_guaranteed = old.policy.is_synchronous()
+                && before.is_leased(old)
+                && failovers.iter().all(|it| it.requester == "the quorum" || !it.reason.contains("may be lost"));
+            let is_plain = failovers.len() == 1 && old.governed_from == new.governed_from;
             if source.cluster == target.cluster || !is_guaranteed {
                 continue;
             }

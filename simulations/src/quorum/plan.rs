@@ -70,10 +70,8 @@ pub(super) enum Fault {
     /// A member restarts from an old backup.
     Restore(usize, #[serde(with = "time")] Duration),
     /// Packets to a member are delayed.
-    #[serde(rename = "Clog")]
     Congest(usize, #[serde(with = "time")] Duration),
     /// A cluster is unhealthy, and reports that.
-    #[serde(rename = "Sick")]
     Unhealthy(usize, #[serde(with = "time")] Duration),
 }
 

@@ -54,7 +54,6 @@ impl Script {
             seed: 1,
             kind,
             shards: vec![1; clusters],
-            old_wire: vec![false; clusters],
             temporal: None,
             is_imported: false,
             namespaces: vec![A],

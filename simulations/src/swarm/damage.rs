@@ -17,11 +17,7 @@ pub(super) fn plan(seed: u64) -> Plan {
     let keeps_copies = |plan: &Plan| {
         let takes_a_copy =
             |step: &Step| matches!(step.what, StepKind::Restore(..) | StepKind::Leave(_) | StepKind::Remove(_));
-        plan.temporal.is_none()
-            && plan.retention.is_none()
-            && !plan.is_imported
-            && !plan.old_wire.contains(&true)
-            && !plan.steps.iter().any(takes_a_copy)
+        plan.temporal.is_none() && plan.retention.is_none() && !plan.is_imported && !plan.steps.iter().any(takes_a_copy)
     };
     let mut random = Random::of(seed, "damage", 0);
     let mut candidates = std::iter::repeat_with(|| small::plan(random.number() % super::DAMAGE));

@@ -49,7 +49,6 @@ impl Swarm {
         let Self { plan, random } = self;
         (plan.kind, plan.duration, plan.is_varied) = (FailoverKind::Forced, Duration::from_millis(END), true);
         (plan.namespaces, plan.backlog) = (vec![0], None);
-        plan.old_wire.fill(false);
         plan.shards.iter_mut().for_each(|count| *count = if has_one_shard { 1 } else { pick(random, [1, 2]) });
         plan.network = shapes::generate_network(random, is_calm);
         plan.store = shapes::generate_store(random, is_calm);
@@ -129,7 +128,6 @@ impl Swarm {
     }
 
     fn add_temporal(&mut self) {
-        self.plan.old_wire[0] = true;
         self.plan.temporal = Some(TemporalShape { cluster: 0, sends_states: self.is_on(), has_lanes: self.is_on() });
     }
 

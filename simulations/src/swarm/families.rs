@@ -15,7 +15,6 @@ pub(super) fn plan(seed: u64) -> Plan {
     let mut plan = empty(seed, &[2], &mut random);
     (plan.kind, plan.duration, plan.is_varied) = (FailoverKind::Forced, Duration::from_secs(16), true);
     (plan.namespaces, plan.backlog) = (vec![0], None);
-    plan.old_wire.fill(false);
     plan.workers.vanish = 0;
 
     let half = Selector { prefix: String::new(), buckets: (0, 50) };

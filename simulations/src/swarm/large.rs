@@ -47,28 +47,20 @@ pub(super) fn plan(seed: u64) -> Plan {
     if !is_calm {
         operators::add_restore(&mut plan, &mut Random::of(seed, "restore", 0));
     }
-    // A cluster without our newest fields can neither request nor serve a resync.
-    if plan.old_wire.contains(&true) {
-        plan.backlog = None;
-    } else {
-        operators::add_late_cluster(&mut plan, &mut Random::of(seed, "late", 0));
-        // Namespaces can call each other only if they are in the same clusters, and those clusters announce support for
-        // it.
-        if plan.late.is_empty() {
-            users::add_cross_namespace_calls(&mut plan, &mut Random::of(seed, "neighbours", 0));
-        }
+    operators::add_late_cluster(&mut plan, &mut Random::of(seed, "late", 0));
+    // Namespaces can call each other only if they are in the same clusters.
+    if plan.late.is_empty() {
+        users::add_cross_namespace_calls(&mut plan, &mut Random::of(seed, "neighbours", 0));
     }
-    if !plan.old_wire.contains(&true) {
-        operators::add_leaving(&mut plan, &mut Random::of(seed, "leaving", 0));
-        operators::add_retention(&mut plan, &mut Random::of(seed, "retention", 0));
-        if clusters == 2 && plan.may_conflict() {
-            staged::add_returning_cluster(&mut plan, &mut Random::of(seed, "return", 0));
-        }
-        if 2 < clusters && !is_calm {
-            staged::add_third_cluster_without_close(&mut plan, &mut Random::of(seed, "third", 0));
-        }
-        operators::add_removal(&mut plan, &mut Random::of(seed, "removal", 0));
+    operators::add_leaving(&mut plan, &mut Random::of(seed, "leaving", 0));
+    operators::add_retention(&mut plan, &mut Random::of(seed, "retention", 0));
+    if clusters == 2 && plan.may_conflict() {
+        staged::add_returning_cluster(&mut plan, &mut Random::of(seed, "return", 0));
     }
+    if 2 < clusters && !is_calm {
+        staged::add_third_cluster_without_close(&mut plan, &mut Random::of(seed, "third", 0));
+    }
+    operators::add_removal(&mut plan, &mut Random::of(seed, "removal", 0));
     users::add_operations(&mut plan, &mut Random::of(seed, "operations", 0));
     users::add_versions(&mut plan, &mut Random::of(seed, "versions", 0));
     conflicts::add_pins(&mut plan, &mut Random::of(seed, "pins", 0));

@@ -13,7 +13,6 @@ pub(super) fn add_temporal(plan: &mut Plan) {
         return;
     }
     let cluster = plan.namespaces[0];
-    plan.old_wire = vec![cluster == 0, cluster == 1];
     plan.temporal =
         Some(TemporalShape { cluster, sends_states: random.chance(750_000), has_lanes: pick(random, [false, true]) });
     if random.chance(400_000) {

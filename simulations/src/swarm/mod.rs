@@ -74,7 +74,6 @@ fn empty(seed: u64, clusters: &[usize], random: &mut Random) -> Plan {
     Plan {
         seed,
         kind,
-        old_wire: (0..clusters).map(|_| !is_calm && random.chance(80_000)).collect(),
         shards,
         temporal: None,
         is_imported: false,

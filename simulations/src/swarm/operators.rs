@@ -104,9 +104,9 @@ pub(super) fn add_retention(plan: &mut Plan, random: &mut Random) {
     }
 }
 
-/// A store is lost and restored from a backup. The resync that follows needs our newest fields.
+/// A store is lost and restored from a backup. The resync that follows needs Meridian peers.
 pub(super) fn add_restore(plan: &mut Plan, random: &mut Random) {
-    if !random.chance(200_000) || plan.old_wire.contains(&true) {
+    if !random.chance(200_000) || plan.temporal.is_some() {
         return;
     }
     let cluster = random.index(plan.clusters());
@@ -121,5 +121,5 @@ pub(super) fn add_restore(plan: &mut Plan, random: &mut Random) {
 /// Whether every cluster can be a synchronous replica throughout. Only a quorum replaces one, and these worlds have none.
 pub(super) fn may_have_sync_replica(plan: &Plan) -> bool {
     let changes_members = |step: &Step| matches!(step.what, StepKind::Leave(_) | StepKind::Join(_));
-    plan.late.is_empty() && !plan.old_wire.contains(&true) && !plan.steps.iter().any(changes_members)
+    plan.late.is_empty() && plan.temporal.is_none() && !plan.steps.iter().any(changes_members)
 }

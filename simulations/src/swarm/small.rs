@@ -23,9 +23,6 @@ pub(super) fn plan(seed: u64) -> Plan {
         plan.store = super::shapes::generate_store(random, true);
         plan.backlog = None;
     }
-    if is_calm || random.chance(600_000) {
-        plan.old_wire.fill(false);
-    }
     migrations::add_temporal(&mut plan);
     plan.steps
         .extend((0..plan.namespaces.len()).map(|number| Step { at: Duration::ZERO, what: StepKind::Register(number) }));
@@ -34,7 +31,7 @@ pub(super) fn plan(seed: u64) -> Plan {
     if !is_calm {
         add_disruptions(&mut plan, random);
     }
-    if plan.old_wire.contains(&true) {
+    if plan.temporal.is_some() {
         plan.backlog = None;
     } else {
         add_membership(&mut plan, is_calm, random);
@@ -43,7 +40,7 @@ pub(super) fn plan(seed: u64) -> Plan {
     add_theme(&mut plan, random);
     users::add_versions(&mut plan, random);
     conflicts::add_pins(&mut plan, random);
-    if !is_calm && !plan.old_wire.contains(&true) {
+    if !is_calm && plan.temporal.is_none() {
         staged::add_old_backup(&mut plan, random);
         staged::add_newer_backup(&mut plan);
     }
@@ -93,7 +90,7 @@ fn add_membership(plan: &mut Plan, is_calm: bool, random: &mut Random) {
 }
 
 fn add_theme(plan: &mut Plan, random: &mut Random) {
-    let is_new = !plan.old_wire.contains(&true);
+    let is_all_meridian = plan.temporal.is_none();
     let is_forced = plan.may_conflict();
     let add: fn(&mut Plan, &mut Random) = match random.below(28) {
         0 => users::add_ring,
@@ -103,14 +100,14 @@ fn add_theme(plan: &mut Plan, random: &mut Random) {
         4 if plan.temporal.is_none() => users::add_activities,
         5 => users::add_parents,
         6..9 => users::add_operations,
-        9 if is_new && plan.late.is_empty() => users::add_cross_namespace_calls,
-        10 if is_new => operators::add_removal,
+        9 if is_all_meridian && plan.late.is_empty() => users::add_cross_namespace_calls,
+        10 if is_all_meridian => operators::add_removal,
         11 if is_forced => staged::add_partitioned_updates,
         12..15 if is_forced && 2 < plan.clusters() => staged::add_split_brain,
-        12..15 if is_forced && is_new => staged::add_returning_cluster,
+        12..15 if is_forced && is_all_meridian => staged::add_returning_cluster,
         15..19 => |plan, random| add_workflow(plan, 1, random),
         19..25 if is_forced => conflicts::add_contested_workflow,
-        25.. if is_new && 2 < plan.clusters() && plan.kind != FailoverKind::ForcedConnected => {
+        25.. if is_all_meridian && 2 < plan.clusters() && plan.kind != FailoverKind::ForcedConnected => {
             staged::add_third_cluster_without_close
         }
         _ => return,

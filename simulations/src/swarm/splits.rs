@@ -14,8 +14,7 @@ pub(super) fn plan(seed: u64) -> Plan {
     }
     let mut random = Random::of(seed, "splits", 0);
     let mut plan = if random.chance(200_000) { small::plan(seed) } else { dense::plan(seed) };
-    // The server refuses a split while a member is Temporal or an earlier release.
-    plan.old_wire.fill(false);
+    // The server refuses a split while a member is Temporal.
     plan.temporal = None;
     plan.suspension = pick(&mut Random::of(seed, "suspension", 0), [None, Some(300), Some(3_000), Some(8_000)]);
     for step in &mut plan.steps {

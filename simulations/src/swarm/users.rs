@@ -138,11 +138,11 @@ pub(super) fn add_activity_pauses(plan: &mut Plan, random: &mut Random) {
 
 /// Workers are versioned, and operators move some workflows between versions.
 pub(super) fn add_versions(plan: &mut Plan, random: &mut Random) {
-    plan.has_versions = !plan.old_wire.contains(&true) && random.chance(200_000);
+    plan.has_versions = plan.temporal.is_none() && random.chance(200_000);
     if !plan.has_versions {
-        let is_new = !plan.old_wire.contains(&true);
-        plan.has_build_ids = is_new && random.chance(100_000);
-        plan.has_rule = is_new && !plan.has_build_ids && random.chance(100_000);
+        let is_all_meridian = plan.temporal.is_none();
+        plan.has_build_ids = is_all_meridian && random.chance(100_000);
+        plan.has_rule = is_all_meridian && !plan.has_build_ids && random.chance(100_000);
         plan.is_eager = random.chance(200_000);
         return;
     }
@@ -271,7 +271,7 @@ pub(super) fn add_parents(plan: &mut Plan, random: &mut Random) {
 pub(super) fn add_operations(plan: &mut Plan, random: &mut Random) {
     // An operation whose handler's namespace is removed waits for its timeout, as in a single cluster.
     let has_removal = plan.steps.iter().any(|step| matches!(step.what, StepKind::Remove(_)));
-    if has_removal || plan.old_wire.contains(&true) || !random.chance(250_000) {
+    if has_removal || plan.temporal.is_some() || !random.chance(250_000) {
         return;
     }
     let namespaces = plan.namespaces.len();

@@ -15,7 +15,7 @@ use super::{
     shards::{NodeId, limits},
 };
 use crate::{
-    checkers::{ClusterContext, Exchange, Finding, Observation, is_refused_for},
+    checkers::{ClusterContext, Exchange, Observation},
     exemption::{Exemption, first_applicable},
 };
 
@@ -35,8 +35,6 @@ pub(super) struct PendingRequest {
     removed: Option<u64>,
     /// Likewise, the number of those that it had created.
     created: Option<u64>,
-    /// Whether the shard had heard from every other cluster by then.
-    knows_peers: bool,
     /// Whether the namespace had a single cluster then, in the cluster's record or in the shard's.
     was_unreplicated: bool,
 }
@@ -71,7 +69,6 @@ impl World {
             before,
             removed: here.removed.get(&request.workflow).copied(),
             created: here.created.get(&request.workflow).copied(),
-            knows_peers: self.nodes[&node].heard_from.len() + 1 == self.clusters.len(),
             was_unreplicated: self.nodes[&node].unreplicated.contains(&request.workflow.namespace)
                 || here.records.get(&request.workflow.namespace).is_some_and(|it| it.members().count() < 2),
         };
@@ -111,10 +108,6 @@ impl World {
         ]);
         if let Some(exemption) = exemption {
             return self.coverage.exemptions.hit(exemption);
-        }
-        if arrived.knows_peers && ["upgrade it", "has not announced"].iter().any(|text| is_refused_for(reply, text)) {
-            let finding = Finding::global(format!("a call is refused with {reply:?}"));
-            return self.report_violation("a shard that has heard from its peers knows their features", finding);
         }
         let may_be_unreplicated = arrived.was_unreplicated
             || here.records.get(&request.workflow.namespace).is_none_or(|it| it.members().count() < 2);

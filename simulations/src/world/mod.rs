@@ -641,9 +641,9 @@ impl World {
 impl Cluster {
     fn new(plan: &Plan, number: usize) -> Self {
         let mut topology = Topology::new(INCREMENT, name(number).into(), cluster_id(number)).expect("a valid cluster");
-        for other in 0..plan.clusters() {
+        for (other, shards) in plan.shards.iter().enumerate() {
             topology.add(name(other).into(), cluster_id(other)).expect("a valid cluster");
-            topology.set_shards(cluster_id(other), plan.shards[other]);
+            topology.set_shards(cluster_id(other), *shards);
         }
         temporal::declare(plan, number, &mut topology);
         Self {

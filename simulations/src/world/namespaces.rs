@@ -51,8 +51,8 @@ impl World {
         if self.plan.retries_activities {
             record.data.insert(Namespace::RETRY_ACTIVITIES_KEY.into(), "true".into());
         }
-        // As in the server, every member must be of this release.
-        if self.plan.has_initial_members && !self.plan.old_wire.contains(&true) {
+        // As in the server, every member must be a Meridian cluster.
+        if self.plan.has_initial_members && self.plan.temporal.is_none() {
             self.coverage.hit("path: namespace with initial members");
             let members = self.clusters.iter().enumerate().filter(|(cluster, _)| !self.late.contains(cluster));
             record.initial_members =

@@ -240,8 +240,8 @@ impl World {
                     node.shard
                 ));
             }
-            // An older peer never responds.
-            if node.core.pending_resyncs().next().is_some() && !self.plan.old_wire.contains(&true) {
+            // Temporal never responds.
+            if node.core.pending_resyncs().next().is_some() && self.plan.temporal.is_none() {
                 return Some(format!("{}/{} waits for a resync", name(node.cluster), node.shard));
             }
             if let Some(QuarantinedTask { run, reason, .. }) = node.core.quarantined().next() {

@@ -6,7 +6,7 @@ use std::{
 };
 
 use replicator::{
-    ids::{ClusterId, NamespaceId, RangeId, ShardId, WorkflowId},
+    ids::{NamespaceId, RangeId, ShardId, WorkflowId},
     io::{Dispatch, HandoverProgress, Output, Report, RequestId, StreamKey},
     namespace::Namespace,
     placement::VersionMap,
@@ -55,8 +55,6 @@ pub(super) struct Node {
     pub(super) namespace_versions: BTreeMap<NamespaceId, VersionMap>,
     /// The namespaces that have a single cluster, as far as it has been told.
     pub(super) unreplicated: BTreeSet<NamespaceId>,
-    /// The clusters that have announced their features to it.
-    pub(super) heard_from: BTreeSet<ClusterId>,
     /// The namespaces that it knows to be removed.
     pub(super) removed: BTreeSet<NamespaceId>,
     /// The namespaces for which it has reported the end of its writes.
@@ -113,7 +111,6 @@ impl World {
             streams,
             namespace_versions,
             unreplicated,
-            heard_from: BTreeSet::new(),
             removed,
             write_bans,
         };

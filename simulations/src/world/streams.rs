@@ -5,7 +5,6 @@ use replicator::{
     ids::{ShardId, TaskId},
     io::{Frame, StreamEvent, StreamKey, StreamRole},
     time::Timestamp,
-    version::Feature,
 };
 
 use super::{Event, World, cluster_id, number_of, shards::NodeId, temporal::SentStates};
@@ -155,7 +154,7 @@ impl World {
     }
 
     /// Sends a shard's frame.
-    pub(super) fn send_frame(&mut self, id: NodeId, key: StreamKey, mut frame: Frame) {
+    pub(super) fn send_frame(&mut self, id: NodeId, key: StreamKey, frame: Frame) {
         let Some(node) = self.nodes.get(&id) else { return };
         let (cluster, shard) = (node.cluster, node.shard);
         self.on_frame_sent(id, &frame);
@@ -163,10 +162,6 @@ impl World {
             let low = TaskId(state.inclusive_low_watermark);
             let (source, source_shard) = (number_of(key.cluster), key.shard);
             self.observe(&Observation::WatermarkAcked { by: cluster, by_shard: shard, source, source_shard, low });
-        }
-        if self.plan.old_wire[cluster] || self.plan.old_wire[number_of(key.cluster)] {
-            self.coverage.hit("path: frame in the older wire format");
-            strip_newest_fields(&mut frame);
         }
         let Some(connection) = self.nodes.get(&id).and_then(|node| node.streams.get(&key).copied()) else { return };
         self.note(
@@ -231,14 +226,7 @@ impl World {
                 };
                 let place = Place::Shard(node.cluster, node.shard.0);
                 self.note(place, "receives", None, format_args!("{} {}", PeerLabel(key), FrameSummary(&frame)));
-                let has_features = match &*frame {
-                    Frame::Ack(_) => true,
-                    Frame::Tasks(messages) => messages.meridian.as_ref().is_some_and(|ours| !ours.features.is_empty()),
-                };
                 self.drive(node_id, |core, now| core.handle_stream(now, key, StreamEvent::Frame(frame)));
-                self.nodes
-                    .entry(node_id)
-                    .and_modify(|node| node.heard_from.extend(has_features.then_some(key.cluster)));
             }
         }
     }
@@ -293,20 +281,6 @@ impl World {
             .map(|(id, _)| *id)
             .collect();
         ids.into_iter().for_each(|id| self.break_connection(id));
-    }
-}
-
-/// Strips our newest fields from a frame, because one end does not know them.
-fn strip_newest_fields(frame: &mut Frame) {
-    if let Frame::Ack(state) = frame
-        && let Some(ours) = &mut state.meridian
-    {
-        ours.features
-            .retain(|feature| ![Feature::ChainConflicts as i32, Feature::CausalStability as i32].contains(feature));
-    }
-    if let Frame::Tasks(messages) = frame {
-        messages.meridian = None;
-        messages.replication_tasks.iter_mut().for_each(|task| task.meridian = None);
     }
 }
 

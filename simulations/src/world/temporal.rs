@@ -15,7 +15,7 @@ use replicator::{
         incoming::{parse_batches, parse_versions, run_key_of},
         temporal::task_for,
     },
-    version::{Feature, TemporalServer, Topology},
+    version::{TemporalServer, Topology},
     workflow::{MutableState, activities::sync_activity},
 };
 
@@ -25,8 +25,7 @@ use crate::{plan::Plan, trace::name};
 /// The states that were sent on a stream. Later tasks of these states only ask to verify them.
 pub(super) type SentStates = BTreeMap<RunId, RecordVersion>;
 
-/// Makes a cluster treat its peer as Temporal. The one that stands for Temporal does so too: it then needs neither announced
-/// features nor resyncs.
+/// Makes a cluster treat its peer as Temporal. The one that stands for Temporal does so too: it then needs no resyncs.
 pub(super) fn declare(plan: &Plan, cluster: usize, topology: &mut Topology) {
     if plan.temporal.is_some() {
         let server =
@@ -34,20 +33,23 @@ pub(super) fn declare(plan: &Plan, cluster: usize, topology: &mut Topology) {
         topology.set_temporal(cluster_id(1 - cluster), server);
     }
     if plan.temporal.is_some_and(|it| it.cluster == cluster) {
-        topology.withhold([Feature::CausalStability].into());
+        topology.erase_without_barriers();
     }
 }
 
 impl World {
     /// The frames that a cluster puts on a stream for a frame of its shard.
     pub(super) fn frames_on_wire(&mut self, cluster: usize, connection: ConnectionId, frame: Frame) -> Vec<Frame> {
-        let (temporal, mut frame) = match (self.plan.temporal, frame) {
-            (Some(temporal), Frame::Tasks(frame)) if temporal.cluster == cluster => (temporal, frame),
-            (Some(_), Frame::Ack(state)) => {
-                return vec![Frame::Ack(wire::SyncReplicationState { meridian: None, ..state })];
-            }
-            (_, frame) => return vec![frame],
+        let Some(temporal) = self.plan.temporal else { return vec![frame] };
+        // Temporal neither sends nor reads Meridian's fields.
+        let mut frame = match frame {
+            Frame::Ack(state) => return vec![Frame::Ack(wire::SyncReplicationState { meridian: None, ..state })],
+            Frame::Tasks(frame) => wire::WorkflowReplicationMessages { meridian: None, ..frame },
         };
+        frame.replication_tasks.iter_mut().for_each(|task| task.meridian = None);
+        if temporal.cluster != cluster {
+            return vec![Frame::Tasks(frame)];
+        }
         for task in &mut frame.replication_tasks {
             if let Some(Attributes::SyncActivityTaskAttributes(attempt)) = &mut task.attributes {
                 attempt.meridian = None;

@@ -13,6 +13,7 @@ mod cycles;
 mod documents;
 mod labels;
 mod order;
+mod releases;
 mod structure;
 
 /// The workspace packages that each package may depend on, for any purpose. `docs/internals/packages.md` says why.
@@ -25,7 +26,7 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
     ("tls", &["config", "environment"]),
     ("environment", &["replicator-types"]),
     ("watch", &[]),
-    ("channel", &[]),
+    ("channel", &["environment"]),
     ("sqlite-vfs", &[]),
     ("matching", &["environment", "proto", "replicator-types"]),
     (
@@ -96,7 +97,18 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
     ("health", &["proto", "replicator-types", "reports"]),
     (
         "adapters",
-        &["authorization", "config", "environment", "frontend", "membership", "replicator", "store", "os", "tls"],
+        &[
+            "authorization",
+            "config",
+            "environment",
+            "frontend",
+            "membership",
+            "replicator",
+            "store",
+            "os",
+            "tls",
+            "web",
+        ],
     ),
     (
         "observability",
@@ -388,7 +400,10 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
     ("bench", &["proto", "scratch-mariadb", "scratch-ports", "scratch-postgres", "scratch-servers", "tests"]),
     ("clock", &[]),
     ("powercut", &[]),
-    ("workspace-hack", &["conversations", "fuzz-targets", "model", "mutants", "servers", "store", "tests"]),
+    (
+        "workspace-hack",
+        &["conversations", "fuzz-targets", "model", "mutants", "servers", "simulations", "store", "tests"],
+    ),
     // Everything that parses external input.
     (
         "fuzz-targets",
@@ -544,7 +559,7 @@ fn no_file_has_the_markers_of_a_merge_conflict() {
     none(&findings);
 }
 
-/// Known defects are planted only for `simulate power`: no ordinary build has them.
+/// Known defects are planted only by `simulate power`. Only the build of `tests/run`, which names `workspace-hack`, has them.
 #[test]
 fn no_ordinary_build_has_planted_defects() {
     const FEATURE: &str = "defects";
@@ -554,9 +569,11 @@ fn no_ordinary_build_has_planted_defects() {
         ("simulations", &["replicator/defects"]),
         ("simulate", &["simulations/defects"]),
     ];
-    let mut findings = Vec::new();
-    for package in metadata()["packages"].as_array().expect("packages") {
+    let (metadata, mut findings) = (metadata(), Vec::new());
+    let default_members = metadata["workspace_default_members"].as_array().expect("default members");
+    for package in metadata["packages"].as_array().expect("packages") {
         let name = package["name"].as_str().expect("a name");
+        let is_only_for_test_build = name == "workspace-hack" && !default_members.contains(&package["id"]);
         let expected = FORWARD.iter().find(|(forwards, _)| *forwards == name).map(|(_, turns_on)| *turns_on);
         for (feature, turns_on) in package["features"].as_object().expect("features") {
             let turns_on: Vec<&str> = turns_on.as_array().expect("a list").iter().filter_map(Value::as_str).collect();
@@ -567,7 +584,7 @@ fn no_ordinary_build_has_planted_defects() {
         }
         for dependency in package["dependencies"].as_array().expect("dependencies") {
             let features = dependency["features"].as_array().expect("features");
-            if features.iter().any(|feature| feature == FEATURE) {
+            if features.iter().any(|feature| feature == FEATURE) && !is_only_for_test_build {
                 findings.push(format!("{name} takes {} with planted defects", dependency["name"]));
             }
         }

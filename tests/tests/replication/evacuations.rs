@@ -253,7 +253,7 @@ fn the_quorum_moves_a_group_as_one_and_gives_an_evacuated_cluster_nothing() {
     }
     let failovers = || {
         let journal = meridian_at(&at_b, "quorum journal -o json").json();
-        let moves = journal["deeds"].as_array().expect("deeds").iter().filter(|it| it["deed"] == "moved");
+        let moves = journal["deeds"].as_array().expect("deeds").iter().filter(|it| it["kind"] == "moved");
         Vec::from_iter(
             moves.map(|it| format!("{} {}", it["what"].as_str().expect("a name"), it["to"].as_str().expect("a name"))),
         )

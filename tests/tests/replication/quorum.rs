@@ -1,7 +1,14 @@
 //! Two clusters and a witness decide automatically where a namespace is active.
 
-use std::{fs, time::Duration};
+use std::{convert::Infallible, fs, time::Duration};
 
+use hyper::{body::Incoming, server::conn::http2, service::service_fn};
+use hyper_util::rt::{TokioExecutor, TokioIo};
+use prost::Message as _;
+use proto::{
+    grpc::BytesCodec,
+    meridian::quorum::v1::{GreetResponse, Member},
+};
 use scratch_postgres::link::Link;
 use serde_json::json;
 use tests::{
@@ -14,6 +21,8 @@ use tests::{
     server::Server,
     wait,
 };
+use tokio::{net::TcpListener, runtime::Runtime};
+use tonic::{Response, Status, body::Body};
 
 const AUTOMATIC: [&str; 6] = ["policy", "shop", "--mode", "automatic", "--detection", "fast"];
 
@@ -71,7 +80,7 @@ fn a_cluster_that_dies_is_replaced_and_comes_back_as_the_standby() {
     wait::until("b to answer", || start(quorum.b.address(0), "after").success.then_some(()).ok_or("refused"));
     let journal = quorum.at_b(&["quorum", "journal", "-o", "json"]).json();
     let entries = journal["deeds"].as_array().expect("deeds");
-    let failover = entries.iter().find(|entry| entry["deed"] == "moved").expect("it was moved");
+    let failover = entries.iter().find(|entry| entry["kind"] == "moved").expect("it was moved");
     let (what, from, to, who) = (&failover["what"], &failover["from"], &failover["to"], &failover["who"]);
     assert_eq!([what, from, to, who], ["shop", "a", "b", "the quorum"], "{failover}");
 
@@ -244,12 +253,50 @@ fn a_policy_that_cannot_be_kept_is_refused() {
     assert!(refused.contains("needs a quorum of at least three members"), "{refused}");
     let refused = at_a(&["policy", "shop", "--mode", "recommend", "--order", "a,c"]).refused();
     assert!(refused.contains("policy.order: namespace shop is not in cluster c"), "{refused}");
-    let policy = at_a(&["policy", "shop", "--mode", "recommend", "-o", "json"]).json();
+    let policy = at_a(&["policy", "shop", "--mode", "recommend", "--max-lag", "5s", "-o", "json"]).json();
     assert_eq!(policy["policies"][0]["order"], json!(["a", "b"]));
     let refused = at_a(&["quorum", "remove", "b"]).refused();
     assert!(refused.contains("the policy of namespace shop needs this member"), "{refused}");
     let refused = at_a(&["quorum", "add", "c"]).refused();
     assert!(refused.contains("cluster c is not connected here"), "{refused}");
+}
+
+/// Answers every call at an address with the greeting of a witness `w` that lacks the newest rules, until it is dropped.
+fn outdated_witness(address: &str) -> Runtime {
+    let member = Member { id: 7, name: "w".into(), is_witness: true, ..Member::default() };
+    let greeting = GreetResponse { member: Some(member), finalized_rules: 2, ..GreetResponse::default() };
+    let greeting = bytes::Bytes::from(greeting.encode_to_vec());
+    let greet = tower::service_fn(move |_| std::future::ready(Ok::<_, Status>(Response::new(greeting.clone()))));
+    let service = service_fn(move |request: http::Request<Incoming>| {
+        let (mut grpc, greet) = (tonic::server::Grpc::new(BytesCodec), greet.clone());
+        async move { Ok::<_, Infallible>(grpc.unary(greet, request.map(Body::new)).await) }
+    });
+    let runtime = Runtime::new().expect("a runtime");
+    let listener = runtime.block_on(TcpListener::bind(address)).expect("a free port");
+    runtime.spawn(async move {
+        while let Ok((stream, _)) = listener.accept().await {
+            let server = http2::Builder::new(TokioExecutor::new());
+            tokio::spawn(server.serve_connection(TokioIo::new(stream), service.clone()));
+        }
+    });
+    runtime
+}
+
+#[test]
+fn an_outdated_witness_is_refused_by_name_with_the_way_out() {
+    const REFUSAL: &str = "witness w runs a release before 0.5: upgrade it to 0.5 or 0.6";
+    let mut quorum = Quorum::start("quorum-outdated");
+    let members = |quorum: &Quorum| quorum.at_a(&["quorum", "status", "-o", "json"]).json()["members"].clone();
+    quorum.witness.kill();
+    let _outdated = outdated_witness(quorum.witness.address());
+    wait::until("the status to name it", || {
+        let status = quorum.at_a(&["quorum", "status"]);
+        status.out.contains(REFUSAL).then_some(()).ok_or(status)
+    });
+    let refused = quorum.at_a(&["quorum", "add", "--witness", quorum.witness.address()]).refused();
+    assert!(refused.contains(REFUSAL), "{refused}");
+    assert_eq!(members(&quorum).as_array().map(Vec::len), Some(3), "its new store is not admitted");
+    assert_eq!(quorum.a.count_logged(REFUSAL), 1);
 }
 
 #[test]
@@ -301,7 +348,7 @@ fn every_failover_is_in_the_log_of_every_member() {
     }
     quorum.witness.restart();
     let journal = quorum.at_a(&["quorum", "journal", "-o", "json"]).json();
-    let failovers = journal["deeds"].as_array().expect("deeds").iter().filter(|entry| entry["deed"] == "moved").count();
+    let failovers = journal["deeds"].as_array().expect("deeds").iter().filter(|entry| entry["kind"] == "moved").count();
     assert!(2 <= failovers, "{journal}");
     wait::until_eq(&failovers, || quorum.witness.log().lines().filter(|line| line.contains("failover from ")).count());
 }

@@ -183,7 +183,7 @@ fn until_confirmed_by_b(regions: &Regions) {
 fn moves(regions: &Regions, cluster: usize) -> Vec<Value> {
     let journal = at(regions, cluster, &["quorum", "journal", "-o", "json"]).json();
     let entries = journal["deeds"].as_array().expect("deeds").iter();
-    entries.filter(|entry| entry["deed"] == "moved").map(|entry| entry["to"].clone()).collect()
+    entries.filter(|entry| entry["kind"] == "moved").map(|entry| entry["to"].clone()).collect()
 }
 
 /// The hosts of `a` that run the member, according to their logs.

@@ -67,22 +67,16 @@ async fn a_third_cluster_that_the_target_never_heard_is_named() {
     pair::join(&a, &c);
     let create = "operator namespace create -n default --global --cluster a --cluster b --cluster c --active-cluster a";
     drop(temporal(&a, create).ok());
-    until_missing(&a, PLAN, &["third-cluster-writes", "peer-features"]);
-    let stays = meridian(&a, "failover default --to b --catch-up 2s").refused();
-    assert!(stays.contains("cluster b does not know the features of c"), "{stays}");
+    until_missing(&a, PLAN, &["third-cluster-writes"]);
+    drop(meridian(&a, "failover default --to b --catch-up 2s").refused());
 
     a.kill();
-    let forced = meridian(&b, "failover default --to b --force --yes");
-    assert!(
-        forced.success && forced.err.contains("warning: cluster b does not know the features of c"),
-        "{}",
-        forced.err
-    );
+    drop(meridian(&b, "failover default --to b --force --yes").ok());
     let client = Client::connect(b.address(0)).await.expect("connect");
     client.call_with_retries("StartWorkflowExecution", request::start("run", "queue")).await.expect("started");
     let pause = json!({"namespace": "default", "workflowId": "run", "identity": "operator", "requestId": "pause"});
-    let refusal = client.call("PauseWorkflowExecution", pause).await.expect_err("c may be an earlier release");
-    assert!(refusal.to_string().contains("cluster c of the namespace has not announced whether"), "{refusal}");
+    let refusal = client.call("PauseWorkflowExecution", pause).await.expect_err("c may be Temporal");
+    assert!(refusal.to_string().contains("cluster c of the namespace is not known here"), "{refusal}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -144,7 +144,7 @@ fn failovers(quorum: &Quorum) -> Failovers {
         .as_array()
         .expect("deeds")
         .iter()
-        .filter(|entry| entry["deed"] == "moved")
+        .filter(|entry| entry["kind"] == "moved")
         .map(destination)
         .collect()
 }

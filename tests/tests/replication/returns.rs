@@ -90,7 +90,7 @@ async fn a_cluster_that_joins_again_brings_nothing_back() {
     assert!(!is_given(&a, "order").await && !is_given(&a, "deleted").await && is_given(&a, "other").await);
 }
 
-/// An order that no worker took for days looks like one that was resurrected under an earlier release. An operator
+/// An order that no worker took for days looks like one that a restore has resurrected. An operator
 /// finds it in `b`, and `b` has it closed in the active cluster.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_operator_finds_and_closes_what_came_back() {

@@ -4,13 +4,12 @@ use serde_json::{Value, json};
 use tests::{
     certificates::Environment,
     cli,
-    load::{Load, RetryingClient},
+    load::Load,
     pair::{self, Keep},
     raw::Client,
     regions::Regions,
     server::Server,
     stores::Datastore,
-    wait,
 };
 
 const NEXT_RELEASE: &str = "MERIDIAN_TEST_NEXT_RELEASE";
@@ -46,17 +45,9 @@ async fn processes_are_upgraded_rolled_back_and_upgraded_again_under_load() {
     let status = cli::meridian(&["status", "--address", &addresses[0]]).ok();
     assert!(status.contains("99.0.0-test on 2 of 2 processes") && status.contains("Upgrade pending"), "{status}");
 
-    // The new feature is neither used here nor announced to the peer.
-    assert!(pause(&addresses).await.contains("until its upgrade is finalized"));
+    // The clusters have different releases, and then different formats.
     tokio::task::block_in_place(|| regions.hand_over("b").join().expect("it moves"));
-    assert!(pause(&addresses).await.contains("cluster a of the namespace does not support pauses"));
-
-    assert_eq!(upgrade(&addresses[1], "finalize").json()["format"], 4);
-    wait::until_async("the peer to learn of the feature", async || {
-        Some(pause(&addresses).await).filter(|refusal| refusal.contains("support")).map_or(Ok(()), Err)
-    })
-    .await;
-    wait::until_eq(&json!([]), || upgrade(&addresses[0], "status").json()["backfills"].clone());
+    assert_eq!(upgrade(&addresses[1], "finalize").json()["format"], 5);
     load.more(ACKS_PER_STEP).await;
     let ledger = load.end().await;
     ledger.check(&Client::connect(&addresses[0]).await.expect("connect").without_redirection()).await;
@@ -85,7 +76,6 @@ fn every_sql_store_is_expanded_while_a_server_runs() {
             assert_eq!(upgrade(server.address(0), "status").json()["state"], state, "{}", store.url);
         }
         assert_eq!(upgrade(server.address(0), "finalize").json()["state"], "finalized");
-        server.until_logged("a backfill is complete");
         assert!(server.stop().success());
         assert!(start_once(&server).refused().contains("was finalized"), "{}", store.url);
     }
@@ -115,14 +105,4 @@ fn start_once(server: &Server) -> cli::Outcome {
 
 fn upgrade(address: &str, verb: &str) -> cli::Outcome {
     cli::meridian(&["upgrade", verb, "--address", address, "-o", "json"])
-}
-
-/// Pauses a workflow that no worker serves. Returns the refusal; empty if there is none.
-async fn pause(addresses: &[String]) -> String {
-    let mut client = RetryingClient::new(addresses.to_vec());
-    let start =
-        tests::request::merged(tests::request::start("paused", "idle"), json!({"workflowType": {"name": "idle"}}));
-    let _ = client.call("StartWorkflowExecution", start).await;
-    let request = json!({"namespace": "default", "workflowId": "paused", "requestId": "pause"});
-    client.call("PauseWorkflowExecution", request).await.err().map(|refusal| refusal.message).unwrap_or_default()
 }

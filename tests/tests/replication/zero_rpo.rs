@@ -141,7 +141,7 @@ async fn the_old_side_of_a_handover_takes_over_with_the_first_write() {
     let quorum = protected("rpo-handover", "remote-or-wait");
     let _ = quorum.at_a(&["failover", "shop", "--to", "b"]).ok();
     let journal = quorum.at_a(&["quorum", "journal", "-o", "json"]).json();
-    assert_eq!(journal["deeds"].as_array().and_then(|all| all.last()).expect("an entry")["deed"], "moved");
+    assert_eq!(journal["deeds"].as_array().and_then(|all| all.last()).expect("an entry")["kind"], "moved");
     start(&quorum.b, "first").await;
     quorum.b.process().signal("-STOP");
     wait::until_eq(&json!("a"), || quorum.at_a(&["policy", "-o", "json"]).json()["policies"][0]["active"].clone());

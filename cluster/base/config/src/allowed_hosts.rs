@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use replicator_types::namespace::workers::matches_pattern;
+
 use crate::{report::Report, section::Section, text_list};
 
 /// Host name patterns, in which `*` matches anything.
@@ -26,20 +28,6 @@ impl fmt::Display for AllowedHosts {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "[{}]", self.0.join(", "))
     }
-}
-
-/// Whether `text` matches `pattern`, in which each `*` matches any substring.
-pub(crate) fn matches_pattern(pattern: &str, text: &str) -> bool {
-    let Some((start, rest)) = pattern.split_once('*') else { return pattern == text };
-    let Some(mut text) = text.strip_prefix(start) else { return false };
-    let mut parts: Vec<&str> = rest.split('*').collect();
-    let end = parts.pop().unwrap_or_default();
-    for part in parts {
-        // The earliest match leaves the most text for the rest of the pattern.
-        let Some((_, after)) = text.split_once(part) else { return false };
-        text = after;
-    }
-    text.ends_with(end)
 }
 
 /// The dynamic configuration key.

@@ -199,11 +199,7 @@ const SQLITE_NOT_SHARED: &str = "is SQLite, which only one process can use; seve
 /// Parts of Temporal's configuration that this server does not have.
 const WITHOUT_EFFECT: [(&str, &str); 3] = [
     ("publicClient", "the server's own workers share its process"),
-    (
-        "otel",
-        "spans are exported to OTEL_EXPORTER_OTLP_ENDPOINT if the binary was built with otel; metrics are \
-             served to Prometheus",
-    ),
+    ("otel", "spans are exported to OTEL_EXPORTER_OTLP_ENDPOINT; metrics are served to Prometheus"),
     ("visibility", "search attributes are added at run time"),
 ];
 
@@ -254,8 +250,8 @@ clusterMetadata:
     fn parts_without_effect() {
         check(
             &format!("{MINIMAL}\notel: {{exporters: [a]}}\narchival:\npublicclient: {{}}\n"),
-            "~ otel: has no effect: spans are exported to OTEL_EXPORTER_OTLP_ENDPOINT if the binary was built with \
-             otel; metrics are served to Prometheus\n\
+            "~ otel: has no effect: spans are exported to OTEL_EXPORTER_OTLP_ENDPOINT; metrics are \
+             served to Prometheus\n\
              ~ publicclient: is not a known key and is ignored; is publicClient meant?",
         );
     }
@@ -322,8 +318,8 @@ clusterMetadata:
         check(
             &format!("{MINIMAL}log: {{level: info}} # {{{{ .Env.LEVEL }}}}\notel: {{a: '{{{{ .Env.A }}}}'}}"),
             "~ otel.a: contains {{ ... }}, and templates are not rendered: it is used literally\n\
-             ~ otel: has no effect: spans are exported to OTEL_EXPORTER_OTLP_ENDPOINT if the binary was built with \
-             otel; metrics are served to Prometheus",
+             ~ otel: has no effect: spans are exported to OTEL_EXPORTER_OTLP_ENDPOINT; metrics are \
+             served to Prometheus",
         );
     }
 

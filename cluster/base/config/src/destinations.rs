@@ -2,7 +2,9 @@
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
-use crate::{allowed_hosts::matches_pattern, report::Report, section::Section};
+use replicator_types::namespace::workers::matches_pattern;
+
+use crate::{report::Report, section::Section};
 
 /// The destinations that the operator has allowed. By default no callbacks and no non-public addresses are allowed.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]

@@ -1,55 +1,40 @@
-//! Decodes text files, whichever editor saved them.
+//! Decodes text files. A file is UTF-8, unless its byte order mark (BOM) says that it is UTF-16.
 
-/// Decodes `bytes` as UTF-8, without the byte order mark (BOM) that some editors write.
+use encoding_rs::UTF_8;
+
+/// The text of a file, without its BOM.
 ///
 /// # Errors
 ///
-/// What is wrong with the encoding, and how to fix it.
-pub fn decode_text(bytes: Vec<u8>) -> Result<String, String> {
-    String::from_utf8(strip_bom(bytes)?)
-        .map_err(|error| format!("is not UTF-8 text: byte {} is wrong", error.utf8_error().valid_up_to() + 1))
+/// The bytes are not valid in their encoding, which the message names.
+pub fn decode_text(bytes: impl AsRef<[u8]>) -> Result<String, String> {
+    let (text, encoding, is_malformed) = UTF_8.decode(bytes.as_ref());
+    if is_malformed { Err(format!("is not {} text", encoding.name())) } else { Ok(text.into_owned()) }
 }
 
-/// Removes the BOM from `bytes`, for text of which only a part is parsed.
-///
-/// # Errors
-///
-/// The text is UTF-16, in which a parser would find nothing.
-pub fn strip_bom(mut bytes: Vec<u8>) -> Result<Vec<u8>, String> {
-    if is_utf16(&bytes) {
-        return Err("is UTF-16 text; save it as UTF-8".to_owned());
-    }
-    if bytes.starts_with(UTF_8_BOM) {
-        bytes.drain(..UTF_8_BOM.len());
-    }
-    Ok(bytes)
+/// Like [`decode_text`], but replaces invalid bytes. It is for a file of which only a part is parsed.
+#[must_use]
+pub fn decode_text_lossy(bytes: &[u8]) -> String {
+    UTF_8.decode(bytes).0.into_owned()
 }
-
-/// Detects UTF-16 by its BOM, or by the zero byte in its first character.
-fn is_utf16(bytes: &[u8]) -> bool {
-    bytes.starts_with(&[0xff, 0xfe]) || bytes.starts_with(&[0xfe, 0xff]) || bytes.iter().take(2).any(|byte| *byte == 0)
-}
-
-/// The UTF-8 BOM.
-const UTF_8_BOM: &[u8] = "\u{feff}".as_bytes();
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
-    fn texts() {
-        let check = |bytes: &[u8], expected: Result<&str, &str>| {
-            let read = decode_text(bytes.to_vec());
-            assert_eq!(read.as_ref().map(String::as_str).map_err(String::as_str), expected, "{bytes:?}");
-        };
-        let utf16 = Err("is UTF-16 text; save it as UTF-8");
-        check(b"", Ok(""));
-        check("a: \u{e9}".as_bytes(), Ok("a: \u{e9}"));
-        check(b"\xef\xbb\xbfa: 1", Ok("a: 1"));
-        check(b"a: \xe9", Err("is not UTF-8 text: byte 4 is wrong"));
-        for bytes in [&b"\xff\xfea\0"[..], b"\xfe\xff\0a", b"a\0:\0", b"\0a\0:"] {
-            check(bytes, utf16);
+    fn a_byte_order_mark_selects_the_encoding() {
+        for bytes in [&b"a\xc3\xa9"[..], b"\xef\xbb\xbfa\xc3\xa9", b"\xff\xfea\0\xe9\0", b"\xfe\xff\0a\0\xe9"] {
+            assert_eq!(decode_text(bytes).as_deref(), Ok("a\u{e9}"), "{bytes:?}");
+            assert_eq!(decode_text_lossy(bytes), "a\u{e9}", "{bytes:?}");
         }
+        assert_eq!(decode_text(b"").as_deref(), Ok(""));
+    }
+
+    #[test]
+    fn invalid_bytes_are_refused_with_the_name_of_the_encoding() {
+        assert_eq!(decode_text(b"a: \xe9").unwrap_err(), "is not UTF-8 text");
+        assert_eq!(decode_text(b"\xff\xfea\0:").unwrap_err(), "is not UTF-16LE text");
+        assert_eq!(decode_text_lossy(b"\xe9 a"), "\u{fffd} a");
     }
 }

@@ -91,8 +91,11 @@ mod tests {
             "line 1: log.level: is \"loud\"; allowed are: info, debug, warn, error",
         );
         check(b"log: {level: loud}\nglobal: 1\n", "line 2: global: is a whole number; a section of keys is required");
-        check(b"log: \xff", "is not UTF-8 text: byte 6 is wrong");
-        check(b"\xff\xfel\0o\0g\0", "is UTF-16 text; save it as UTF-8");
+        check(b"log: \xff", "is not UTF-8 text");
+        check(b"\xff\xfel\0o\0g\0:\0 \x001\0", "line 1: log: is a whole number; a section of keys is required");
+        // Without a byte order mark, UTF-16 is UTF-8 with zeros, which must not pass for the end of the file.
+        check(b"l\0o\0g\0", "cannot be read as YAML");
+        check(b"\0l\0o\0g", "cannot be read as YAML");
         check(b"\xef\xbb\xbflog: 1", "line 1: log: is a whole number; a section of keys is required");
         check(&[b'#'; MAX_FILE_BYTES + 1], "is longer than 1048576 bytes, the maximum size of a configuration");
         // At the size limit: refused only for its missing keys.

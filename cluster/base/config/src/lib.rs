@@ -68,7 +68,7 @@ pub use crate::{
     deployment::{Deployment, Place},
     destinations::Destinations,
     dynamic::{Change, Dynamic, DynamicFile, Setting},
-    encoding::{decode_text, strip_bom},
+    encoding::{decode_text, decode_text_lossy},
     file::{LoadError, MAX_FILE_BYTES},
     frontend::Frontend,
     host::Host,

@@ -4,10 +4,14 @@
 //! (`clippy.toml`). Each part is given these functions instead. A simulator can then supply another clock, and kill a process
 //! by dropping its tasks. The package `adapters` has the real functions.
 
+mod backoff;
+
 use std::{pin::Pin, sync::Arc, time::Duration};
 
 use replicator_types::time::Timestamp;
 use uuid::Uuid;
+
+pub use crate::backoff::Backoff;
 
 /// Returns the current time. The wall clock may jump.
 pub type Clock = Arc<dyn Fn() -> Timestamp + Send + Sync>;

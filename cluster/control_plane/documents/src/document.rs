@@ -32,7 +32,7 @@ use tokio::{
     sync::{Mutex, watch},
     time::{Instant, sleep, timeout},
 };
-use tonic::{Code, Request, Response, Status};
+use tonic::{Request, Response, Status};
 
 /// The content of a replicated document.
 pub trait Replicated: Message + Default + Clone + PartialEq + 'static {
@@ -206,17 +206,9 @@ impl<M: Replicated> Document<M> {
 
     async fn exchange(&self, peer: &Peer) -> Result<(), Status> {
         let ours = wire::Document { name: M::NAME.into(), content: self.get().encode_to_vec().into() };
-        match DocumentServiceClient::new(peer.channel.clone())
-            .tell_document(ours.clone())
-            .await
-            .map(Response::into_inner)
-        {
-            Ok(theirs) if theirs == ours => Ok(()),
-            Ok(theirs) => self.receive(theirs.content).await.map(drop),
-            // An earlier release.
-            Err(status) if status.code() == Code::Unimplemented => Ok(()),
-            Err(status) => Err(status),
-        }
+        let mut client = DocumentServiceClient::new(peer.channel.clone());
+        let theirs = client.tell_document(ours.clone()).await?.into_inner();
+        if theirs == ours { Ok(()) } else { self.receive(theirs.content).await.map(drop) }
     }
 
     /// Has the other hosts read the document. One that misses this reads it a little later anyway.

@@ -15,13 +15,9 @@ impl Replicated for DrillSchedules {
             let ours = self.by_name.entry(name).or_default();
             let rank = |it: &DrillSchedule| (created(it), it.progress.as_ref().map(|it| (it.started, it.ended)));
             let is_deleted = created(ours) == created(&theirs) && (ours.is_deleted || theirs.is_deleted);
-            // A copy that has passed through release 0.3 has lost its percentage.
-            let copies = [&*ours, &theirs].into_iter().filter(|it| created(it) == created(ours).max(created(&theirs)));
-            let percent = copies.filter_map(|it| Some(it.plan.as_ref()?.percent)).max().unwrap_or_default();
             if rank(ours) < rank(&theirs) {
                 *ours = theirs;
             }
-            ours.plan.iter_mut().for_each(|plan| plan.percent = percent);
             ours.is_deleted |= is_deleted;
         }
         let mut deleted = Vec::from_iter(

@@ -193,7 +193,6 @@ impl Failovers {
     ) -> Result<Response<BoxStream<HandoverProgress>>, Status> {
         let (namespace, ids) = self.resolve_move(&request.namespace, &request.ids, &request.to_cluster)?;
         let elsewhere = self.active_peer(&namespace, hops)?;
-        // Before it is forwarded: an earlier release would ignore the IDs, and move all of them.
         self.check_split(&namespace.name, &ids, &request.to_cluster).await?;
         if let Some(source) = self.active_temporal(&namespace) {
             return self.take_over(source, request).await.map(Response::new);

@@ -57,7 +57,7 @@ fn add_decision(entry: &mut FailoverEntry, decisions: &Decisions) {
     {
         let returned = governed.preferred().map(|it| it.as_ref().is_some_and(|it| it.as_str() == entry.to_cluster));
         entry.is_automatic = !policy.fails_back || !returned.includes(&ids);
-        entry.is_lossless = policy.is_lossless() && decisions.has_in_sync_sets();
+        entry.is_lossless = policy.is_lossless();
     }
 }
 

@@ -48,9 +48,6 @@ impl Failovers {
         if let Some(obstacle) = self.split_obstacle(&namespace).filter(|_| !namespace.placement.is_split()) {
             return refuse(obstacle);
         }
-        if let Some(obstacle) = self.driver.quorum.obstacle_to_split(namespace.id).await {
-            return refuse(obstacle);
-        }
         // No cluster joins while the map has several entries, so the members are asked only before it gets them.
         let is_first = namespace.placement.as_uniform().is_some();
         for peer in Vec::from_iter(namespace.members().filter(|it| is_first && *it != view.current())) {
@@ -58,7 +55,7 @@ impl Failovers {
                 Ok(readiness) if readiness.supports_shares => {}
                 Ok(_) => {
                     return refuse(format!(
-                        "cluster {peer} runs an earlier release, has not finalized its upgrade, or does not forward all calls"
+                        "cluster {peer} does not forward all calls, or has the namespace in a group"
                     ));
                 }
                 Err(status) => {

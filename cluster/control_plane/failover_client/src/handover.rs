@@ -4,7 +4,7 @@ use std::{fmt, pin::Pin};
 
 use futures_util::{Stream, StreamExt};
 use proto::meridian::failover::v1::{HandoverEnded, HandoverProgress, HandoverResult, handover_progress::Stage};
-use tonic::{Code, Status, metadata::MetadataValue};
+use tonic::{Status, metadata::MetadataValue};
 
 /// A handover that a server has begun. The handover goes on if this is dropped.
 pub struct Handover {
@@ -73,7 +73,7 @@ impl fmt::Display for NotMoved {
 /// The refusal of a handover while another handover of the namespace is under way.
 #[must_use]
 pub fn already_handing_over(namespace: &str) -> Status {
-    let mut status = Status::failed_precondition(format!("namespace {namespace} {IN_PROGRESS_TEXT}"));
+    let mut status = Status::failed_precondition(format!("namespace {namespace} is already being handed over"));
     status.metadata_mut().insert(IN_PROGRESS_HEADER, MetadataValue::from_static("true"));
     status
 }
@@ -81,13 +81,10 @@ pub fn already_handing_over(namespace: &str) -> Status {
 /// Whether an error is [`already_handing_over`]. The other handover ends by itself, so the request may be repeated.
 #[must_use]
 pub fn is_already_handing_over(status: &Status) -> bool {
-    let is_from_release_0_4 = status.code() == Code::FailedPrecondition && status.message().ends_with(IN_PROGRESS_TEXT);
-    status.metadata().contains_key(IN_PROGRESS_HEADER) || is_from_release_0_4
+    status.metadata().contains_key(IN_PROGRESS_HEADER)
 }
 
 const IN_PROGRESS_HEADER: &str = "meridian-handover-in-progress";
-/// A peer of release 0.4 sends only this text.
-const IN_PROGRESS_TEXT: &str = "is already being handed over";
 
 #[cfg(test)]
 mod tests {
@@ -115,10 +112,9 @@ mod tests {
     }
 
     #[test]
-    fn a_handover_in_progress_is_recognised_also_from_the_previous_release() {
+    fn a_handover_in_progress_is_recognised_by_its_header() {
         assert!(is_already_handing_over(&already_handing_over("shop")));
-        assert!(is_already_handing_over(&Status::failed_precondition("namespace shop is already being handed over")));
-        assert!(!is_already_handing_over(&Status::failed_precondition("namespace shop is local")));
+        assert!(!is_already_handing_over(&Status::failed_precondition("namespace shop is already being handed over")));
     }
 
     fn handover<const N: usize>(stages: [Result<Stage, Status>; N]) -> Handover {

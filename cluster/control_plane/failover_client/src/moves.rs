@@ -27,7 +27,7 @@ pub struct Move {
 /// The call that forces a move.
 #[derive(Clone, Debug, PartialEq)]
 pub enum ForcedCall {
-    /// Temporal's own failover. Temporal and earlier releases understand it too.
+    /// Temporal's own failover, which a Temporal cluster understands too.
     WholeNamespace(Box<UpdateNamespaceRequest>),
     /// The move of only some IDs.
     SomeIds(ForceMoveRequest),

@@ -15,6 +15,7 @@ pub(crate) fn check(seen: &Observations) -> Vec<Finding> {
     let concerned = seen.cluster_names().filter(|it| *it == seen.here || !seen.shared_by(&[it]).is_empty());
     let findings = concerned.filter_map(|cluster| match seen.state(cluster) {
         ClusterState::Up => None,
+        ClusterState::Unspecified if seen.peers[cluster].refusal().is_some() => Some(refused(seen, cluster)),
         ClusterState::Unspecified => Some(unreachable(seen, cluster, &seen.peers[cluster])),
         ClusterState::Faulty => Some(faulty(seen, cluster)),
         ClusterState::OtherDatabase => Some(other_database(seen, cluster)),
@@ -46,6 +47,11 @@ fn no_majority(seen: &Observations) -> Option<Finding> {
     };
     let other = seen.peers.iter().find(|(_, it)| !it.is_answering() && !it.is_temporal);
     Some(Finding { command: other.map(|(name, _)| command_at(seen, name, "status")).unwrap_or_default(), ..finding })
+}
+
+fn refused(seen: &Observations, cluster: &str) -> Finding {
+    let advice = "Until then nothing is replicated to it or from it. Do not fail over: it may be serving its callers.";
+    critical("peers", cluster, seen.shared_by(&[cluster]), sentence(seen, cluster), advice)
 }
 
 fn unreachable(seen: &Observations, cluster: &str, contact: &Contact) -> Finding {

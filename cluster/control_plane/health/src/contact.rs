@@ -16,12 +16,14 @@ pub struct Contact {
     pub last_answer: Option<Duration>,
     /// How long that answer took.
     pub round_trip: Option<Duration>,
-    /// What it said then. Temporal and earlier releases only identify themselves.
+    /// What it said then. Temporal only identifies itself, and so does a peer that refuses the question.
     pub heartbeat: Option<Heartbeat>,
     /// Whether a heartbeat has failed since.
     pub has_failed: bool,
     /// Whether the last heartbeat was answered with another database.
     pub has_other_database: bool,
+    /// Why its data format rules out replication, and the way out, as a clause.
+    pub outdated_format: Option<String>,
 }
 
 impl Contact {
@@ -39,7 +41,13 @@ impl Contact {
 
     /// Whether the peer has not answered for longer than the restart of a frontend explains.
     pub(crate) fn is_silent(&self) -> bool {
-        self.state() == ClusterState::Unspecified && self.last_answer.is_none_or(|age| RECONNECT_TIME <= age)
+        let is_overdue = self.last_answer.is_none_or(|age| RECONNECT_TIME <= age);
+        self.state() == ClusterState::Unspecified && self.refusal().is_none() && is_overdue
+    }
+
+    /// Why this cluster refuses a peer that answers, and the way out.
+    pub(crate) fn refusal(&self) -> Option<&String> {
+        self.outdated_format.as_ref().filter(|_| self.is_answering())
     }
 
     /// What the peer says about itself, while that is recent.
@@ -52,7 +60,7 @@ impl Contact {
     pub fn state(&self) -> ClusterState {
         match self.report() {
             _ if self.has_other_database => ClusterState::OtherDatabase,
-            _ if !self.is_answering() => ClusterState::Unspecified,
+            _ if !self.is_answering() || self.refusal().is_some() => ClusterState::Unspecified,
             Some(report) if !report.fault.is_empty() => ClusterState::Faulty,
             _ => ClusterState::Up,
         }
@@ -63,6 +71,7 @@ impl Contact {
     pub fn problem(&self, name: &str) -> Option<String> {
         match self.state() {
             ClusterState::Up => None,
+            ClusterState::Unspecified if let Some(refusal) = self.refusal() => Some(refusal.clone()),
             ClusterState::Unspecified => Some(format!("cluster {name} does not respond ({})", self.evidence())),
             ClusterState::Faulty => self.report().map(|it| format!("cluster {name} cannot write: {}", it.fault)),
             ClusterState::OtherDatabase => {

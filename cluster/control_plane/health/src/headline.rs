@@ -57,6 +57,9 @@ fn clusters(seen: &Observations) -> Vec<String> {
         }
         ClusterState::Faulty => Some(format!("{name} cannot write")),
         ClusterState::OtherDatabase => Some(format!("{name} has another database")),
+        ClusterState::Unspecified if seen.peers[name].refusal().is_some() => {
+            Some(format!("{name} has a data format that is too old"))
+        }
         ClusterState::Unspecified if seen.is_down(name) => Some(format!("{name} is down")),
         ClusterState::Unspecified if seen.is_link_cut(name) => {
             Some(format!("the link between {here} and {name} is cut"))

@@ -32,7 +32,7 @@ fn unchecked(seen: &Observations) -> Vec<Finding> {
     let witnesses = seen.quorum.members.iter().filter(|it| seen.is_witness(&it.name) && seen.hears(it));
     let witnesses = witnesses.map(|it| &it.name).filter(|name| !seen.witness_facts.contains_key(*name));
     let finding = |check, kind, name: &String| {
-        let advice = "It runs an earlier release, or is overloaded, or rejects new connections.";
+        let advice = "It is overloaded, or rejects new connections.";
         warning(check, name, seen.dependents_of(name), format!("{kind} {name} could not be checked."), advice)
     };
     let clusters = silent.map(|name| finding("peers", "Cluster", name));

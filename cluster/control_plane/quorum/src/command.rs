@@ -77,7 +77,7 @@ pub enum Action {
     Promote(MemberId),
     /// Removes a member.
     Leave(MemberId),
-    /// Switches to newer rules, which every member knows.
+    /// Switches a stored log to newer rules.
     Upgrade(Rules),
     /// Leaves a failover to an operator: in mode `recommend`, or because it could lose acknowledged writes.
     Advise {
@@ -99,7 +99,7 @@ pub struct Accept {
     pub revision: u64,
     /// The cluster.
     pub by: ClusterName,
-    /// Its member, which fills this in. Release 0.3 does not.
+    /// Its member, which fills this in. A stored entry may lack it.
     pub member: Option<MemberId>,
     /// The cluster's process incarnation.
     pub incarnation: u64,
@@ -118,7 +118,7 @@ pub struct SetSyncReplica {
     pub revision: u64,
     /// The replica; `None` if from here on no other cluster is guaranteed to have every write.
     pub sync_replica: Option<ClusterName>,
-    /// The member of that cluster whose store has the writes. Release 0.3 names none.
+    /// The member of that cluster whose store has the writes. A stored entry may lack it.
     pub member: Option<MemberId>,
     /// What becomes of the IDs that have moved into the share, if the replica stays the same.
     pub moved_ids: MovedIds,
@@ -150,7 +150,7 @@ impl SetSyncReplica {
     /// The command that leaves a share without a replica.
     #[must_use]
     pub fn none(namespace: NamespaceId, share: &Share) -> Self {
-        let (cluster, revision) = (Some(share.cluster.clone()).filter(|_| !share.ids.is_all()), share.revision);
+        let (cluster, revision) = ((!share.ids.is_all()).then_some(share.cluster.clone()), share.revision);
         Self { namespace, cluster, revision, sync_replica: None, member: None, moved_ids: MovedIds::Unchanged }
     }
 }

@@ -88,24 +88,6 @@ impl Decisions {
         self.namespaces.get(&namespace).filter(|it| it.policy.is_synchronous() && self.is_leased(it))
     }
 
-    /// Whether in-sync sets are in force.
-    #[must_use]
-    pub fn has_in_sync_sets(&self) -> bool {
-        Rules::IN_SYNC_SETS <= self.rules
-    }
-
-    /// Whether commands may concern only some workflow IDs of a namespace.
-    #[must_use]
-    pub fn has_shares(&self) -> bool {
-        Rules::SHARES <= self.rules
-    }
-
-    /// Whether the rules of [`Rules::PLANNED_CHANGES`] are in force.
-    #[must_use]
-    pub fn has_planned_changes(&self) -> bool {
-        Rules::PLANNED_CHANGES <= self.rules
-    }
-
     /// Whether a cluster's store has every acknowledged write of a share.
     #[must_use]
     pub fn is_in_sync(&self, share: &Share, cluster: &ClusterName) -> bool {
@@ -118,15 +100,9 @@ impl Decisions {
     /// Whether the quorum may promote a cluster: it has every acknowledged write, or is not required to.
     #[must_use]
     pub fn may_promote(&self, namespace: &Governed, share: &Share, cluster: &ClusterName) -> bool {
-        if self.has_in_sync_sets() {
-            return !namespace.policy.is_lossless()
-                || self.is_in_sync(share, cluster)
-                || planted(Defect::OutOfSyncReplicaIsPromoted);
-        }
-        match &share.sync_replica {
-            Some(sync_replica) => sync_replica == cluster,
-            None => namespace.policy.durability != Durability::RemoteOrWait,
-        }
+        !namespace.policy.is_lossless()
+            || self.is_in_sync(share, cluster)
+            || planted(Defect::OutOfSyncReplicaIsPromoted)
     }
 
     /// Whether a member of the active cluster must not serve a share, because its store was restored.
@@ -160,7 +136,7 @@ impl Decisions {
     /// Whether a failover loses nothing that the policy protects. A target that `is_complete` has what the active cluster has,
     /// which may have been restored.
     pub(crate) fn keeps_writes(&self, governed: &Governed, share: &Share, to: &ClusterName, is_complete: bool) -> bool {
-        let is_source_whole = !self.has_in_sync_sets() || self.may_promote(governed, share, &share.cluster);
+        let is_source_whole = self.may_promote(governed, share, &share.cluster);
         (is_complete && is_source_whole || self.may_promote(governed, share, to)) && !self.has_lost_share(governed, to)
     }
 }
@@ -216,11 +192,6 @@ impl Policy {
         Ok(notice)
     }
 
-    /// Whether it has an option that a member without in-sync sets would drop.
-    pub(crate) fn needs_in_sync_sets(&self) -> bool {
-        self.allows_data_loss || self.replica_timeout.is_some() || self.max_lag.is_some()
-    }
-
     /// Checks that the group can carry out the policy.
     ///
     /// # Errors
@@ -230,13 +201,6 @@ impl Policy {
         if self.durability != Durability::Local && self.mode != Mode::Automatic {
             return Err(
                 "needs mode automatic for this durability, because the quorum decides who confirms writes".into()
-            );
-        }
-        if self.needs_in_sync_sets() && !decisions.has_in_sync_sets() {
-            return Err(
-                "cannot set a maximum lag or a replica timeout, or allow data loss, until the quorum has three \
-                        voters, and every member runs release 0.4 and has finalized its upgrade"
-                    .into(),
             );
         }
         if self.mode == Mode::Manual {

@@ -27,7 +27,11 @@ struct Log {
 
 impl Log {
     fn new() -> Self {
-        let mut log = Self { decisions: Decisions::default(), index: 0 };
+        Self::under(Rules::NEWEST)
+    }
+
+    fn under(rules: Rules) -> Self {
+        let mut log = Self { decisions: Decisions { rules, ..Decisions::default() }, index: 0 };
         for (number, name) in [(1, "a"), (2, "b"), (3, "w")] {
             let versions = (name != "w").then_some(Versions { initial: ClusterId(number), increment: 10 });
             let id = MemberId(u64::from(number.unsigned_abs()));
@@ -181,8 +185,8 @@ fn a_cluster_gets_a_namespace_only_if_it_knows_that_it_needs_a_lease() {
 }
 
 #[test]
-fn only_the_cluster_that_has_everything_may_take_a_namespace() {
-    let mut log = Log::new();
+fn in_a_stored_log_of_the_first_rules_only_the_replica_may_take_a_namespace() {
+    let mut log = Log::under(Rules::default());
     log.policy(Mode::Automatic).unwrap();
     log.accept("a", log.shop().revision, 1).unwrap();
     let revision = log.shop().revision;
@@ -214,10 +218,7 @@ fn what_a_policy_needs() {
 
 /// `a` serves the namespace with durability `remote`, and has dropped its replica `b`.
 fn after_a_dropped_replica(rules: Rules, allows_data_loss: bool) -> Log {
-    let mut log = Log::new();
-    if rules != Rules::default() {
-        log.append(Action::Upgrade(rules)).unwrap();
-    }
+    let mut log = Log::under(rules);
     log.policy(Mode::Automatic).unwrap();
     let Governed { name, policy, placement, .. } = log.governed().clone();
     let policy = Policy { durability: Durability::Remote, allows_data_loss, ..policy };
@@ -231,10 +232,10 @@ fn after_a_dropped_replica(rules: Rules, allows_data_loss: bool) -> Log {
 
 #[test]
 fn a_dropped_replica_is_promoted_only_by_choice_and_the_journal_records_the_risk() {
-    let mut forced = after_a_dropped_replica(Rules::IN_SYNC_SETS, false);
+    let mut forced = after_a_dropped_replica(Rules::NEWEST, false);
     assert_eq!(forced.fail_over("b", true), Err("cluster b may lack acknowledged writes".into()));
     forced.fail_over("b", false).unwrap();
-    let mut allowed = after_a_dropped_replica(Rules::IN_SYNC_SETS, true);
+    let mut allowed = after_a_dropped_replica(Rules::NEWEST, true);
     allowed.fail_over("b", true).unwrap();
     for log in [forced, allowed] {
         let reason = &log.decisions.journal.back().unwrap().reason;
@@ -244,7 +245,7 @@ fn a_dropped_replica_is_promoted_only_by_choice_and_the_journal_records_the_risk
 
 #[test]
 fn only_force_may_lose_writes() {
-    let log = after_a_dropped_replica(Rules::IN_SYNC_SETS, false);
+    let log = after_a_dropped_replica(Rules::NEWEST, false);
     let allows = |cause: Cause, share: &Share| {
         cause.check(&log.decisions, (log.governed(), share), &"b".into(), cause == Cause::Handover).is_ok()
     };
@@ -262,7 +263,7 @@ fn only_force_may_lose_writes() {
 }
 
 #[test]
-fn before_the_upgrade_the_log_is_applied_as_in_release_0_3() {
+fn a_stored_log_of_the_first_rules_is_applied_without_in_sync_sets() {
     let mut log = after_a_dropped_replica(Rules::default(), false);
     log.fail_over("b", true).unwrap();
     assert_eq!((log.shop().in_sync.len(), log.shop().unprotected_since), (0, None));
@@ -270,8 +271,19 @@ fn before_the_upgrade_the_log_is_applied_as_in_release_0_3() {
 }
 
 #[test]
+fn the_upgrade_of_a_stored_log_drops_only_a_replica_of_the_first_rules() {
+    for (rules, in_sync) in [(0, &[1][..]), (1, &[1, 2]), (2, &[1, 2])] {
+        let mut log = after_a_dropped_replica(Rules(rules), false);
+        log.set_sync_replica(log.shop().revision, Some("b")).unwrap();
+        log.append(Action::Upgrade(Rules::NEWEST)).unwrap();
+        assert_eq!(Vec::from_iter(log.shop().in_sync.iter().map(|id| id.0)), in_sync);
+        assert_eq!((log.shop().sync_replica.is_some(), log.shop().ownership), (rules != 0, Ownership::Held(5)));
+    }
+}
+
+#[test]
 fn a_pause_shrinks_the_in_sync_set_and_the_journal_says_so() {
-    let mut log = after_a_dropped_replica(Rules::IN_SYNC_SETS, false);
+    let mut log = after_a_dropped_replica(Rules::NEWEST, false);
     log.set_sync_replica(log.shop().revision, Some("b")).unwrap();
     assert_eq!(log.shop().in_sync, [MemberId(1), MemberId(2)].into());
     log.append(Action::Pause { namespace: None, is_paused: true }).unwrap();
@@ -281,7 +293,7 @@ fn a_pause_shrinks_the_in_sync_set_and_the_journal_says_so() {
 
 #[test]
 fn a_cluster_that_is_restored_before_its_first_lease_serves_its_backup_only_by_choice() {
-    let mut log = after_a_dropped_replica(Rules::IN_SYNC_SETS, false);
+    let mut log = after_a_dropped_replica(Rules::NEWEST, false);
     let pause_and_resume = |log: &mut Log| {
         for is_paused in [true, false] {
             log.append(Action::Pause { namespace: None, is_paused }).unwrap();
@@ -300,7 +312,7 @@ fn europe() -> IdSet {
 
 /// With durability `remote`, `a` has handed the prefix `eu-` over to `b`. Each is the replica of the other.
 fn split() -> Log {
-    let mut log = after_a_dropped_replica(Rules::SHARES, false);
+    let mut log = after_a_dropped_replica(Rules::NEWEST, false);
     log.set_sync_replica(log.shop().revision, Some("b")).unwrap();
     log.move_ids(&europe(), "b", Cause::Handover).unwrap();
     assert_eq!((log.share("a").ownership, log.share("b").ownership), (Ownership::Held(5), Ownership::Vacant));
@@ -336,7 +348,7 @@ fn a_takeover_leaves_the_surviving_share_with_its_lease_and_remembers_the_split(
 /// Another decision has voided the step-down, so the leader has asked for one itself.
 #[test]
 fn a_handover_that_is_not_known_to_be_complete_still_places_its_ids() {
-    let mut log = after_a_dropped_replica(Rules::SHARES, true);
+    let mut log = after_a_dropped_replica(Rules::NEWEST, true);
     log.move_ids(&europe(), "b", Cause::TakeBack).unwrap();
     assert_eq!(log.governed().failbacks(&log.share("b")), []);
 }
@@ -434,7 +446,6 @@ fn a_restored_cluster_does_not_accept_a_share_that_a_replica_can_take() {
 #[test]
 fn a_split_that_races_with_the_policy_enters_the_log() {
     let mut log = Log::new();
-    log.append(Action::Upgrade(Rules::SHARES)).unwrap();
     log.policy(Mode::Automatic).unwrap();
     let (member, versions) = (Some(MemberId(2)), VersionMap::uniform(FailoverVersion(2)).only(&europe()));
     let accept = Accept { namespace: id(), revision: log.index, by: "b".into(), member, incarnation: 6, versions };

@@ -12,7 +12,7 @@ use replicator_types::{
 
 use crate::{
     Action, ClusterFault, Command, Decisions, MemberId, Mode, MonotonicTime, NamespaceStatus, Ownership, Peer, Policy,
-    Report, evaluation::Evaluator, observed::Observed, peer::Versions, reports::Reports,
+    Report, Rules, evaluation::Evaluator, observed::Observed, peer::Versions, reports::Reports,
 };
 
 /// When the reports arrive: an hour after the namespaces became active.
@@ -31,7 +31,8 @@ fn findings_after(
     status: impl Fn(char, u8) -> NamespaceStatus,
     change: impl FnOnce(&mut Decisions, &mut Reports) -> MonotonicTime,
 ) -> Vec<String> {
-    let (mut decisions, mut reports, now) = (Decisions::default(), Reports::default(), NOW);
+    let mut decisions = Decisions { rules: Rules::NEWEST, ..Decisions::default() };
+    let (mut reports, now) = (Reports::default(), NOW);
     for (name, number) in ('a'..='c').zip(1..) {
         let (id, versions) = (MemberId(number as u64), Some(Versions { initial: ClusterId(number), increment: 10 }));
         decisions

@@ -66,7 +66,7 @@ pub struct Share {
     pub since: Timestamp,
     /// The synchronous replica, if there is a cluster that is guaranteed to have every acknowledged write.
     pub sync_replica: Option<ClusterName>,
-    /// The in-sync set. Empty before [`crate::Rules::IN_SYNC_SETS`].
+    /// The in-sync set.
     pub in_sync: BTreeSet<MemberId>,
     /// The exception to that guarantee: IDs that have moved here, and whose earlier writes the replica may lack.
     pub unconfirmed: IdSet,

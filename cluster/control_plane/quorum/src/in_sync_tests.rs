@@ -76,7 +76,7 @@ enum Protocol {
     Unfenced,
     /// After a handover, the new side serves before its shards wait for the old one.
     ServesAtOnce,
-    /// As in release 0.4: no write waits for a replica that the record does not list.
+    /// No write waits for a replica that the record does not list.
     IgnoresUnlistedReplica,
     /// A new quorum trusts the replica that the survivor's copy of the log names.
     RebuildKeepsReplica,
@@ -144,8 +144,7 @@ impl Model for Search {
             is_third_unlisted,
         };
         (0..3).for_each(|cluster| state.join(cluster).unwrap());
-        let rules = if self.1 == Changes::Restores { Rules::IN_SYNC_SETS } else { Rules::PLANNED_CHANGES };
-        state.apply(Action::Upgrade(rules)).unwrap();
+        state.apply(Action::Upgrade(Rules::NEWEST)).unwrap();
         let order = (0..3).map(name).collect();
         let policy = Policy { mode: Mode::Automatic, order, durability: Durability::Remote, ..Policy::default() };
         let (placement, name) = (Placement::whole(name(0), VERSION), "shop".into());

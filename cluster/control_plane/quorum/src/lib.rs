@@ -34,6 +34,7 @@ pub mod command;
 pub mod decisions;
 #[cfg(test)]
 mod decisions_tests;
+mod earlier_rules;
 pub mod governed;
 pub mod journal;
 mod transitions;
@@ -71,6 +72,8 @@ pub mod lease_state;
 mod delegation;
 
 pub mod member;
+#[cfg(test)]
+mod network_tests;
 
 pub use crate::{
     command::{Accept, Action, Command, MovedIds, SetClusters, SetSyncReplica},

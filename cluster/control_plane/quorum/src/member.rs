@@ -15,6 +15,7 @@ pub(crate) mod outbox;
 mod sending;
 mod suggestions;
 mod sync_replica;
+mod upgrading;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -49,7 +50,7 @@ use crate::{
     log::Log,
     member::outbox::Output,
     observed::Observed,
-    peer::{Group, MemberId, Peer, Rules},
+    peer::{Group, MemberId, Peer},
     pending_failover::PendingFailover,
     reports::{ClusterFault, NamespaceStatus, Report, Reports},
     stored,
@@ -121,6 +122,8 @@ pub struct Member {
     /// The member that added this one, until the log contains that member.
     inviter: Option<Peer>,
     reports: Reports,
+    /// The members whose last report had outdated rules. No packet of theirs counts, and they are sent none.
+    outdated: BTreeSet<MemberId>,
     links: Links,
     observed: Observed,
     own_report: Report,
@@ -199,9 +202,10 @@ impl Member {
             blocked_takeovers: BTreeMap::new(),
             inviter: None,
             reports: Reports::default(),
+            outdated: BTreeSet::new(),
             links: Links::default(),
             observed: Observed::default(),
-            own_report: Report { known_rules: Rules::NEWEST, ..Report::default() },
+            own_report: Report::default(),
             records: BTreeMap::new(),
             unlogged_since: BTreeMap::new(),
             stepped_down: stepped_down.into_iter().map(|(namespace, it)| (namespace, (it, now))).collect(),
@@ -294,11 +298,6 @@ impl Member {
         self.evaluator().findings()
     }
 
-    /// Records the newest rules that no rollback can take from this member.
-    pub fn handle_finalized(&mut self, rules: Rules) {
-        self.own_report.finalized_rules = rules;
-    }
-
     /// Advances time. Called every [`TICK`].
     pub fn handle_time(&mut self, now: MonotonicTime, wall: Timestamp) {
         (self.now, self.wall) = (now, wall);
@@ -323,12 +322,13 @@ impl Member {
         }
         let log = self.node.store();
         self.observed.update(&log.decisions, |name| self.reports.is_lease_expired(name, &log.members.voters, now), now);
+        self.request_upgrade();
         self.accept();
         self.note_unlogged_failovers();
         self.report_failovers_to_lost_clusters();
         self.reconcile_sync_replicas();
         self.resend();
-        if self.node.raft.state == StateRole::Leader {
+        if self.node.raft.state == StateRole::Leader && !self.awaits_upgrade() {
             self.lead();
         }
     }
@@ -388,53 +388,12 @@ impl Member {
             accept.member = Some(self.me.id);
         }
         let ticket = self.entropy.next_u64() | 1;
-        if let Err(refusal) = self.check_rules(&action) {
-            self.outbox.push_now(Output::ProposalResult(ticket, Err(refusal)));
-            return ticket;
-        }
         if has_stepped_down && let Action::Failover(Failover { namespace, ids, revision, .. }) = &action {
             self.step_down_for(*namespace, &StepDown { revision: *revision, ids: ids.clone() });
         }
         let command = Command { at: self.wall, requester, reason, ticket, action };
         self.enqueue_proposal(command, has_stepped_down, true);
         ticket
-    }
-
-    /// Refuses an action of which a member of an earlier release would drop a part.
-    fn check_rules(&self, action: &Action) -> Result<(), String> {
-        let is_partial = match action {
-            Action::SetPolicy { placement, .. } => placement.as_uniform().is_none(),
-            Action::Accept(accept) => accept.versions.as_uniform().is_none(),
-            Action::Failover(failover) => !failover.ids.is_all(),
-            _ => false,
-        };
-        match (action, self.obstacle_to_shares().filter(|_| is_partial)) {
-            (_, Some(obstacle)) => Err(obstacle),
-            (Action::SetClusters(_) | Action::Coalesce { .. } | Action::Place(_), None)
-                if !self.decisions().has_planned_changes() =>
-            {
-                Err("the quorum can decide that once every member runs release 0.5 and has finalized its upgrade"
-                    .into())
-            }
-            (Action::SetPolicy { policy, .. }, None) if policy.needs_in_sync_sets() => policy.check(self.decisions()),
-            _ => Ok(()),
-        }
-    }
-
-    /// Why the quorum cannot govern the shares of a namespace yet, if it cannot.
-    #[must_use]
-    pub fn obstacle_to_shares(&self) -> Option<String> {
-        if self.decisions().has_shares() {
-            return None;
-        }
-        let is_behind = |it: &&Peer| self.last_report(it.id).is_none_or(|(it, _)| it.finalized_rules < Rules::SHARES);
-        Some(match self.decisions().members.values().find(is_behind) {
-            Some(Peer { name, .. }) => format!(
-                "the quorum cannot govern shares: its member {name} runs an earlier release, has not finalized its \
-                 upgrade, or does not respond"
-            ),
-            None => "the quorum cannot govern shares until it has three voters".into(),
-        })
     }
 
     /// Stops serving some workflow IDs until there is a newer decision about this cluster's share.
@@ -459,7 +418,7 @@ impl Member {
     pub fn handle_packet(&mut self, now: MonotonicTime, packet: &wire::Packet) -> Result<(), Malformed> {
         // A grant counts from now. Counted from the last tick, it could expire before the lease that it is part of.
         self.now = self.now.max(now);
-        if packet.group == 0 || packet.from == self.me.id.0 {
+        if packet.group == 0 || packet.from == self.me.id.0 || self.is_from_outdated_member(packet) {
             return Ok(());
         }
         if packet.to != self.me.id.0 {

@@ -85,7 +85,7 @@ impl Model for Moves {
         for cluster in 0..3 {
             self.apply(&mut state, Action::Join(peer(cluster))).unwrap();
         }
-        self.apply(&mut state, Action::Upgrade(Rules::PLANNED_CHANGES)).unwrap();
+        self.apply(&mut state, Action::Upgrade(Rules::NEWEST)).unwrap();
         let order = (0..3).map(name).collect();
         let policy = Policy { mode: Mode::Automatic, order, durability: Durability::Remote, ..Policy::default() };
         let placement = Placement::whole(name(0), FailoverVersion(1));

@@ -21,14 +21,15 @@ pub struct Group {
 pub struct Rules(pub u32);
 
 impl Rules {
-    /// The log has in-sync sets.
-    pub const IN_SYNC_SETS: Self = Self(1);
-    /// Commands may concern only some workflow IDs of a namespace.
-    pub const SHARES: Self = Self(2);
-    /// The log has each namespace's clusters, the old sides of moves, and which moves are temporary.
-    pub const PLANNED_CHANGES: Self = Self(3);
-    /// The newest rules that this release knows.
-    pub const NEWEST: Self = Self::PLANNED_CHANGES;
+    /// The rules under which this release decides.
+    pub const NEWEST: Self = Self(3);
+
+    /// Whether a member is refused that has finalized only these rules: it does not know the newest, or a rollback could take
+    /// them from it.
+    #[must_use]
+    pub fn is_outdated(self) -> bool {
+        self < Self::NEWEST
+    }
 }
 
 /// A member of the group.

@@ -83,7 +83,7 @@ impl Evaluator<'_> {
                 None,
             );
         }
-        if self.decisions.has_in_sync_sets() { None } else { found(NOT_UPGRADED, false, None) }
+        None
     }
 
     fn is_silent(&self, Judged { namespace, share, .. }: Judged<'_>, replica: &ClusterName) -> bool {
@@ -98,8 +98,7 @@ impl Evaluator<'_> {
         let Judged { governed, share, .. } = judged;
         let is_lost = |replica| self.report_of(replica).is_none() || self.decisions.has_lost_share(governed, replica);
         let old_sides = share.old_sides.keys().filter_map(|id| Some(&self.decisions.members.get(id)?.name));
-        let is_waiting = self.decisions.has_in_sync_sets()
-            && governed.policy.is_lossless()
+        let is_waiting = governed.policy.is_lossless()
             && self.active_fault(judged).is_some_and(|(_, is_down)| is_down)
             && share.sync_replica.iter().chain(old_sides).all(is_lost);
         self.responding_standby(judged).filter(|_| is_waiting)
@@ -121,6 +120,3 @@ fn describe_loss(share: &Share, to: &ClusterName) -> String {
         since.map(|time| format!(" (no other cluster has been in sync since {time})")).unwrap_or_default(),
     )
 }
-
-const NOT_UPGRADED: &str =
-    "the quorum needs three voters, and every member must run release 0.4 and have finalized its upgrade";

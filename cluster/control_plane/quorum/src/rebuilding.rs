@@ -20,7 +20,7 @@ use crate::{
     decisions::Decisions,
     governed::{Governed, Ownership, Share},
     journal::Kind,
-    peer::{MemberId, Peer},
+    peer::{MemberId, Peer, Rules},
 };
 
 /// The member that founds the new quorum.
@@ -53,7 +53,8 @@ impl Founder<'_> {
         let old = &remains.decisions;
         // The old quorum may go on behind a partition, but it commits less than one entry each millisecond.
         let index = u64::try_from(self.now.0 / 1_000_000).unwrap_or(0).max(old.index.max(self.known_index) + 1);
-        let mut new = Decisions { index, last_takeover: BTreeMap::new(), ..old.clone() };
+        // Every share begins anew, so earlier rules leave nothing to upgrade.
+        let mut new = Decisions { index, rules: Rules::NEWEST, last_takeover: BTreeMap::new(), ..old.clone() };
         new.members.retain(|_, peer| peer.name != self.me.name);
         new.members.insert(self.me.id, Peer { joined: index, ..self.me.clone() });
         let separator = if remains.reason.is_empty() { "" } else { ": " };
@@ -95,12 +96,7 @@ impl Founder<'_> {
             let share = Share {
                 ids,
                 ownership: if is_leased { Ownership::Vacant } else { Ownership::Unleased },
-                in_sync: new
-                    .cluster(&cluster)
-                    .map(|peer| peer.id)
-                    .into_iter()
-                    .filter(|_| new.has_in_sync_sets())
-                    .collect(),
+                in_sync: new.cluster(&cluster).map(|peer| peer.id).into_iter().collect(),
                 unprotected_since: old.policy.is_synchronous().then_some(self.now),
                 ..Share::new(cluster.clone(), new.index, since)
             };

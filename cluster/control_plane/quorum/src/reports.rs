@@ -33,10 +33,6 @@ pub struct Report {
     pub fault: Option<ClusterFault>,
     /// The cluster's status for each namespace that the quorum governs.
     pub statuses: BTreeMap<NamespaceId, NamespaceStatus>,
-    /// The newest rules that the member's program knows.
-    pub known_rules: Rules,
-    /// The newest rules that no rollback can take from the member.
-    pub finalized_rules: Rules,
     /// The members whose packets reach this one directly.
     pub heard: BTreeSet<MemberId>,
 }
@@ -106,8 +102,8 @@ impl From<&Report> for wire::Report {
             trouble: text,
             troubled_for: Some(proto_duration(lasted)),
             is_down,
-            known_rules: report.known_rules.0,
-            finalized_rules: report.finalized_rules.0,
+            known_rules: Rules::NEWEST.0,
+            finalized_rules: Rules::NEWEST.0,
             heard: report.heard.iter().map(|id| id.0).collect(),
             standings: report.statuses.iter().map(status).collect(),
         }
@@ -148,8 +144,6 @@ impl TryFrom<&wire::Report> for Report {
                 is_down: report.is_down,
             }),
             statuses,
-            known_rules: Rules(report.known_rules),
-            finalized_rules: Rules(report.finalized_rules),
             heard: report.heard.iter().copied().map(MemberId).collect(),
         })
     }

@@ -37,7 +37,7 @@ fn promoting_the_new_store_first_can_end_the_quorum() {
 #[derive(Clone, Copy, PartialEq)]
 enum Order {
     AsBuilt,
-    /// As in release 0.4: a learner votes as soon as it has the log, and its predecessor leaves afterwards.
+    /// A learner votes as soon as it has the log, and its predecessor leaves afterwards.
     PromotesFirst,
 }
 

@@ -1,4 +1,5 @@
-//! How each command changes the replicated state. [`crate::decisions`] has the rules of the in-sync set.
+//! How each command changes the replicated state. [`crate::decisions`] has the rules of the in-sync set, and
+//! [`crate::earlier_rules`] explains the branches for the entries of a stored log.
 
 use std::collections::BTreeMap;
 
@@ -17,7 +18,7 @@ use crate::{
     decisions::Decisions,
     governed::{Governed, Ownership, Share},
     journal::{JournalEntry, Kind, MAX_JOURNAL_ENTRIES},
-    peer::{MemberId, Peer, Rules},
+    peer::{MemberId, Peer},
     policy::{Mode, Policy},
 };
 
@@ -152,20 +153,6 @@ impl Decisions {
         Ok(())
     }
 
-    /// A replica that was named under the first rules may lack the writes of a third cluster, so it must enter again.
-    fn upgrade(&mut self, rules: Rules) {
-        if !self.has_in_sync_sets() {
-            let mut namespaces = std::mem::take(&mut self.namespaces);
-            for share in namespaces.values_mut().flat_map(|governed| governed.shares.values_mut()) {
-                share.in_sync.extend(self.cluster(&share.cluster).map(|peer| peer.id));
-                share.drop_replica();
-                share.revision = self.index;
-            }
-            self.namespaces = namespaces;
-        }
-        self.rules = self.rules.max(rules);
-    }
-
     /// A copy of a namespace's state, to be changed and stored again.
     fn governed(&self, namespace: NamespaceId) -> Result<Governed, Refusal> {
         self.namespaces.get(&namespace).cloned().ok_or_else(|| "the quorum does not govern the namespace".to_owned())
@@ -180,6 +167,9 @@ impl Decisions {
         placement: &Placement,
     ) -> Result<(), Refusal> {
         policy.check(self)?;
+        if !self.knows_options_of(policy) {
+            return Err("has an option that the quorum did not know before its upgrade: set it again".into());
+        }
         self.is_from_backup = false;
         let (index, before) = (self.index, self.namespaces.get(&namespace));
         if before.map_or(policy.mode == Mode::Manual, |known| known.policy == *policy) {

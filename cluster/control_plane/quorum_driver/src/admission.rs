@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use proto::meridian::quorum::v1::{GreetRequest, GreetResponse, Membership};
-use quorum::{Action, Group, Peer};
+use quorum::{Action, Group, Peer, Rules};
 use replicator::{identity::Database, version::ClusterName};
 use tokio::time::sleep;
 
@@ -29,7 +29,12 @@ impl Greeting {
         Group { generation: self.response.generation, id: self.response.group }
     }
 
-    /// Whether it has a store that was restored from the backup of a member. Release 0.4 shows that in the same way.
+    /// Whether the quorum refuses it for its release.
+    pub(crate) fn is_outdated(&self) -> bool {
+        Rules(self.response.finalized_rules).is_outdated()
+    }
+
+    /// Whether it has a store that was restored from the backup of a member.
     fn is_restored(&self) -> bool {
         self.response.group == 0 && self.response.membership() == Membership::Unknown
     }
@@ -59,6 +64,11 @@ impl Service {
             if let Some(member) = self.quorum.local_member().ok().filter(|_| lost != view.lost_voters) {
                 member.send(Event::LostVoters(lost));
             }
+            let outdated = answers.iter().filter(|(_, greeting)| greeting.is_outdated());
+            let outdated = Vec::from_iter(outdated.map(|(_, greeting)| greeting.peer.clone()));
+            if let Some(member) = self.quorum.local_member().ok().filter(|_| outdated != view.outdated) {
+                member.send(Event::Outdated(outdated));
+            }
             for (known, greeting) in answers.iter().filter(|_| view.leader.is_some()) {
                 self.admit(known, greeting, &view).await;
             }
@@ -75,14 +85,14 @@ impl Service {
     async fn admit(&self, known: &Peer, greeting: &Greeting, view: &GroupView) {
         let Greeting { peer, response } = greeting;
         let is_new = !self.quorum.decisions().members.contains_key(&peer.id) && greeting.would_join(view.group);
-        if !is_new || peer.versions != known.versions {
+        if !is_new || peer.versions != known.versions || greeting.is_outdated() {
             return;
         }
         let may_replace = match (peer.versions, &self.metadata) {
             (None, _) => true,
-            (Some(_), Some(_)) => matches!(self.database_of(known, response).await, Database::Same | Database::Copy),
-            // Clusters of release 0.4 leave this to the leader.
-            (Some(_), None) => greeting.is_restored() && !view.has_checking_cluster,
+            (Some(_), Some(_)) => matches!(self.database_of(known, response), Database::Same | Database::Copy),
+            // A witness cannot compare databases, so it acts only if no cluster is left that can.
+            (Some(_), None) => greeting.is_restored() && !has_reporting_cluster(view),
         };
         let reason = match response.group {
             0 if greeting.is_restored() => "its store was restored from a backup",
@@ -98,15 +108,14 @@ impl Service {
     }
 
     /// What the database of a cluster that has answered is, compared with the one that this cluster knows.
-    pub(crate) async fn database_of(&self, cluster: &Peer, response: &GreetResponse) -> Database {
+    pub(crate) fn database_of(&self, cluster: &Peer, response: &GreetResponse) -> Database {
         let Some(clusters) = self.metadata.as_ref().map(|it| it.clusters()) else { return Database::Unknown };
-        let cluster_id = match response.cluster_id.as_str() {
-            // It runs release 0.4.
-            "" => clusters.describe(&cluster.address, "").await.map(|it| it.cluster_id).unwrap_or_default(),
-            stated => stated.to_owned(),
-        };
-        clusters.view().database_of(&cluster.name, &cluster_id)
+        clusters.view().database_of(&cluster.name, &response.cluster_id)
     }
+}
+
+fn has_reporting_cluster(view: &GroupView) -> bool {
+    view.decisions.members.values().any(|peer| peer.versions.is_some() && !view.silent.contains(peer))
 }
 
 /// The voters whose stores are gone, if the others are no majority. A voter that does not answer may come back, so it is not lost.

@@ -13,13 +13,9 @@ use bytes::Bytes;
 use environment::{Clock, MonotonicClock, Spawner};
 use metadata::Metadata;
 use quorum::{
-    Decisions, Identity, Kind, LeaseState, Member, MonotonicTime, Output, Peer, Remains, Rules, Unlogged, timing::TICK,
+    Decisions, Identity, Kind, LeaseState, Member, MonotonicTime, Output, Peer, Remains, Unlogged, timing::TICK,
 };
-use replicator::{
-    ids::NamespaceId,
-    placement::IdSet,
-    version::{ClusterName, Feature},
-};
+use replicator::{ids::NamespaceId, placement::IdSet, version::ClusterName};
 use store::{Store, Unavailable};
 use tokio::{
     sync::{mpsc, oneshot, watch},
@@ -29,7 +25,7 @@ use tracing::{error, info, warn};
 
 use crate::{
     follower,
-    local_member::{Event, GroupView, LocalMember},
+    local_member::{Event, GroupView, LocalMember, outdated_clause},
     rollback::RollbackDetector,
     transport::Transport,
 };
@@ -121,6 +117,7 @@ pub(super) async fn start(parts: Parts, claim: Option<ClaimExpiry>) -> Result<Lo
         waiters: BTreeMap::new(),
         logged: lease_state.decisions.index,
         lost_voters: Vec::new(),
+        outdated: Vec::new(),
     };
     spawn(Box::pin(driver.run(inbox)));
     Ok(handle)
@@ -147,6 +144,8 @@ struct Driver {
     logged: u64,
     /// See [`Event::LostVoters`].
     lost_voters: Vec<ClusterName>,
+    /// See [`Event::Outdated`].
+    outdated: Vec<Peer>,
 }
 
 impl Driver {
@@ -176,7 +175,6 @@ impl Driver {
                 }
             } else {
                 next = Instant::now() + TICK;
-                self.member.handle_finalized(self.finalized_rules());
                 self.member.handle_time(now, (self.parts.clock)());
             }
             if self.member.has_lost_entries() {
@@ -217,6 +215,12 @@ impl Driver {
                 let _ = reply.send(decisions);
             }
             Event::LostVoters(names) => self.lost_voters = names,
+            Event::Outdated(peers) => {
+                for peer in peers.iter().filter(|peer| !self.outdated.contains(peer)) {
+                    warn!(member = %peer.name, why = outdated_clause(peer), "the quorum refuses a member");
+                }
+                self.outdated = peers;
+            }
             Event::Inspect(reply) => _ = reply.send(self.group_view()),
             Event::Record(namespace, placement) => self.member.handle_record(namespace, Some(placement)),
             Event::Force(namespace, version) => self.member.handle_force(namespace, version),
@@ -291,20 +295,6 @@ impl Driver {
         }
     }
 
-    /// The newest rules that no rollback can take from this member. A witness has nothing to finalize.
-    fn finalized_rules(&self) -> Rules {
-        let view = self.parts.metadata.as_ref().map(|metadata| metadata.clusters().view());
-        let is_withheld =
-            |feature| view.as_ref().is_some_and(|it| it.federation.topology.withheld().contains(&feature));
-        let rules = [
-            (Feature::InSyncSets, Rules::IN_SYNC_SETS),
-            (Feature::Shares, Rules::SHARES),
-            (Feature::PlannedChanges, Rules::PLANNED_CHANGES),
-        ];
-        let finalized = rules.into_iter().take_while(|(feature, _)| !is_withheld(*feature));
-        finalized.last().map_or_else(Rules::default, |(_, rules)| rules)
-    }
-
     fn publish_lease_state(&mut self) {
         let lease_state = self.member.lease_state();
         let sequence = std::mem::replace(&mut self.sequence, self.member.sequence());
@@ -345,17 +335,12 @@ impl Driver {
         // The log's verdicts on such a namespace concern a cluster that is no longer active.
         let findings = findings.iter().filter(|finding| unlogged.iter().all(|it| it.namespace != finding.namespace));
         let findings = findings.map(|finding| finding.sentence(mode(&finding.namespace)));
-        let silent = Vec::from_iter(member.silent().cloned());
-        let checks_databases = |peer: &Peer| {
-            let knows_how = member.last_report(peer.id).is_some_and(|(it, _)| Rules::PLANNED_CHANGES <= it.known_rules);
-            peer.versions.is_some() && knows_how && !silent.contains(peer)
-        };
         GroupView {
             me: member.me().clone(),
             group: member.group(),
             decisions: decisions.clone(),
             backup: member.backup().cloned(),
-            has_checking_cluster: decisions.members.values().any(checks_databases),
+            outdated: self.outdated.clone(),
             lost_voters: if member.leader().is_some() { Vec::new() } else { self.lost_voters.clone() },
             leader: member.leader().cloned(),
             lease: member.lease_state().lease.map(|until| until.since(now)).filter(|left| !left.is_zero()),
@@ -364,10 +349,8 @@ impl Driver {
             unlogged: unlogged.iter().map(|it| it.namespace).collect(),
             may_be_outdated: member.may_be_outdated(),
             unprotected: member.unprotected(),
-            obstacle_to_shares: member.obstacle_to_shares(),
-            finalized_rules: self.finalized_rules(),
             denials: self.parts.transport.denials(member.me().name.as_str()),
-            silent,
+            silent: member.silent().cloned().collect(),
         }
     }
 }

@@ -30,7 +30,6 @@ use replicator::{
 use store::Store;
 use takeover_readiness::Inspector;
 use tokio::time::{sleep, timeout};
-use tonic::Code;
 
 use crate::{
     driver::Parts,
@@ -105,8 +104,8 @@ async fn check_entering(
     for (id, status) in statuses.iter_mut().filter(|(_, status)| status.is_replica_complete) {
         let logged = decisions.namespaces[id].shares.get(me).and_then(|share| share.complete_replica());
         let entering = status.enforced.clusters().last().filter(|name| Some(*name) != logged).cloned();
-        status.is_replica_complete = !decisions.has_in_sync_sets();
-        if let Some(name) = entering.filter(|_| decisions.has_in_sync_sets()) {
+        status.is_replica_complete = false;
+        if let Some(name) = entering {
             // The rest follow in later rounds.
             let is_checked = checks.len() < MAX_ENTERING;
             checks.push(async move {
@@ -129,15 +128,6 @@ pub(super) async fn of_host(
         health.fault = "one of its processes cannot reach the store".into();
     }
     health
-}
-
-/// The address of a host whose release serves calls without a lease, if there is one.
-pub(super) async fn outdated_host(hosts: &Hosts) -> Option<String> {
-    let others = hosts.all_others();
-    let responses = join_all(others.iter().map(|host| ask(host, &[]))).await;
-    let is_outdated = |response: &Result<_, _>| matches!(response, Err(HostCallError::Refused(it)) if it.code() == Code::Unimplemented);
-    let outdated = others.iter().zip(&responses).find(|(_, response)| is_outdated(response));
-    outdated.map(|(host, _)| host.member().address.clone())
 }
 
 /// The health of the other hosts that respond.
@@ -218,7 +208,6 @@ fn of_shard(ReplicaStatus { confirmation: status, lags, complete_versions }: Rep
         next_sync_replica: status.next_sync_replica.map(|name| name.to_string()).unwrap_or_default(),
         sync_replica: status.sync_replica.map(|name| name.to_string()).unwrap_or_default(),
         is_in_sync: status.is_in_sync,
-        is_late: quorum::Policy::default().replica_timeout() < status.oldest_wait,
         caught_up_clusters: status.caught_up.iter().map(ToString::to_string).collect(),
         ..NamespaceHealth::default()
     }
@@ -239,13 +228,10 @@ fn merge(mut one: NamespaceHealth, other: NamespaceHealth) -> NamespaceHealth {
         oldest_wait: Some(longer(one.oldest_wait.as_ref(), other.oldest_wait.as_ref())),
         complete_version: complete.lowest().0,
         complete_version_map: complete.to_wire(),
-        next_sync_replica: one.next_sync_replica,
         quarantined_tasks: one.quarantined_tasks.saturating_add(other.quarantined_tasks),
         shards_needing_resync: one.shards_needing_resync.saturating_add(other.shards_needing_resync),
-        sync_replica: one.sync_replica,
         is_in_sync: one.is_in_sync && other.is_in_sync,
-        is_late: one.is_late || other.is_late,
-        caught_up_clusters: one.caught_up_clusters,
+        ..one
     }
 }
 
@@ -287,9 +273,7 @@ fn statuses(
             (0, shards) => Some(format!("it still needs a resync in {shards} shards")),
             (quarantined, _) => Some(format!("it has {quarantined} quarantined tasks of the namespace")),
         };
-        // A host of release 0.3 reports only its own verdict.
-        let is_late =
-            |it: &NamespaceHealth| it.oldest_wait.map_or(it.is_late, |wait| replica_timeout < duration(Some(&wait)));
+        let is_late = |it: &NamespaceHealth| replica_timeout < duration(it.oldest_wait.as_ref());
         let is_replica_late = health.iter().any(|host| is_late(&host.namespaces[number]));
         let all = if is_complete { all } else { NamespaceHealth::default() };
         let name = |name: &str| (!name.is_empty()).then(|| name.into());

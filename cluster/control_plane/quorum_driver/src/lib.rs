@@ -267,14 +267,6 @@ impl Quorum {
         self.lease_state.borrow().forced.contains_key(&namespace)
     }
 
-    /// Why the quorum keeps a namespace from being split, if it does.
-    pub async fn obstacle_to_split(&self, namespace: NamespaceId) -> Option<String> {
-        let decisions = self.decisions();
-        decisions.namespaces.get(&namespace).filter(|it| it.policy.mode != Mode::Manual && !decisions.has_shares())?;
-        let obstacle = self.describe().await.map_or_else(|status| status.message().into(), |it| it.obstacle_to_shares);
-        (!obstacle.is_empty()).then_some(obstacle)
-    }
-
     /// Proposes the failover of some workflow IDs, one share after the other, and waits until this cluster has applied
     /// the decisions. Returns the highest failover version of the IDs.
     ///
@@ -533,11 +525,7 @@ impl Quorum {
         requester: &str,
         reason: &str,
     ) -> Result<(), Status> {
-        // Under the earlier rules the log has one version, and the lowest raises no workflow ID above its true one.
-        let placement = match policy.mode == Mode::Manual && !self.decisions().has_shares() {
-            true => Placement::uniform(namespace.placement.lowest().clone()),
-            false => namespace.placement.clone(),
-        };
+        let placement = namespace.placement.clone();
         let action = Action::SetPolicy { namespace: namespace.id, name: namespace.name.clone(), policy, placement };
         self.propose(requester, reason, action, false).await
     }

@@ -8,7 +8,7 @@ use std::{
 
 use proto::meridian::{internal::v1::RenewLeaseResponse, quorum::v1 as wire};
 use quorum::{
-    Action, ClusterFault, Confirmation, Decisions, Group, LeaseState, MemberId, NamespaceStatus, Peer, Remains, Rules,
+    Action, ClusterFault, Confirmation, Decisions, Group, LeaseState, MemberId, NamespaceStatus, Peer, Remains,
     Unprotected,
 };
 use replicator::{
@@ -39,6 +39,8 @@ pub(crate) enum Event {
     Rebuild(Box<Remains>, oneshot::Sender<Decisions>),
     /// The voters whose stores are gone, if the others are no majority.
     LostVoters(Vec<ClusterName>),
+    /// Those who answer at the addresses of silent members, and are refused for their release.
+    Outdated(Vec<Peer>),
     /// Report the member's view of the group.
     Inspect(oneshot::Sender<GroupView>),
     /// A namespace's active cluster and failover version, according to this cluster's record.
@@ -75,12 +77,10 @@ pub(crate) struct GroupView {
     /// The namespaces that were failed over without the quorum, until the log has that.
     pub(crate) unlogged: Vec<NamespaceId>,
     pub(crate) may_be_outdated: bool,
-    pub(crate) obstacle_to_shares: Option<String>,
-    pub(crate) finalized_rules: Rules,
     /// Other members that do not report.
     pub(crate) silent: Vec<Peer>,
-    /// Whether a cluster reports that checks the databases of new members.
-    pub(crate) has_checking_cluster: bool,
+    /// See [`Event::Outdated`].
+    pub(crate) outdated: Vec<Peer>,
     /// By the name of a member: that it denies this member's calls, or the reverse, as a clause.
     pub(crate) denials: BTreeMap<String, String>,
     /// See [`Event::LostVoters`].
@@ -123,5 +123,17 @@ impl LocalMember {
         let verdict = self.call(|reply| Event::Propose { requester, reason, action, has_stepped_down, reply }).await?;
         verdict.map_err(Status::failed_precondition)?;
         Ok(self.lease_state.borrow().decisions.index)
+    }
+}
+
+/// Why an outdated member is refused, with the way out. A witness has nothing to finalize.
+pub(crate) fn outdated_clause(peer: &Peer) -> String {
+    let name = &peer.name;
+    match peer.versions {
+        None => format!("witness {name} runs a release before 0.5: upgrade it to 0.5 or 0.6"),
+        Some(_) => format!(
+            "cluster {name} runs a release before 0.5, or has not finalized 0.5: upgrade it to 0.5 and run `meridian \
+             upgrade finalize`, or stop it and upgrade it straight to 0.6"
+        ),
     }
 }

@@ -27,8 +27,7 @@ impl Quorum {
     /// pause, and after a failover without the quorum. The log then learns of them from the record.
     pub fn decides_changes(&self, namespace: NamespaceId) -> bool {
         let decisions = self.decisions();
-        decisions.has_planned_changes()
-            && decisions.named(&self.cluster).is_some()
+        decisions.named(&self.cluster).is_some()
             && decisions.namespaces.get(&namespace).is_some_and(|it| decisions.is_leased(it))
             && !self.is_forced(namespace)
     }
@@ -118,7 +117,7 @@ impl Quorum {
     /// interrupted after its entry, or has bypassed the log. Runs for as long as the process does.
     pub async fn reconcile_cluster_lists(self, namespaces: Namespaces) {
         let (mut lease_state, mut differing) = (self.watch(), BTreeMap::new());
-        while lease_state.wait_for(|state| state.decisions.has_planned_changes()).await.is_ok() {
+        while lease_state.wait_for(|state| !state.decisions.namespaces.is_empty()).await.is_ok() {
             let (decisions, before) = (self.decisions(), std::mem::take(&mut differing));
             let is_here = |it: &Governed| it.home().cluster == self.cluster && self.local_member().is_ok();
             for (id, governed) in

@@ -37,7 +37,6 @@ impl Service {
 
     /// Founds the new quorum, and waits briefly until this cluster serves its shares.
     pub(crate) async fn rebuild_quorum(&self, author: &Author, reason: String) -> Result<RebuildResponse, Status> {
-        self.check_releases().await?;
         if !self.waits_out_leases().await? {
             return Err(has_majority(&self.quorum.cluster));
         }
@@ -128,7 +127,8 @@ impl Survey {
                 self.decisions.is_from_backup |= greeting.group().id == 0;
             }
         }
-        self.answers.insert(name, greeting);
+        // The new quorum would refuse an outdated member, so it must not leave a share with one.
+        self.answers.insert(name, greeting.filter(|it| !it.is_outdated()));
         Ok(())
     }
 

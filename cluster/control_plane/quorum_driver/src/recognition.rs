@@ -88,7 +88,7 @@ impl KnownMembers {
 
 /// The callers that a witness admits.
 ///
-/// Earlier releases admitted any trusted certificate, so the members of an existing quorum may have other names. Unless its members are
+/// The members of a stored quorum may have certificates with other names than their own. Unless its members are
 /// configured, a witness therefore denies nobody until every member has called it under its own name.
 pub struct WitnessCallers {
     own_name: String,

@@ -115,8 +115,8 @@ impl Restore {
         let request = GreetRequest { cluster: self.quorum.cluster.to_string(), needs_decisions: false };
         let response = match self.transport.greet_with(peer.name.as_str(), &peer.address, request).await {
             Ok(response) => response.membership(),
-            // The peer is Temporal, release 0.1, or a multi-host cluster of release 0.2.
-            Err(status) if status.code() == Code::Unimplemented => Membership::Unspecified,
+            // Temporal has no quorum.
+            Err(status) if peer.temporal.is_some() && status.code() == Code::Unimplemented => Membership::Unspecified,
             Err(status) => {
                 return Err(format!("cannot ask cluster {} about the quorum: {}", peer.name, status.message()));
             }

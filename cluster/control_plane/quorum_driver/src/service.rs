@@ -15,14 +15,14 @@ use proto::{
         quorum_service_client::QuorumServiceClient, quorum_service_server::QuorumService,
     },
 };
-use quorum::{Action, Peer, Policy, timing::TICK};
+use quorum::{Action, Peer, Policy, Rules, timing::TICK};
 use replicator::{identity::Database, time::proto_duration};
 use tokio::time::{Instant, sleep, timeout};
 use tonic::{Request, Response, Status};
 
 use crate::{
-    Author, Location, Quorum, health,
-    local_member::{Event, GroupView, LocalMember},
+    Author, Location, Quorum,
+    local_member::{Event, GroupView, LocalMember, outdated_clause},
     response_of, restore,
     rollback::RollbackDetector,
     transport::Transport,
@@ -57,11 +57,12 @@ pub(super) async fn describe(member: &LocalMember) -> Result<GetQuorumResponse, 
     let members = group_view.members.into_iter().map(|(id, is_voter, last_contact, fault)| {
         let name = decisions.members.get(&id).map_or_else(String::new, |peer| peer.name.to_string());
         let denial = group_view.denials.get(&name).cloned().unwrap_or_default();
+        let refusal = group_view.outdated.iter().find(|peer| peer.name.as_str() == name).map(outdated_clause);
         MemberStatus {
             name,
             is_voter,
             heard: last_contact.map(proto_duration),
-            trouble: fault.unwrap_or_default(),
+            trouble: refusal.or(fault).unwrap_or_default(),
             denial,
         }
     });
@@ -82,7 +83,6 @@ pub(super) async fn describe(member: &LocalMember) -> Result<GetQuorumResponse, 
         leader: group_view.leader.map(|leader| leader.name.to_string()).unwrap_or_default(),
         lease: group_view.lease.map(proto_duration),
         findings: group_view.findings,
-        obstacle_to_shares: group_view.obstacle_to_shares.unwrap_or_default(),
         may_be_outdated: group_view.may_be_outdated,
     })
 }
@@ -97,17 +97,6 @@ impl Service {
         match self.quorum.locate().await? {
             Location::Elsewhere(host) if !self.is_internal => Ok(Some(host)),
             _ => Ok(None),
-        }
-    }
-
-    /// Fails if a process of this cluster would acknowledge writes without a lease.
-    pub(crate) async fn check_releases(&self) -> Result<(), Status> {
-        let Some(hosts) = &self.hosts else { return Ok(()) };
-        match health::outdated_host(hosts).await {
-            Some(address) => Err(Status::failed_precondition(format!(
-                "the process at {address} runs an earlier release: upgrade it before its cluster joins a quorum"
-            ))),
-            None => Ok(()),
         }
     }
 
@@ -138,9 +127,6 @@ impl MemberService for Service {
                 let mut client = MemberServiceClient::new(host.channel());
                 return response_of(&host, client.greet(request.into_inner())).await.map(Response::new);
             }
-            if request.get_ref().cluster.is_empty() {
-                self.check_releases().await?;
-            }
             let group_view = self.group_view().await?;
             let lease_state = self.quorum.local_member()?.lease_state.borrow().clone();
             let GreetRequest { cluster, needs_decisions } = request.into_inner();
@@ -156,7 +142,7 @@ impl MemberService for Service {
                 denied_by: self.transport.denied_by(),
                 decisions: needs_decisions.then(|| decisions.into()),
                 membership,
-                finalized_rules: group_view.finalized_rules.0,
+                finalized_rules: Rules::NEWEST.0,
             }))
         })
     }
@@ -202,7 +188,6 @@ impl QuorumService for Service {
                     .map(Response::new);
             }
             let AddMemberRequest { cluster, address } = request.into_inner();
-            self.check_releases().await?;
             let (greeted, address) = match (cluster.as_str(), address.as_str()) {
                 ("", "") => return Err(Status::invalid_argument("cluster or address is missing")),
                 ("", address) => (self.transport.greet_witness(address).await, address.to_owned()),
@@ -230,6 +215,9 @@ impl QuorumService for Service {
             let peer = Peer::try_from(peer).map_err(|malformed| Status::unavailable(malformed.to_string()))?;
             // The address that the operator gave overrides the one that the member reports.
             let peer = Peer { address, ..peer };
+            if Rules(greeting.finalized_rules).is_outdated() {
+                return Err(Status::failed_precondition(outdated_clause(&peer)));
+            }
             let group_view = self.group_view().await?;
             // A member of the quorum that this one has replaced joins as soon as the leader reaches it.
             let is_listed = |view: &GroupView| view.decisions.members.contains_key(&peer.id);
@@ -237,16 +225,12 @@ impl QuorumService for Service {
             if is_in_another_group && !is_listed(&group_view) && !self.is_left_behind(&peer, &group_view).await {
                 return Err(Status::failed_precondition(format!("{} belongs to another quorum", peer.name)));
             }
-            if peer.versions.is_some() && self.database_of(&peer, &greeting).await == Database::Another {
+            if peer.versions.is_some() && self.database_of(&peer, &greeting) == Database::Another {
                 return Err(Status::failed_precondition(format!(
                     "cluster {0} has another database than the one that is known here: start it on its own, or run \
                      `meridian cluster replace {0}`",
                     peer.name
                 )));
-            }
-            if greeting.finalized_rules < self.quorum.decisions().rules.0 {
-                let text = format!("{} cannot follow this quorum: upgrade it, and finalize the upgrade", peer.name);
-                return Err(Status::failed_precondition(text));
             }
             if group_view.backup.is_some() {
                 // An empty quorum would have none of the policies.

@@ -250,7 +250,7 @@ impl AntiEntropy {
             (Some(damage), None) if is_repaired(&damage) => Some(Outcome::Repaired),
             // The scrubber has a finding of its own.
             (Some(damage), Some(_)) => Some(if is_repaired(&damage) { Outcome::Equal } else { Outcome::Different }),
-            // Replication can place a run that has a rival here, and can fetch from a peer of an earlier release.
+            // Replication can place a run that has a rival here.
             _ => None,
         }
     }

@@ -290,16 +290,10 @@ impl Comparison {
     async fn sums(&mut self, after: &Bytes) -> Result<(Vec<ShardDigest>, Vec<ShardDigest>, Bytes), Status> {
         let (namespace, shard_count) = (self.namespace.clone(), self.shards);
         let rest = SumRunDigestsRequest { namespace, shard_count, after: after.clone(), ..Default::default() };
-        let mut here = digests::sum(&self.here, SumRunDigestsRequest { max_runs: PART_RUNS, ..rest.clone() }).await?;
-        let request = SumRunDigestsRequest { through: here.stopped_at.clone(), ..rest.clone() };
+        let here = digests::sum(&self.here, SumRunDigestsRequest { max_runs: PART_RUNS, ..rest.clone() }).await?;
+        let request = SumRunDigestsRequest { through: here.stopped_at.clone(), ..rest };
         let there = self.there.clone().sum_run_digests(request).await;
         let there = there.map_err(|status| self.peer_error(&status))?.into_inner();
-        // A peer of an earlier release has summed all of its runs.
-        if !there.is_bounded && !after.is_empty() {
-            return Err(Status::failed_precondition(format!("cluster {} cannot resume a comparison", self.names[0])));
-        } else if !there.is_bounded && !here.stopped_at.is_empty() {
-            here = digests::sum(&self.here, rest).await?;
-        }
         let (here, there, through) = (here.shards, there.shards, here.stopped_at);
         if here.len() != there.len() {
             return Err(Status::internal(format!("cluster {} returned a different number of shards", self.names[0])));

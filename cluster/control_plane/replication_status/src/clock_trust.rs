@@ -66,7 +66,7 @@ impl Lags {
             .any(|it| it.last_answer.is_none() && !it.has_failed)
     }
 
-    /// The time by the clock of each member that answers. Temporal and earlier releases do not tell theirs.
+    /// The time by the clock of each member that answers. Temporal does not tell its time.
     fn times_of_members(&self) -> Vec<(String, Timestamp)> {
         let view = self.metadata.clusters().view();
         let times = view.peers.values().filter_map(|peer| {

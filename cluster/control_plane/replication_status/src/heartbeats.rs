@@ -42,7 +42,7 @@ struct Record {
 }
 
 enum Answer {
-    /// Temporal and earlier releases say nothing about their health.
+    /// Temporal says nothing about its health, and neither does a peer that refuses the question.
     Known(Option<Heartbeat>),
     OtherDatabase,
     Failed(String),
@@ -82,6 +82,7 @@ impl Heartbeats {
             heartbeat: record.heartbeat.clone(),
             has_failed: record.has_failed,
             has_other_database: record.has_other_database,
+            outdated_format: self.clusters.view().check_format(&peer.name).err().map(|it| it.message().into()),
         }
     }
 
@@ -119,7 +120,7 @@ impl Heartbeats {
                 Ok(answer) if is_another(&answer.get_ref().cluster_id) => return Answer::OtherDatabase,
                 Ok(answer) => return Answer::Known(Some(answer.into_inner())),
                 Err(status) if is_unreachable(&status) => return Answer::Failed(status.message().into()),
-                // It runs an earlier release, or does not know this cluster.
+                // It may not know this cluster.
                 Err(_) => {}
             }
         }

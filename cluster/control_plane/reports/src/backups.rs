@@ -41,7 +41,7 @@ impl LastBackup {
             true => {
                 "Check the job that backs it up. After another tool, the job must run `meridian store record-backup`."
             }
-            false => "The cluster does not respond, cannot read its database, or runs an earlier release.",
+            false => "The cluster does not respond, or cannot read its database.",
         };
         Some(Finding {
             severity: Severity::Warning.into(),

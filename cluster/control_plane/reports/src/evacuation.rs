@@ -186,7 +186,7 @@ pub fn summary(evacuation: &Evacuation) -> String {
 
 fn took(evacuation: &Evacuation) -> Option<std::time::Duration> {
     let end = evacuation.moves.iter().filter_map(|it| it.end_time).map(Timestamp::from).max()?;
-    Some(end.since(evacuation.start_time?.into())).filter(|_| !is_running(evacuation))
+    (!is_running(evacuation)).then_some(end.since(evacuation.start_time?.into()))
 }
 
 /// The result of a command.

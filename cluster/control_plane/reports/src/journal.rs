@@ -23,7 +23,6 @@ pub struct Entry {
     at: i64,
     /// The time, formatted for display.
     pub time: String,
-    #[serde(rename = "deed")]
     kind: &'static str,
     /// The namespace or member; empty means all.
     what: Text,

@@ -9,6 +9,7 @@ pub mod evacuation;
 pub mod handover;
 pub mod journal;
 pub mod lanes;
+pub mod moment;
 pub mod pending;
 pub mod progress;
 pub mod rewind;

@@ -72,8 +72,7 @@ pub fn events_of_workflows(events: i64, workflows: i64) -> String {
 
 /// A name as one word of a command line that an operator may paste into a shell.
 pub fn shell_word(name: &str) -> String {
-    let is_plain = !name.is_empty() && name.chars().all(|it| it.is_ascii_alphanumeric() || "._-:".contains(it));
-    if is_plain { name.to_owned() } else { format!("'{}'", name.replace('\'', r"'\''")) }
+    shlex::Quoter::new().allow_nul(true).quote(name).expect("only a forbidden NUL is an error").into_owned()
 }
 
 /// The first few of many names.

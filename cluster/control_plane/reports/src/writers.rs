@@ -6,7 +6,7 @@ use proto::meridian::divergence::v1::Writer;
 
 use crate::text::Text;
 
-/// The owners of the failover versions of a run. A Temporal server and an earlier release name none.
+/// The owners of the failover versions of a run. A Temporal server names none.
 #[derive(Clone, Debug, Default)]
 pub struct Writers(BTreeMap<i64, Text>);
 

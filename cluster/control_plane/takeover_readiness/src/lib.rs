@@ -23,9 +23,9 @@ use replicator::{
     ids::NamespaceId,
     namespace::{Namespace, replication},
     routing::Routing,
-    version::{ClusterName, Feature},
+    version::ClusterName,
 };
-use tonic::{Request, Response, Status};
+use tonic::{Request, Status};
 
 use crate::requirements::{Effect, Takeover, Unmet, Waivers};
 
@@ -89,13 +89,11 @@ impl Inspector<'_> {
             Ok(target) => target,
             Err(status) => return vec![Unmet::no_response(to, &status)],
         };
-        // The shards of the active cluster matter only for features that the target does not know.
-        let active =
-            if namespace.active_clusters().any(|it| self.is_local(it)) && target.unannounced_clusters.is_empty() {
-                Some(Readiness { metadata: Some(self.local_metadata(namespace)), ..Readiness::default() })
-            } else {
-                self.query(namespace, &namespace.home().cluster).await.ok()
-            };
+        let active = if namespace.active_clusters().any(|it| self.is_local(it)) {
+            Some(Readiness { metadata: Some(self.local_metadata(namespace)), ..Readiness::default() })
+        } else {
+            self.query(namespace, &namespace.home().cluster).await.ok()
+        };
         Takeover { namespace, to, target: &target, active: active.as_ref(), waivers }.unmet()
     }
 
@@ -104,10 +102,8 @@ impl Inspector<'_> {
     pub async fn has_settings(self, id: NamespaceId, cluster: &ClusterName) -> bool {
         let ours = || self.metadata.namespaces().get_by_id(id).map(|it| self.settings(&it));
         let (before, Some(namespace)) = (ours(), self.metadata.namespaces().get_by_id(id)) else { return false };
-        // Release 0.2 does not report them.
-        let theirs =
-            self.query(&namespace, cluster).await.map(|readiness| readiness.metadata.as_ref().map(settings_digests));
-        theirs.is_ok_and(|theirs| [None, before, ours()].contains(&theirs))
+        let Ok(Readiness { metadata: Some(theirs), .. }) = self.query(&namespace, cluster).await else { return false };
+        [before, ours()].contains(&Some(settings_digests(&theirs)))
     }
 
     /// What this cluster has of them.
@@ -125,7 +121,6 @@ impl Inspector<'_> {
         let in_record = namespace.placement.versions();
         let in_shards = lacking.status.as_ref().map_or(&in_record, |status| &status.versions);
         let versions = in_record.zip(in_shards, |one, other| *one.min(other));
-        let unannounced = lacking.status.iter().flat_map(|status| &status.unannounced);
         // Temporal never announces that it has stopped writing. `migrate verify` finds what it has not sent.
         let view = self.metadata.clusters().view();
         let unheard =
@@ -134,11 +129,10 @@ impl Inspector<'_> {
             quarantined_tasks: i64::try_from(lacking.quarantined(quarantined)).unwrap_or(i64::MAX),
             failover_version: versions.lowest().0,
             version_map: versions.to_wire(),
-            supports_shares: !view.federation.topology.withheld().contains(&Feature::Shares),
+            supports_shares: true,
             untold_shards: lacking.needs_resync.iter().map(|shard| shard.0).collect(),
             unheard_clusters: unheard.map(ToString::to_string).collect(),
             silent_shards: lacking.unresponsive.iter().map(|shard| shard.0).collect(),
-            unannounced_clusters: unannounced.map(ToString::to_string).collect(),
             metadata: Some(self.local_metadata(namespace)),
             serving_obstacle: String::new(),
         }
@@ -179,7 +173,7 @@ impl Inspector<'_> {
     ///
     /// # Errors
     ///
-    /// If it does not respond.
+    /// If it does not respond, or leaves out its metadata.
     pub async fn query(self, namespace: &Namespace, cluster: &ClusterName) -> Result<Readiness, Status> {
         if self.is_local(cluster) {
             return Ok(self.local(namespace).await);
@@ -194,7 +188,11 @@ impl Inspector<'_> {
         let mut request = Request::new(GetReadinessRequest { namespace: namespace.name.clone() });
         request.set_timeout(QUERY_TIMEOUT);
         let response = tokio::time::timeout(QUERY_TIMEOUT, client.get_readiness(request)).await;
-        response.unwrap_or_else(|_| Err(Status::deadline_exceeded("no response"))).map(Response::into_inner)
+        let readiness = response.unwrap_or_else(|_| Err(Status::deadline_exceeded("no response")))?.into_inner();
+        if readiness.metadata.is_none() {
+            return Err(Status::internal("its response does not say which settings it has"));
+        }
+        Ok(readiness)
     }
 
     /// The readiness of a Temporal cluster. It acknowledges the tasks that it gives up on, so those count as quarantined.

@@ -30,10 +30,6 @@ enum Requirement {
     /// The cluster has its lease, and reaches the cluster that is to be its standby. After an outage, that takes seconds longer than
     /// receiving the missing events.
     Contact,
-    /// The shards know which features the other clusters support. Otherwise they reject them all.
-    PeerFeatures,
-    /// The cluster's release reports what the following requirements compare.
-    MetadataReport,
     /// The namespace's settings. They include its search attributes, which need no change in a visibility store.
     NamespaceSettings,
     /// The worker deployments and their versions.
@@ -101,15 +97,13 @@ pub struct Takeover<'a> {
 type Finding = Option<(Effect, String)>;
 
 impl Requirement {
-    const ALL: [Self; 16] = [
+    const ALL: [Self; 14] = [
         Self::NamespaceRecord,
         Self::Quarantine,
         Self::Resync,
         Self::Shards,
         Self::ThirdClusterWrites,
         Self::Contact,
-        Self::PeerFeatures,
-        Self::MetadataReport,
         Self::NamespaceSettings,
         Self::WorkerDeployments,
         Self::TaskQueueSettings,
@@ -129,8 +123,6 @@ impl Requirement {
             Self::Shards => "shards",
             Self::ThirdClusterWrites => "third-cluster-writes",
             Self::Contact => "contact",
-            Self::PeerFeatures => "peer-features",
-            Self::MetadataReport => "metadata-report",
             Self::NamespaceSettings => "namespace-settings",
             Self::WorkerDeployments => "worker-deployments",
             Self::TaskQueueSettings => "task-queue-settings",
@@ -159,8 +151,6 @@ impl Requirement {
             Self::Shards => takeover.shards(),
             Self::ThirdClusterWrites => takeover.third_cluster_writes(),
             Self::Contact => takeover.contact(),
-            Self::PeerFeatures => takeover.peer_features(),
-            Self::MetadataReport => takeover.metadata_report(),
             Self::NamespaceSettings => takeover.settings(),
             Self::WorkerDeployments => takeover.same(Effect::Wait, "worker deployments", |it| it.worker_deployments),
             Self::TaskQueueSettings => {
@@ -233,30 +223,6 @@ impl Takeover<'_> {
             .then(|| (Effect::Wait, format!("cluster {to} could not serve at once, because {obstacle}")))
     }
 
-    fn peer_features(&self) -> Finding {
-        let names = &self.target.unannounced_clusters;
-        // An active cluster that does not know the features of some cluster rejects the same calls.
-        let is_usable = self.active.is_none_or(|active| active.unannounced_clusters.is_empty());
-        let effect =
-            if is_usable && !names.iter().any(|name| self.is_lost(name)) { Effect::Wait } else { Effect::Warn };
-        (!names.is_empty()).then(|| {
-            let (to, names) = (self.to, names.join(", "));
-            let text = format!(
-                "cluster {to} does not know the features of {names}, so it would reject child workflows, updates and \
-                 schedules (connect them, or remove lost clusters from the namespace)"
-            );
-            (effect, text)
-        })
-    }
-
-    fn metadata_report(&self) -> Finding {
-        let to = self.to;
-        self.target.metadata.is_none().then(|| {
-            let what = "settings, worker deployments, Nexus endpoints and archives";
-            (Effect::Warn, format!("cluster {to} runs an earlier release, so its {what} are not checked"))
-        })
-    }
-
     fn settings(&self) -> Finding {
         let (target, active) = self.metadata()?;
         if active.config_version < target.config_version {
@@ -286,7 +252,7 @@ impl Takeover<'_> {
         })
     }
 
-    /// The metadata of the target and of the active cluster, if both report it.
+    /// The metadata of the target and of the active cluster, if the active cluster responds.
     fn metadata(&self) -> Option<(&NamespaceMetadata, &NamespaceMetadata)> {
         self.target.metadata.as_ref().zip(self.active?.metadata.as_ref())
     }
@@ -397,21 +363,13 @@ mod tests {
 
     #[test]
     fn a_cluster_that_was_never_heard_blocks_a_handover_unless_it_is_lost() {
-        let unheard = |facts: &mut Facts| {
-            facts.target.unheard_clusters = vec!["c".into()];
-            facts.target.unannounced_clusters = vec!["c".into()];
-        };
-        check(unheard, "Wait third-cluster-writes, Wait peer-features");
+        let unheard = |facts: &mut Facts| facts.target.unheard_clusters = vec!["c".into()];
+        check(unheard, "Wait third-cluster-writes");
         let lost = |facts: &mut Facts| {
             unheard(facts);
             facts.waivers.lost_clusters.insert("c".into());
         };
-        check(lost, "Warn peer-features");
-        let unknown_to_both = |facts: &mut Facts| {
-            facts.target.unannounced_clusters = vec!["c".into()];
-            facts.active = Some(facts.target.clone());
-        };
-        check(unknown_to_both, "Warn peer-features");
+        check(lost, "");
     }
 
     #[test]
@@ -440,16 +398,6 @@ mod tests {
         check(with_archive(|it| it.target().history_archive_schemes = vec!["s3://".into()]), "");
         check(with_archive(|it| it.active().history_archive_schemes.clear()), "Warn history-archive");
         check(with_archive(|it| it.active = None), "Reject history-archive");
-    }
-
-    #[test]
-    fn an_earlier_release_is_not_rejected_for_what_it_cannot_report() {
-        let earlier = |facts: &mut Facts| {
-            facts.archive_in_active();
-            facts.active().worker_deployments = 1;
-            facts.target.metadata = None;
-        };
-        check(earlier, "Warn metadata-report");
     }
 
     #[test]

@@ -2,22 +2,19 @@
 
 #![allow(clippy::disallowed_methods, reason = "whom the operator names is outside of what a simulator plays")]
 
-use std::{fs, net::SocketAddr, sync::OnceLock, time::Duration};
+use std::{fs, net::SocketAddr, time::Duration};
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
-use config::TlsClient;
+use bytes::Bytes;
 use http::{
-    Method, Request, Response, Uri,
+    HeaderValue, Method, Request, Response, Uri,
     header::{AUTHORIZATION, HOST, LOCATION, USER_AGENT},
 };
-use http_body_util::{BodyExt as _, Full, LengthLimitError, Limited};
-use hyper::{body::Bytes, client::conn::http1, rt};
-use hyper_util::rt::TokioIo;
 use percent_encoding::percent_decode_str;
-use tokio::{
-    net::{TcpStream, lookup_host},
-    time::timeout,
-};
+use tokio::{net::lookup_host, time::timeout};
+use url::Url;
+pub use web::HttpError;
+use web::PinnedClient;
 
 /// A POST request: a JSON body, and additional headers.
 pub struct Post {
@@ -79,10 +76,9 @@ async fn call_with_redirects(url: &str, post: Option<Post>) -> Result<Vec<u8>, S
 
 /// The target of a redirect, unless it downgrades from TLS.
 fn redirected(from: &Uri, location: &str) -> Option<Uri> {
-    let (scheme, authority) = (from.scheme_str()?, from.authority()?);
-    let is_path = location.starts_with('/') && !location.starts_with("//");
-    let to: Uri = if is_path { format!("{scheme}://{authority}{location}").parse() } else { location.parse() }.ok()?;
-    [Some(scheme), Some("https")].contains(&to.scheme_str()).then_some(to)
+    let to = Url::parse(&from.to_string()).ok()?.join(location).ok()?;
+    let is_allowed = to.scheme() == "https" || Some(to.scheme()) == from.scheme_str();
+    if is_allowed { to.as_str().parse().ok() } else { None }
 }
 
 async fn send(uri: Uri, post: Option<&Post>) -> Result<Response<Bytes>, String> {
@@ -97,7 +93,7 @@ async fn send(uri: Uri, post: Option<&Post>) -> Result<Response<Bytes>, String> 
     };
     let request = request.map_err(|error| error.to_string())?;
     let addresses = resolve(request.uri()).await?;
-    Client::default().exchange(request, &addresses, MAX_BODY_BYTES).await.map_err(|broken| broken.to_string())
+    Client::default().send(request, &addresses, MAX_BODY_BYTES).await.map_err(|broken| broken.to_string())
 }
 
 /// The addresses of the host of a URL.
@@ -119,106 +115,31 @@ pub trait HttpClient: Send + Sync {
     ) -> Result<Response<Bytes>, HttpError>;
 }
 
+/// Sends requests, each on its own connection.
+#[derive(Default)]
+pub(crate) struct Client(PinnedClient);
+
 #[tonic::async_trait]
 impl HttpClient for Client {
     async fn send(
         &self,
-        request: Request<Bytes>,
+        mut request: Request<Bytes>,
         to: &[SocketAddr],
         limit: usize,
     ) -> Result<Response<Bytes>, HttpError> {
-        self.exchange(request, to, limit).await
-    }
-}
-
-/// Why there is no response.
-#[derive(Debug, thiserror::Error)]
-pub enum HttpError {
-    /// The body exceeds this limit.
-    #[error("answers with more than {0} bytes")]
-    TooLarge(usize),
-    /// Any other cause.
-    #[error("{0}")]
-    Other(String),
-}
-
-fn other_error(why: impl ToString) -> HttpError {
-    HttpError::Other(why.to_string())
-}
-
-/// Sends requests, each on its own connection. The system's root certificates are loaded on first use.
-#[derive(Default)]
-pub(crate) struct Client(OnceLock<tls::Client>);
-
-impl Client {
-    /// Sends a request to one of these addresses and no other. The response body is limited to `max_bytes` bytes.
-    pub(crate) async fn exchange(
-        &self,
-        request: Request<Bytes>,
-        addresses: &[SocketAddr],
-        max_bytes: usize,
-    ) -> Result<Response<Bytes>, HttpError> {
-        let stream = TcpStream::connect(addresses).await.map_err(other_error)?;
-        if request.uri().scheme_str() != Some("https") {
-            return round_trip(request, TokioIo::new(stream), max_bytes).await;
+        let uri = request.uri().clone();
+        let (login, host) = host(&uri);
+        let value = |text: &str| HeaderValue::from_str(text).map_err(|error| HttpError::Other(error.to_string()));
+        if let Some(login) = login {
+            let login = if login.contains(':') { login.to_owned() } else { format!("{login}:") };
+            let basic = format!("Basic {}", STANDARD.encode(percent_decode_str(&login).collect::<Vec<_>>()));
+            request.headers_mut().entry(AUTHORIZATION).or_insert(value(&basic)?);
         }
-        let stream = self.tls()?.connect(request.uri().host().unwrap_or_default(), stream).await;
-        round_trip(request, TokioIo::new(stream.map_err(|error| other_error(tls::reason(&error)))?), max_bytes).await
-    }
-
-    fn tls(&self) -> Result<&tls::Client, HttpError> {
-        if let Some(client) = self.0.get() {
-            return Ok(client);
-        }
-        let config = TlsClient {
-            path: "global".to_owned(),
-            identity: None,
-            authorities: Vec::new(),
-            server_name: None,
-            verify_host: true,
-        };
-        let client = tls::Client::for_web(&config).map_err(|problems| other_error(&problems[0]))?;
-        Ok(self.0.get_or_init(|| client))
+        // This replaces any `Host` that a run has chosen.
+        request.headers_mut().insert(HOST, value(host)?);
+        self.0.send(request, to, limit).await
     }
 }
-
-async fn round_trip(
-    mut request: Request<Bytes>,
-    stream: impl rt::Read + rt::Write + Send + Unpin + 'static,
-    max_bytes: usize,
-) -> Result<Response<Bytes>, HttpError> {
-    let (mut sender, connection) =
-        http1::Builder::new().max_buf_size(MAX_HEADER_BYTES).handshake(stream).await.map_err(other_error)?;
-    let uri = request.uri().clone();
-    let (login, host) = host(&uri);
-    if let Some(login) = login {
-        let login = if login.contains(':') { login.to_owned() } else { format!("{login}:") };
-        let basic = format!("Basic {}", STANDARD.encode(percent_decode_str(&login).collect::<Vec<_>>()));
-        request.headers_mut().entry(AUTHORIZATION).or_insert(basic.parse().map_err(other_error)?);
-    }
-    request.headers_mut().insert(HOST, host.parse().map_err(other_error)?);
-    *request.uri_mut() = uri.path_and_query().cloned().map_or_else(Uri::default, Uri::from);
-    let response = async {
-        let (head, body) = sender.send_request(request.map(Full::new)).await.map_err(other_error)?.into_parts();
-        match Limited::new(body, max_bytes).collect().await {
-            Ok(body) => Ok(Response::from_parts(head, body.to_bytes())),
-            Err(error) if error.is::<LengthLimitError>() => Err(HttpError::TooLarge(max_bytes)),
-            Err(error) => Err(other_error(error)),
-        }
-    };
-    // The connection is used for this response only.
-    let mut response = std::pin::pin!(response);
-    tokio::select! {
-        response = &mut response => response,
-        ended = connection => match ended {
-            Err(error) => Err(other_error(error)),
-            Ok(()) => response.await,
-        },
-    }
-}
-
-/// The maximum size of the response headers, in bytes.
-const MAX_HEADER_BYTES: usize = 128 << 10;
 
 /// The maximum size of a response body, in bytes.
 const MAX_BODY_BYTES: usize = 1 << 20;
@@ -249,6 +170,49 @@ mod tests {
         assert_eq!(to("/new").unwrap(), "https://id.example/new");
         assert_eq!(to("https://other.example/new").unwrap(), "https://other.example/new");
         assert_eq!([to("http://id.example/new"), to("file:///keys")], [None, None]);
+    }
+
+    #[test]
+    fn a_redirect_takes_the_login_to_no_other_host() {
+        let from = "https://me:secret@id.example/a/old".parse().unwrap();
+        let to = |location| redirected(&from, location).unwrap().to_string();
+        assert_eq!(to("new"), "https://me:secret@id.example/a/new");
+        for location in ["//other.example/new", "/\\other.example/new", "https://other.example/new"] {
+            assert_eq!(to(location), "https://other.example/new");
+        }
+    }
+
+    /// Sends a request for a name that does not resolve to a local server, which answers with `answer`.
+    async fn pinned(scheme: &str, answer: &str) -> Result<Response<Bytes>, HttpError> {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let (to, client) = ([listener.local_addr().unwrap()], Client::default());
+        let server = async {
+            let mut stream = listener.accept().await.unwrap().0;
+            stream.read_u8().await.unwrap();
+            _ = stream.write_all(answer.as_bytes()).await;
+            std::future::pending().await
+        };
+        let request = Request::get(format!("{scheme}://pinned.invalid/")).body(Bytes::new()).unwrap();
+        tokio::select! {
+            response = client.send(request, &to, 2) => response,
+            never = server => never,
+        }
+    }
+
+    #[tokio::test]
+    async fn a_request_goes_to_the_given_address_and_its_response_is_limited() {
+        assert_eq!(pinned("http", "HTTP/1.1 200 -\r\ncontent-length: 2\r\n\r\n{}").await.unwrap().body(), "{}");
+        for rest in ["content-length: 3\r\n\r\nabc", "transfer-encoding: chunked\r\n\r\n3\r\nabc\r\n0\r\n\r\n"] {
+            let response = pinned("http", &format!("HTTP/1.1 200 -\r\n{rest}")).await;
+            assert!(matches!(response, Err(HttpError::TooLarge(2))), "{response:?}");
+        }
+        let headers = format!("HTTP/1.1 200 -\r\ncontent-length: 0\r\na: {}\r\n\r\n", "a".repeat(300 << 10));
+        assert!(pinned("http", &headers).await.is_err());
+    }
+
+    #[tokio::test]
+    async fn https_is_never_sent_in_plain_text() {
+        assert!(pinned("https", "HTTP/1.1 200 -\r\ncontent-length: 0\r\n\r\n").await.is_err());
     }
 
     #[tokio::test]

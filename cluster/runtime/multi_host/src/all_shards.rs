@@ -85,7 +85,6 @@ impl AllShards {
             missing_writes_from.extend(response.unheard_clusters.iter().map(|name| ClusterName::from(name.as_str())));
             statuses.extend(response.failover_version.map(|version| NamespaceStatus {
                 versions: VersionMap::from_wire(version, &response.version_map),
-                unannounced: response.unannounced_clusters.iter().map(|name| name.as_str().into()).collect(),
                 caveats: response.caveats,
             }));
         }

@@ -16,7 +16,7 @@ pub async fn join(
     store: &Arc<dyn Store>,
     cluster: Uuid,
 ) -> Result<Membership, JoinError> {
-    let release = MemberRelease { version: ports.release.version.into(), format: ports.release.newest_format() };
+    let release = MemberRelease { version: ports.release.version.into(), format: ports.release.format };
     let Some((host, socket)) = config.host.zip(ports.gossip.clone()) else {
         let me = Member {
             id: Uuid::nil(),

@@ -70,7 +70,6 @@ impl ShardService for LocalShards {
                 seeded_shard_ids: shard_ids(true),
                 unseeded_shard_ids: shard_ids(false),
                 unheard_clusters: missing_writes_from.iter().map(ToString::to_string).collect(),
-                unannounced_clusters: status.iter().flat_map(|it| &it.unannounced).map(ToString::to_string).collect(),
                 failover_version: status.as_ref().map(|status| status.versions.lowest().0),
                 version_map: status.as_ref().map(|status| status.versions.to_wire()).unwrap_or_default(),
                 caveats: status.map(|status| status.caveats).unwrap_or_default(),

@@ -70,7 +70,7 @@ impl Listeners {
         };
         let http = if is_frontend { config.frontend.http } else { config.host.and_then(|host| host.http) };
         Ok(Self {
-            grpc: optional("gRPC", Some(config.frontend.grpc).filter(|_| is_frontend)).await?,
+            grpc: optional("gRPC", is_frontend.then_some(config.frontend.grpc)).await?,
             internal: optional("internal gRPC", config.host.map(|host| host.internal)).await?,
             gossip,
             http: optional("HTTP", http).await?,

@@ -66,6 +66,9 @@ fn topology(source: &Source<'_>) -> Result<Topology, TopologyError> {
     for record in source.peers.iter().chain([own]) {
         topology.add(record.cluster_name.as_str().into(), id(record))?;
         topology.set_shards(id(record), record.history_shard_count.unsigned_abs());
+        if let Some(server) = metadata::temporal_server(record) {
+            topology.set_temporal(id(record), server);
+        }
     }
     Ok(topology)
 }

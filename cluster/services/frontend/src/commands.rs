@@ -16,5 +16,5 @@ pub(crate) fn target_namespace(command: &Command) -> Option<(&'static str, &str)
         }
         _ => return None,
     };
-    Some((method, namespace.as_str())).filter(|_| !namespace.is_empty())
+    (!namespace.is_empty()).then_some((method, namespace.as_str()))
 }

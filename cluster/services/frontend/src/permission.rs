@@ -203,7 +203,6 @@ const HEADER: &str = "authorization";
 
 #[cfg(test)]
 mod tests {
-    use prost::Message as _;
     use proto::{
         google::rpc,
         temporal::api::{errordetails::v1::PermissionDeniedFailure, workflowservice::v1 as api},

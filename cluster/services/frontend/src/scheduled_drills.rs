@@ -13,7 +13,7 @@ pub const DRILL_HEADER: &str = "meridian-scheduled-drill";
 /// Whether a drill needs a call to a replicated namespace.
 pub(crate) fn is_step(rpc: &Rpc, request: &Bytes) -> bool {
     match rpc.name {
-        "DescribeNamespace" | "DescribeTaskQueue" => true,
+        "DescribeNamespace" | "DescribeTaskQueue" | "GetPlacement" => true,
         "StartWorkflowExecution"
         | "SignalWorkflowExecution"
         | "DescribeWorkflowExecution"

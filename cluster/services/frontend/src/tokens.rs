@@ -49,7 +49,7 @@ pub enum TaskRef {
         attempt: i32,
         /// Version under which the attempt was started.
         version: FailoverVersion,
-        /// When the attempt was started. Absent in tokens of earlier releases.
+        /// When the attempt was started. Absent in tokens that Temporal has issued.
         started_time: Option<Timestamp>,
         /// The activity id that the caller chose.
         activity_id: String,

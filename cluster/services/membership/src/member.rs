@@ -28,7 +28,7 @@ pub struct Member {
     pub release: MemberRelease,
 }
 
-/// What a member says of its release. The default stands for release 0.2, which says nothing.
+/// What a member says of its release. A member that says nothing has format 0, and is refused.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct MemberRelease {
     /// The release number.

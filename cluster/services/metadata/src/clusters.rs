@@ -3,7 +3,10 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt,
-    sync::{Arc, PoisonError},
+    sync::{
+        Arc, PoisonError,
+        atomic::{AtomicU32, Ordering::Relaxed},
+    },
     time::Duration,
 };
 
@@ -20,11 +23,11 @@ use replicator_types::{
     identity::{Database, Evidence},
     ids::{ClusterId, StoreIncarnation},
     namespace::{Federation, InitialMembers, Namespace, archival::ArchivalSupport, federation::RetentionBounds},
-    version::{ClusterName, Feature, Topology, failover::TopologyError},
+    version::{ClusterName, Topology, failover::TopologyError, format},
 };
 use store::{ClusterRecord, Unavailable};
 use tokio::sync::Mutex;
-use tonic::{Request, Status};
+use tonic::{Request, Response, Status};
 use uuid::Uuid;
 
 use crate::{
@@ -95,6 +98,22 @@ impl View {
         self.peers.values().find(|peer| peer.id == id)
     }
 
+    /// Checks that a peer had a format with which this release can replicate, when it last described itself. Otherwise it stays
+    /// a peer, but counts as unreachable.
+    ///
+    /// # Errors
+    ///
+    /// `FailedPrecondition`, naming the peer and the way out.
+    pub fn check_format(&self, peer: &ClusterName) -> Result<(), Status> {
+        self.records.get(peer).map_or(Ok(()), |record| peer_tags::check_format(peer.as_str(), &record.tags))
+    }
+
+    /// The peer with this id, unless [its format](Self::check_format) rules out replication.
+    #[must_use]
+    pub fn replicating_peer(&self, id: ClusterId) -> Option<&Peer> {
+        self.peer(id).filter(|peer| self.check_format(&peer.name).is_ok())
+    }
+
     /// What the database with this cluster ID is, compared with the one that is known under a cluster's name.
     #[must_use]
     pub fn database_of(&self, name: &ClusterName, cluster_id: &str) -> Database {
@@ -103,10 +122,10 @@ impl View {
     }
 
     /// The initial members of a new namespace. `own` is this cluster's store. There are none unless every member is connected, and has
-    /// named its store: an earlier release would not remember the tasks that it misses.
+    /// named its store, which Temporal does not.
     pub(crate) fn initial_members(&self, namespace: &Namespace, own: StoreIncarnation) -> InitialMembers {
         let topology = &self.federation.topology;
-        if !namespace.is_replicated() || topology.withheld().contains(&Feature::InitialMembers) {
+        if !namespace.is_replicated() {
             return InitialMembers::default();
         }
         let with_store = |name: &ClusterName| {
@@ -138,6 +157,8 @@ pub struct Clusters {
     writing: Arc<Mutex<()>>,
     /// The peers that are being asked to describe themselves.
     asking: Arc<std::sync::Mutex<BTreeSet<ClusterName>>>,
+    /// The format that this cluster has finalized.
+    own_format: Arc<AtomicU32>,
 }
 
 impl Clusters {
@@ -194,7 +215,14 @@ impl Clusters {
         let (retired, _) = documents::read(ports, RETIRED).await.map_err(OpenError::Unavailable)?;
         let view = build(ports, own, &stored, retired, None)?;
         let view = Arc::new(watch::Sender::new(Arc::new(view)));
-        Ok(Some(Self { ports: ports.clone(), own: own.clone(), view, writing: Arc::default(), asking: Arc::default() }))
+        Ok(Some(Self {
+            ports: ports.clone(),
+            own: own.clone(),
+            view,
+            writing: Arc::default(),
+            asking: Arc::default(),
+            own_format: Arc::new(format::OLDEST.into()),
+        }))
     }
 
     /// This cluster, as its configuration describes it.
@@ -241,6 +269,9 @@ impl Clusters {
             },
         };
         self.check_remote(&self.view(), &response).map_err(invalid_config)?;
+        if join.connection {
+            peer_tags::check_format(&response.cluster_name, &peer_tags::of(&response))?;
+        }
         Ok(response)
     }
 
@@ -277,11 +308,6 @@ impl Clusters {
         self.put(&view, &record).await
     }
 
-    /// Whether a peer has described fewer features than this release has.
-    pub(crate) fn lacks_features(&self, name: &ClusterName) -> bool {
-        self.view().records.get(name).is_some_and(|record| !peer_tags::has_all_features(record))
-    }
-
     /// Asks a peer for its shard count and its release in the background, and records them if they have changed.
     pub(crate) fn refresh_peer(&self, name: &ClusterName) {
         if !self.asking.lock().unwrap_or_else(PoisonError::into_inner).insert(name.clone()) {
@@ -299,8 +325,28 @@ impl Clusters {
 
     async fn update_peer(&self, name: &ClusterName) -> Result<(), Status> {
         self.refresh_from_store().await?;
-        let Some(address) = self.view().peers.get(name).map(|peer| peer.address.clone()) else { return Ok(()) };
-        let response = self.describe(&address, "").await?;
+        let Some(peer) = self.view().peers.get(name).cloned() else { return Ok(()) };
+        self.record_description(name, description_of(&peer).await?).await
+    }
+
+    /// Reads a peer's description at the beginning of a connection. A restored backup can lower the peer's format, and an
+    /// upgrade of Temporal changes what that peer supports.
+    ///
+    /// # Errors
+    ///
+    /// The peer does not respond, or [is refused](View::check_format).
+    pub(crate) async fn greet(&self, peer: &Peer) -> Result<(), Status> {
+        let description = description_of(peer).await?;
+        let tags = peer_tags::of(&description);
+        if self.view().records.get(&peer.name).is_some_and(|known| known.tags != tags) {
+            self.refresh_from_store().await?;
+            self.record_description(&peer.name, description).await?;
+        }
+        peer_tags::check_format(peer.name.as_str(), &tags)
+    }
+
+    /// Records a peer's shard count and tags, if they have changed and the description is of the known database.
+    async fn record_description(&self, name: &ClusterName, response: DescribeClusterResponse) -> Result<(), Status> {
         let _writing = self.writing.lock().await;
         let (view, shards) = (self.view(), response.history_shard_count);
         let known = view.records.get(name).filter(|known| known.cluster_id == response.cluster_id);
@@ -357,11 +403,14 @@ impl Clusters {
         }
     }
 
-    /// Sets the features that this cluster may not use until its upgrade is finalized.
-    pub fn withhold(&self, features: BTreeSet<Feature>) {
-        if *self.view().federation.topology.withheld() != features {
-            self.view.send_modify(|view| Arc::make_mut(view).federation.topology.withhold(features));
-        }
+    /// Records the format that this cluster has finalized, which its description states.
+    pub fn set_own_format(&self, format: u32) {
+        self.own_format.store(format, Relaxed);
+    }
+
+    /// The format that this cluster has finalized.
+    pub(crate) fn own_format(&self) -> u32 {
+        self.own_format.load(Relaxed)
     }
 
     /// Remove a peer. `in_use` names a namespace that both clusters have, if there is one.
@@ -437,12 +486,9 @@ impl Clusters {
     async fn reload(&self) -> Result<(), Status> {
         let stored = self.ports.store.clusters().await.map_err(|cause| unavailable(&cause))?;
         let (retired, _) = documents::read(&self.ports, RETIRED).await.map_err(|cause| unavailable(&cause))?;
-        let mut view = build(&self.ports, &self.own, &stored, retired, Some(&self.view()))
+        let view = build(&self.ports, &self.own, &stored, retired, Some(&self.view()))
             .map_err(|error| Status::internal(error.to_string()))?;
-        self.view.send_modify(|before| {
-            view.federation.topology.withhold(before.federation.topology.withheld().clone());
-            *before = Arc::new(view);
-        });
+        self.view.send_modify(|before| *before = Arc::new(view));
         Ok(())
     }
 
@@ -455,8 +501,7 @@ impl Clusters {
         let mut peer = AdminServiceClient::new(self.ports.pool(address));
         let mut request = Request::new(DescribeClusterRequest { cluster_name: name.to_owned() });
         add_api_key(&self.ports.api_key, address, request.metadata_mut());
-        let response = tokio::time::timeout(DESCRIBE_TIMEOUT, peer.describe_cluster(request)).await;
-        response.unwrap_or_else(|_| Err(Status::deadline_exceeded("no response within 10 s"))).map(|a| a.into_inner())
+        await_description(peer.describe_cluster(request)).await
     }
 
     /// The cluster that responded, with a channel to it, if it is to be connected and is not yet.
@@ -525,6 +570,18 @@ impl Clusters {
             Err(_) => Err("InitialFailoverVersion must be > 0 and < FailoverVersionIncrement"),
         }
     }
+}
+
+async fn description_of(peer: &Peer) -> Result<DescribeClusterResponse, Status> {
+    let mut admin = AdminServiceClient::new(peer.admin_channel());
+    await_description(admin.describe_cluster(DescribeClusterRequest::default())).await
+}
+
+async fn await_description(
+    call: impl Future<Output = Result<Response<DescribeClusterResponse>, Status>>,
+) -> Result<DescribeClusterResponse, Status> {
+    let response = tokio::time::timeout(DESCRIBE_TIMEOUT, call).await;
+    response.unwrap_or_else(|_| Err(Status::deadline_exceeded("no response within 10 s"))).map(Response::into_inner)
 }
 
 /// Whether a peer that is removed may return.
@@ -599,7 +656,7 @@ impl LocalCluster {
             cluster_id: self.cluster_id.to_string().into(),
             increment: self.failover_version_increment,
             to,
-            shard_counts: Some(ShardCounts { caller: self.shard_count, receiver: its_shards }),
+            shard_counts: ShardCounts { caller: self.shard_count, receiver: its_shards },
         }
     }
 
@@ -670,11 +727,8 @@ fn build(
                 .map_err(|error| OpenError::Contradiction(format!("cluster {name}: {error}")))?;
             let shard_count = u32::try_from(record.history_shard_count).unwrap_or(0);
             view.federation.topology.set_shards(id, shard_count);
-            let server = peer_tags::server(&record);
+            let server = peer_tags::temporal_server(&record);
             server.iter().for_each(|server| view.federation.topology.set_temporal(id, server.clone()));
-            if let Some(features) = peer_tags::features(&record) {
-                view.federation.topology.set_described_features(id, features);
-            }
             if record.is_connection_enabled {
                 let known = before.and_then(|view| view.peers.get(&name));
                 let known = known.filter(|peer| peer.address == record.cluster_address);

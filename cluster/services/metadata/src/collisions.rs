@@ -1,5 +1,6 @@
 //! Compares the names of this cluster's namespaces with those of a peer.
 
+use environment::Backoff;
 use futures_util::future::join_all;
 use proto::temporal::server::api::replication::v1::NamespaceTaskAttributes;
 use replicator_types::{
@@ -58,7 +59,7 @@ impl Names {
         let mut published = namespaces.published();
         self.same().retain(|(of, _)| *of != peer.name);
         let mut is_first = true;
-        let mut backoff = INITIAL_BACKOFF;
+        let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF);
         loop {
             published.mark_unchanged();
             let here = &self.clusters.own().name;
@@ -86,11 +87,11 @@ impl Names {
                 }
             }
             if !is_reachable {
-                tokio::time::sleep(backoff).await;
-                backoff = (2 * backoff).min(MAX_BACKOFF);
+                tokio::time::sleep(backoff.next_delay()).await;
                 continue;
             }
-            (is_first, backoff) = (false, INITIAL_BACKOFF);
+            is_first = false;
+            backoff.reset();
             tokio::select! {
                 biased;
                 changed = published.changed() => if changed.is_err() { return },

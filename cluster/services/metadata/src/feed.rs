@@ -22,17 +22,16 @@ use crate::{clusters::Clusters, namespaces::Namespaces, ports::Ports, status::un
 /// clusters neither send nor return it.
 pub(crate) const WAIT_HEADER: &str = "meridian-wait";
 
-/// The value of that header from a reader that supports removed namespaces. Readers of earlier releases send another
-/// value, and receive no removals.
-pub(crate) const KNOWS_REMOVALS: &str = "removals";
+/// The value of that header in a request. Release 0.5 sends removed namespaces only for this value.
+pub(crate) const WAIT_REQUEST: &str = "removals";
 
-/// The capabilities of a reader.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Reader {
-    /// Whether an empty response may be delayed (a long poll).
-    pub(crate) waits: bool,
-    /// Whether the reader receives removed namespaces.
-    pub(crate) knows_removals: bool,
+/// What kind of cluster reads the queue.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum Reader {
+    /// It gets removed namespaces too, and an empty response to it may be delayed (a long poll).
+    Meridian,
+    /// It gets an answer at once, and no removed namespaces.
+    Temporal,
 }
 
 /// Reads the queue for peers.
@@ -61,10 +60,10 @@ impl Feed {
         loop {
             published.mark_unchanged();
             let mut messages = self.read(position).await?;
-            messages.replication_tasks.retain(|task| reader.knows_removals || !is_removal(task));
+            messages.replication_tasks.retain(|task| reader == Reader::Meridian || !is_removal(task));
             let has_moved = messages.last_retrieved_message_id != position.unwrap_or(NO_POSITION);
             let has_updates = has_moved || !messages.replication_tasks.is_empty();
-            if has_updates || !reader.waits {
+            if has_updates || reader == Reader::Temporal {
                 return Ok(GetNamespaceReplicationMessagesResponse { messages: Some(messages) });
             }
             tokio::select! {

@@ -36,6 +36,8 @@ impl Interceptor for Guard {
                     tracing::info!(%cluster, reason, "rejected a call from a cluster that is not connected");
                 }
             })?;
+            // The caller may have been upgraded since it last described itself.
+            view.check_format(&caller.name).inspect_err(|_| self.0.refresh_peer(&caller.name))?;
             // Only streams are rejected for wrong shard counts, where they are served. Namespace replication must go on.
             if caller.check_shard_counts(&view).is_err() {
                 self.0.refresh_peer(&caller.name);
@@ -91,7 +93,7 @@ impl Introduction {
     ///
     /// `Unavailable`: one of the two has yet to learn the other's new count.
     pub fn check_shard_counts(&self, view: &View) -> Result<(), Status> {
-        let (topology, Some(claimed)) = (&view.federation.topology, self.shard_counts) else { return Ok(()) };
+        let (topology, claimed) = (&view.federation.topology, self.shard_counts);
         for (name, id, claimed) in [(&self.name, self.id, claimed.caller), (view.current(), self.to, claimed.receiver)]
         {
             if let Some(known) = topology.shards_of(id).filter(|known| *known != claimed) {

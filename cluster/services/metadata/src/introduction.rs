@@ -32,8 +32,8 @@ pub struct Introduction {
     pub increment: i64,
     /// The intended receiver.
     pub to: ClusterId,
-    /// The shard counts by which the caller pairs the shards of the two. Earlier releases send none.
-    pub shard_counts: Option<ShardCounts>,
+    /// The shard counts by which the caller pairs the shards of the two.
+    pub shard_counts: ShardCounts,
 }
 
 /// The shard counts of a caller and of the cluster that it calls.
@@ -53,10 +53,8 @@ impl Interceptor for Introduction {
             let value = value.map_err(|_| Status::internal(format!("{header}: {text:?} cannot be sent")))?;
             request.metadata_mut().insert(header, value);
         }
-        if let Some(ShardCounts { caller, receiver }) = self.shard_counts {
-            request.metadata_mut().insert(SHARDS, caller.into());
-            request.metadata_mut().insert(TO_SHARDS, receiver.into());
-        }
+        request.metadata_mut().insert(SHARDS, self.shard_counts.caller.into());
+        request.metadata_mut().insert(TO_SHARDS, self.shard_counts.receiver.into());
         Ok(request)
     }
 }
@@ -86,17 +84,13 @@ impl Introduction {
         let count = |header: &str| {
             u32::try_from(number(header)?).map_err(|_| Status::invalid_argument(format!("{header} is out of range")))
         };
-        let shard_counts = match metadata.contains_key(SHARDS) {
-            true => Some(ShardCounts { caller: count(SHARDS)?, receiver: count(TO_SHARDS)? }),
-            false => None,
-        };
         Ok(Some(Self {
-            shard_counts,
             name: text(NAME)?.into(),
             id: id(ID)?,
             cluster_id: text(CLUSTER_ID)?.into(),
             increment: number(INCREMENT)?,
             to: id(TO)?,
+            shard_counts: ShardCounts { caller: count(SHARDS)?, receiver: count(TO_SHARDS)? },
         }))
     }
 
@@ -140,7 +134,7 @@ mod tests {
             cluster_id: "00000000-0000-4000-8000-000000000002".into(),
             increment: 10,
             to: ClusterId(1),
-            shard_counts: Some(ShardCounts { caller: 4, receiver: 64 }),
+            shard_counts: ShardCounts { caller: 4, receiver: 64 },
         }
     }
 
@@ -153,7 +147,7 @@ mod tests {
 
     #[test]
     fn a_partial_introduction_is_rejected_naming_the_missing_header() {
-        for header in HEADERS {
+        for header in HEADERS.into_iter().chain([SHARDS, TO_SHARDS]) {
             let mut request = introduction().call(Request::new(())).unwrap();
             request.metadata_mut().remove(header);
             let refusal = Introduction::from_metadata(request.metadata()).unwrap_err();

@@ -67,6 +67,7 @@ pub use crate::{
     namespaces::{Namespaces, Ruling},
     nexus_endpoints::NexusEndpoints,
     peer::{Peer, PeerChannel, Sign, Signature, TemporalPeer, is_address},
+    peer_tags::temporal_server,
     ports::Ports,
     pull::SkippedMessage,
     restore::Arbiter,

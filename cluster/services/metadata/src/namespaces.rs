@@ -8,6 +8,7 @@ use std::{
 };
 
 use bytes::Bytes;
+use environment::Backoff;
 use prost::Message;
 use proto::temporal::server::api::replication::v1::NamespaceTaskAttributes;
 use replicator_types::{
@@ -570,11 +571,10 @@ impl Shared {
 
     /// Reloads, retrying with backoff while the store is unavailable: until then the true state is unknown.
     async fn reload_with_retry(&self, writer: &mut Writer) {
-        let mut backoff = INITIAL_RELOAD_BACKOFF;
+        let mut backoff = Backoff::new(INITIAL_RELOAD_BACKOFF, MAX_RELOAD_BACKOFF);
         while let Err(cause) = self.reload(writer).await {
             tracing::warn!(%cause, "cannot reload the namespaces yet");
-            tokio::time::sleep(backoff).await;
-            backoff = (2 * backoff).min(MAX_RELOAD_BACKOFF);
+            tokio::time::sleep(backoff.next_delay()).await;
         }
     }
 }
@@ -633,8 +633,7 @@ fn log_overridden(namespace: &str, Overridden { field, cluster, cause }: &Overri
         Cause::LaterChange(by) => format!("cluster {by} changed it later, without knowing of this change"),
         Cause::TooManySearchAttributes => "the clusters together registered too many attributes of its type".into(),
         Cause::WholeRecord => {
-            "all settings were replaced by those of Temporal or an earlier release, which may not have had this change"
-                .into()
+            "all settings were replaced by those of a Temporal cluster, which may not have had this change".into()
         }
     };
     tracing::warn!(namespace, %field, changed_in, cause, "a change of a namespace setting was overridden");

@@ -6,6 +6,7 @@ use std::{
     time::Duration,
 };
 
+use environment::Backoff;
 use proto::temporal::server::api::{
     adminservice::v1::GetNamespaceReplicationMessagesRequest,
     enums::v1::ReplicationTaskType,
@@ -18,7 +19,7 @@ use tonic::{Code, Request, Status, metadata::MetadataValue};
 
 use crate::{
     clusters::Clusters,
-    feed::{KNOWS_REMOVALS, NO_POSITION, WAIT_HEADER},
+    feed::{NO_POSITION, WAIT_HEADER, WAIT_REQUEST},
     namespaces::Namespaces,
     peer::Peer,
     ports::Ports,
@@ -127,32 +128,33 @@ impl Puller {
 
     async fn read(&self) {
         let mut position = NO_POSITION;
-        let mut backoff = Duration::ZERO;
+        let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF);
         let mut failures = 0;
+        let mut is_connected = false;
         let recovery = &self.shared.recovery;
         // Request a snapshot first: a peer may hold any other request until it has an update. A restored store may lack
-        // any record, and earlier releases did not receive deleted namespaces.
+        // any record.
         let mut snapshot_from = Some(SNAPSHOT_POSITION);
         loop {
             let asked = Instant::now();
-            let response = match snapshot_from {
-                Some(after) => self.fetch(after, NO_POSITION).await,
-                None => self.fetch(position, position).await,
+            let response = async {
+                if !is_connected {
+                    self.shared.clusters.greet(&self.peer).await?;
+                }
+                match snapshot_from {
+                    Some(after) => self.fetch(after, NO_POSITION).await,
+                    None => self.fetch(position, position).await,
+                }
             };
+            let response = response.await;
+            is_connected = response.is_ok();
             match response {
                 Ok((messages, is_long_poll)) => {
                     if WARN_AFTER_FAILURES <= failures {
                         tracing::info!(peer = %self.peer.name, "receiving namespaces from the peer again");
                     }
-                    // A Temporal cluster may have been upgraded meanwhile, or connected by an earlier release.
-                    if !is_long_poll && (0 < failures || snapshot_from == Some(SNAPSHOT_POSITION)) {
-                        self.shared.clusters.refresh_peer(&self.peer.name);
-                    }
-                    // A Meridian cluster gains features when its upgrade is finalized, which restarts nothing.
-                    if is_long_poll && self.shared.clusters.lacks_features(&self.peer.name) {
-                        self.shared.clusters.refresh_peer(&self.peer.name);
-                    }
-                    (backoff, failures) = (Duration::ZERO, 0);
+                    failures = 0;
+                    backoff.reset();
                     if snapshot_from == Some(SNAPSHOT_POSITION) && !is_long_poll {
                         // A Temporal cluster has nothing at that position. Reading from position 0 gets what it has
                         // retained.
@@ -177,8 +179,7 @@ impl Puller {
                     if failures == WARN_AFTER_FAILURES {
                         tracing::warn!(peer = %self.peer.name, %cause, "cannot receive namespaces from the peer");
                     }
-                    backoff = (2 * backoff).clamp(INITIAL_BACKOFF, MAX_BACKOFF);
-                    tokio::time::sleep(backoff).await;
+                    tokio::time::sleep(backoff.next_delay()).await;
                 }
             }
         }
@@ -192,7 +193,7 @@ impl Puller {
             last_processed_message_id: processed,
             cluster_name: self.shared.clusters.own().name.to_string(),
         });
-        request.metadata_mut().insert(WAIT_HEADER, MetadataValue::from_static(KNOWS_REMOVALS));
+        request.metadata_mut().insert(WAIT_HEADER, MetadataValue::from_static(WAIT_REQUEST));
         request.set_timeout(FETCH_TIMEOUT);
         let mut admin = self.peer.admin();
         let response = tokio::time::timeout(FETCH_TIMEOUT, admin.get_namespace_replication_messages(request)).await;

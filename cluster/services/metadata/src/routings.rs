@@ -57,7 +57,7 @@ struct Shared {
 #[derive(Default)]
 struct Known {
     all: Arc<routing::Routings>,
-    /// The version and the digest of each document. A peer of an earlier release has the same digest for the same values.
+    /// The version and the digest of each document. A peer has the same digest for the same values.
     documents: BTreeMap<NamespaceId, (Option<i64>, u64)>,
     /// The newest routing of each namespace that a peer is known to have received.
     delivered: BTreeMap<(NamespaceId, ClusterName), Arc<Routing>>,

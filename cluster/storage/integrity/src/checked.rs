@@ -4,10 +4,7 @@
 
 use std::{
     collections::{BTreeSet, VecDeque},
-    sync::{
-        Arc, Mutex,
-        atomic::{AtomicBool, Ordering::Relaxed},
-    },
+    sync::{Arc, Mutex},
 };
 
 use replicator::{
@@ -26,7 +23,6 @@ use crate::suspects::Suspects;
 /// The store of a cluster, with checks.
 pub struct CheckedStore {
     pub(crate) store: Arc<dyn Store>,
-    seals_batches: AtomicBool,
     /// What its readers have found damaged.
     pub suspects: Suspects,
     /// For the trees that were read last: the checksums of the unsealed batches that their branches' checksums have proved.
@@ -34,15 +30,10 @@ pub struct CheckedStore {
 }
 
 impl CheckedStore {
-    /// Wraps a store. Batches are written without seals until [`Self::seal_batches`].
+    /// Wraps a store.
     #[must_use]
     pub fn new(store: Arc<dyn Store>) -> Self {
-        Self { store, seals_batches: false.into(), suspects: Suspects::default(), proved: Mutex::default() }
-    }
-
-    /// Declares that the store's format allows seals on batches.
-    pub fn seal_batches(&self) {
-        self.seals_batches.store(true, Relaxed);
+        Self { store, suspects: Suspects::default(), proved: Mutex::default() }
     }
 
     /// Reads a run's rows, which are not checked.
@@ -85,10 +76,8 @@ impl Store for CheckedStore {
     store::forward!(store without history);
 
     fn commit(&self, mut transaction: Transaction) -> StoreFuture<'_, Result<CommitOutcome, Unavailable>> {
-        if self.seals_batches.load(Relaxed) {
-            for write in &mut transaction.history {
-                write.events = seal::seal(&write.events, place_of(write.tree, write.node));
-            }
+        for write in &mut transaction.history {
+            write.events = seal::seal(&write.events, place_of(write.tree, write.node));
         }
         self.store.commit(transaction)
     }

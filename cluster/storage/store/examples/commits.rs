@@ -29,7 +29,7 @@ use replicator_types::{
         CommitOutcome, CurrentWrite, HistoryWrite, ItemKey, ItemKind, Load, Loaded, RunChange, RunWrite, Transaction,
         TransactionId, VisibilityRecord, VisibilityWrite,
     },
-    task::{Category, HistoryTask, TaskKey, TaskKind, TimerTask, TransferTask},
+    task::{Category, HistoryTask, OutdatedDispatch, TaskKey, TaskKind, TimerTask, TransferTask},
     time::Timestamp,
     version::FailoverVersion,
 };
@@ -151,8 +151,14 @@ async fn workflow(store: &dyn Store, number: usize, ranges: &[RangeId]) {
         version: FailoverVersion(1),
         kind,
     };
-    let wft = |scheduled| TaskKind::Transfer(TransferTask::Workflow { scheduled: EventId(scheduled), attempt: 1 });
-    let activity = TaskKind::Transfer(TransferTask::Activity { scheduled: EventId(5), attempt: 1 });
+    let wft = |scheduled| {
+        TaskKind::Transfer(TransferTask::Outdated(OutdatedDispatch::Workflow {
+            scheduled: EventId(scheduled),
+            attempt: 1,
+        }))
+    };
+    let activity =
+        TaskKind::Transfer(TransferTask::Outdated(OutdatedDispatch::Activity { scheduled: EventId(5), attempt: 1 }));
     let timeout =
         |scheduled| TaskKind::Timer(TimerTask::WorkflowTaskStartToClose { scheduled: EventId(scheduled), attempt: 1 });
     let done = |id: i64| (Category::Transfer, TaskKey { fire_time: Timestamp::ZERO, id: TaskId(id) });

@@ -100,7 +100,7 @@ async fn a_renumbered_device_keeps_the_store_incarnation() {
     };
     for forget in ["", "DELETE FROM counter WHERE counter = 7;"] {
         let mut connection = SqliteConnectOptions::new().filename(&path).connect().await.expect("opens");
-        let note = format!("{forget} UPDATE counter SET value = {} WHERE counter = 6", noted(file.dev() ^ 1));
+        let note = format!("{forget} REPLACE INTO counter (counter, value) VALUES (6, {})", noted(file.dev() ^ 1));
         connection.execute(AssertSqlSafe(note)).await.expect("written");
         connection.close().await.expect("closes");
         let store = scratch.open().await;

@@ -67,15 +67,13 @@ impl Apply {
         let retrying = super::policy::retrying(&self.address, None).await?;
         let mut applied = Applied { dry_run: self.dry_run, policies: Vec::new() };
         for policy in policies {
-            let desired = to_proto(&policy);
-            let mode = desired.mode();
+            let mode = to_proto(&policy).mode();
             let before = known.iter().find(|managed| managed.name == policy.namespace);
             let is_same = is_applied(&policy, before.and_then(|managed| managed.policy.as_ref()));
             if !is_same && !self.dry_run {
                 let request = SetPolicyRequest { reason: self.reason.clone(), ..request(&policy) };
                 let doing = format!("set the policy of namespace {}", policy.namespace);
                 let set = client.set_policy(request).await.map_err(|status| self.address.failed(&doing, &status))?;
-                super::policy::check_supported(&desired, set.get_ref().policy.as_ref())?;
                 if !set.get_ref().notice.is_empty() {
                     write_note(&format!("meridian: namespace {}: {}", policy.namespace, set.get_ref().notice));
                 }

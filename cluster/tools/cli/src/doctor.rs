@@ -75,9 +75,6 @@ impl Doctor {
             response.into_inner();
         let backups = Vec::from_iter(backups.into_iter().map(LastBackup::from));
         if let Some(max_age) = self.max_backup_age {
-            if backups.is_empty() {
-                return Err(Failed("--max-backup-age: this cluster runs a release that records no backups".into()));
-            }
             findings.extend(backups.iter().filter_map(|backup| backup.check(max_age)));
         }
         if let Some(only) = &self.namespace {
@@ -108,6 +105,19 @@ impl Findings {
             namespaces: it.namespaces,
         };
         Self(findings.into_iter().map(finding).collect())
+    }
+
+    /// Adds a warning that a part of the status could not be read. `subject` is a plural that begins a sentence.
+    pub(crate) fn add_unknown(&mut self, subject: &str, cause: &str) {
+        self.0.push(Finding {
+            severity: "warning",
+            check: "status".into(),
+            text: format!("{subject} are unknown: {cause}.").into(),
+            advice: "Try again, or ask another cluster.".into(),
+            command: None,
+            cluster: None,
+            namespaces: Vec::new(),
+        });
     }
 
     pub(crate) fn exit_code(&self) -> ExitCode {

@@ -138,7 +138,6 @@ pub enum Workflow {
 
 impl Remote {
     /// Run the command. The future is boxed because an unboxed one would be compiled by the crate that polls it.
-    #[must_use]
     pub fn run(&self, output: Output) -> LocalBoxFuture<'_, Result<ExitCode, Failed>> {
         Box::pin(async move {
             match self {

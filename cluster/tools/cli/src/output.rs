@@ -128,7 +128,7 @@ pub(crate) mod tests {
 
     #[test]
     fn a_name_is_one_word_for_the_shell() {
-        assert_eq!(["eu-1", "a b", "it's; rm"].map(shell_word), ["eu-1", "'a b'", r"'it'\''s; rm'"]);
+        assert_eq!(["eu-1", "a b", "it's; rm"].map(shell_word), ["eu-1", "'a b'", r#""it's; rm""#]);
     }
 
     /// Clears the screen, starts a new line and reverses the remaining text.

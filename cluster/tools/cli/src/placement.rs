@@ -82,9 +82,7 @@ pub(crate) async fn fetch(channel: &Connection, namespace: &str) -> Result<(Plac
     let request = GetPlacementRequest { namespace: namespace.into() };
     let response = match ShareServiceClient::new(channel.clone()).get_placement(request).await {
         Err(status) if status.code() == Code::Unimplemented => {
-            return Err(Status::failed_precondition(
-                "the server is Temporal or an earlier release, and cannot split namespaces",
-            ));
+            return Err(Status::failed_precondition("the server is Temporal, and cannot split namespaces"));
         }
         response => response?.into_inner(),
     };

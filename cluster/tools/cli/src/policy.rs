@@ -174,37 +174,35 @@ impl SetPolicy {
     }
 
     /// The fields that the server keeps on request, and whether their options were omitted.
-    fn omitted(&self) -> [(&'static str, bool); 5] {
+    fn omitted(&self) -> [(&'static str, bool); 6] {
         [
             ("order", self.order.is_empty()),
             ("is_fast", self.detection.is_none()),
             ("minimum_stay", self.minimum_stay.is_none()),
             ("returns", !self.returns && !self.no_returns),
             ("durability", self.durability.is_none()),
+            ("allows_data_loss", !self.allow_data_loss && !self.no_allow_data_loss),
         ]
     }
 
     fn is_change(&self) -> bool {
         self.mode.is_some()
             || self.omitted().iter().any(|(_, is_omitted)| !is_omitted)
-            || self.allow_data_loss
-            || self.no_allow_data_loss
             || self.replica_timeout.or(self.max_lag).is_some()
     }
 
     /// Set the policy. Returns the resulting policies.
     async fn set(&self, namespace: &str) -> Result<Vec<Governed>, Failed> {
-        // A server of release 0.3 cannot keep the mode, and knows no later option. The administrator of one namespace may
-        // set its policy without being allowed to read the quorum.
-        let known = if self.mode.is_some() { self.all().await.unwrap_or_default() } else { self.all().await? };
-        let before = known.into_iter().find(|it| it.name == namespace).and_then(|it| it.policy);
-        if self.mode.is_none() && before.is_none() {
-            return Err(Failed(format!("namespace {namespace} has no policy yet: --mode is required")));
-        }
-        let policy = self.policy(&before.unwrap_or_default());
+        // The administrator of one namespace may set its policy without being allowed to read the quorum.
+        let mode = match self.mode {
+            None => self.current_mode(namespace).await?,
+            Some(FailoverMode::Manual) => Mode::Unspecified,
+            Some(FailoverMode::Recommend) => Mode::Recommend,
+            Some(FailoverMode::Automatic) => Mode::Automatic,
+        };
         let request = SetPolicyRequest {
             namespace: namespace.to_owned(),
-            policy: Some(policy.clone()),
+            policy: Some(self.policy(mode)),
             reason: self.reason.clone(),
             keep: self
                 .omitted()
@@ -215,26 +213,25 @@ impl SetPolicy {
         };
         let response = QuorumServiceClient::new(self.address.connect().await?).set_policy(request).await;
         let response = response.map_err(|status| self.address.failed("set the policy", &status))?.into_inner();
-        check_supported(&policy, response.policy.as_ref())?;
         if !response.notice.is_empty() {
             write_note(&format!("meridian: namespace {namespace}: {}", response.notice));
         }
         match response.governed {
             Some(governed) => Ok(vec![governed]),
-            None if policy.mode() == Mode::Unspecified => Ok(self.all().await.unwrap_or_default()),
+            None if mode == Mode::Unspecified => Ok(self.all().await.unwrap_or_default()),
             None => self.all().await,
         }
     }
 
-    fn policy(&self, before: &Policy) -> Policy {
-        let mode = match self.mode {
-            None => before.mode(),
-            Some(FailoverMode::Manual) => Mode::Unspecified,
-            Some(FailoverMode::Recommend) => Mode::Recommend,
-            Some(FailoverMode::Automatic) => Mode::Automatic,
-        };
+    async fn current_mode(&self, namespace: &str) -> Result<Mode, Failed> {
+        let policy = self.all().await?.into_iter().find(|it| it.name == namespace).and_then(|it| it.policy);
+        let missing = || Failed(format!("namespace {namespace} has no policy yet: --mode is required"));
+        policy.map(|policy| policy.mode()).ok_or_else(missing)
+    }
+
+    fn policy(&self, mode: Mode) -> Policy {
         Policy {
-            allows_data_loss: self.allow_data_loss || before.allows_data_loss && !self.no_allow_data_loss,
+            allows_data_loss: self.allow_data_loss,
             replica_timeout: self.replica_timeout.map(proto_duration),
             max_lag: self.max_lag.map(proto_duration),
             mode: mode.into(),
@@ -277,17 +274,6 @@ pub(crate) async fn retrying(address: &Address, only: Option<&str>) -> Result<BT
     let retrying =
         described.filter(|(info, _)| info.data.get(Namespace::RETRY_ACTIVITIES_KEY).is_some_and(|it| it == "true"));
     Ok(retrying.map(|(info, replication)| (info.name, replication.active_cluster_name)).collect())
-}
-
-/// Fails if a server of an earlier release has set a policy without the options that it does not know.
-pub(crate) fn check_supported(sent: &Policy, set: Option<&Policy>) -> Result<(), Failed> {
-    let has_new_option = |it: &Policy| {
-        it.allows_data_loss || [it.max_lag, it.replica_timeout].iter().any(|time| !duration(time.as_ref()).is_zero())
-    };
-    match has_new_option(sent) && !set.is_some_and(has_new_option) {
-        true => Err(Failed("the policy is set, but without the options of release 0.4: upgrade the server".into())),
-        false => Ok(()),
-    }
 }
 
 /// The policies that are not `manual`, or once were not.

@@ -48,10 +48,10 @@ struct Filter {
     #[arg(short, long)]
     namespace: Option<String>,
     /// Only tasks of this workflow.
-    #[arg(short, long, visible_alias = "workflow", value_name = "ID")]
+    #[arg(short, long, value_name = "ID")]
     workflow_id: Option<String>,
     /// Only tasks of this run.
-    #[arg(short, long, visible_alias = "run", value_name = "ID")]
+    #[arg(short, long, value_name = "ID")]
     run_id: Option<String>,
     /// Only tasks received from this cluster.
     #[arg(short, long)]
@@ -286,9 +286,10 @@ mod tests {
         let names: Vec<_> = act.names().unwrap().iter().map(show).collect();
         assert_eq!(names, ["2-7", "1-5"], "each once");
         // PowerShell saves redirected output as UTF-16.
-        let wide = fs::read_to_string(&file).unwrap().encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<_>>();
+        let text = format!("\u{feff}{}", fs::read_to_string(&file).unwrap());
+        let wide = Vec::from_iter(text.encode_utf16().flat_map(u16::to_le_bytes));
         fs::write(&file, wide).unwrap();
-        assert!(act.names().unwrap_err().to_string().ends_with("it is UTF-16 text; save it as UTF-8"));
+        assert_eq!(Vec::from_iter(act.names().unwrap().iter().map(show)), names);
         fs::write(&file, "{}").unwrap();
         assert!(act.names().unwrap_err().to_string().starts_with("cannot read "));
     }

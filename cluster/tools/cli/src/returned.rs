@@ -34,10 +34,10 @@ use crate::terminal::wall_clock;
 
 /// Find open runs that may be stale copies of closed runs, and optionally terminate them.
 ///
-/// Earlier releases kept no record of removed runs, so a cluster that had been disconnected could bring back a stale
-/// open copy. Such a run has been idle for longer than the retention period, although work was due. A healthy run looks
-/// the same after a long outage without a failover, after a long time without workers, or when an activity takes that
-/// long, so review each run before you close it.
+/// A cluster that is restored from an old backup can bring back an open copy of a run that has been removed since. Such
+/// a run has been idle for longer than the retention period, although work was due. A healthy run looks the same after
+/// a long outage without a failover, after a long time without workers, or when an activity takes that long, so review
+/// each run before you close it.
 #[derive(Debug, clap::Args)]
 pub struct Returned {
     /// Namespace to search.

@@ -8,6 +8,7 @@ use std::{
     time::Duration,
 };
 
+use channel::Transport;
 use os::Failed;
 use proto::{
     meridian::{
@@ -231,7 +232,7 @@ struct Namespace {
     canary: Option<Text>,
     clusters: Vec<Text>,
     failover_version: i64,
-    /// The mode of the failover policy.
+    /// The mode of the failover policy, or `unknown`.
     policy: &'static str,
     /// Whether a write would succeed: `served`, `not-served` or `unknown`. And if not, why.
     availability: &'static str,
@@ -284,7 +285,10 @@ impl Status {
     }
 
     async fn fetch(&self) -> Result<ClusterStatus, Failed> {
-        let channel = self.address.connect().await?;
+        self.fetch_from(Transport::new(self.address.connect().await?)).await
+    }
+
+    async fn fetch_from(&self, channel: Transport) -> Result<ClusterStatus, Failed> {
         let mut workflows = WorkflowServiceClient::new(channel.clone());
         let failed = |status| self.address.failed("show the status", &status);
         let info = workflows.get_cluster_info(GetClusterInfoRequest {}).await.map_err(failed)?.into_inner();
@@ -322,17 +326,23 @@ impl Status {
             }
         }
         known.mark_unknown_lag();
-        // A different server, or an earlier release, has neither of these services.
-        let upgrade = LifecycleServiceClient::new(channel.clone()).get_upgrade(GetUpgradeRequest {}).await;
-        known.upgrade = upgrade.ok().map(|response| UpgradeStatus::of(response.into_inner()));
-        let request = DiagnoseRequest { is_brief: true, max_drill_age: None };
-        match DoctorServiceClient::new(channel.clone()).diagnose(request).await {
-            Ok(response) => known.add_diagnosis(response.into_inner()),
-            Err(status) if self.exit_code => return Err(failed(status)),
-            Err(_) => {}
+        // An exit code needs findings, so with that option the next call fails for such a server.
+        if peers.is_none() && !self.exit_code {
+            known.headline = Some("The server is not Meridian, so findings and failover policies are unknown.".into());
+            return Ok(known);
         }
-        if let Ok(response) = QuorumServiceClient::new(channel).get_quorum(GetQuorumRequest {}).await {
-            known.add_policies(response.into_inner());
+        let request = DiagnoseRequest { is_brief: true, max_drill_age: None };
+        known.add_diagnosis(
+            DoctorServiceClient::new(channel.clone()).diagnose(request).await.map_err(failed)?.into_inner(),
+        );
+        // These calls fail while the database or a process is down, which is when the diagnosis is needed most.
+        match LifecycleServiceClient::new(channel.clone()).get_upgrade(GetUpgradeRequest {}).await {
+            Ok(response) => known.upgrade = Some(UpgradeStatus::of(response.into_inner())),
+            Err(status) => known.findings.add_unknown("The releases of the processes", status.message()),
+        }
+        match QuorumServiceClient::new(channel).get_quorum(GetQuorumRequest {}).await {
+            Ok(response) => known.add_policies(response.into_inner()),
+            Err(status) => known.findings.add_unknown("The quorum and the failover policies", status.message()),
         }
         Ok(known)
     }
@@ -423,6 +433,7 @@ impl ClusterStatus {
     }
 
     fn add_policies(&mut self, response: GetQuorumResponse) {
+        self.namespaces.iter_mut().for_each(|namespace| namespace.policy = "manual");
         for governed in response.decisions.iter().flat_map(|decisions| &decisions.namespaces) {
             let policy = governed.policy.as_ref().map_or(Mode::Unspecified, Policy::mode);
             for namespace in self.namespaces.iter_mut().filter(|known| known.name.as_str() == governed.name) {
@@ -491,7 +502,7 @@ impl ClusterStatus {
                 clusters: replication.clusters.into_iter().map(|cluster| cluster.cluster_name.into()).collect(),
                 failover_version: namespace.failover_version,
                 canary: None,
-                policy: "manual",
+                policy: UNKNOWN,
                 availability: UNKNOWN,
                 verified_at: None,
                 reason: None,
@@ -642,10 +653,14 @@ const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 
 #[cfg(test)]
 mod tests {
+    use http_body_util::Full;
+    use prost::Message;
     use proto::temporal::api::{
         namespace::v1::NamespaceInfo,
         replication::v1::{ClusterReplicationConfig, NamespaceReplicationConfig},
+        workflowservice::v1::ListNamespacesResponse,
     };
+    use tonic::body::Body;
 
     use super::*;
     use crate::output::tests::HOSTILE;
@@ -702,6 +717,54 @@ mod tests {
             ..Default::default()
         };
         vec![status]
+    }
+
+    /// The status of a server that has one namespace, and answers the calls whose path contains `failing` with `code`.
+    async fn fetched(failing: &'static str, code: Code) -> Result<ClusterStatus, Failed> {
+        let serve = move |request: http::Request<Body>| {
+            let answer = match request.uri().path() {
+                path if path.contains(failing) => tonic::Status::new(code, "no answer").into_http(),
+                path if path.ends_with("/ListNamespaces") => {
+                    let namespaces = vec![namespace("orders", &["a", "b"], 1)];
+                    response(&ListNamespacesResponse { namespaces, ..Default::default() })
+                }
+                _ => response(&()),
+            };
+            std::future::ready(Ok::<_, tonic::Status>(answer))
+        };
+        let command = Status { watch: false, exit_code: false, address: "a:7233".into() };
+        command.fetch_from(Transport::new(tower::service_fn(serve))).await
+    }
+
+    fn response(message: &impl Message) -> http::Response<Body> {
+        let length = u32::try_from(message.encoded_len()).unwrap().to_be_bytes();
+        let frame = [&[0][..], &length, &message.encode_to_vec()].concat();
+        tonic::Status::ok("").into_http::<()>().map(|()| Body::new(Full::<prost::bytes::Bytes>::from(frame)))
+    }
+
+    #[tokio::test]
+    async fn there_is_no_status_without_a_diagnosis() {
+        let failed = fetched("/Diagnose", Code::Unavailable).await.unwrap_err();
+        assert_eq!(failed.0, "cannot show the status: a:7233 is unavailable (no answer); try again");
+    }
+
+    #[tokio::test]
+    async fn what_cannot_be_read_is_a_warning() {
+        for (method, subject, policy) in [
+            ("/GetQuorum", "The quorum and the failover policies", "unknown"),
+            ("/GetUpgrade", "The releases of the processes", "manual"),
+        ] {
+            let status = fetched(method, Code::Unavailable).await.unwrap();
+            let text = status.render(Output::Text);
+            assert!(text.starts_with(&format!("WARNING (status): {subject} are unknown: no answer.\n")), "{text}");
+            assert_eq!(status.namespaces[0].policy, policy);
+        }
+    }
+
+    #[tokio::test]
+    async fn a_temporal_server_has_a_status_without_findings() {
+        let text = fetched("/meridian.", Code::Unimplemented).await.unwrap().render(Output::Text);
+        assert!(text.starts_with("The server is not Meridian, so findings") && text.contains("orders"), "{text}");
     }
 
     #[test]

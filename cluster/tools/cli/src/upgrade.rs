@@ -38,7 +38,6 @@ pub(crate) struct UpgradeStatus {
     /// The oldest release that is known to support it.
     finalized_by: Text,
     processes: Vec<Process>,
-    backfills: Vec<Backfill>,
 }
 
 #[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize)]
@@ -59,13 +58,6 @@ struct Process {
     release: Text,
     /// The newest format that its release supports.
     format: u32,
-}
-
-#[derive(Debug, Serialize)]
-struct Backfill {
-    name: Text,
-    /// The number of items processed so far.
-    items: i64,
 }
 
 impl Upgrade {
@@ -104,11 +96,6 @@ impl UpgradeStatus {
             format: status.format,
             finalized_by: status.finalized_by.into(),
             processes: status.processes.into_iter().map(process).collect(),
-            backfills: status
-                .backfills
-                .into_iter()
-                .map(|it| Backfill { name: it.name.into(), items: it.items })
-                .collect(),
         }
     }
 
@@ -122,13 +109,10 @@ impl UpgradeStatus {
         });
         writeln!(f, "Release: {}. Data format: {}.", Vec::from_iter(releases).join(", "), self.format)?;
         match self.state {
-            State::Finalized => {}
-            State::InProgress => writeln!(f, "Upgrade in progress: upgrade the other processes, or roll back.")?,
-            State::ReadyToFinalize => writeln!(f, "Upgrade pending: run `meridian upgrade finalize`, or roll back.")?,
+            State::Finalized => Ok(()),
+            State::InProgress => writeln!(f, "Upgrade in progress: upgrade the other processes, or roll back."),
+            State::ReadyToFinalize => writeln!(f, "Upgrade pending: run `meridian upgrade finalize`, or roll back."),
         }
-        self.backfills
-            .iter()
-            .try_for_each(|Backfill { name, items }| writeln!(f, "Backfill {name}: {items} items done."))
     }
 }
 
@@ -154,25 +138,22 @@ mod tests {
 
     #[test]
     fn the_summary_says_what_is_pending() {
-        let summary = |format, formats: &[u32], backfills: Vec<wire::BackfillProgress>| {
+        let summary = |format, formats: &[u32]| {
             let process = |format: &u32| wire::ProcessRelease {
-                release: format!("0.{format}.0"),
+                release: format!("0.{}.0", format + 2),
                 format: *format,
                 ..Default::default()
             };
             let processes = formats.iter().map(process).collect();
-            let text = UpgradeStatus::of(wire::UpgradeStatus { format, processes, backfills, ..Default::default() })
-                .to_string();
+            let text = UpgradeStatus::of(wire::UpgradeStatus { format, processes, ..Default::default() }).to_string();
             text[text.find("Release:").unwrap()..].to_owned()
         };
-        assert_eq!(summary(3, &[3], Vec::new()), "Release: 0.3.0. Data format: 3.\n");
+        assert_eq!(summary(3, &[3]), "Release: 0.5.0. Data format: 3.\n");
         assert_eq!(
-            summary(3, &[3, 4, 4], Vec::new()),
-            "Release: 0.3.0 on 1 of 3 processes, 0.4.0 on 2 of 3 processes. Data format: 3.\n\
+            summary(3, &[3, 4, 4]),
+            "Release: 0.5.0 on 1 of 3 processes, 0.6.0 on 2 of 3 processes. Data format: 3.\n\
              Upgrade in progress: upgrade the other processes, or roll back.\n"
         );
-        assert!(summary(3, &[4, 4], Vec::new()).ends_with("run `meridian upgrade finalize`, or roll back.\n"));
-        let backfill = wire::BackfillProgress { name: "runs".into(), items: 7 };
-        assert!(summary(4, &[4], vec![backfill]).ends_with("format: 4.\nBackfill runs: 7 items done.\n"));
+        assert!(summary(3, &[4, 4]).ends_with("run `meridian upgrade finalize`, or roll back.\n"));
     }
 }

@@ -122,7 +122,6 @@ impl Console {
     }
 
     /// Handle a request. The future is boxed because an unboxed one would be compiled by the crate that polls it.
-    #[must_use]
     pub fn serve(&self, request: Request<Body>) -> BoxFuture<'_, HttpResponse> {
         Box::pin(self.route(request))
     }

@@ -18,9 +18,7 @@ impl PageRequest {
     pub(crate) fn new(path: &str, fields: &[u8]) -> Self {
         let decoded = |text: &str| percent_decode_str(text).decode_utf8_lossy().into_owned();
         let path = path.trim_start_matches(BASE_PATH).split('/').filter(|part| !part.is_empty()).map(decoded);
-        let text = String::from_utf8_lossy(fields).replace('+', " ");
-        let pairs = text.split('&').filter_map(|pair| pair.split_once('='));
-        Self { path: path.collect(), fields: pairs.map(|(name, value)| (decoded(name), decoded(value))).collect() }
+        Self { path: path.collect(), fields: form_urlencoded::parse(fields).into_owned().collect() }
     }
 
     /// The value of a field; empty if it is missing.

@@ -11,7 +11,7 @@ use proto::{
     temporal::api::workflowservice::v1::{ListBatchOperationsRequest, workflow_service_client::WorkflowServiceClient},
 };
 use replicator_types::time::Timestamp;
-use reports::{rewind::Report, text::plural, time};
+use reports::{moment::Moment, rewind::Report, text::plural};
 use tokio::time::timeout;
 use tonic::Status;
 
@@ -120,11 +120,11 @@ pub(super) async fn stop(channel: UserChannel, name: &str, form: &PageRequest) -
 }
 
 fn read(form: &PageRequest, now: Timestamp) -> Result<Rewind, Status> {
-    let (text, now) = (form.field("to").trim(), Timestamp::from_millis(now.seconds() * 1_000));
-    let ago = time::parse(text.strip_suffix(" ago").unwrap_or(text)).ok().map(|ago| now - ago);
-    let to: Timestamp = time::parse_timestamp(text).ok().or(ago).ok_or_else(|| {
-        Status::invalid_argument("to: a time such as 2027-01-05T14:05:00Z, or a duration ago such as 90m, is required")
-    })?;
+    let moment: Moment =
+        form.field("to").trim().parse().map_err(|why| Status::invalid_argument(format!("to: {why}")))?;
+    // A duration counts from the last full second, so that the plan shows a round time.
+    let now = if matches!(moment, Moment::Ago(_)) { Timestamp::from_millis(now.seconds() * 1_000) } else { now };
+    let to = moment.resolve(now).map_err(|why| Status::invalid_argument(format!("to {why}")))?;
     let late_starts = match form.field("late_starts") {
         "" | "keep" => LateStarts::Keep,
         "restart" => LateStarts::Restart,
@@ -144,3 +144,21 @@ fn read(form: &PageRequest, now: Timestamp) -> Result<Rewind, Status> {
 const JOB_PREFIX: &str = "rewind-";
 const IDENTITY: &str = "the console";
 const MAX_PLAN_TIME: Duration = Duration::from_secs(30);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_time_is_read_as_on_the_command_line() {
+        let now = reports::time::parse_timestamp("2027-01-05T21:00:00.500Z").unwrap();
+        let to = |text: &str| {
+            let rewind = read(&PageRequest::new("", format!("to={text}").as_bytes()), now);
+            rewind.map(|rewind| rewind.to.unwrap().to_string()).map_err(|status| status.message().to_owned())
+        };
+        assert_eq!(to("20%3A05").unwrap(), "2027-01-05T20:05:00Z");
+        assert_eq!(to("90m+ago").unwrap(), "2027-01-05T19:30:00Z");
+        assert!(to("1405").unwrap_err().starts_with("to: expected a time"));
+        assert_eq!(to("2027-01-06T00:00:00Z").unwrap_err(), "to 2027-01-06T00:00:00Z is in the future");
+    }
+}

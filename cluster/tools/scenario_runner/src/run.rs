@@ -101,7 +101,6 @@ impl Run {
     }
 
     /// Carries the scenario out. It lasts as long as `command`, or else for its `duration`. `abort` ends the run at any time.
-    #[must_use]
     pub fn finish<'a>(
         self,
         command: Option<LocalBoxFuture<'a, Result<(), Failure>>>,

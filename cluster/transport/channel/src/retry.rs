@@ -10,6 +10,7 @@
 
 use std::{error::Error, iter::successors, time::Duration};
 
+use environment::Backoff;
 use tokio::time::{Instant, sleep, timeout};
 use tonic::{Code, Response, Status};
 
@@ -53,7 +54,7 @@ pub fn is_transient(status: &Status) -> bool {
 
 struct Attempts {
     timeout: Duration,
-    backoff: Duration,
+    backoff: Backoff,
     first_failure: Option<Instant>,
     /// The retry period of the last failure, and since when failures have had that one.
     series: Option<(Duration, Instant)>,
@@ -62,7 +63,7 @@ struct Attempts {
 impl Attempts {
     fn new(bytes: usize) -> Self {
         let timeout = FIRST_TIMEOUT + Duration::from_secs((bytes / MIN_BYTES_PER_SECOND) as u64);
-        Self { timeout, backoff: INITIAL_BACKOFF, first_failure: None, series: None }
+        Self { timeout, backoff: Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF), first_failure: None, series: None }
     }
 
     /// The response may be large, so the next attempt gets more time.
@@ -74,12 +75,11 @@ impl Attempts {
 
     /// How long to wait before the next attempt; `None` if there is none.
     fn backoff(&mut self, status: &Status) -> Option<Duration> {
-        let (now, period, backoff) = (Instant::now(), retry_period(status), self.backoff);
+        let (now, period) = (Instant::now(), retry_period(status));
         self.series.take_if(|(known, _)| *known != period);
         let is_in_time = now < self.series.get_or_insert((period, now)).1 + period
             && now < *self.first_failure.get_or_insert(now) + OVERLOAD_PERIOD;
-        self.backoff = (backoff * 2).min(MAX_BACKOFF);
-        is_in_time.then_some(backoff)
+        is_in_time.then(|| self.backoff.next_delay())
     }
 }
 

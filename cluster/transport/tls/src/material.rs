@@ -106,9 +106,7 @@ fn read(source: &PemSource) -> Result<Vec<u8>, String> {
     let mut text = Vec::new();
     let read = File::open(path).and_then(|file| file.take(MAX_FILE_BYTES + 1).read_to_end(&mut text));
     match read {
-        Ok(_) if (text.len() as u64) <= MAX_FILE_BYTES => {
-            config::strip_bom(text).map_err(|problem| format!("{} {problem}", path.display()))
-        }
+        Ok(_) if (text.len() as u64) <= MAX_FILE_BYTES => Ok(config::decode_text_lossy(&text).into_bytes()),
         Ok(_) => Err(format!("{} is longer than {MAX_FILE_BYTES} bytes", path.display())),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Err(format!("{} does not exist", path.display())),
         Err(error) => Err(format!("{} cannot be read: {error}", path.display())),

@@ -1,20 +1,29 @@
-//! An HTTP client for the servers that hold a cluster's data: search engines and buckets. It pools its connections. It
-//! follows no redirect and never retries a request that a server may have received.
+//! HTTP clients. They follow no redirect, and never retry a request that a server may have received.
 
-use std::{error::Error, time::Duration};
+use std::{
+    error::Error,
+    io,
+    net::SocketAddr,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
 
 use bytes::Bytes;
 use config::TlsClient;
-use http::{Request, Response};
+use http::{Request, Response, Uri};
 use http_body_util::{BodyExt as _, Full, LengthLimitError, Limited};
 use hyper_rustls::{FixedServerNameResolver, HttpsConnector, HttpsConnectorBuilder};
 use hyper_util::{
-    client::legacy::{self, connect::HttpConnector},
-    rt::{TokioExecutor, TokioTimer},
+    client::legacy::{
+        self,
+        connect::{Connect, HttpConnector},
+    },
+    rt::{TokioExecutor, TokioIo, TokioTimer},
 };
-use rustls::pki_types::ServerName;
+use rustls::{ClientConfig, pki_types::ServerName};
+use tokio::net::TcpStream;
 
-/// An HTTP client. Clones share their connections.
+/// A client for the servers that hold a cluster's data: search engines and buckets. Clones share a pool of connections.
 #[derive(Clone, Debug)]
 pub struct Client(legacy::Client<HttpsConnector<HttpConnector>, Full<Bytes>>);
 
@@ -45,29 +54,97 @@ impl Client {
     ///
     /// Why there is no response. The server may have acted on the request.
     pub async fn send(&self, request: Request<Bytes>, timeout: Duration) -> Result<Response<Bytes>, String> {
-        let has_body = request.method() != http::Method::HEAD;
-        let response = async {
-            let (head, body) =
-                self.0.request(request.map(Full::new)).await.map_err(|error| cause(&error))?.into_parts();
-            let announced =
-                head.headers.get(http::header::CONTENT_LENGTH).and_then(|it| it.to_str().ok()?.parse().ok());
-            // The response to HEAD has the length of an object, but no body.
-            if announced.is_some_and(|announced: usize| MAX_RESPONSE_BYTES < announced) && has_body {
-                return Err(TOO_LARGE.to_owned());
-            }
-            let body = Limited::new(body, MAX_RESPONSE_BYTES).collect().await;
-            let body =
-                body.map_err(|error| if error.is::<LengthLimitError>() { TOO_LARGE.into() } else { cause(&*error) })?;
-            Ok(Response::from_parts(head, body.to_bytes()))
-        };
-        let late = |_| Err(format!("no response within {} s", timeout.as_secs()));
-        tokio::time::timeout(timeout, response).await.unwrap_or_else(late)
+        match tokio::time::timeout(timeout, exchange(&self.0, request, MAX_RESPONSE_BYTES)).await {
+            Ok(Ok(response)) => Ok(response),
+            Ok(Err(HttpError::TooLarge(_))) => Err(TOO_LARGE.to_owned()),
+            Ok(Err(HttpError::Other(why))) => Err(why),
+            Err(_) => Err(format!("no response within {} s", timeout.as_secs())),
+        }
+    }
+}
+
+/// A client for destinations that its caller has checked. It resolves no name, and reuses no connection. The system's root
+/// certificates are loaded for the first `https` request.
+#[derive(Default)]
+pub struct PinnedClient(OnceLock<Arc<ClientConfig>>);
+
+impl PinnedClient {
+    /// Sends a request to one of these addresses and no other, and reads a body of at most `max_bytes` bytes.
+    ///
+    /// # Errors
+    ///
+    /// Why there is no response. The server may have acted on the request.
+    #[allow(clippy::disallowed_methods, reason = "a simulator has its own client")]
+    pub async fn send(
+        &self,
+        request: Request<Bytes>,
+        addresses: &[SocketAddr],
+        max_bytes: usize,
+    ) -> Result<Response<Bytes>, HttpError> {
+        let addresses = Arc::<[SocketAddr]>::from(addresses);
+        let plain = tower::service_fn(move |_: Uri| {
+            let addresses = Arc::clone(&addresses);
+            Box::pin(async move { TcpStream::connect(&*addresses).await.map(TokioIo::new) })
+        });
+        let mut builder = legacy::Client::builder(TokioExecutor::new());
+        builder.pool_max_idle_per_host(0).http1_max_buf_size(MAX_HEADER_BYTES);
+        if request.uri().scheme_str() == Some("https") {
+            exchange(&builder.build(HttpsConnector::from((plain, self.tls()?))), request, max_bytes).await
+        } else {
+            exchange(&builder.build(plain), request, max_bytes).await
+        }
+    }
+
+    fn tls(&self) -> Result<Arc<ClientConfig>, HttpError> {
+        if let Some(settings) = self.0.get() {
+            return Ok(Arc::clone(settings));
+        }
+        let settings = tls::Client::settings(&TlsClient::with_system_roots("global")).map_err(HttpError::Other)?;
+        Ok(Arc::clone(self.0.get_or_init(|| settings.into())))
+    }
+}
+
+/// Why there is no response.
+#[derive(Debug, thiserror::Error)]
+pub enum HttpError {
+    /// The body exceeds this limit.
+    #[error("answers with more than {0} bytes")]
+    TooLarge(usize),
+    /// Any other cause.
+    #[error("{0}")]
+    Other(String),
+}
+
+/// Sends a request, and reads a body of at most `max_bytes` bytes.
+async fn exchange<C: Connect + Clone + Send + Sync + 'static>(
+    client: &legacy::Client<C, Full<Bytes>>,
+    request: Request<Bytes>,
+    max_bytes: usize,
+) -> Result<Response<Bytes>, HttpError> {
+    let has_body = request.method() != http::Method::HEAD;
+    let response = client.request(request.map(Full::new)).await;
+    let (head, body) = response.map_err(|error| HttpError::Other(cause(&error)))?.into_parts();
+    let announced = head.headers.get(http::header::CONTENT_LENGTH).and_then(|it| it.to_str().ok()?.parse().ok());
+    // The response to HEAD has the length of an object, but no body.
+    if announced.is_some_and(|announced: usize| max_bytes < announced) && has_body {
+        return Err(HttpError::TooLarge(max_bytes));
+    }
+    match Limited::new(body, max_bytes).collect().await {
+        Ok(body) => Ok(Response::from_parts(head, body.to_bytes())),
+        Err(error) if error.is::<LengthLimitError>() => Err(HttpError::TooLarge(max_bytes)),
+        Err(error) => Err(HttpError::Other(cause(&*error))),
     }
 }
 
 /// The message of the innermost error, which says what happened.
-fn cause(error: &dyn Error) -> String {
-    error.source().map_or_else(|| error.to_string(), cause)
+fn cause(error: &(dyn Error + 'static)) -> String {
+    // The TLS connector wraps the error of a handshake in another I/O error.
+    let handshake = error.downcast_ref::<io::Error>().and_then(|outer| outer.get_ref()?.downcast_ref::<io::Error>());
+    match (handshake, error.source()) {
+        (Some(handshake), _) => tls::reason(handshake).to_string(),
+        (None, Some(source)) => cause(source),
+        (None, None) => error.to_string(),
+    }
 }
 
 /// The error text for a response that is too large to read.
@@ -80,3 +157,6 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Maximum size of a response, in bytes.
 const MAX_RESPONSE_BYTES: usize = 128 << 20;
+
+/// Maximum size of the headers of a response to a [`PinnedClient`], in bytes.
+const MAX_HEADER_BYTES: usize = 128 << 10;

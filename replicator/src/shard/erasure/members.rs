@@ -9,7 +9,6 @@ use crate::{
     stability::{PendingBarrier, StabilityTracker, Waiting},
     stream::resync::Resyncs,
     time::Timestamp,
-    version::Feature,
 };
 
 /// A shard's view of the other clusters.
@@ -34,14 +33,12 @@ impl<'a> Members<'a> {
     /// waited for like a member that is down.
     fn replicas(&self, namespace: &Namespace) -> BTreeSet<ClusterId> {
         let is_known =
-            |cluster: &ClusterId| self.meta.topology.name_of(*cluster).is_some() && self.may_know_barriers(*cluster);
+            |cluster: &ClusterId| self.meta.topology.name_of(*cluster).is_some() && self.knows_barriers(*cluster);
         namespace.peers(&self.meta.topology).chain(self.sender.known_members(namespace.id).filter(is_known)).collect()
     }
 
-    fn may_know_barriers(&self, peer: ClusterId) -> bool {
-        let features = self.sender.peer_features();
+    fn knows_barriers(&self, peer: ClusterId) -> bool {
         !self.meta.topology.is_temporal(peer)
-            && (!features.contains(peer) || features.supports(peer, Feature::CausalStability))
     }
 
     /// Whether all that a barrier waits for have applied this shard's tasks.
@@ -67,8 +64,8 @@ impl<'a> Members<'a> {
     pub(crate) fn are_awaited(&self, namespace: &Namespace) -> bool {
         namespace.is_global
             && !namespace.is_removed()
-            && !self.meta.topology.withheld().contains(&Feature::CausalStability)
-            && namespace.peers(&self.meta.topology).all(|peer| self.may_know_barriers(peer))
+            && self.meta.topology.has_barriers()
+            && namespace.peers(&self.meta.topology).all(|peer| self.knows_barriers(peer))
             && !self.replicas(namespace).is_empty()
     }
 

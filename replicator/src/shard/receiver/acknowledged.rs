@@ -8,9 +8,8 @@
 //! has a new one. Acknowledgements to the previous incarnation apply only to the tasks that it has from the backup, which
 //! it may send again on any later stream.
 //!
-//! Releases before 0.5 began every store with the same incarnation. Suppose that `a` wrote tasks 1 to 200, and was rebuilt.
-//! Its new store writes task 5, and `b` takes that for a duplicate. So a watermark that such a release has stored covers
-//! only tasks that are older than it, until the peer's present store has earned a watermark of its own.
+//! A stored watermark that may stem from a lost store (`shard/old_records.rs`) covers only the tasks up to a time, until the
+//! peer's present store has earned a watermark of its own.
 
 use alloc::{collections::BTreeMap, vec::Vec};
 
@@ -38,11 +37,9 @@ struct Watermark {
 }
 
 impl Watermark {
-    fn from_stored(stored: &Stored, record_time: Timestamp) -> Option<Self> {
+    fn from_stored(stored: &Stored) -> Option<Self> {
         let incarnation = StoreIncarnation::from_bytes(stored.life.as_ref().try_into().ok()?);
-        let may_be_of_lost_store = incarnation == StoreIncarnation::LEGACY_FIRST && !stored.is_of_present_store;
-        let stored_at = if stored.covers_until == 0 { record_time } else { Timestamp(stored.covers_until) };
-        let covers_until = may_be_of_lost_store.then_some(stored_at);
+        let covers_until = (stored.covers_until != 0).then_some(Timestamp(stored.covers_until));
         Some(Self { incarnation, below: TaskId(stored.below_task_id), covers_until })
     }
 
@@ -60,12 +57,10 @@ impl Watermark {
 
 impl AckedWatermarks {
     /// Restores from the shard record the watermarks that are not known yet.
-    pub(super) fn restore(&mut self, now: Timestamp, record: &ShardRecord) {
-        // The records of the earliest releases have no time.
-        let record_time = if record.written_at == 0 { now } else { Timestamp(record.written_at) };
+    pub(super) fn restore(&mut self, record: &ShardRecord) {
         for stored in &record.acknowledged {
             let (cluster, shard) = (ClusterId(stored.cluster_id), ShardId(stored.shard_id));
-            let Some(watermark) = Watermark::from_stored(stored, record_time) else { continue };
+            let Some(watermark) = Watermark::from_stored(stored) else { continue };
             let known = self.of_stream(StreamKey { cluster, shard, role: StreamRole::Target });
             if known.len() < MAX_INCARNATIONS && known.iter().all(|known| known.incarnation != watermark.incarnation) {
                 known.push(watermark);
@@ -158,7 +153,7 @@ mod tests {
         let mut record = ShardRecord::default();
         watermarks.save(&mut record);
         let mut read = AckedWatermarks::default();
-        read.restore(Timestamp::ZERO, &record);
+        read.restore(&record);
         let tasks = [(backup, 49), (backup, 50), (restored, 999)];
         assert_eq!(
             tasks.map(|(by, task)| read.contains_task(STREAM, Some(by), TaskId(task), Timestamp::ZERO)),
@@ -167,8 +162,8 @@ mod tests {
     }
 
     #[test]
-    fn a_watermark_of_an_earlier_release_covers_no_later_task() {
-        let mut watermarks = reloaded(&of_earlier_release(200, seconds(60)));
+    fn a_watermark_that_may_be_of_a_lost_store_covers_no_later_task() {
+        let mut watermarks = reloaded(&of_first_store(200, seconds(60)));
         assert_eq!([(5, 60), (5, 61), (200, 60)].map(|task| covers(&watermarks, task)), [true, false, false]);
         // The peer sends old tasks again, and this shard restarts.
         watermarks.advance(STREAM, LEGACY, TaskId(3), Some(seconds(50)));
@@ -178,10 +173,9 @@ mod tests {
     }
 
     #[test]
-    fn the_present_store_earns_its_own_watermark_in_place_of_that_of_an_earlier_release() {
+    fn the_present_store_earns_its_own_watermark_in_place_of_one_that_may_be_of_a_lost_store() {
         for (below, newest) in [(10, 70), (300, 50)] {
-            let (mut watermarks, mut record) =
-                (reloaded(&of_earlier_release(200, seconds(60))), ShardRecord::default());
+            let (mut watermarks, mut record) = (reloaded(&of_first_store(200, seconds(60))), ShardRecord::default());
             watermarks.advance(STREAM, LEGACY, TaskId(below), Some(seconds(newest)));
             watermarks.save(&mut record);
             assert_eq!([(below - 1, 999), (below, 0)].map(|task| covers(&reloaded(&record), task)), [true, false]);
@@ -194,15 +188,16 @@ mod tests {
         Timestamp::from_millis(1_000 * count)
     }
 
-    fn of_earlier_release(below_task_id: i64, written_at: Timestamp) -> ShardRecord {
+    fn of_first_store(below_task_id: i64, written_at: Timestamp) -> ShardRecord {
         let life = Bytes::copy_from_slice(LEGACY.as_bytes());
         let row = Stored { cluster_id: 2, shard_id: 1, life, below_task_id, ..Stored::default() };
         ShardRecord { acknowledged: [row].into(), written_at: written_at.0, ..ShardRecord::default() }
     }
 
     fn reloaded(record: &ShardRecord) -> AckedWatermarks {
-        let mut watermarks = AckedWatermarks::default();
-        watermarks.restore(seconds(1_000), record);
+        let (mut watermarks, mut record) = (AckedWatermarks::default(), record.clone());
+        crate::shard::old_records::convert(&mut record, seconds(1_000));
+        watermarks.restore(&record);
         watermarks
     }
 

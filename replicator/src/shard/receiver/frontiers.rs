@@ -1,5 +1,5 @@
 //! How far third clusters have applied the writes of each peer shard, as that shard has announced
-//! (`sender/frontier.rs`). A peer of an earlier release announces nothing.
+//! (`sender/frontier.rs`). Temporal announces nothing.
 
 use alloc::collections::BTreeMap;
 

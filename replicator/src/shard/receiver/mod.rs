@@ -155,9 +155,9 @@ impl Receiver {
     }
 
     /// Restores the state when the shard record is first loaded.
-    pub(crate) fn restore(&mut self, now: Timestamp, record: &ShardRecord) {
+    pub(crate) fn restore(&mut self, record: &ShardRecord) {
         self.resyncs.restore(record);
-        self.acknowledged.restore(now, record);
+        self.acknowledged.restore(record);
         self.frontiers.restore(record);
         self.losses.restore(record);
         self.stored_missed = Missed::from_stored(record.missed.as_ref());

@@ -76,11 +76,6 @@ impl Receiver {
         self.targets.entry(key).and_modify(|target| target.last_contact = now);
     }
 
-    /// Records that later frames of a stream say nothing new of the peer's features.
-    pub(in crate::shard) fn on_features_shown(&mut self, key: StreamKey) {
-        self.targets.entry(key).and_modify(|target| target.has_shown_features = true);
-    }
-
     /// Handles what a frame says of the origin of its tasks.
     pub(in crate::shard) fn begin_frame(
         &mut self,
@@ -282,7 +277,7 @@ impl Receiver {
                         done_tasks: target.done_tasks(),
                         held_task_id: TaskId::to_wire(first_quarantined),
                         held_namespace_ids: quarantined_namespaces.iter().map(ToString::to_string).collect(),
-                        features: meta.topology.announced_features(),
+                        features: crate::version::format::features_of_release_0_5(),
                         failover_versions: failover_versions.collect(),
                         incarnation_watermarks,
                         lane_positions: target.take_positions(),
@@ -292,12 +287,6 @@ impl Receiver {
                 storage.emit(Output::Frame(target.key, Box::new(Frame::Ack(state))));
             }
         }
-    }
-
-    /// Acknowledges on every open stream, because each acknowledgement announces this cluster's features.
-    pub(in crate::shard) fn announce_new_features(&mut self, now: Timestamp, timers: &mut Timers) {
-        self.targets.values_mut().for_each(Target::force_ack);
-        timers.set_if_unset(Timer::Ack, now);
     }
 
     /// Holds a peer's task until its namespace is known.

@@ -32,7 +32,7 @@ impl Receiver {
         }
     }
 
-    /// Remembers which of the namespaces in a gap are not known here. An earlier release does not list them.
+    /// Remembers which of the namespaces in a gap are not known here. Without a list, any namespace may be in the gap.
     pub(in crate::shard) fn record_unknown_in_gap(&mut self, listed: Option<&NamespaceIds>, meta: &Metadata) {
         let Some(listed) = listed else { return self.missed = Missed::All };
         let unknown = listed.ids.iter().filter_map(parse_id).filter(|id| !meta.namespaces.contains_key(id));

@@ -2,7 +2,7 @@
 //!
 //! A resync cannot name such a run: it was stable, and left no tombstone. So the shard asks for each of its open runs before it
 //! resumes. That a peer lacks a run proves a removal only if the peer once had it. Its version vector shows that. Where there
-//! is none, as with an earlier release, or where the run was started in a gap of the vector, both of these must hold:
+//! is none, as with a store that has never passed a barrier, or where the run was started in a gap of the vector, both of these must hold:
 //!
 //! - The peer said at the end of its resync that it has a complete copy, and that it was not restored after the backup.
 //! - The peer wrote the run's last event: any other may have closed and removed only a losing branch. If this cluster wrote

@@ -35,7 +35,7 @@ pub(super) struct Memberships {
     pub(super) known: Table<(NamespaceId, ClusterId), ()>,
     /// Those of them that are not simply members.
     absent: BTreeMap<(NamespaceId, ClusterId), Membership>,
-    /// Whether the record was written by an earlier release, which did not track departures. Any cluster that is not a
+    /// Whether the record is from before departures were tracked. Any cluster that is not a
     /// member may then have left.
     pub(super) has_untracked_departures: bool,
     /// The streams on which a rejoined cluster has requested a resync of the namespace. Not persisted: after a restart
@@ -58,7 +58,7 @@ impl Memberships {
             };
             Some(((namespace, ClusterId(row.cluster_id)), membership))
         };
-        let has_untracked_departures = !record.has_memberships && *record != ShardRecord::default();
+        let has_untracked_departures = !record.has_memberships;
         let mut memberships = Self { has_untracked_departures, ..Self::default() };
         record.memberships.iter().filter_map(read).for_each(|(key, membership)| memberships.set(key, membership));
         memberships

@@ -1,7 +1,5 @@
 //! Replication to peers: the queue of replication tasks, the outbound streams, and resyncs.
 
-mod announcing;
-mod features;
 mod frontier;
 mod memberships;
 mod progress;
@@ -11,10 +9,7 @@ mod resyncing;
 mod resyncs;
 mod sending;
 
-use alloc::{
-    boxed::Box,
-    collections::{BTreeMap, BTreeSet},
-};
+use alloc::{boxed::Box, collections::BTreeMap};
 use core::ops::DerefMut;
 
 use proto::{
@@ -22,16 +17,16 @@ use proto::{
     temporal::server::api::replication::v1::WorkflowReplicationMessages,
 };
 
-use self::{features::SourceFeatures, frontier::OwnFrontier, memberships::Memberships, resyncs::ResyncSessions};
+use self::{frontier::OwnFrontier, memberships::Memberships, resyncs::ResyncSessions};
 use crate::{
     ids::{ClusterId, NamespaceId, ShardId, TaskId},
     io::{BacklogTask, Frame, Output, StreamKey, StreamRole},
     placement::VersionMap,
-    shard::metadata::Metadata,
+    shard::{metadata::Metadata, storage::Storage},
     stream::{BacklogLimit, ReplicationQueue, Source},
     tables::TablePool,
     time::Timestamp,
-    version::{AnnouncedFeatures, Feature, Topology},
+    version::Topology,
 };
 
 pub(super) use self::{
@@ -50,10 +45,6 @@ pub(crate) struct Sender {
     sources: BTreeMap<StreamKey, Source>,
     /// When replication tasks were last sent.
     last_send_tick: Timestamp,
-    /// The features that peers have shown on their streams to this shard.
-    source_features: SourceFeatures,
-    /// The features that peers support, according to those streams and to their acknowledgements.
-    peer_features: AnnouncedFeatures,
     /// The resyncs that peer shards have requested.
     resyncs: ResyncSessions,
     /// Which clusters are members of each namespace, and what those that left may still have.
@@ -92,6 +83,11 @@ impl Sender {
         Some(Output::Frame(source.key, Box::new(Frame::Tasks(messages))))
     }
 
+    /// Sends the frontier to every peer, if it has changed.
+    pub(in crate::shard) fn announce_frontier(&mut self, meta: &Metadata, storage: &mut Storage) {
+        self.frontier.announce(&self.sources, meta, storage);
+    }
+
     /// Limits the memory that the newest tasks use, in bytes.
     pub(crate) fn set_memory_limit(&mut self, bytes: usize) {
         self.queue.set_cache_limit(bytes);
@@ -109,11 +105,6 @@ impl Sender {
         }
     }
 
-    /// The features that peers support.
-    pub(crate) fn peer_features(&self) -> &AnnouncedFeatures {
-        &self.peer_features
-    }
-
     /// The other clusters that were members of a namespace when this shard last recorded them.
     pub(crate) fn recorded_members(&self, id: NamespaceId) -> impl Iterator<Item = ClusterId> + '_ {
         self.known_members(id).filter(move |cluster| !self.memberships.needs_resync(*cluster, id))
@@ -127,12 +118,6 @@ impl Sender {
     /// The other clusters that are members of a namespace, or have been.
     pub(crate) fn known_members(&self, id: NamespaceId) -> impl Iterator<Item = ClusterId> + '_ {
         self.memberships.of_namespace(id).map(|(cluster, _)| cluster)
-    }
-
-    /// For tests, which do not wait for the first acknowledgement.
-    #[cfg(test)]
-    pub(crate) fn peer_features_mut(&mut self) -> &mut AnnouncedFeatures {
-        &mut self.peer_features
     }
 
     /// Adds a durable replication task. Returns whether that changed the shard record.
@@ -164,9 +149,6 @@ impl Sender {
             source.has_announced_gap |= reader.lacks_some && !record.recovering.is_empty();
             source.is_recorded_as_closed = reader.left != 0;
             source.first_quarantined = source.first_quarantined.max(TaskId::from_wire(reader.held_task_id));
-            if !reader.never_acknowledged {
-                source.features.get_or_insert_with(|| Feature::from_numbers(&reader.features));
-            }
             // A stream that was open when the record was written may have stayed open until the previous owner stopped.
             source.next_task_at_close =
                 source.next_task_at_close.max(if reader.left == 0 { end } else { TaskId(reader.left) });
@@ -174,7 +156,6 @@ impl Sender {
         // Tasks that were written under an earlier range exist only in the store.
         self.queue.clear_cache(TaskId(end.0 - 1));
         self.rewind();
-        self.restore_features(record);
     }
 
     /// Saves the state to the shard record.
@@ -189,7 +170,6 @@ impl Sender {
         self.memberships.save(record, |id, cluster| {
             meta.is_initial_member(id) && meta.namespaces[&id].initial_members.has_cluster(cluster)
         });
-        self.source_features.save(record);
     }
 
     /// Drops the in-memory queue, which does not match a store that was restored from a backup.
@@ -224,7 +204,6 @@ impl Sender {
 
     /// Drops the streams and resyncs of clusters that were removed.
     pub(crate) fn retain(&mut self, topology: &Topology) {
-        self.retain_features(topology);
         self.sources.retain(|key, _| topology.name_of(key.cluster).is_some());
         self.resyncs.retain(|cluster| topology.name_of(cluster).is_some());
         topology.retired().iter().for_each(|cluster| self.memberships.forget(*cluster));
@@ -247,49 +226,6 @@ impl Sender {
     pub(crate) fn is_restored_peer_waiting(&self, cluster: ClusterId, namespace: NamespaceId) -> bool {
         self.resyncs.is_restored_peer_waiting(cluster, namespace)
     }
-
-    /// Restores from the shard record the features of peer shards that have not connected since. The streams must be
-    /// restored first.
-    fn restore_features(&mut self, record: &ShardRecord) {
-        for stored in &record.source_features {
-            let peer = (ClusterId(stored.cluster_id), ShardId(stored.shard_id));
-            self.source_features.0.entry(peer).or_insert_with(|| Some(Feature::from_numbers(&stored.features)));
-        }
-        for (cluster, _) in self.peer_shards() {
-            self.update_features(cluster);
-        }
-    }
-
-    /// Forgets the features of clusters that were removed. Their streams must be dropped afterwards.
-    fn retain_features(&mut self, topology: &Topology) {
-        for peer in self.peer_shards().into_iter().filter(|(cluster, _)| topology.name_of(*cluster).is_none()) {
-            self.source_features.0.remove(&peer);
-            self.peer_features.remove(peer.0);
-        }
-    }
-
-    /// The peer shards that have had a stream in either direction.
-    fn peer_shards(&self) -> BTreeSet<(ClusterId, ShardId)> {
-        let targets = self.sources.keys().map(|key| (key.cluster, key.shard));
-        targets.chain(self.source_features.0.keys().copied()).collect()
-    }
-
-    /// The features of a peer shard, if they are known.
-    fn features_of(&self, cluster: ClusterId, shard: ShardId) -> Option<&BTreeSet<Feature>> {
-        let acknowledged =
-            || self.sources.get(&StreamKey { cluster, shard, role: StreamRole::Source })?.features.as_ref();
-        self.source_features.0.get(&(cluster, shard)).and_then(Option::as_ref).or_else(acknowledged)
-    }
-
-    /// Recomputes the features of a peer: those that all of its hosts support.
-    fn update_features(&mut self, peer: ClusterId) {
-        let shards = self.peer_shards().into_iter().filter(|(cluster, _)| *cluster == peer);
-        let known = shards.filter_map(|(cluster, shard)| self.features_of(cluster, shard).cloned());
-        match known.reduce(|common, features| &common & &features) {
-            Some(common) => self.peer_features.set(peer, common),
-            None => self.peer_features.remove(peer),
-        }
-    }
 }
 
 fn shard_record_reader(source: &Source) -> proto::meridian::persistence::v1::Reader {
@@ -300,7 +236,6 @@ fn shard_record_reader(source: &Source) -> proto::meridian::persistence::v1::Rea
         left: if source.is_open { 0 } else { source.next_task_at_close.0 },
         lacks_some: source.needs_resync,
         held_task_id: TaskId::to_wire(source.first_quarantined),
-        features: Feature::numbers(source.features.iter().flatten()),
-        never_acknowledged: source.features.is_none(),
+        are_features_unknown: true,
     }
 }

@@ -54,7 +54,11 @@ impl Sender {
         source.unannounced_quiesced = active_elsewhere.into_iter().map(|(id, version)| (end, id, version)).collect();
         // The peer repeats its resync requests.
         self.resyncs.remove(key);
-        self.announce_features(key, meta, storage);
+        // The first frame has no watermark, so it need not wait until the shard is ready.
+        let features = crate::version::format::features_of_release_0_5();
+        let first_frame =
+            self.announcement((key.cluster, key.shard), StreamExtension { features, ..Default::default() });
+        storage.emit(first_frame.expect("the stream was just opened"));
 
         self.frontier.on_stream_opened();
         self.remind_rejoined_peers(meta, storage);
@@ -304,8 +308,6 @@ impl Sender {
             let namespaces = ours.held_namespace_ids.iter();
             namespaces.filter_map(|namespace| NamespaceId::parse(namespace).ok()).collect()
         });
-        self.learn_features_from_ack(now, key, extension.as_ref(), timers);
-        let source = self.sources.get_mut(&key)?;
         source.on_positions(extension.as_ref().map_or(&[], |ours| &ours.lane_positions));
         let has_advanced = source.on_ack(now, TaskId(state.inclusive_low_watermark), done);
         self.pacing.extend(core::iter::from_fn(|| source.take_delivered()).map(|it| (key, it)));

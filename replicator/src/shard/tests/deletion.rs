@@ -1,7 +1,7 @@
 //! A run that a caller deletes disappears for callers immediately, is removed in every cluster, and is not resurrected
 //! by late tasks.
 //!
-//! No cluster waits for another here, as with an older peer. `erasure` tests the normal case.
+//! No cluster waits for another here, as after an eviction. `erasure` tests the normal case.
 
 use std::{format, string::ToString, vec, vec::Vec};
 

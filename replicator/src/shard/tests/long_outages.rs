@@ -1,7 +1,7 @@
 //! Clusters that were disconnected for longer than the retention period: no run that was closed or deleted meanwhile is
 //! reopened in any cluster.
 //!
-//! No cluster waits for another here, as with an older peer. `erasure` tests the normal case.
+//! No cluster waits for another here, as after an eviction. `erasure` tests the normal case.
 
 use std::{
     string::{String, ToString},

@@ -10,7 +10,6 @@ mod erasure;
 mod examples;
 mod failover;
 mod failovers;
-mod features;
 mod frames;
 mod handovers;
 mod initial_members;

@@ -1,6 +1,6 @@
 //! A store is restored from a backup that is older than the retention period.
 //!
-//! No cluster waits for another here, as with an older peer. `erasure` tests the normal case.
+//! No cluster waits for another here, as after an eviction. `erasure` tests the normal case.
 
 use std::{format, string::String, vec::Vec};
 

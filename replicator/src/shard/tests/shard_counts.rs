@@ -54,6 +54,8 @@ fn a_peer_shard_that_never_connected_blocks_truncation() {
 fn a_close_that_one_shard_of_a_departed_cluster_has_not_acknowledged_leaves_a_tombstone() {
     for (shards, tombstones) in [(&[1][..], 1), (&[1, 2], 0)] {
         let mut world = with_two_shards_in_b();
+        // With barriers, the run would stay until `b` answers or is evicted.
+        world.clusters[A].shard.meta.topology.erase_without_barriers();
         send_stream_event(&mut world, ShardId(2), StreamEvent::Opened);
         let run = world.start(A, 0);
         world.terminate(A);

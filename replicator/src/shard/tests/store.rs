@@ -70,7 +70,10 @@ impl Store {
             let Some(known) = &mut state.local.outstanding.workflow_task else { continue };
             let task = self.tasks.remove(&(Category::Transfer, known.key)).expect("it has a row");
             (known.key.fire_time, known.offer) = (crate::time::Timestamp::ZERO, 0);
-            let kind = crate::task::TransferTask::Workflow { scheduled: known.scheduled, attempt: known.attempt };
+            let kind = crate::task::TransferTask::Outdated(crate::task::OutdatedDispatch::Workflow {
+                scheduled: known.scheduled,
+                attempt: known.attempt,
+            });
             let task = HistoryTask { key: known.key, kind: TaskKind::Transfer(kind), ..task };
             self.tasks.insert((Category::Transfer, task.key), task);
             self.runs.entry(run).and_modify(|(_, record, _)| *record = state.encode_record());

@@ -45,7 +45,7 @@ use crate::{
     shard::Shard,
     stream::outgoing::versions_to_wire,
     time::{Timestamp, proto_duration},
-    version::{FailoverVersion, Feature, Topology, VersionHistoryItem},
+    version::{FailoverVersion, Topology, VersionHistoryItem},
 };
 
 /// Clusters `a`, `b`, `c`, whose initial versions are 1, 2, 3, and one namespace in all of them.
@@ -167,9 +167,9 @@ impl World {
         self.open_streams(index);
     }
 
-    /// The clusters erase runs without waiting for each other, as after an eviction or with an older peer.
+    /// The clusters erase runs without waiting for each other, as after an eviction or beside Temporal.
     pub(super) fn without_barriers(mut self) -> Self {
-        self.topology.withhold([Feature::CausalStability].into());
+        self.topology.erase_without_barriers();
         for index in 0..self.count() {
             let topology = self.topology_of(index);
             self.clusters[index].shard.meta.topology = topology;
@@ -179,7 +179,9 @@ impl World {
 
     fn topology_of(&self, index: usize) -> Topology {
         let mut own = topology(index, self.count());
-        own.withhold(self.topology.withheld().clone());
+        if !self.topology.has_barriers() {
+            own.erase_without_barriers();
+        }
         own
     }
 
@@ -193,12 +195,6 @@ impl World {
 
     pub(super) fn open_streams(&mut self, index: usize) {
         for peer in (0..self.count()).filter(|peer| *peer != index) {
-            // Acknowledgements announce features, and not all of them are delivered.
-            self.clusters[index]
-                .shard
-                .sender
-                .peer_features_mut()
-                .set(stream(peer, StreamRole::Source).cluster, Feature::ALL.into());
             for role in [StreamRole::Source, StreamRole::Target] {
                 self.clusters[index].shard.handle_stream(self.now, stream(peer, role), StreamEvent::Opened);
             }

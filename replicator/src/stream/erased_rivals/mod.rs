@@ -1,11 +1,10 @@
 //! Resolves a conflict of which one side is erased.
 //!
 //! Ordinarily a run is erased only when it is causally stable, so both sides of a conflict are stored, and `ndc` compares them.
-//! This second algorithm exists for the three kinds of member that no barrier waits for:
+//! This second algorithm exists for the two kinds of member that no barrier waits for:
 //!
 //! - a cluster that was **evicted**, because it stayed away for too long;
-//! - **Temporal**, which has no barriers;
-//! - a cluster of **an earlier release** without barriers.
+//! - **Temporal**, which has no barriers.
 //!
 //! Such a member can return with an open copy of a run that the other clusters have closed and erased. The branches can then no
 //! longer be merged, because only a [`Removal`] is left of one side. It has the erased branch's version history, and names the

@@ -9,7 +9,7 @@ use crate::{
         suppression,
     },
     task::Removal,
-    version::{FailoverVersion, Feature, VersionHistoryItem},
+    version::{FailoverVersion, VersionHistoryItem},
     workflow::{conflicts::reapplied, transaction::draft::Draft},
 };
 
@@ -38,8 +38,8 @@ fn is_continued_by(draft: &Draft<'_>, id: RunId, successor: RunId) -> bool {
     let state = &draft.runs[&id].state;
     let has_lost = successor.execution.close().is_some_and(|close| close.lost);
     let has_all_callbacks = state.callbacks.waiting().iter().all(|callback| successor.callbacks.has(None, callback));
-    // An older peer would report the run's termination nevertheless.
-    let do_peers_stay_silent = draft.require_feature(Feature::ChainConflicts).is_ok();
+    // Temporal would report the run's termination nevertheless.
+    let do_peers_stay_silent = !draft.is_shared_with_temporal();
     successor.is_same_chain(state) && !has_lost && has_all_callbacks && do_peers_stay_silent
 }
 

@@ -474,7 +474,7 @@ impl Item<EventId> for Activity {
             .optional(self.last_failure.as_deref(), Digest::message)
             .text(&self.last_worker_identity)
             .optional(self.last_attempt_complete_time, Digest::time);
-        // Earlier releases do not support operator changes. Without any, the digest must equal theirs.
+        // Without operator changes, the digest must equal the one that is stored with runs from before there were any.
         match self.control_to_wire() {
             Some(control) => digest.message(&control).finish(),
             None => digest.finish(),

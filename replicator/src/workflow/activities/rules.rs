@@ -11,7 +11,6 @@ use proto::meridian::routing::v1::{
 use super::{activity::Activity, control_state::Pause};
 use crate::{
     ids::EventId,
-    version::Feature,
     workflow::{MutableState, transaction::draft::Transition},
 };
 
@@ -20,9 +19,7 @@ impl Transition<'_> {
     /// does not support activity pauses, the activity only stays in its queue.
     pub(in crate::workflow) fn apply_rules(&mut self, scheduled: EventId) -> bool {
         let Some(pause) = self.pause_by_rule(scheduled) else { return false };
-        if self.cluster_lacking(Feature::ActivityControl).is_none() {
-            self.pause_activity(scheduled, pause);
-        }
+        self.pause_activity(scheduled, pause);
         true
     }
 

@@ -118,12 +118,12 @@ impl Attempt {
     fn received(sync: &SyncActivityTaskAttributes, known: &Activity) -> Self {
         let time = |field: &Option<prost_types::Timestamp>| field.as_ref().map(Timestamp::from);
         let scheduled_time = time(&sync.scheduled_time).unwrap_or(known.scheduled_time);
-        // Older releases do not send the start version. Fall back to the version of the change.
+        // Older releases of Temporal do not send the start version. Fall back to the version of the change.
         let start_version = if sync.start_version > 0 { sync.start_version } else { sync.version };
         let attempt = sync.attempt.max(1);
         let started = (sync.started_event_id != 0).then(|| {
             let (time, version) = (time(&sync.started_time).unwrap_or(scheduled_time), FailoverVersion(start_version));
-            // Temporal and earlier releases do not send the id of the request that started an attempt. Then it is known only for
+            // Temporal does not send the id of the request that started an attempt. Then it is known only for
             // an attempt that started here. A worker that retries the request of an earlier start must not get this attempt.
             let is_same =
                 |start: &&ActivityStart| (known.attempt, start.time, start.version) == (attempt, time, version);

@@ -20,7 +20,6 @@ use super::{Completion, Refusal, check_length, check_size};
 use crate::{
     history::event::Attributes,
     ids::RunId,
-    version::Feature,
     workflow::{
         EventMeta,
         api_values::execution,
@@ -49,7 +48,6 @@ impl Completion<'_, '_> {
             );
             return Err(Refusal::new(BAD, detail));
         }
-        self.require(Feature::OtherWorkflows, BAD)?;
         let limits = self.transition.limits;
         let kind = "SignalExternalWorkflowExecutionCommandAttributes.Input";
         check_size(BAD, kind, command.input.as_ref(), limits.blob_size)?;
@@ -69,10 +67,8 @@ impl Completion<'_, '_> {
             child_workflow_only: command.child_workflow_only,
             header: command.header.clone(),
         };
-        // An older peer would retry the signal under another id.
-        if self.transition.namespace.is_replicated()
-            && self.transition.cluster_lacking(Feature::CausalStability).is_none()
-        {
+        // Temporal would retry the signal under another id.
+        if self.transition.namespace.is_replicated() && !self.transition.is_shared_with_temporal() {
             let state = &self.transition.run.state;
             meta.links.push(signal_ids::link(state.run.run, state.signals.sent, &target.name, &attributes));
         }
@@ -102,7 +98,6 @@ impl Completion<'_, '_> {
             );
             return Err(Refusal::new(BAD, detail));
         }
-        self.require(Feature::OtherWorkflows, BAD)?;
         self.check_pending(
             |kind| matches!(kind, ExternalKind::Cancel(_)),
             self.transition.limits.pending_cancels,

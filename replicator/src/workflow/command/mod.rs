@@ -223,7 +223,6 @@ impl<'d> Completion<'_, 'd> {
                 list(target)
             ));
         }
-        self.require(Feature::OtherNamespaces, cause)?;
         Ok(target)
     }
 

@@ -31,7 +31,6 @@ impl Completion<'_, '_> {
         command: &ScheduleNexusOperationCommandAttributes,
         meta: EventMeta,
     ) -> Result<(), Refusal> {
-        self.require(Feature::Nexus, BAD)?;
         let is_system = command.endpoint == SYSTEM_ENDPOINT;
         let known = self.transition.endpoints.get(&command.endpoint).cloned();
         let Some(endpoint_id) = known.or_else(|| is_system.then(String::new)) else {

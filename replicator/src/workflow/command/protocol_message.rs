@@ -17,7 +17,6 @@ use super::{Completion, Refusal, check_size};
 use crate::{
     history::event::Attributes,
     io::UpdateStage,
-    version::Feature,
     workflow::{
         EventMeta,
         messages::update::{Progress, Update},
@@ -93,7 +92,6 @@ impl Completion<'_, '_> {
                 None => return Err(unknown(id)),
             },
         };
-        self.require(Feature::Updates, BAD)?;
         self.transition.run.updates.take(id);
         // The event links back to the Nexus operation that has started the update.
         let callbacks = accepted_request.iter().flat_map(|request| &request.completion_callbacks);

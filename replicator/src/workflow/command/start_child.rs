@@ -20,7 +20,6 @@ use crate::{
     routing::check_priority,
     search::value::with_values,
     time::{duration, proto_duration},
-    version::Feature,
     workflow::{
         EventMeta,
         api_values::{normal_queue, type_name},
@@ -45,7 +44,6 @@ impl Completion<'_, '_> {
         let given = command.search_attributes.as_ref();
         let search_attributes =
             check_search_attributes(BAD, target, given, &self.transition.run.state)?.map(with_values);
-        self.require(Feature::OtherWorkflows, BAD)?;
         let limits = self.transition.limits;
         check_size(
             BAD,
@@ -175,7 +173,6 @@ impl Completion<'_, '_> {
         check_priority(command.priority.as_ref()).map_err(|problem| refuse(problem.into()))?;
         if let Some(given) = &command.versioning_override {
             let given = overrides::normalize(given, None).map_err(refuse)?;
-            self.require(Feature::WorkerVersions, BAD)?;
             if target.id == self.transition.namespace.id {
                 let named =
                     command.task_queue.as_ref().map(|queue| queue.name.as_str()).filter(|name| !name.is_empty());

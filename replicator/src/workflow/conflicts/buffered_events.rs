@@ -21,7 +21,7 @@ use crate::{
     io::Report,
     task::{ExpiredBranch, ReplicationTask},
     time::Timestamp,
-    version::{FailoverVersion, Feature, VersionHistory},
+    version::{FailoverVersion, VersionHistory},
     workflow::{
         EventMeta, MutableState, request,
         transaction::draft::{Draft, Run},
@@ -41,20 +41,14 @@ impl MutableState {
         self.unreplicated_events(version).any(|event| request_id(event) == Some(id))
     }
 
-    /// The task, which is to get this id, that replicates the buffered events which no earlier task has. `newest`: the
-    /// newest feature for this that every peer supports.
-    pub(in crate::workflow) fn replicate_new_events(
-        &mut self,
-        now: Timestamp,
-        id: TaskId,
-        newest: Feature,
-    ) -> Option<ReplicationTask> {
-        let is_supported = |event: &HistoryEvent| match event.attributes {
+    /// The task, which is to get this id, that replicates the buffered events which no earlier task has.
+    pub(in crate::workflow) fn replicate_new_events(&mut self, now: Timestamp, id: TaskId) -> Option<ReplicationTask> {
+        let may_send_early = |event: &HistoryEvent| match event.attributes {
             Some(Attributes::WorkflowExecutionSignaledEventAttributes(_)) => request_id(event).is_some(),
-            _ => Feature::InSyncSets <= newest,
+            _ => true,
         };
         let mut events = Vec::new();
-        for event in self.local.buffered.iter_mut().filter(|it| !is_replicated(it) && is_supported(it)) {
+        for event in self.local.buffered.iter_mut().filter(|it| !is_replicated(it) && may_send_early(it)) {
             event.task_id = id.0;
             events.push(event.clone());
         }

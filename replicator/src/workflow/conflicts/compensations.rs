@@ -19,7 +19,7 @@ use crate::{
     divergence::Origin,
     history::event::HistoryEvent,
     ids::{EventId, RunId},
-    version::{FailoverVersion, Feature},
+    version::FailoverVersion,
     workflow::{
         api_values::execution,
         external::{
@@ -42,7 +42,7 @@ impl Draft<'_> {
     ) {
         let state = &self.runs[&source].state;
         let at = Origin::position(state.lineage.original_run(source, EventId(event.event_id)), event);
-        let survivor = Some(source).filter(|_| !state.local.pending_reapplications.run_lost);
+        let survivor = (!state.local.pending_reapplications.run_lost).then_some(source);
         let mut winners = survivor.into_iter().chain(*self.current).filter_map(|run| Some(&self.runs.get(&run)?.state));
         let policy = child.parent_close_policy();
         if policy == ParentClosePolicy::Abandon
@@ -79,13 +79,6 @@ impl Draft<'_> {
             let current = self.runs.get_mut(&current).expect("the run is loaded");
             current.state.put_compensation(key, version, request);
             current.note_bookkeeping();
-        }
-    }
-
-    /// A host of an earlier release would send a suspended request.
-    pub(in crate::workflow) fn drop_unsupported_compensations(&mut self, id: RunId) {
-        if self.topology.withheld().contains(&Feature::CausalStability) {
-            self.runs.get_mut(&id).expect("the run is loaded").state.pending_externals.drop_suspended();
         }
     }
 

@@ -307,12 +307,6 @@ impl PendingExternals {
             .insert(key, PendingExternal { version, kind, is_after_close: !is_suspended, is_response_buffered: false });
     }
 
-    pub(in crate::workflow) fn drop_suspended(&mut self) {
-        for key in Vec::from_iter(self.compensations().filter(|(_, it, _)| it.is_suspended()).map(|(key, ..)| key)) {
-            self.table.remove(&key);
-        }
-    }
-
     /// Whether an effect of a losing branch has yet to be undone.
     pub(in crate::workflow) fn has_compensations(&self) -> bool {
         self.compensations().any(|(_, external, _)| !external.is_suspended())

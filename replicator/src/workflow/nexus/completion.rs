@@ -31,7 +31,6 @@ use crate::{
     io,
     task::ReplicationTask,
     time::Timestamp,
-    version::Feature,
     workflow::{
         EventMeta, ExecutionKind, MutableState,
         conflicts::failover,
@@ -117,7 +116,7 @@ impl Draft<'_> {
             0 => Ok(()),
             _ if limit < more => Err(io::Failure::InvalidArgument(text())),
             _ if limit < has + more => Err(io::Failure::FailedPrecondition(text())),
-            _ => self.require_feature(Feature::Nexus),
+            _ => Ok(()),
         }
     }
 }

@@ -22,7 +22,7 @@ use crate::{
     ids::{EventId, NamespaceId, RunId},
     io::{Failure, Request, Response},
     time::Timestamp,
-    version::{FailoverVersion, Feature, VersionHistoryItem},
+    version::{FailoverVersion, VersionHistoryItem},
     workflow::{
         EventMeta, MutableState,
         chains::reset,
@@ -147,7 +147,7 @@ pub(super) fn retract_close(
     let run = &draft.runs[&id];
     let state = &run.state;
     let is_unwritten = state.newest_version() < draft.assignment.version && state.local.buffered.is_empty();
-    if !state.execution.is_running() || !is_unwritten || draft.require_feature(Feature::ChainConflicts).is_err() {
+    if !state.execution.is_running() || !is_unwritten || draft.is_shared_with_temporal() {
         return done;
     }
     if !state.histories.current().versions.contains(initiated)

@@ -20,7 +20,6 @@ use crate::{
     io::{Failure, Reply, Request, RequestId, Response, StartedWorkflowTask, TaskClaim},
     routing::Version,
     time::duration,
-    version::Feature,
     workflow::{
         chains::succession,
         command,
@@ -48,10 +47,6 @@ pub(super) fn handle(
     if let Some(worker) = sticky(completion).filter(|worker| stale_cache::is_suspect(draft, run, &worker.task_queue)) {
         stale_cache::evict(&mut draft.transition(run).expect("the run is loaded"), worker);
         return Err(find::no_task());
-    }
-    let has_build = worker(completion).is_some_and(|worker| worker.deployment().is_empty());
-    if (is_versioned(completion) || has_build) && draft.runs[&run].state.execution.versioning.is_none() {
-        draft.require_feature(Feature::WorkerVersions)?;
     }
     command::check_sequence(&completion.commands)?;
     if is_heartbeat(completion) && draft.now.since(task.original_scheduled_time) > MAX_HEARTBEAT_DURATION {

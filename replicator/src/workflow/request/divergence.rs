@@ -52,8 +52,8 @@ pub(super) fn input_outcomes(draft: &Draft<'_>, request: &Request, inputs: &[Inp
     };
     // A run whose chain ran to its end beside the current one has processed its inputs itself.
     let has_ended = local.suppressed_by.is_some() && !local.pending_reapplications.run_lost;
-    let processed = Some(InputResolution { outcome: InputOutcome::NotApplicable, into: None })
-        .filter(|_| has_ended && !local.pending_reapplications.has_pending(histories));
+    let processed = (has_ended && !local.pending_reapplications.has_pending(histories))
+        .then_some(InputResolution { outcome: InputOutcome::NotApplicable, into: None });
     let outcomes = inputs
         .iter()
         .map(with_writer)

@@ -27,7 +27,7 @@ use crate::{
     io::{CallOutcome, Failure, Request, Response},
     schedule,
     time::Timestamp,
-    version::{FailoverVersion, Feature, VersionHistoryItem},
+    version::{FailoverVersion, VersionHistoryItem},
     workflow::{
         EventMeta, MutableState,
         chains::reset,
@@ -98,7 +98,7 @@ fn start_child(
     if body.is_restart && !may_restart(draft, from) {
         return Err(Failure::NotFound("the child was removed, or another run has its workflow id".into()));
     }
-    // A peer of an earlier release does not replicate the request id by which a retry is recognised.
+    // Temporal does not replicate the request id by which a retry is recognised.
     if let Some(run) =
         current_child(draft, from).filter(|run| draft.runs[run].state.execution.start.request_id.is_empty())
     {
@@ -419,11 +419,7 @@ fn child_closed(
         return Ok(Response::Done);
     }
     // Only a close of this run terminates its children, so that close has lost, or will be applied when it arrives.
-    if closed.is_revocable
-        && is_same_namespace
-        && request.run == Some(run)
-        && draft.require_feature(Feature::ChainConflicts).is_ok()
-    {
+    if closed.is_revocable && is_same_namespace && request.run == Some(run) && !draft.is_shared_with_temporal() {
         let (message, first_run) = ("the parent is still running".into(), parent.execution.start.first_run);
         return Err(Failure::AlreadyStarted { message, start_request_id: Default::default(), run, first_run });
     }

@@ -18,7 +18,6 @@ use crate::{
     ids::EventId,
     io::{Failure, Request, Response},
     time::duration,
-    version::Feature,
     workflow::{
         activities::{
             activity::Activity,
@@ -60,7 +59,6 @@ fn find<'d>(
     let text = "Either Activity.Id or Activity.Type should be set on request.";
     let selector = selector.ok_or_else(|| Failure::InvalidArgument(text.into()))?;
     let run = find::open_run(draft, request)?;
-    draft.require_feature(Feature::ActivityControl)?;
     let transition = draft.transition(run).expect("the run is loaded");
     let activities = transition.run.state.activities.table.iter();
     let selected = activities.filter(|(_, activity)| !activity.is_closing && selector.matches(activity));

@@ -127,7 +127,6 @@ pub(super) fn update_request(params: &UpdateWorkflowExecutionRequest) -> Result<
 
 /// Reject an update that the run cannot admit. `run` is `None` if it has yet to be started.
 pub(super) fn check(draft: &Draft<'_>, run: Option<RunId>, update: &UpdateRequest) -> Result<(), Failure> {
-    draft.require_feature(Feature::Updates)?;
     let run = run.map(|run| &*draft.runs[&run]);
     check_callbacks(draft, run, update.completion_callbacks.len())?;
     let Some(run) = run else { return Ok(()) };

@@ -75,7 +75,7 @@ pub trait ItemCollection {
 pub enum DigestPolicy {
     /// Always included, even when empty. The kind is as old as the digest.
     Always,
-    /// Included only in runs that have such items. Other runs keep the digest that earlier releases compute.
+    /// Included only in runs that have such items. Other runs keep the digest that is stored with them.
     IfAny,
     /// Not included: the items are cluster-local, or derived from state that is already compared.
     Never,

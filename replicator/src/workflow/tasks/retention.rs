@@ -8,7 +8,6 @@ use crate::{
     ids::{RunId, TaskId},
     stability::Horizon,
     time::Timestamp,
-    version::Feature,
     workflow::{
         MutableState,
         state::{execution::Phase, mutable_state::Hidden},
@@ -83,15 +82,10 @@ fn wait_for_temporal(draft: &Draft<'_>, state: &MutableState) -> Option<Duration
     let is_taken_over = topology.is_mine(last) && !namespace.failover_history.is_empty();
     let is_behind = |peer| topology.is_temporal(peer) && !draft.peers.has_caught_up_with(peer, state);
     let must_wait = is_taken_over
-        && may_hide(draft)
+        && topology.has_barriers()
         && age < namespace.retention + MAX_WAIT_FOR_TEMPORAL
         && namespace.peers(topology).any(is_behind);
     must_wait.then(|| overdue.clamp(MIN_RETRY_DELAY, MAX_WAIT_FOR_TEMPORAL / 24))
-}
-
-/// Whether all hosts of this cluster know hidden runs.
-fn may_hide(draft: &Draft<'_>) -> bool {
-    !draft.topology.withheld().contains(&Feature::CausalStability)
 }
 
 /// Hides a deleted run without replicating the deletion, if the run still has to call other workflows, or if a conflict with Temporal
@@ -99,11 +93,12 @@ fn may_hide(draft: &Draft<'_>) -> bool {
 /// deletion is deferred.
 pub(crate) fn defer_deletion(draft: &mut Draft<'_>, id: RunId) -> bool {
     let (state, topology) = (&draft.runs[&id].state, draft.topology);
-    let has_temporal = may_hide(draft) && draft.namespace.peers(topology).any(|peer| topology.is_temporal(peer));
+    let has_temporal =
+        topology.has_barriers() && draft.namespace.peers(topology).any(|peer| topology.is_temporal(peer));
     let is_needed_by_conflict = has_temporal
         && !state.is_open()
         && (has_pending_work(draft, state) || wait_for_temporal(draft, state).is_some());
-    let is_needed = is_needed_by_conflict || may_hide(draft) && !state.is_open() && owes_calls(draft, state);
+    let is_needed = is_needed_by_conflict || topology.has_barriers() && !state.is_open() && owes_calls(draft, state);
     if is_needed {
         let run = draft.runs.get_mut(&id).expect("it was just read");
         run.hide(Hidden::DeletionDeferred);

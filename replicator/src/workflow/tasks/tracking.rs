@@ -5,7 +5,7 @@ use alloc::vec::Vec;
 use super::outstanding::WorkflowTaskRef;
 use crate::{
     ids::TaskId,
-    task::{Category, HistoryTask, TaskKey, TaskKind, TimerTask, TransferTask},
+    task::{Category, HistoryTask, OutdatedDispatch, TaskKey, TaskKind, TimerTask, TransferTask},
     workflow::{MutableState, state::mutable_state::FirstWrite},
 };
 
@@ -43,11 +43,13 @@ impl MutableState {
                 forget_ref(&mut outstanding.workflow_task, task.key)
                     || self.activities.forget_task(offer.scheduled, task.key)
             }
-            TaskKind::Transfer(TransferTask::Workflow { .. }) => forget_ref(&mut outstanding.workflow_task, task.key),
+            TaskKind::Transfer(TransferTask::Outdated(OutdatedDispatch::Workflow { .. })) => {
+                forget_ref(&mut outstanding.workflow_task, task.key)
+            }
             TaskKind::Transfer(TransferTask::Reapply) => forget(&mut outstanding.reapply, task.key),
             TaskKind::Transfer(TransferTask::Delete) => forget(&mut outstanding.deletion, task.key),
             TaskKind::Transfer(TransferTask::Call) => forget(&mut outstanding.call, task.key),
-            TaskKind::Transfer(TransferTask::Activity { scheduled, .. })
+            TaskKind::Transfer(TransferTask::Outdated(OutdatedDispatch::Activity { scheduled, .. }))
             | TaskKind::Timer(TimerTask::ActivityRetry { scheduled, .. }) => {
                 self.activities.forget_task(*scheduled, task.key)
             }

@@ -35,7 +35,7 @@ use crate::{
     placement::Placement,
     task::{Category, HistoryTask, TaskKey, TaskKind, TimerTask},
     time::{Timestamp, proto_duration},
-    version::{AnnouncedFeatures, FailoverVersion, Feature, Topology},
+    version::{FailoverVersion, Topology},
     workflow::{
         ClosedDraft, EventMeta, MutableState,
         activities::activity::{Activity, ActivityStart, Heartbeat},
@@ -62,7 +62,6 @@ pub(super) struct Cluster {
     topology: Topology,
     namespaces: crate::namespace::NamespaceSnapshot,
     backlogs: crate::queue::Backlogs,
-    pub(super) announced: AnnouncedFeatures,
     read: LoadedRanges,
     key: WorkflowKey,
     entropy: Entropy,
@@ -87,7 +86,6 @@ impl Cluster {
             topology: topology(),
             namespaces: Default::default(),
             backlogs: Default::default(),
-            announced: announced(),
             limits: RunLimits::default(),
             read: LoadedRanges::new(),
             key: WorkflowKey { namespace: namespace.id, workflow: "order-7".into() },
@@ -119,7 +117,6 @@ impl Cluster {
             assignment: self.namespace.home(),
             namespaces: &self.namespaces,
             topology: &self.topology,
-            peer_features: &self.announced,
             peers: &Quiesced,
             limits: &self.limits,
             endpoints: const { &BTreeMap::new() },
@@ -520,13 +517,6 @@ fn topology() -> Topology {
     let mut topology = Topology::new(10, "a".into(), ClusterId(1)).expect("sound numbers");
     topology.add("b".into(), ClusterId(2)).expect("sound numbers");
     topology
-}
-
-/// Cluster `b` supports all features of this release.
-fn announced() -> AnnouncedFeatures {
-    let mut announced = AnnouncedFeatures::default();
-    announced.set(ClusterId(2), Feature::ALL.into());
-    announced
 }
 
 /// A namespace in clusters `a` and `b`, active in `a`.

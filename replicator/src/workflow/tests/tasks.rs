@@ -251,7 +251,7 @@ fn task_summary(cluster: &Cluster) -> String {
                 TaskKind::Unreadable(_) => "unreadable".to_string(),
                 TaskKind::Transfer(TransferTask::Delete) => "delete".to_string(),
                 TaskKind::Transfer(TransferTask::Call) => "call".to_string(),
-                TaskKind::Transfer(TransferTask::Workflow { .. } | TransferTask::Activity { .. })
+                TaskKind::Transfer(TransferTask::Outdated(_))
                 | TaskKind::Replication(_)
                 | TaskKind::Quarantined(_)
                 | TaskKind::Tombstone(_)

@@ -16,7 +16,7 @@ use crate::{
     ids::{EventId, RunId},
     io::Report,
     time::Timestamp,
-    version::{Base, Feature},
+    version::Base,
 };
 
 /// Who has decided the changes to a run. The terms are Temporal's.
@@ -106,8 +106,8 @@ pub struct Changes {
     pub synced_activities: BTreeSet<EventId>,
     /// Activities whose state must be replicated again.
     pub resent_activities: BTreeSet<EventId>,
-    /// If buffered events are replicated: the newest feature for that which every peer supports.
-    pub sends_buffer: Option<Feature>,
+    /// Whether buffered events are replicated.
+    pub sends_buffer: bool,
     /// A run that this one started in the same transaction.
     pub new_run: Option<RunId>,
     /// The base run, if a reset created this run in this draft.

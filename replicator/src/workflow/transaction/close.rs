@@ -19,7 +19,7 @@ use crate::{
     queue::Backlogs,
     task::{Category, HistoryReplicationTask, HistoryTask, ReplicationTask, TaskKey, TaskKind, WrittenBatch},
     time::Timestamp,
-    version::{FailoverVersion, Feature},
+    version::FailoverVersion,
     workflow::{
         MutableState,
         activities::{activity::Activity, sync_activity},
@@ -89,9 +89,7 @@ impl Draft<'_> {
         self.check_phases();
         let has_sync_replica = self.namespace.sync_replica.is_some();
         let buffers = has_sync_replica && order.iter().any(|run| !self.runs[run].state.local.buffered.is_empty());
-        let sends_buffer = [Feature::InSyncSets, Feature::BufferedSignals]
-            .into_iter()
-            .find(|feature| buffers && self.require_feature(*feature).is_ok());
+        let sends_buffer = buffers && !self.is_shared_with_temporal();
         for id in &order {
             let run = self.runs.get_mut(id).expect("a key of the map");
             run.changes.sends_buffer = sends_buffer;
@@ -144,7 +142,6 @@ impl Draft<'_> {
             (is_imported && !self.namespace.is_importing() && !self.namespace.is_replicated()).then_some(self.now);
         let archive_at = archival::due(self.namespace, self.topology.current(), &self.key.workflow, self.now);
         self.drop_obsolete_peer_events(id);
-        self.drop_unsupported_compensations(id);
         let mut transition = self.transition(id).expect("a key of the map");
         if !transition.run.changes.is_passive() {
             transition.flush_buffered();
@@ -272,8 +269,8 @@ impl ClosedDraft {
         state.local.digest = state.digest();
         if let Some(piggybacked) = piggybacked {
             self.replicate(state, &changes, ids, now, piggybacked);
-            if let Some(feature) = changes.sends_buffer {
-                self.replicate_buffer(state, ids, now, feature);
+            if changes.sends_buffer {
+                self.replicate_buffer(state, ids, now);
             }
             let close_task = self.tasks.last().filter(|task| task.run == state.run && !state.is_open());
             state.local.close_replication_task_id =
@@ -325,8 +322,8 @@ impl ClosedDraft {
     }
 
     /// Add a replication task for the signals that were buffered since the last one.
-    fn replicate_buffer(&mut self, state: &mut MutableState, ids: &mut TaskIds, now: Timestamp, feature: Feature) {
-        if let Some(task) = state.replicate_new_events(now, ids.peek(), feature) {
+    fn replicate_buffer(&mut self, state: &mut MutableState, ids: &mut TaskIds, now: Timestamp) {
+        if let Some(task) = state.replicate_new_events(now, ids.peek()) {
             let (key, kind) = (TaskKey { fire_time: Timestamp::ZERO, id: ids.next() }, TaskKind::Replication(task));
             self.tasks.push(HistoryTask { key, run: state.run.clone(), version: state.last_write_version(), kind });
         }

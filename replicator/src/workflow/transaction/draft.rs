@@ -36,7 +36,7 @@ use crate::{
     stability::Horizon,
     task::HistoryTask,
     time::Timestamp,
-    version::{AnnouncedFeatures, FailoverVersion, Feature, Topology},
+    version::{FailoverVersion, Feature, Topology},
     workflow::{MutableState, messages::updates_in_memory::UpdatesInMemory, state::size::StoredRows},
 };
 
@@ -53,8 +53,6 @@ pub struct Draft<'a> {
     pub namespaces: &'a NamespaceSnapshot,
     /// The clusters.
     pub topology: &'a Topology,
-    /// The features that the other clusters have announced.
-    pub peer_features: &'a AnnouncedFeatures,
     /// Which of them have stopped writing.
     pub peers: &'a dyn Quiescence,
     /// The limits that apply to changes made by this cluster.
@@ -159,8 +157,6 @@ pub struct Transition<'d> {
     pub namespaces: &'d NamespaceSnapshot,
     /// The clusters.
     pub topology: &'d Topology,
-    /// The features that the other clusters have announced.
-    pub peer_features: &'d AnnouncedFeatures,
     /// The run's limits.
     pub limits: &'d RunLimits,
     /// The Nexus endpoints that the run may call.
@@ -180,11 +176,11 @@ impl Transition<'_> {
         self.topology.find_temporal(self.namespace.members()).is_some()
     }
 
-    /// Names a cluster of the namespace that does not support a feature, or has not announced its features yet, in a
-    /// sentence for callers. While there is one, the feature's events must not be written.
+    /// Names a cluster of the namespace that may not support a feature, in a sentence for callers. While there is
+    /// one, the feature's events must not be written.
     #[must_use]
     pub fn cluster_lacking(&self, feature: Feature) -> Option<String> {
-        self.topology.cluster_lacking(self.namespace.members(), self.peer_features, feature)
+        self.topology.cluster_lacking(self.namespace.members(), feature)
     }
 }
 
@@ -220,6 +216,12 @@ impl<'a> Draft<'a> {
         runs.into_iter().filter_map(|id| self.runs.get(&id)).try_for_each(|run| run.changes.require_untouched())
     }
 
+    /// See [`Transition::is_shared_with_temporal`].
+    #[must_use]
+    pub fn is_shared_with_temporal(&self) -> bool {
+        self.topology.find_temporal(self.namespace.members()).is_some()
+    }
+
     /// Require that no Temporal cluster has the namespace, because it could not run `what`.
     ///
     /// # Errors
@@ -236,7 +238,7 @@ impl<'a> Draft<'a> {
     ///
     /// [`Failure::FailedPrecondition`], naming a cluster that does not.
     pub fn require_feature(&self, feature: Feature) -> Result<(), Failure> {
-        let refusal = self.topology.cluster_lacking(self.namespace.members(), self.peer_features, feature);
+        let refusal = self.topology.cluster_lacking(self.namespace.members(), feature);
         refusal.map_or(Ok(()), |text| Err(Failure::FailedPrecondition(text)))
     }
 
@@ -371,7 +373,6 @@ impl<'a> Draft<'a> {
             namespace: self.namespace,
             namespaces: self.namespaces,
             topology: self.topology,
-            peer_features: self.peer_features,
             limits: self.limits,
             endpoints: self.endpoints,
             routing: self.routing,

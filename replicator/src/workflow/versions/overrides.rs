@@ -15,7 +15,6 @@ use proto::temporal::api::{
 use crate::{
     io::Failure,
     routing::{Routing, Version},
-    version::Feature,
     workflow::transaction::draft::Draft,
 };
 
@@ -99,7 +98,6 @@ impl Draft<'_> {
     ) -> Result<(), Failure> {
         let Some(given) = given else { return Ok(()) };
         let given = normalize(given, None).map_err(Failure::InvalidArgument)?;
-        check_polled(&given, self.routing, queue).map_err(Failure::FailedPrecondition)?;
-        self.require_feature(Feature::WorkerVersions)
+        check_polled(&given, self.routing, queue).map_err(Failure::FailedPrecondition)
     }
 }

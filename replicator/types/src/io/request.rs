@@ -243,7 +243,7 @@ pub enum ActivityClaim {
         /// Version under which the attempt was started.
         version: FailoverVersion,
         /// When the attempt was started. A cluster forgets the attempts of a losing branch, so attempt numbers can
-        /// repeat. Tokens of earlier releases have no time.
+        /// repeat. Tokens that Temporal has issued have no time.
         started_time: Option<Timestamp>,
     },
     /// By activity id: whichever attempt is current.

@@ -8,7 +8,7 @@ use super::{
     archival::ArchivalSupport,
     refusal::{Refusal, invalid},
 };
-use crate::version::{AnnouncedFeatures, ClusterName, Feature, Topology};
+use crate::version::{ClusterName, Feature, Topology};
 
 /// One cluster's view of all clusters, against which it validates namespace changes.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -81,13 +81,13 @@ impl Federation {
         }
     }
 
-    /// Refuses a setting that one of these clusters would ignore, by the features that each had when it last described itself.
+    /// Refuses a setting that a Temporal cluster among these would ignore.
     pub(super) fn require_feature<'a>(
         &self,
         clusters: impl Iterator<Item = &'a ClusterName>,
         feature: Feature,
     ) -> Result<(), Refusal> {
-        let refusal = self.topology.cluster_lacking(clusters, &AnnouncedFeatures::default(), feature);
+        let refusal = self.topology.cluster_lacking(clusters, feature);
         refusal.map_or(Ok(()), |text| Err(Refusal::FailedPrecondition(text)))
     }
 

@@ -8,7 +8,7 @@
 //!   failover   for each workflow ID the greater failover version
 //! ```
 //!
-//! Temporal and earlier releases send no stamps, and replace all settings by those with a greater config version. Such
+//! Temporal sends no stamps, and replaces all settings by those with a greater config version. Such
 //! a record does not show which fields its author changed, so it is merged whole too: the greater (config version, then
 //! the settings themselves) wins, and becomes the base of later stamps. Records of different bases are merged likewise.
 //!

@@ -8,7 +8,7 @@ use super::{Change, Federation, Namespace, NamespaceState, Refusal, refusal::inv
 use crate::{
     placement::{Assignment, IdSet},
     time::Timestamp,
-    version::{ClusterName, Feature, Topology},
+    version::{ClusterName, Topology},
 };
 
 /// Makes `to` active for some IDs, without asking the clusters that have them.
@@ -79,9 +79,6 @@ fn check_split(namespace: &Namespace, ids: &IdSet, topology: &Topology) -> Resul
     let refuse = |why| Err(Refusal::FailedPrecondition(format!("namespace {} cannot be split: {why}", namespace.name)));
     if let Some((cluster, _)) = topology.find_temporal(namespace.members()) {
         return refuse(format!("cluster {cluster} is Temporal; finish the migration first"));
-    }
-    if topology.withheld().contains(&Feature::Shares) {
-        return refuse(format!("the upgrade of cluster {} is not finalized", topology.current()));
     }
     // Concurrent moves may have exceeded the limits. Moves that add nothing must remain possible then.
     let [before, after] = [&IdSet::NONE, ids].map(|ids| {
@@ -172,15 +169,6 @@ mod tests {
         assert_eq!((drilled.placement.highest().version.0, drilled.version_step_bound()), (20_001, 9));
         assert_eq!(stored::decode(&stored::encode(&drilled)).unwrap().version_step_bound(), 9);
         assert_eq!(global(&["a", "b"], 20_001).version_step_bound(), 20_001, "its history is unknown");
-    }
-
-    #[test]
-    fn a_cluster_that_may_be_rolled_back_moves_only_whole_namespaces() {
-        let (mut topology, namespace) = (abc().topology, global(&["a", "b"], 1));
-        topology.withhold([Feature::Shares].into());
-        assert!(check(&namespace, &IdSet::ALL, &"b".into(), &topology).is_ok());
-        let refusal = check(&namespace, &IdSet::select("", 5), &"b".into(), &topology).unwrap_err();
-        assert_eq!(format!("{refusal}"), "namespace n cannot be split: the upgrade of cluster a is not finalized");
     }
 
     #[test]

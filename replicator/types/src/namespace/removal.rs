@@ -79,7 +79,7 @@ pub fn require_unprotected(namespace: &Namespace) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Whether a namespace with this data is protected from deletion. An earlier release accepts any value for the entry, so an
+/// Whether a namespace with this data is protected from deletion. A stored record may have any value in the entry, so an
 /// unknown value protects.
 #[must_use]
 pub fn is_protected(data: &BTreeMap<String, String>) -> bool {

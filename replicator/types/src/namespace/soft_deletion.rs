@@ -125,11 +125,11 @@ mod tests {
     use crate::namespace::{
         merge::{ExistingNamespaces, merge},
         replication,
-        tests::{at, federation_with_all_features, global},
+        tests::{at, global, two_clusters},
     };
 
     fn changed(old: &Namespace, action: Action, seconds: i64, cluster: &str) -> Namespace {
-        change(old, action, at(seconds), &federation_with_all_features(cluster)).unwrap().namespace
+        change(old, action, at(seconds), &two_clusters(cluster)).unwrap().namespace
     }
 
     fn merged(ours: &Namespace, theirs: &Namespace) -> Namespace {
@@ -158,8 +158,7 @@ mod tests {
 
     #[test]
     fn a_deletion_overrides_a_soft_deletion() {
-        let (deleted, all) =
-            (changed(&global(&["a", "b"], 1), Action::Delete, 5, "a"), federation_with_all_features("a"));
+        let (deleted, all) = (changed(&global(&["a", "b"], 1), Action::Delete, 5, "a"), two_clusters("a"));
         let removed = removal::remove(&deleted, |_| false, at(9), &all).unwrap().unwrap().namespace;
         assert!(removed.is_removed() && !removed.is_soft_deleted());
         assert!(change(&removed, Action::Restore, at(10), &all).is_err());
@@ -167,12 +166,17 @@ mod tests {
 
     #[test]
     fn refusals_name_their_cause() {
+        use crate::{ids::ClusterId, version::TemporalServer};
+
         let refusal = |old: &Namespace, action, federation| change(old, action, at(5), &federation).unwrap_err();
-        let (mut namespace, all) = (global(&["a", "b"], 1), || federation_with_all_features("a"));
+        let (mut namespace, all) = (global(&["a", "b"], 1), || two_clusters("a"));
         let text = |refusal: Refusal| format!("{refusal}");
         assert!(text(refusal(&namespace, Action::Restore, all())).contains("knows of no soft deletion"));
-        let unannounced = refusal(&namespace, Action::Delete, crate::namespace::tests::abc());
-        assert!(text(unannounced).starts_with("cluster b of the namespace has not announced"));
+        let mut with_temporal = all();
+        let server = TemporalServer { version: "1.32.0".into(), visibility_store: "".into(), http_address: "".into() };
+        with_temporal.topology.set_temporal(ClusterId(2), server);
+        let unsupported = text(refusal(&namespace, Action::Delete, with_temporal));
+        assert!(unsupported.starts_with("cluster b of the namespace is Temporal 1.32.0"), "{unsupported}");
         namespace.data.insert(removal::PROTECTED_KEY.into(), "true".into());
         assert!(text(refusal(&namespace, Action::Delete, all())).contains("protected"));
         let forged = BTreeMap::from([(SoftDeletion::KEY.into(), "restored".into())]);

@@ -21,7 +21,7 @@ use crate::{
     ids::{ClusterId, NamespaceId},
     placement::{IdSet, Placement},
     time::Timestamp,
-    version::{ClusterName, FailoverVersion, Feature, Topology},
+    version::{ClusterName, FailoverVersion, Topology},
 };
 
 /// Clusters `a`, `b`, `c` with ids 1, 2, 3 and increment 10, as `a` sees them; `c` is not connected.
@@ -33,13 +33,12 @@ pub(super) fn abc() -> Federation {
     Federation::standalone(topology)
 }
 
-/// Clusters `a` and `b`, as one of them sees them. Both have described all features.
-pub(super) fn federation_with_all_features(here: &str) -> Federation {
+/// Clusters `a` and `b`, as one of them sees them.
+pub(super) fn two_clusters(here: &str) -> Federation {
     let clusters = [("a", ClusterId(1)), ("b", ClusterId(2))];
     let [own, other] = if here == "a" { clusters } else { [clusters[1], clusters[0]] };
     let mut topology = Topology::new(10, own.0.into(), own.1).unwrap();
     topology.add(other.0.into(), other.1).unwrap();
-    topology.set_described_features(other.1, Feature::ALL.into());
     Federation::standalone(topology)
 }
 

@@ -117,7 +117,7 @@ impl Decision<'_> {
         if plan.wake.is_none() && !self.is_paused() && self.is_idle() {
             let expiry = self.last_change() + IDLE_TIMEOUT;
             plan.is_expired = expiry <= self.now;
-            plan.wake = Some(expiry).filter(|_| !plan.is_expired);
+            plan.wake = (!plan.is_expired).then_some(expiry);
         }
         plan
     }

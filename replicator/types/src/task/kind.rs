@@ -68,10 +68,10 @@ pub enum TaskKind {
 }
 
 impl TaskKind {
-    /// Whether an earlier release wrote the task in a form that the shard must replace.
+    /// Whether the task is stored in a form that the shard must replace.
     #[must_use]
     pub fn needs_migration(&self) -> bool {
-        matches!(self, Self::Transfer(TransferTask::Workflow { .. } | TransferTask::Activity { .. }))
+        matches!(self, Self::Transfer(TransferTask::Outdated(_)))
     }
 
     /// The queue that holds tasks of this kind.
@@ -105,20 +105,8 @@ pub struct Overflow {
 pub enum TransferTask {
     /// A workflow task or an activity waits for a worker.
     Dispatch(Box<Offer>),
-    /// A workflow task waits for a worker. Earlier releases wrote these; the shard replaces them with [`Self::Dispatch`].
-    Workflow {
-        /// Its scheduled event.
-        scheduled: EventId,
-        /// Its attempt.
-        attempt: i32,
-    },
-    /// The same for an activity.
-    Activity {
-        /// Its scheduled event.
-        scheduled: EventId,
-        /// Its attempt.
-        attempt: i32,
-    },
+    /// The same, as releases 0.1 and 0.2 stored it. The shard replaces such a task with [`Self::Dispatch`], which needs the run.
+    Outdated(OutdatedDispatch),
     /// Inputs of a losing branch must be reapplied to the current run. The active cluster executes this task itself,
     /// without matching. It is in this queue because it is due immediately.
     Reapply,
@@ -127,6 +115,25 @@ pub enum TransferTask {
     Delete,
     /// The run has requests to other workflows, which are recorded in its state.
     Call,
+}
+
+/// A task for matching that names neither its task queue nor its time.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum OutdatedDispatch {
+    /// A workflow task waits for a worker.
+    Workflow {
+        /// Its scheduled event.
+        scheduled: EventId,
+        /// Its attempt.
+        attempt: i32,
+    },
+    /// An activity waits for a worker.
+    Activity {
+        /// Its scheduled event.
+        scheduled: EventId,
+        /// Its attempt.
+        attempt: i32,
+    },
 }
 
 /// A task with a fire time. It only triggers a check: what is due is read from the run's state when it fires.

@@ -10,7 +10,8 @@ mod stored;
 
 pub use key::{Category, TaskKey};
 pub use kind::{
-    HistoryReplicationTask, HistoryTask, Overflow, ReplicationTask, TaskKind, TimerTask, TransferTask, WrittenBatch,
+    HistoryReplicationTask, HistoryTask, OutdatedDispatch, Overflow, ReplicationTask, TaskKind, TimerTask,
+    TransferTask, WrittenBatch,
 };
 pub use offer::{DispatchQueue, Offer};
 pub use overflow::{overflow_position, overflow_range};

@@ -11,8 +11,8 @@ use proto::{
 };
 
 use super::{
-    Category, ExpiredBranch, HistoryReplicationTask, HistoryTask, Offer, Overflow, Quarantined, Removal,
-    ReplicationTask, TaskKey, TaskKind, TimerTask, Tombstone, TransferTask, WrittenBatch,
+    Category, ExpiredBranch, HistoryReplicationTask, HistoryTask, Offer, OutdatedDispatch, Overflow, Quarantined,
+    Removal, ReplicationTask, TaskKey, TaskKind, TimerTask, Tombstone, TransferTask, WrittenBatch,
     removal::{items, versions},
 };
 use crate::{
@@ -31,10 +31,10 @@ impl HistoryTask {
         let kind = match self.kind.unwrapped() {
             TaskKind::Overflow(_) => unreachable!("a task is moved to the overflow queue once"),
             TaskKind::Unreadable(_) => unreachable!("a damaged task is never written"),
-            TaskKind::Transfer(TransferTask::Workflow { scheduled, attempt: n }) => {
+            TaskKind::Transfer(TransferTask::Outdated(OutdatedDispatch::Workflow { scheduled, attempt: n })) => {
                 Kind::TransferWorkflow(attempt(*scheduled, *n))
             }
-            TaskKind::Transfer(TransferTask::Activity { scheduled, attempt: n }) => {
+            TaskKind::Transfer(TransferTask::Outdated(OutdatedDispatch::Activity { scheduled, attempt: n })) => {
                 Kind::TransferActivity(attempt(*scheduled, *n))
             }
             TaskKind::Transfer(TransferTask::Dispatch(offer)) => Kind::TransferDispatch(offer.to_wire()),
@@ -160,12 +160,14 @@ impl HistoryTask {
         let namespace = NamespaceId::from_bytes(id_bytes(&task.namespace, "namespace")?);
         let workflow = WorkflowKey { namespace, workflow: task.workflow.into() };
         let kind = match task.kind.ok_or(MalformedTask::UNKNOWN_KIND)? {
-            Kind::TransferWorkflow(t) => {
-                TaskKind::Transfer(TransferTask::Workflow { scheduled: EventId(t.scheduled), attempt: t.attempt })
-            }
-            Kind::TransferActivity(t) => {
-                TaskKind::Transfer(TransferTask::Activity { scheduled: EventId(t.scheduled), attempt: t.attempt })
-            }
+            Kind::TransferWorkflow(t) => TaskKind::Transfer(TransferTask::Outdated(OutdatedDispatch::Workflow {
+                scheduled: EventId(t.scheduled),
+                attempt: t.attempt,
+            })),
+            Kind::TransferActivity(t) => TaskKind::Transfer(TransferTask::Outdated(OutdatedDispatch::Activity {
+                scheduled: EventId(t.scheduled),
+                attempt: t.attempt,
+            })),
             Kind::TransferDispatch(t) => TaskKind::Transfer(TransferTask::Dispatch(Box::new(Offer::from_wire(t)))),
             Kind::TransferReapply(_) => TaskKind::Transfer(TransferTask::Reapply),
             Kind::Diverged(_) => TaskKind::Diverged,
@@ -388,8 +390,8 @@ mod tests {
         let offer = Offer { scheduled, attempt, queue, scheduled_time: written, directive: Default::default() };
         let mut kinds: Vec<_> = [
             TransferTask::Dispatch(Box::new(offer)),
-            TransferTask::Workflow { scheduled, attempt },
-            TransferTask::Activity { scheduled, attempt },
+            TransferTask::Outdated(OutdatedDispatch::Workflow { scheduled, attempt }),
+            TransferTask::Outdated(OutdatedDispatch::Activity { scheduled, attempt }),
             TransferTask::Reapply,
             TransferTask::Delete,
             TransferTask::Call,

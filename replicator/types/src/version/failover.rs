@@ -8,14 +8,10 @@ use alloc::{
     format,
     string::String,
     sync::Arc,
-    vec::Vec,
 };
 use core::fmt;
 
-use super::{
-    feature::{AnnouncedFeatures, Feature},
-    temporal::TemporalServer,
-};
+use super::temporal::{Feature, TemporalServer};
 use crate::{
     defects::{Defect, planted},
     ids::{ClusterId, FailoverVersion, ShardId, WorkflowKey, shard_of},
@@ -67,12 +63,10 @@ pub struct Topology {
     disconnected: BTreeSet<ClusterName>,
     /// Former clusters that will never return.
     retired: BTreeSet<ClusterId>,
-    /// Features of this release that this cluster neither uses nor announces, because its upgrade is not finalized.
-    withheld: BTreeSet<Feature>,
+    /// Whether this cluster erases a run only behind a barrier. Every server does.
+    has_barriers: bool,
     /// The peers that are Temporal clusters.
     temporal: BTreeMap<ClusterId, TemporalServer>,
-    /// The features that each peer had when it last described itself, as it does when it is connected.
-    described_features: BTreeMap<ClusterId, BTreeSet<Feature>>,
 }
 
 impl Topology {
@@ -92,9 +86,8 @@ impl Topology {
             shards: BTreeMap::new(),
             disconnected: BTreeSet::new(),
             retired: BTreeSet::new(),
-            withheld: BTreeSet::new(),
+            has_barriers: true,
             temporal: BTreeMap::new(),
-            described_features: BTreeMap::new(),
         };
         topology.add(current, id)?;
         Ok(topology)
@@ -125,53 +118,25 @@ impl Topology {
         {
             self.shards.remove(&id);
             self.temporal.remove(&id);
-            self.described_features.remove(&id);
             self.disconnected.remove(name);
         }
     }
 
-    /// Records the features with which a peer has described itself.
-    pub fn set_described_features(&mut self, cluster: ClusterId, features: BTreeSet<Feature>) {
-        self.described_features.insert(cluster, features);
-    }
-
-    /// The features of a Meridian peer; `None` if they are unknown. What the peer has announced on a stream is newer than its
-    /// description. The description covers the time before the first stream: a new standby may be cut off as soon as it is added.
-    #[must_use]
-    pub fn features_of<'a>(
-        &'a self,
-        peer: ClusterId,
-        announced: &'a AnnouncedFeatures,
-    ) -> Option<&'a BTreeSet<Feature>> {
-        announced.of(peer).or_else(|| self.described_features.get(&peer))
-    }
-
-    /// Why a namespace with these members cannot use a feature, naming the first cluster that is not known to support it.
+    /// Why a namespace with these members cannot use a feature: one of them is a Temporal cluster that lacks the feature, or is
+    /// unknown here and so may be such a cluster.
     #[must_use]
     pub fn cluster_lacking<'a>(
         &self,
-        mut members: impl Iterator<Item = &'a ClusterName>,
-        announced: &AnnouncedFeatures,
+        members: impl IntoIterator<Item = &'a ClusterName>,
         feature: Feature,
     ) -> Option<String> {
-        let here = self.current();
-        if self.withheld.contains(&feature) {
-            return Some(format!("cluster {here} does not support {feature} until its upgrade is finalized"));
-        }
-        let supports = |id| match self.temporal(id) {
-            Some(temporal) => temporal.supports(feature),
-            None => self.features_of(id, announced).is_some_and(|features| features.contains(&feature)),
-        };
-        let cluster = members.find(|name| *name != here && !self.id_of(name).is_some_and(supports))?;
-        Some(if let Some((_, server)) = self.find_temporal([cluster]) {
-            server.cannot_take_over(cluster, &feature)
-        } else if self.id_of(cluster).is_some_and(|id| self.features_of(id, announced).is_some()) {
-            format!("cluster {cluster} of the namespace does not support {feature} yet: upgrade it")
-        } else {
-            format!(
-                "cluster {cluster} of the namespace has not announced whether it supports {feature}: connect it, or remove \
-                 it from the namespace"
-            )
+        members.into_iter().find_map(|name| match self.id_of(name).map(|id| self.temporal(id)) {
+            Some(None) => None,
+            Some(Some(temporal)) => (!temporal.supports(feature)).then(|| temporal.cannot_take_over(name, &feature)),
+            None => Some(format!(
+                "cluster {name} of the namespace is not known here, and may not support {feature}: connect it, or remove it \
+                 from the namespace"
+            )),
         })
     }
 
@@ -233,21 +198,16 @@ impl Topology {
         &self.retired
     }
 
-    /// Replaces the features that this cluster may not use until its upgrade is finalized.
-    pub fn withhold(&mut self, features: BTreeSet<Feature>) {
-        self.withheld = features;
+    /// Makes this cluster erase runs as Temporal does, without waiting for any peer. Only simulations and tests call this: for a
+    /// cluster that stands for Temporal, and to reach quickly what happens after an eviction.
+    pub fn erase_without_barriers(&mut self) {
+        self.has_barriers = false;
     }
 
-    /// The features that this cluster may not use until its upgrade is finalized.
+    /// Whether this cluster erases a run only behind a barrier, and hides the run until then.
     #[must_use]
-    pub fn withheld(&self) -> &BTreeSet<Feature> {
-        &self.withheld
-    }
-
-    /// The numbers of the features that this cluster announces.
-    #[must_use]
-    pub fn announced_features(&self) -> Vec<i32> {
-        Feature::numbers(Feature::ALL.iter().filter(|feature| !self.withheld.contains(feature)))
+    pub fn has_barriers(&self) -> bool {
+        self.has_barriers
     }
 
     /// Whether a cluster has another shard count in `other`.

@@ -2,7 +2,7 @@
 
 mod base;
 pub mod failover;
-pub mod feature;
+pub mod format;
 pub mod histories;
 pub mod history;
 mod stored;
@@ -11,10 +11,9 @@ pub mod temporal;
 pub use crate::ids::FailoverVersion;
 pub use base::Base;
 pub use failover::{ClusterName, Topology};
-pub use feature::{AnnouncedFeatures, Feature};
 pub use histories::VersionHistories;
 pub use history::{MalformedVersionHistory, VersionHistory, VersionHistoryItem};
-pub use temporal::TemporalServer;
+pub use temporal::{Feature, TemporalServer};
 
 /// A range of missing events of a run, with exclusive bounds. A bound is `None` if it is unknown.
 pub type Gap = (Option<VersionHistoryItem>, Option<VersionHistoryItem>);

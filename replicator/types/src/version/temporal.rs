@@ -1,9 +1,7 @@
-//! What has to be known of a peer that is a Temporal cluster. It announces nothing, so this follows from its release.
+//! What has to be known of a peer that is a Temporal cluster. All of it follows from the release of that cluster.
 
 use alloc::{format, string::String};
-use core::fmt::Display;
-
-use super::feature::Feature;
+use core::fmt::{self, Display};
 
 /// A Temporal cluster, as it describes itself.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -21,26 +19,9 @@ impl TemporalServer {
     #[must_use]
     pub fn supports(&self, feature: Feature) -> bool {
         match feature {
-            Feature::OtherWorkflows
-            | Feature::Updates
-            | Feature::ActivityControl
-            | Feature::OtherNamespaces
-            | Feature::Schedules
-            | Feature::Nexus
-            | Feature::WorkerVersions => true,
             Feature::WorkflowPause => self.is_at_least(30),
             Feature::UpdateCallbacks | Feature::SystemEndpoint => self.is_at_least(32),
-            Feature::StandaloneActivities
-            | Feature::ChainConflicts
-            | Feature::Resharding
-            | Feature::BufferedSignals
-            | Feature::InSyncSets
-            | Feature::CausalStability
-            | Feature::Shares
-            | Feature::PlannedChanges
-            | Feature::SoftDeletion
-            | Feature::Rewind
-            | Feature::InitialMembers => false,
+            Feature::StandaloneActivities | Feature::SoftDeletion | Feature::Rewind => false,
         }
     }
 
@@ -70,6 +51,36 @@ impl TemporalServer {
     pub fn is_at_least(&self, minor: u32) -> bool {
         let mut numbers = self.version.split('.').map(|number| number.parse::<u32>().ok());
         (Some(1), Some(minor)) <= (numbers.next().flatten(), numbers.next().flatten())
+    }
+}
+
+/// What every Meridian cluster supports, and some or all releases of Temporal do not.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Feature {
+    /// Pauses of workflows.
+    WorkflowPause,
+    /// Callbacks of updates.
+    UpdateCallbacks,
+    /// Operations of the Nexus endpoint that the server itself handles.
+    SystemEndpoint,
+    /// Activities without a workflow.
+    StandaloneActivities,
+    /// Namespaces that are soft-deleted, and holds on tasks.
+    SoftDeletion,
+    /// Batch jobs that reset workflows to a time.
+    Rewind,
+}
+
+impl Display for Feature {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::WorkflowPause => "pauses of workflows",
+            Self::UpdateCallbacks => "callbacks of updates",
+            Self::SystemEndpoint => "operations of the system's Nexus endpoint",
+            Self::StandaloneActivities => "standalone activities",
+            Self::SoftDeletion => "soft deletions and holds",
+            Self::Rewind => "rewinds",
+        })
     }
 }
 

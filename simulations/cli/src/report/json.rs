@@ -38,8 +38,8 @@ pub(crate) fn document(tally: &Tally) -> Value {
         });
         (exemption.name().to_owned(), entry)
     });
-    let exercised = BTreeMap::from_iter(tally.coverage.table().map(|(name, count)| (coverage_key(name), count)));
-    let never = BTreeSet::from_iter(tally.unexercised().into_iter().map(coverage_key));
+    let exercised = BTreeMap::from_iter(tally.coverage.table());
+    let never = BTreeSet::from_iter(tally.unexercised());
     json!({
         "worlds": tally.worlds.len(),
         "fresh": ends("fresh"),
@@ -59,50 +59,3 @@ pub(crate) fn document(tally: &Tally) -> Value {
         "trace": format!("{:016x}", tally.hash()),
     })
 }
-
-/// The JSON key of a coverage point.
-fn coverage_key(name: &str) -> &str {
-    COVERAGE_KEYS.iter().find(|(known, _)| *known == name).map_or(name, |(_, key)| key)
-}
-
-/// The coverage points whose key differs from their name. Programs read the keys, so they must not change.
-const COVERAGE_KEYS: &[(&str, &str)] = &[
-    ("fault: cluster unhealthy", "fault: cluster in trouble"),
-    ("fault: host declared dead", "fault: host taken for dead"),
-    ("fault: link congested", "fault: link clogs"),
-    ("fault: link cut at a switchover", "fault: link cut at a switch"),
-    ("fault: matching loses its tasks", "fault: matching forgets"),
-    ("fault: quorum's link congested", "fault: quorum's link clogs"),
-    ("fault: quorum's member pauses", "fault: quorum's member sleeps"),
-    ("fault: store restored from a backup", "fault: store brought back from a backup"),
-    ("path: Nexus operation cancel requested", "path: Nexus operation asked to stop"),
-    ("path: activities reset", "path: activities begun anew"),
-    ("path: activity dispatched eagerly", "path: activity taken eagerly"),
-    ("path: activity heartbeat recorded", "path: activity goes on after a heartbeat"),
-    ("path: bank transaction booked", "path: money moved"),
-    ("path: bank transaction retried", "path: bank asked again"),
-    ("path: batch job started", "path: batch job begun"),
-    ("path: cluster joined late", "path: cluster came late"),
-    ("path: failover, forced while connected", "path: failover, heard"),
-    ("path: frame in the older wire format", "path: wire without our newest fields"),
-    ("path: handover, abandoned", "path: handover, kept"),
-    ("path: handover, completed", "path: handover, moved"),
-    ("path: handover, superseded", "path: handover, overtaken"),
-    ("path: input reapplied", "path: input put into the winner"),
-    ("path: losing run terminated", "path: run ended because it lost"),
-    ("path: quorum failover of a group", "path: quorum moves a group"),
-    ("path: quorum failover with sync replica", "path: quorum moved a paired namespace"),
-    ("path: quorum failover", "path: quorum moved a namespace"),
-    ("path: quorum re-added a member", "path: quorum took a member back"),
-    ("path: quorum rejected a proposal", "path: quorum refused a wish"),
-    ("path: quorum sets a sync replica", "path: quorum pairs clusters"),
-    ("path: quorum simulated", "path: quorum played"),
-    ("path: quorum survives a lost member", "path: quorum serves after a death"),
-    ("path: replication gap announced", "path: peer told anew"),
-    ("path: schedule created", "path: schedule begun"),
-    ("path: signal sent by an activity", "path: signal passed on"),
-    ("path: standalone Nexus operation started", "path: Nexus operation started without a workflow"),
-    ("path: standalone activity started", "path: activity started without a workflow"),
-    ("path: start attached to a run", "path: request joined a run"),
-    ("path: task dispatched twice", "path: offer repeated"),
-];

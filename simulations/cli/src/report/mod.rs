@@ -61,8 +61,8 @@ mod tests {
         assert_eq!(document["broken"][0]["replay"], "simulate replay 8");
         assert_eq!(document["broken"][0]["about"], "order-1");
         assert_eq!(document["fresh"], serde_json::json!({"first": "8", "last": "8"}));
-        assert_eq!(document["exercised"]["path: peer told anew"], 0);
-        assert!(document["never"].as_array().unwrap().contains(&"path: peer told anew".into()));
+        assert_eq!(document["exercised"]["path: replication gap announced"], 0);
+        assert!(document["never"].as_array().unwrap().contains(&"path: replication gap announced".into()));
 
         let text = written(&|out| text::summary(&tally, out).unwrap());
         assert!(text.starts_with("2 worlds in 0.0 s, 1 violated an invariant"), "{text}");

@@ -62,7 +62,7 @@ fn check(context: Context<'_>, loser: &MutableState) -> Verdict {
         batches.flat_map(|batch| batch.iter()).collect::<Vec<_>>()
     }));
     // A branch on which the run closed has consumed its inputs, unless it is the one with which the run has lost.
-    let lost_branch = Some(loser.histories.current_index()).filter(|_| has_lost(loser));
+    let lost_branch = has_lost(loser).then_some(loser.histories.current_index());
     let others = branches.iter().enumerate().filter(|(index, _)| Some(*index) != lost_branch);
     let used = others.map(|(_, events)| events).filter(|events| {
         let end = events.last().and_then(|last| last.attributes.as_ref());

@@ -9,7 +9,6 @@ use replicator::{
     io::Transaction,
     namespace::NamespaceState,
     task::Category,
-    version::Feature,
     workflow::{MutableState, workflow_tasks::workflow_task::WorkflowTask},
 };
 use simulations::checkers::{
@@ -165,7 +164,7 @@ fn check_retention(
     let may_notify = context.is_active(record.id) || now < close.time + Duration::from_secs(120);
     let has_notifications = old.pending_externals.needing_call().next().is_some() || old.callbacks.blocks_removal();
     let has_lost_elsewhere = close.lost && old.local.suppressed_by.is_none() && !context.is_active(record.id);
-    let has_no_barriers = context.here().federation.topology.withheld().contains(&Feature::CausalStability);
+    let has_no_barriers = !context.here().federation.topology.has_barriers();
     let is_unsettled =
         has_lost_elsewhere && has_no_barriers || old.local.pending_reapplications.has_pending(&old.histories);
     let waits = may_notify && (has_notifications || is_unsettled) || old.local.outstanding.archive.is_some();

@@ -75,9 +75,8 @@ fn validate_override(context: Context<'_>, given: &VersioningOverride, queue: &s
 
 fn check_call(context: Context<'_>, exchange: &Exchange<'_>, before: &MutableState, after: &MutableState) -> Verdict {
     let queue = before.execution.start.task_queue();
-    let lacks_feature = ["upgrade it", "has not announced"].iter().any(|text| is_refused_for(exchange.reply, text));
     match (exchange.call, exchange.reply) {
-        (Call::UpdateOptions(request), reply) if before.is_open() && !lacks_feature => {
+        (Call::UpdateOptions(request), reply) if before.is_open() => {
             let is_whole = request.update_mask.as_ref().is_some_and(|mask| mask.paths == ["versioning_override"]);
             let given = request.workflow_execution_options.as_ref().and_then(|it| it.versioning_override.as_ref());
             // The change may exceed the run's history limits.

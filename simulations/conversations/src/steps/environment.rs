@@ -6,7 +6,6 @@ use replicator::{
     ids::TaskId,
     namespace::{Archival, archival::ArchivalSupport},
     routing::Version,
-    version::Feature,
 };
 use simulations::{checkers::Observation, trace::name};
 
@@ -59,10 +58,10 @@ impl Actors {
                 }
                 here.shard.handle_topology(now, topology.clone());
             }
-            // As during an upgrade, every cluster erases runs without waiting for the others.
+            // As after an eviction, every cluster erases runs without waiting for the others.
             "without-barriers" => {
                 for cluster in &mut self.testbed.clusters {
-                    cluster.federation.topology.withhold([Feature::CausalStability].into());
+                    cluster.federation.topology.erase_without_barriers();
                     cluster.shard.handle_topology(now, cluster.federation.topology.clone());
                 }
             }

@@ -129,7 +129,7 @@ impl Actors {
         self.testbed.notify_rules(
             self.at,
             &ClusterEvent::NamespaceRequested(&NamespaceRequest {
-                old: Some(old).filter(|_| verb != "hear"),
+                old: (verb != "hear").then_some(old),
                 kind,
                 result: &result,
             }),

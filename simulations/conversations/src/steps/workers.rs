@@ -85,7 +85,7 @@ impl Actors {
             ("attempt", Some(ActivityClaim::Task { attempt, .. })) => *attempt += 1,
             ("version", Some(ActivityClaim::Task { version, .. })) => version.0 += 1,
             ("taker", attempt) => attempt.clone_from(&self.earlier_attempt),
-            ("release", Some(ActivityClaim::Task { started_time, .. })) => *started_time = None,
+            ("issuer", Some(ActivityClaim::Task { started_time, .. })) => *started_time = None,
             ("attempt", _) => self.task()?.claim.attempt += 1,
             ("version", _) => self.task()?.claim.version.0 += 1,
             ("scheduled", _) => self.task()?.claim.scheduled.0 += 1,

@@ -61,8 +61,8 @@ fn ideal_disk(tables: Tables) -> Arc<Storage> {
     Arc::new(storage)
 }
 
-/// The refusals that depend on the plan: the number does not fit the peer's, the peer has not connected yet, or the
+/// The refusals that depend on the plan: the number does not fit the peer's, or the
 /// cluster was upgraded beyond the release that makes the copy.
-const REFUSALS: [&str; 3] = ["must be a multiple of the other", "has not announced", "was finalized"];
+const REFUSALS: [&str; 2] = ["must be a multiple of the other", "was finalized"];
 
 const TIME_TO_NOTICE: Duration = Duration::from_secs(8);

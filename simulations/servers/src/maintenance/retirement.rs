@@ -78,7 +78,6 @@ fn remains_of_peers(tables: &Tables) -> Option<String> {
             record.seeding.len(),
             record.memberships.len(),
             record.acknowledged.len(),
-            record.source_features.len(),
             record.source_frontiers.len(),
             record.peer_losses.len(),
             record.peer_shard_counts.len(),

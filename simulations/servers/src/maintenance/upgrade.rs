@@ -2,15 +2,10 @@
 
 use std::time::Duration;
 
-use bytes::Bytes;
 use proto::meridian::lifecycle::v1::{
     FinalizeUpgradeRequest, UpgradeStatus, lifecycle_service_client::LifecycleServiceClient,
 };
-use replicator::version::Feature;
-use store::{
-    Store, StoreFuture, Unavailable,
-    release::{Backfill, BackfillPage, Format, Release},
-};
+use store::release::{Release, THIS};
 use tokio::time::sleep;
 
 use super::{Operator, POLL_INTERVAL, shut_down};
@@ -45,25 +40,25 @@ impl Operator {
             () = finalize_early => {}
         }
         let pending = async || match self.finalize(cluster).await {
-            Some(status) if status.format == NEXT.newest_format() && status.backfills.is_empty() => None,
+            Some(status) if status.format == NEXT.format => None,
             status => Some(format!("{} has {status:?}", name(cluster))),
         };
-        self.expect("an upgrade can be finalized, and its backfills finish", pending).await;
+        self.expect("an upgrade can be finalized", pending).await;
         self.callers.ledger.count("operator: upgraded");
     }
 
-    /// Suspends a process of the earlier release, and checks that it does not go on in an upgraded cluster.
+    /// Suspends a process of the previous release, and checks that it does not go on in an upgraded cluster.
     async fn suspend(&self, cluster: usize, host: &Host) {
         host.freeze(SUSPENSION);
         sleep(SUSPENSION).await;
         if self.is_finalized(cluster) {
             let pending = async || host.is_serving().then(|| format!("a process of {} still runs", name(cluster)));
-            self.expect("a process of an earlier release exits after an upgrade is finalized", pending).await;
+            self.expect("a process of the previous release exits after an upgrade is finalized", pending).await;
         }
     }
 
     fn is_finalized(&self, cluster: usize) -> bool {
-        self.machines.disks[cluster].tables().format() == NEXT.newest_format()
+        self.machines.disks[cluster].tables().format() == NEXT.format
     }
 
     async fn finalize(&self, cluster: usize) -> Option<UpgradeStatus> {
@@ -80,28 +75,8 @@ async fn replace(host: &Host, release: &'static Release, pause: Duration) {
     sleep(pause).await;
 }
 
-/// A release that withholds a feature until it is finalized, and then runs a backfill.
-const NEXT: Release = Release {
-    version: "99.0.0-simulated",
-    steps: &[],
-    formats: &[
-        Format { number: 1, features: &[], backfills: &[] },
-        Format { number: 2, features: &[Feature::InSyncSets, Feature::CausalStability], backfills: &[] },
-        Format {
-            number: 3,
-            features: &[Feature::WorkflowPause],
-            backfills: &[Backfill { name: "pages", page: read_page }],
-        },
-    ],
-};
-
-/// A backfill of a few pages, each of which reads the store and so may fail. The cursor has one byte for each.
-fn read_page(store: &dyn Store, cursor: Bytes) -> StoreFuture<'_, Result<BackfillPage, Unavailable>> {
-    Box::pin(async move {
-        store.namespaces().await?;
-        Ok(BackfillPage { items: 1, next: (cursor.len() < 4).then(|| vec![0; cursor.len() + 1].into()) })
-    })
-}
+/// A release with a new format.
+const NEXT: Release = Release { version: "99.0.0-simulated", format: THIS.format + 1, ..THIS };
 
 /// Longer than a silent process counts as possibly running.
 const SUSPENSION: Duration = Duration::from_secs(45);

@@ -344,7 +344,7 @@ impl World {
             let (hosts, parts) = (self.plan.hosts[application.api.cluster], self.plan.parts());
             let mut random = Random::of(self.plan.seed, "writer", writer as u64);
             self.load.spawn(async move {
-                for turn in 0.. {
+                for turn in 0..=usize::MAX {
                     let (writers, applications, choice) =
                         (writers.clone(), applications.clone(), random.index(10 * hosts));
                     load.spawn(async move {

@@ -166,7 +166,7 @@ impl Plan {
                 && (!is_forced || random.chance(700_000))
             {
                 let racing = Move { part: random.index(PARTS), to: random.index(self.ordered), is_forced };
-                let racing = Some(racing).filter(|_| self.outages.is_empty() && random.chance(400_000));
+                let racing = (self.outages.is_empty() && random.chance(400_000)).then_some(racing);
                 *step = Step::Move(Move { part: random.index(PARTS), to, is_forced }, racing);
             }
         }

@@ -38,7 +38,7 @@ impl World {
     /// Checks each entry once, for as long as the world runs.
     pub(super) async fn check_journal(&self) {
         let (clock, mut checked) = (Clock::new(0), (0, 0));
-        for turn in 0.. {
+        for turn in 0..=usize::MAX {
             sleep(INTERVAL).await;
             let clusters = Vec::from_iter(self.clusters());
             let Some((group, decisions)) = self.decisions_at(clusters[turn % clusters.len()]).await else { continue };

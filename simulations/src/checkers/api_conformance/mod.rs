@@ -97,12 +97,6 @@ impl Checker for ApiConformance {
 
 impl<'a> Exchange<'a> {
     fn check(&self, exemptions: &mut Exemptions) -> Verdict {
-        // A cluster rejects features that its peers have not announced.
-        let is_unannounced = self.is_refused_for("upgrade it") || self.is_refused_for("has not announced whether");
-        if is_unannounced && !self.context.is_surely_active {
-            exemptions.hit(Exemption::CallRefusedUntilAnnounced);
-            return Ok(());
-        }
         self.count_skipped_rules(exemptions);
         if self.is_refused_for("Workflow history ") {
             return self.check_limit_exceeded();

@@ -165,7 +165,7 @@ fn may_refuse_restart(exchange: &Exchange<'_>, start: &Start) -> bool {
         && exchange.before.is_none_or(|before| !before.is_visible() || is_later(before) || follows_removed_run(before))
 }
 
-/// Whether a parent repeats the start of a child that an older peer has replicated without its request id.
+/// Whether a parent repeats the start of a child that Temporal has replicated without its request id.
 fn is_child_without_request_id(call: &Call, run: &MutableState) -> bool {
     let Call::ExternalRequest(external) = call else { return false };
     let Some(from) = &external.from else { return false };

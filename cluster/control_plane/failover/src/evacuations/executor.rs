@@ -4,6 +4,7 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use documents::document::Replicated;
+use environment::Backoff;
 use failover_client::{ForcedCall, is_already_handing_over};
 use proto::meridian::{
     evacuation::v1::{Evacuation, EvacuationRequest, Evacuations, Move, MoveState},
@@ -90,7 +91,7 @@ impl Evacuator {
     /// Returns the move as it has ended. Until `catch_up` has passed, whatever may pass is retried.
     async fn carry_out(&self, terms: &Terms, planned: Move) -> Move {
         let patience = terms.request.catch_up.as_ref().map_or(DEFAULT_CATCH_UP, |it| duration(Some(it)));
-        let (deadline, mut backoff) = (Instant::now() + patience, INITIAL_BACKOFF);
+        let (deadline, mut backoff) = (Instant::now() + patience, Backoff::new(INITIAL_BACKOFF, RETRY_INTERVAL));
         let result = loop {
             let result = self.attempt(terms, &planned).await;
             // A handover that an earlier attempt began may have ended during this one.
@@ -99,13 +100,13 @@ impl Evacuator {
                 namespace.is_some_and(|it| unmoved_ids(&it, &planned).is_empty())
             };
             let may_pass = result.as_ref().is_err_and(|status| !is_final(status) || has_moved());
+            let delay = backoff.next_delay();
             if !may_pass
-                || deadline <= Instant::now() + backoff
-                || timeout(backoff, self.until_stopped(terms)).await.is_ok()
+                || deadline <= Instant::now() + delay
+                || timeout(delay, self.until_stopped(terms)).await.is_ok()
             {
                 break result;
             }
-            backoff = (backoff * 2).min(RETRY_INTERVAL);
         };
         let (end_time, cluster) = (Some((self.failovers.driver.clock)().into()), &terms.request.cluster);
         match result {

@@ -119,7 +119,7 @@ impl Evacuator {
         Ok(Evacuation { unreachable_clusters, worker_namespaces, orphaned_queues, ..plan })
     }
 
-    /// `None` if the peer does not respond, or runs a release that cannot take part.
+    /// `None` if the peer does not respond.
     async fn survey_of(&self, peer: &Peer, asked: &GetSurveyRequest) -> Option<(String, Survey)> {
         let mut client = EvacuationServiceClient::new(peer.channel.clone());
         select! {
@@ -184,9 +184,7 @@ impl EvacuationService for Evacuator {
                     return Err(Status::failed_precondition(format!("{problem}; `meridian status` says what to do")));
                 }
                 let advice = if request.is_failback { "" } else { "; if it is lost, evacuate it by force" };
-                return Err(Status::failed_precondition(format!(
-                    "cluster {cluster} does not respond, or runs an earlier release{advice}"
-                )));
+                return Err(Status::failed_precondition(format!("cluster {cluster} does not respond{advice}")));
             }
             let now = (self.failovers.driver.clock)();
             let start = |all: &mut Evacuations| {

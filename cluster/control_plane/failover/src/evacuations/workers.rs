@@ -94,7 +94,7 @@ impl Evacuator {
 pub(super) fn entry(request: &EvacuationRequest) -> Result<(String, String), Status> {
     let exclusion = Exclusion::new(&request.worker_identities);
     let exclusion = exclusion.map_err(|problem| Status::invalid_argument(format!("worker_identities: {problem}")))?;
-    Ok(WorkerSelection::entry(&request.cluster, Some(&exclusion).filter(|_| !request.is_failback)))
+    Ok(WorkerSelection::entry(&request.cluster, (!request.is_failback).then_some(&exclusion)))
 }
 
 /// A queue needs workers for its workflow tasks and for its activities. `evacuated` will not be the active cluster.

@@ -9,7 +9,7 @@ mod outbox;
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use config::NotificationTarget;
-use environment::{Clock, Spawner};
+use environment::{Backoff, Clock, Spawner};
 use futures_util::future::join_all;
 use host_calls::Hosts;
 use metadata::{Clusters, Namespaces};
@@ -100,7 +100,7 @@ struct Notifier {
     stored: Option<(Option<i64>, Outbox)>,
     known: BTreeMap<NamespaceId, Arc<Namespace>>,
     /// Receivers whose last delivery failed: when to retry, and the current backoff.
-    backoffs: BTreeMap<String, (Instant, Duration)>,
+    backoffs: BTreeMap<String, (Instant, Backoff)>,
 }
 
 impl Notifier {
@@ -366,12 +366,11 @@ impl Notifier {
                     }
                 }
                 Some(problem) => {
-                    let backoff =
-                        self.backoffs.get(name).map_or(INITIAL_BACKOFF, |(_, backoff)| (*backoff * 2).min(MAX_BACKOFF));
-                    if backoff == INITIAL_BACKOFF {
+                    let (retry_at, backoff) = self.backoffs.entry(name.clone()).or_insert_with(|| {
                         warn!(receiver = delivery::redacted(name), problem, "cannot deliver a notification; retrying");
-                    }
-                    self.backoffs.insert(name.clone(), (Instant::now() + backoff, backoff));
+                        (Instant::now(), Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF))
+                    });
+                    *retry_at = Instant::now() + backoff.next_delay();
                 }
             }
         }

@@ -215,8 +215,6 @@ impl Shares {
                 return Some(superseded(canary));
             }
             let verdict = match join(self.workload(name, &from), self.workload(name, &to)).await {
-                // An earlier release counts nothing once the namespace is no longer split.
-                (_, Some(theirs)) if percent == BUCKETS && theirs.rate_demands.is_none() => break canary.clone(),
                 (Some(ours), Some(theirs)) => judge_step(canary, &mut step, &mut first, [ours, theirs]),
                 _ => Verdict::Unknown(format!("cluster {to} does not respond")),
             };

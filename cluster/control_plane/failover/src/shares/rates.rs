@@ -5,7 +5,7 @@
 
 use proto::meridian::shares::v1::{QueueName, RateDemands};
 
-/// What a cluster has reported; `None` if it does not respond, or has a release that always uses an equal part.
+/// What a cluster has reported; `None` if it does not respond.
 pub(super) type Reported<'a> = Option<&'a RateDemands>;
 
 /// This cluster's fraction of a queue's limit.

@@ -222,9 +222,6 @@ async fn trials(sites: &Sites, plan: &DrillPlan) -> Result<Vec<Trial>, Status> {
         if described.namespace_info.as_ref().is_some_and(|info| info.data.contains_key(Namespace::SHARES_KEY)) {
             return Err(refuse_split(namespace));
         }
-        if plan.percent != 0 {
-            sites.require_shares(namespace).await?;
-        }
         let replication = described.replication_config.unwrap_or_default();
         let original = replication.active_cluster_name;
         if !replication.clusters.iter().any(|cluster| cluster.cluster_name == *to) || original == *to {

@@ -62,12 +62,7 @@ pub(crate) async fn force(sites: &Sites, route: &Route) -> Result<FailoverRecord
 
 /// Returns the old and the new failover version.
 async fn force_route(sites: &Sites, Route { namespace, ids, to, .. }: &Route) -> Result<(i64, i64), Status> {
-    // An earlier release knows no placements.
-    let before = if ids.is_all() {
-        sites.describe(namespace).await?.failover_version
-    } else {
-        sites.placement(namespace).await?.version_of(ids).0
-    };
+    let before = sites.placement(namespace).await?.version_of(ids).0;
     let client = Client::new(sites.at(to).unwrap_or_else(|| sites.first()));
     let after = client.force(&Move { purpose: Purpose::Temporary, ..Move::new(namespace, ids, to) }).await?;
     Ok((before, after))

@@ -100,16 +100,6 @@ impl Sites {
         .await
     }
 
-    /// Fails if the server is of a release that would ignore the share of a drill, and move all workflows.
-    pub async fn require_shares(&self, namespace: &str) -> Result<(), Status> {
-        match self.placement(namespace).await {
-            Err(status) if status.code() == Code::Unimplemented => {
-                Err(Status::failed_precondition("the server is an earlier release, and cannot split namespaces"))
-            }
-            result => result.map(drop),
-        }
-    }
-
     /// The placement of a namespace, as the first cluster that responds knows it.
     pub(crate) async fn placement(&self, namespace: &str) -> Result<Placement, Status> {
         let response = self.call_any(CLUSTER_TIMEOUT, async |channel| {

@@ -332,7 +332,7 @@ impl<'a> Pass<'a> {
     pub(crate) fn refuse(&self, what: String) {
         let (count, named) = &mut self.tally.borrow_mut().refused;
         *count += 1;
-        named.extend(Some(what).filter(|_| *count <= MAX_NAMED));
+        named.extend((*count <= MAX_NAMED).then_some(what));
     }
 
     /// Notes the other runs and the task queues that a run names.

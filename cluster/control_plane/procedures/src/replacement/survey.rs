@@ -7,6 +7,7 @@ use os::Failed;
 use proto::{
     meridian::{
         doctor::v1::{ClusterState, DiagnoseRequest, doctor_service_client::DoctorServiceClient},
+        evacuation::v1::{EvacuationRequest, evacuation_service_client::EvacuationServiceClient},
         quorum::v1::{
             Decisions, GetQuorumRequest, Policy, SetPolicyRequest, quorum_service_client::QuorumServiceClient,
         },
@@ -86,7 +87,8 @@ impl Survey {
         let diagnosis = DoctorServiceClient::new(self.channel.clone())
             .diagnose(DiagnoseRequest { is_brief: true, max_drill_age: None })
             .await;
-        let clusters = diagnosis.map(|it| it.into_inner().clusters).unwrap_or_default();
+        let clusters =
+            diagnosis.map_err(|status| self.address.failed("make a diagnosis", &status))?.into_inner().clusters;
         if clusters.iter().any(|it| it.name == self.name && it.state() == ClusterState::OtherDatabase) {
             let name = &self.name;
             return Err(Failed(format!("cluster {name} has another database than the one that its peers know")));
@@ -123,12 +125,6 @@ impl Survey {
             is_temporal,
             quorum: quorum.unwrap_or_default(),
         };
-        if survey.clusters.is_empty() {
-            return Err(Failed(format!(
-                "cluster {} runs release 0.2 or an earlier one: upgrade it first",
-                survey.name
-            )));
-        }
         let mut request = ListNamespacesRequest { page_size: PAGE_SIZE, ..Default::default() };
         loop {
             let page = workflows.list_namespaces(request.clone()).await.map_err(failed)?.into_inner();
@@ -199,6 +195,14 @@ impl Survey {
         self.quorum.namespaces.iter().filter_map(|governed| Some((governed.name.as_str(), governed.policy.as_ref()?)))
     }
 
+    /// The namespaces in the order in which an evacuation of this cluster would move them.
+    pub(crate) async fn evacuation_order(&self) -> Result<Vec<String>, Failed> {
+        let request = EvacuationRequest { cluster: self.name.clone(), ..Default::default() };
+        let plan = EvacuationServiceClient::new(self.channel.clone()).plan_evacuation(request).await;
+        let plan = plan.map_err(|status| self.address.failed("plan the moves", &status))?.into_inner();
+        Ok(plan.moves.into_iter().map(|planned| planned.namespace).collect())
+    }
+
     /// Sets the order of a namespace's policy.
     pub(crate) async fn set_order(
         &self,
@@ -218,11 +222,12 @@ impl Survey {
     /// Whether the IDs of a namespace have different failover versions, as they do after a split. No cluster can join
     /// such a namespace.
     pub(crate) async fn has_several_versions(&self, namespace: &GlobalNamespace) -> Result<bool, Failed> {
+        if self.is_temporal {
+            return Ok(false);
+        }
         let request = GetPlacementRequest { namespace: namespace.name.clone() };
         match ShareServiceClient::new(self.channel.clone()).get_placement(request).await {
             Ok(placement) => Ok(1 < placement.into_inner().entries.len()),
-            // An earlier release splits no namespace.
-            Err(status) if status.code() == Code::Unimplemented => Ok(false),
             Err(status) => Err(self.address.failed(&format!("read the placement of {}", namespace.name), &status)),
         }
     }

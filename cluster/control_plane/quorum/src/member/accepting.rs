@@ -27,10 +27,7 @@ impl Member {
             if self.stepped_down.get(id).is_some_and(|(it, _)| !self.is_step_down_settled(*id, it)) {
                 self.stepped_down.entry(*id).and_modify(|(_, since)| *since = self.now);
             }
-            let Some(record) = self.records.get(id) else { continue };
-            // Under the earlier rules the log has one version, and every cluster raises all workflow IDs to that.
-            let record =
-                if decisions.has_shares() { record.clone() } else { Placement::uniform(record.lowest().clone()) };
+            let Some(record) = self.records.get(id).cloned() else { continue };
             // Once the cluster has accepted, the share may be taken over. So the need for a lease must survive a restart.
             let durable = self.outbox.decided.namespaces.get(id);
             let is_stored = durable.is_some_and(|durable| durable.governed_from == governed.governed_from);

@@ -51,7 +51,7 @@ impl Member {
         // An operator may accept a loss, but not while a failover without one is possible.
         if let Some(replica) = share.complete_replica().filter(|it| !has_stepped_down && *it != to) {
             let is_lost = evaluator.replica_problem(*namespace, governed, replica).is_some();
-            if !(decisions.has_in_sync_sets() && (is_lost || request.is_complete)) {
+            if !is_lost && !request.is_complete {
                 return Err(not_sync_replica(replica, to));
             }
         }

@@ -4,7 +4,13 @@ use std::sync::Arc;
 
 use super::{Member, raft_node};
 use crate::{
-    decisions::Decisions, entry, leases::Lease, log::Log, member::outbox::Output, peer::Group, rebuilding::Founder,
+    decisions::Decisions,
+    entry,
+    leases::Lease,
+    log::Log,
+    member::outbox::Output,
+    peer::{Group, Rules},
+    rebuilding::Founder,
 };
 
 impl Member {
@@ -14,7 +20,7 @@ impl Member {
             return false;
         }
         let members = [(self.me.id, self.me.clone())].into();
-        self.found(0, Decisions { index: 1, members, ..Decisions::default() });
+        self.found(0, Decisions { index: 1, rules: Rules::NEWEST, members, ..Decisions::default() });
         true
     }
 

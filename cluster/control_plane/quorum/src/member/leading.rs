@@ -14,7 +14,7 @@ use crate::{
     evaluation::{Evaluator, Finding, Judged},
     governed::Share,
     member::outbox::Output,
-    peer::{MemberId, Rules},
+    peer::MemberId,
     pending_failover::{Cause, PendingFailover},
     policy::{Durability, Mode},
     protection::Unprotected,
@@ -40,7 +40,9 @@ impl Member {
         if self.leader_since.is_none() || self.proposed.contains(&command.ticket) {
             return;
         }
-        if matches!(&command.action, Action::Failover(request) if self.is_premature(request)) {
+        // The sender repeats a proposal that comes too early.
+        let is_premature = matches!(&command.action, Action::Failover(request) if self.is_premature(request));
+        if is_premature || !self.rules_allow(&command.action) {
             return;
         }
         if let Err(text) = self.check(&command, has_stepped_down) {
@@ -105,6 +107,7 @@ impl Member {
     }
 
     pub(super) fn propose(&mut self, command: &Command) {
+        assert!(self.rules_allow(&command.action), "{:?} is proposed before the upgrade", command.action);
         let proposed = match entry::change(command) {
             None => self.node.propose(Vec::new(), entry::encode(command)),
             Some(_) if self.node.raft.has_pending_conf() => return,
@@ -125,7 +128,6 @@ impl Member {
     /// The leader's periodic work.
     pub(super) fn lead(&mut self) {
         self.reconcile_voters();
-        self.upgrade_rules();
         self.report_blocked_namespaces();
         let findings = self.findings();
         // A cluster that has recovered keeps its namespaces, and a target must stay eligible.
@@ -181,24 +183,6 @@ impl Member {
         );
     }
 
-    /// Switches to the newest rules once no member can be rolled back to a release without them. A quorum that is still
-    /// being formed may yet get such a member.
-    fn upgrade_rules(&mut self) {
-        let decisions = self.decisions();
-        let finalized =
-            |id: &MemberId| self.reports.fresh(*id, self.now).map(|it| it.finalized_rules).unwrap_or_default();
-        let rules = decisions.members.keys().map(finalized).fold(Rules::NEWEST, Ord::min);
-        let ticket = u64::from(rules.0).wrapping_mul(PRIME) | 1;
-        if decisions.rules < rules
-            && 3 <= self.voters().len()
-            && !self.node.raft.has_pending_conf()
-            && !self.proposed.contains(&ticket)
-        {
-            let (reason, action) = ("every member is upgraded".into(), Action::Upgrade(rules));
-            self.propose(&Command { at: self.wall, requester: QUORUM.into(), reason, ticket, action });
-        }
-    }
-
     /// Records in the journal, once, that a namespace waits for its only current copy.
     fn report_blocked_namespaces(&mut self) {
         for Unprotected { namespace, name, ids, reason, force_target, .. } in self.unprotected() {
@@ -232,7 +216,7 @@ impl Member {
         let has_log = progress.is_some_and(|it| 0 < it.matched && log.applied.0 <= it.matched + MAX_PROMOTION_LAG);
         let watched_since = self.reports.known_since(id).max(self.leader_since.unwrap_or(self.now));
         match self.reports.fresh(id, self.now) {
-            Some(report) if has_log && log.decisions.rules <= report.known_rules => Presence::CaughtUp,
+            Some(_) if has_log => Presence::CaughtUp,
             None if 2 * MAX_REPORT_AGE < self.now.since(watched_since) => Presence::Silent,
             _ => Presence::Unknown,
         }
@@ -295,20 +279,6 @@ mod tests {
             )
         };
         assert_eq!((verdict(1).is_ok(), verdict(2).is_ok()), (false, true));
-    }
-
-    #[test]
-    fn a_move_of_some_ids_is_refused_with_the_name_of_a_member_that_would_move_all() {
-        let mut leader = leader();
-        for id in [1, 2, 3, 9] {
-            let finalized_rules = if id == 2 { Rules::IN_SYNC_SETS } else { Rules::SHARES };
-            leader.reports.record(MemberId(id), leader.now, Report { finalized_rules, ..Report::default() });
-        }
-        let failover = Failover { ids: IdSet::select("eu-", 100), ..failover(1) };
-        let ticket = leader.submit(String::new(), String::new(), Action::Failover(failover), true);
-        let Some(Output::ProposalResult(of, Err(refusal))) = leader.poll() else { panic!("it is not refused") };
-        assert!(of == ticket && refusal.contains("its member b runs an earlier release"), "{refusal}");
-        assert!(leader.lease_state().stepped_down.is_empty());
     }
 
     #[test]

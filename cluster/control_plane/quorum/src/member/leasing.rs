@@ -122,6 +122,7 @@ impl Member {
         let Some(leader) = self.leader().map(|leader| leader.id) else { return };
         let due = |proposal: &Proposal| proposal.sent.is_none_or(|sent| RETRY_INTERVAL <= self.now.since(sent));
         let due = self.proposals.values().filter(|proposal| due(proposal) && self.may_send(proposal));
+        let due = due.filter(|proposal| self.rules_allow(&proposal.command.action));
         let due: Vec<Proposal> = due.cloned().collect();
         for proposal in due {
             if let Some(known) = self.proposals.get_mut(&proposal.command.ticket) {

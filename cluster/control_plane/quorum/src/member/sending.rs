@@ -21,7 +21,7 @@ impl Member {
 
     /// Passes on a packet for another member. A packet is relayed at most once.
     pub(super) fn relay(&mut self, packet: &wire::Packet) {
-        if packet.group != self.group.id || packet.is_relayed {
+        if packet.group != self.group.id || packet.is_relayed || self.outdated.contains(&MemberId(packet.to)) {
             return;
         }
         if let Some(peer) = self.decisions().members.get(&MemberId(packet.to)).cloned() {
@@ -32,7 +32,9 @@ impl Member {
     /// The direct link is always tried, so that its repair is noticed.
     fn packets(&self, to: MemberId, body: Body) -> Vec<Output> {
         let (members, inviter) = (&self.decisions().members, self.inviter.as_ref().filter(|inviter| inviter.id == to));
-        let Some(peer) = members.get(&to).or(inviter) else { return Vec::new() };
+        let Some(peer) = members.get(&to).or(inviter).filter(|_| !self.outdated.contains(&to)) else {
+            return Vec::new();
+        };
         let sender = matches!(body, Body::Message(_)).then(|| (&self.me).into());
         let (Group { generation, id: group }, from, body) = (self.group, self.me.id.0, Some(body));
         let packet = Box::new(wire::Packet { group, generation, from, to: to.0, sender, body, is_relayed: false });

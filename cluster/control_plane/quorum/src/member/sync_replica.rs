@@ -47,11 +47,10 @@ impl Member {
 
     /// The namespaces whose writes a synchronous replica can be expected to confirm.
     pub(super) fn sync_replicated(&self) -> BTreeSet<NamespaceId> {
-        let is_replicated = |namespace: NamespaceId, governed: &Governed| match self.decisions().has_in_sync_sets() {
-            true => governed.shares.get(&self.me.name).is_some_and(|share| {
+        let is_replicated = |namespace: NamespaceId, governed: &Governed| {
+            governed.shares.get(&self.me.name).is_some_and(|share| {
                 share.sync_replica.is_some() && !self.is_replica_missing(Judged { namespace, governed, share })
-            }),
-            false => self.checked_status(namespace).is_some_and(|status| status.enforced.replica.is_some()),
+            })
         };
         self.decisions().namespaces.iter().filter(|(id, it)| is_replicated(**id, it)).map(|(id, _)| *id).collect()
     }
@@ -119,7 +118,7 @@ impl Member {
             let is_demoted = self.records.get(&id).is_some_and(|it| it.values().all(|it| it.cluster != self.me.name));
             let mut replicas = governed.prepared_replicas().filter(|_| governed.policy.is_synchronous()).cloned();
             let prepared = Enforced { replica: replicas.next(), next: replicas.next() };
-            return enforce(prepared).filter(|_| is_demoted && decisions.has_in_sync_sets());
+            return enforce(prepared).filter(|_| is_demoted);
         };
         let (judged, logged) = (Judged { namespace: id, governed, share }, share.sync_replica.as_ref());
         if share.ownership == Ownership::Vacant && logged.is_some() {
@@ -139,8 +138,7 @@ impl Member {
         let is_complete = status.is_replica_complete && is_current;
         let replicas = Replicas {
             logged,
-            // A process of release 0.3 waits for one cluster only, so the old replica must leave first.
-            desired: desired.filter(|_| decisions.has_in_sync_sets() || logged.is_none() || logged == desired),
+            desired,
             enforced: &status.enforced,
             has_unconfirmed_ids: !share.unconfirmed.is_empty(),
             is_complete: is_complete && desired.is_some_and(|name| self.may_enter(judged, name)),
@@ -158,8 +156,7 @@ impl Member {
     /// Whether a cluster is healthy, and has the writes of the clusters that were active before this one.
     fn may_enter(&self, Judged { namespace: id, governed, share }: Judged<'_>, name: &ClusterName) -> bool {
         let (evaluator, versions) = (self.evaluator(), governed.placement.versions().only(&share.ids));
-        let has_earlier_writes = evaluator.status_in(id, name).is_some_and(|it| it.complete_versions.covers(&versions))
-            || !self.decisions().has_in_sync_sets();
+        let has_earlier_writes = evaluator.status_in(id, name).is_some_and(|it| it.complete_versions.covers(&versions));
         *name != self.me.name
             && governed.lists(name)
             && has_earlier_writes
@@ -186,13 +183,13 @@ impl Member {
             self.evaluator().order(judged).into_iter().filter(|name| status.nearly_caught_up.contains(name));
         let candidates = entering.chain(caught_up).filter(|it| Some(*it) != logged && self.may_enter(judged, it));
         let candidates = Vec::from_iter(candidates);
+        let eligible_successor = candidates.iter().copied().find(is_eligible);
+        // Without such a successor, a replica that works is better than a change, and any change is better than a missing replica.
+        let working_replica = logged.filter(|name| policy.order.contains(name) && !self.is_replica_missing(judged));
+        let any_successor = candidates.first().copied();
         let must_wait = policy.durability == Durability::RemoteOrWait;
-        let kept = logged.filter(|name| must_wait || policy.order.contains(name));
-        let working = kept.filter(|name| policy.order.contains(name) && !self.is_replica_missing(judged));
-        let best = candidates.iter().copied().find(is_eligible).or(working).or(candidates.first().copied()).or(kept);
-        // Under the earlier rules, a namespace takes writes as soon as its shards wait for any cluster.
-        let mut any = status.enforced.clusters().chain(&policy.order).filter(|name| **name != self.me.name);
-        best.or_else(|| any.next().filter(|_| must_wait && !self.decisions().has_in_sync_sets()))
+        let awaited_replica = logged.filter(|name| must_wait || policy.order.contains(name));
+        eligible_successor.or(working_replica).or(any_successor).or(awaited_replica)
     }
 
     fn propose_sync_replica(

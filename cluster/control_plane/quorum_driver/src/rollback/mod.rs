@@ -136,7 +136,7 @@ impl RollbackDetector {
         self.submit(Job::RolledBack(evidence)).await;
     }
 
-    /// An unreachable peer, or one of an earlier release, is no evidence either way.
+    /// A peer that does not answer is no evidence either way.
     async fn compare(&self, name: &str, address: &str, needs_new_checkpoint: bool) {
         let request = TellCheckpointRequest { checkpoint: Some(self.shared.newest()), needs_new_checkpoint };
         let call = |channel| async move { MemberServiceClient::new(channel).tell_checkpoint(request).await };

@@ -75,10 +75,8 @@ impl Reconciler {
             start_version: version.0,
             start_task_id: task.0,
         };
-        let response = client.read_run(request).await.map_err(|status| match status.code() {
-            tonic::Code::Unimplemented => "runs a release that gives no copies".into(),
-            _ => format!("gives no copy ({})", status.message()),
-        })?;
+        let response =
+            client.read_run(request).await.map_err(|status| format!("gives no copy ({})", status.message()))?;
         let ReadRunResponse { record, items, is_current, has_applied_all, has_had_start } = response.into_inner();
         let item = |Item { kind, key, value }| {
             Some((ItemKey { kind: ItemKind::ALL.into_iter().find(|it| *it as i32 == kind)?, key }, value))

@@ -50,7 +50,7 @@ fn message(kind: CaveatKind, cluster: &str, time: &str) -> String {
              work may be repeated. Check with `meridian replication verify` and `meridian replication returned`."
         ),
         CaveatKind::OlderPeer => format!(
-            "Cluster {cluster} runs Temporal or an earlier release. Where it resolved a conflict, an input may have \
+            "Cluster {cluster} runs Temporal. Where it resolved a conflict, an input may have \
              been lost or repeated in another run, an older setting may have won, or a child may still be running."
         ),
         CaveatKind::ShardsUnavailable => "Some shards did not respond. Run the report again.".into(),

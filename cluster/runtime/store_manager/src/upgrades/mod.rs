@@ -1,23 +1,23 @@
 //! Upgrades without a stop: which format the cluster writes, and how that changes ([`store::release`]).
 //!
-//! No process of an earlier release may run once an upgrade is finalized. A starting process writes its member row, and
+//! No process of the previous release may run once an upgrade is finalized. A starting process writes its member row, and
 //! then rewrites the upgrade's document. Finalizing reads that document, then the member rows, and writes it on condition
 //! that it is unchanged. So either the finalization sees the process, or the process sees the finalization. A process
 //! that was suspended meanwhile reads the document before and after it acquires a shard, and stops.
 
-mod backfills;
 mod service;
 
 use std::{sync::Arc, time::Duration};
 
 use futures_util::future::{BoxFuture, join_all};
 use host_calls::Hosts;
-use membership::{Member, Membership};
+use membership::{Member, MemberRelease, Membership};
 use metadata::Metadata;
 use proto::meridian::{
     lifecycle::v1::{GetUpgradeRequest, lifecycle_service_client::LifecycleServiceClient},
-    persistence::v1::{PendingBackfill, Upgrade},
+    persistence::v1::Upgrade,
 };
+use replicator::version::format;
 use store::{
     Failed, Store, Unavailable,
     release::{Release, read_upgrade, write_upgrade},
@@ -42,19 +42,20 @@ pub struct Upgrades {
 }
 
 /// Records that a process which has joined its cluster uses the store. Returns the last finalized upgrade.
+///
+/// This release writes no format below [`format::OLDEST`], so it raises the format of an older store to that.
 pub async fn register(store: &dyn Store, release: &Release, membership: &Membership) -> Result<Upgrade, Failed> {
-    if let Some(old) = membership.view().all().find(|member| member.release.format == 0) {
-        let address = &old.address;
-        return Err(Failed(format!("the process at {address} runs release 0.2: stop all such processes first")));
-    }
+    let finalized_here = |format| Upgrade { format, release: release.version.into() };
     for _ in 0..MAX_ATTEMPTS {
-        let (version, upgrade) = match read_upgrade(store).await? {
-            Some((version, upgrade)) => (Some(version), upgrade),
-            None => {
-                // Data from before there was such a document has the first format.
-                let format = if store.clusters().await?.is_empty() { release.newest_format() } else { 1 };
-                (None, Upgrade { format, release: release.version.into(), backfills: Vec::new() })
-            }
+        let stored = read_upgrade(store).await?;
+        let processes = membership.possibly_running().await?;
+        refuse_outdated_processes(processes.iter().map(|process| (&*process.address, &process.release)))?;
+        let version = stored.as_ref().map(|(version, _)| *version);
+        let upgrade = match stored {
+            Some((_, upgrade)) if format::OLDEST <= upgrade.format => upgrade,
+            None if store.clusters().await?.is_empty() => finalized_here(release.format),
+            // A store from before there was such a document has the first format.
+            Some(_) | None => finalized_here(format::OLDEST),
         };
         release.check(&upgrade)?;
         if write_upgrade(store, version, &upgrade).await? {
@@ -64,8 +65,22 @@ pub async fn register(store: &dyn Store, release: &Release, membership: &Members
     Err(Failed("other processes keep writing the record of the cluster's upgrade; start this one again".into()))
 }
 
+/// Fails if one of the processes, each with its address, cannot read what this release writes.
+fn refuse_outdated_processes<'a>(processes: impl Iterator<Item = (&'a str, &'a MemberRelease)>) -> Result<(), Failed> {
+    let outdated = processes.filter(|(_, release)| release.format < format::OLDEST);
+    let addresses = Vec::from_iter(outdated.map(|(address, _)| address));
+    if addresses.is_empty() {
+        return Ok(());
+    }
+    Err(Failed(format!(
+        "these processes of the cluster run a release before 0.5: {}; upgrade them to 0.5 first, or stop them all; one that \
+         was killed counts for 30 s more",
+        addresses.join(", ")
+    )))
+}
+
 impl Upgrades {
-    /// Withholds what `registered` does not allow yet.
+    /// Follows the upgrade from `registered` on.
     pub fn new(
         store: Arc<dyn Store>,
         release: &'static Release,
@@ -74,19 +89,19 @@ impl Upgrades {
         metadata: Metadata,
         registered: Upgrade,
     ) -> Self {
-        metadata.clusters().withhold(release.withheld_features(registered.format));
+        metadata.clusters().set_own_format(registered.format);
         Self { store, release, membership, hosts, metadata, known: Arc::new(watch::Sender::new(registered)) }
     }
 
-    /// Follows the document for as long as it may change: while processes support a format that is not finalized, and
-    /// while backfills are pending. Otherwise it reads nothing.
+    /// Follows the document for as long as it may change: while processes support a format that is not finalized.
+    /// Otherwise it reads nothing.
     pub fn follow(self) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             let (mut members, mut changes) = (self.membership.watch(), self.known.subscribe());
             loop {
                 let known = changes.borrow_and_update().clone();
                 let has_newer = members.borrow_and_update().all().any(|member| known.format < member.release.format);
-                if !(has_newer && self.hosts.is_some()) && known.backfills.is_empty() {
+                if !(has_newer && self.hosts.is_some()) {
                     tokio::select! {
                         biased;
                         _ = changes.changed() => {}
@@ -94,31 +109,12 @@ impl Upgrades {
                     }
                     continue;
                 }
-                let followed = match self.refresh().await {
-                    Ok(_) => self.run_backfills().await,
-                    Err(cause) => Err(cause),
-                };
-                if let Err(cause) = followed {
+                if let Err(cause) = self.refresh().await {
                     warn!(%cause, "cannot follow the cluster's upgrade; retrying");
                 }
                 sleep(POLL_INTERVAL).await;
             }
         })
-    }
-
-    /// Calls `enable` as soon as this process knows that a format is finalized, which may be now.
-    pub fn on_finalized(&self, format: u32, enable: impl FnOnce() + Send + 'static, spawn: &environment::Spawner) {
-        let mut changes = self.known.subscribe();
-        if format <= changes.borrow_and_update().format {
-            return enable();
-        }
-        spawn(Box::pin(async move {
-            while changes.changed().await.is_ok() {
-                if format <= changes.borrow_and_update().format {
-                    return enable();
-                }
-            }
-        }));
     }
 
     /// Whether this process may still use the store, according to a new read.
@@ -138,14 +134,14 @@ impl Upgrades {
         }
     }
 
-    /// Reads the document, and enables what it allows.
+    /// Reads the document, and tells its format to the cluster's description.
     async fn refresh(&self) -> Result<(i64, Upgrade), Unavailable> {
         let read = read_upgrade(&*self.store).await?;
         let (version, upgrade) = read.ok_or_else(|| Unavailable("the record of the upgrade is missing".into()))?;
         self.known.send_if_modified(|known| {
             let is_newer = known.format <= upgrade.format && *known != upgrade;
             if is_newer {
-                self.metadata.clusters().withhold(self.release.withheld_features(upgrade.format));
+                self.metadata.clusters().set_own_format(upgrade.format);
                 known.clone_from(&upgrade);
             }
             is_newer
@@ -156,17 +152,13 @@ impl Upgrades {
     /// Finalizes the newest format of any process. Does nothing if the cluster writes it already.
     async fn finalize(&self) -> Result<(), Status> {
         for _ in 0..MAX_ATTEMPTS {
-            let (version, mut upgrade) = self.refresh().await.map_err(unavailable)?;
+            let (version, upgrade) = self.refresh().await.map_err(unavailable)?;
             let processes = self.membership.possibly_running().await.map_err(unavailable)?;
             let Some(format) = format_to_finalize(upgrade.format, &processes).map_err(Status::failed_precondition)?
             else {
                 return Ok(());
             };
-            let backfills = self.release.formats_after(upgrade.format).flat_map(|format| format.backfills);
-            upgrade
-                .backfills
-                .extend(backfills.map(|it| PendingBackfill { name: it.name.into(), ..Default::default() }));
-            let upgrade = Upgrade { format, release: self.release.version.into(), ..upgrade };
+            let upgrade = Upgrade { format, release: self.release.version.into() };
             if write_upgrade(&*self.store, Some(version), &upgrade).await.map_err(unavailable)? {
                 info!(format, release = self.release.version, "the upgrade is finalized");
                 // A process that is not reached reads the document by itself.
@@ -177,14 +169,13 @@ impl Upgrades {
         Err(Status::unavailable("processes keep starting; try again"))
     }
 
-    /// Makes the other processes read the document. Returns whether all of them have.
-    async fn tell_other_processes(&self) -> bool {
+    /// Makes the other processes read the document.
+    async fn tell_other_processes(&self) {
         let calls = self.hosts.iter().flat_map(Hosts::all_others).map(async |host| {
             let mut client = LifecycleServiceClient::new(host.channel());
-            let response = host.await_response(client.get_upgrade(GetUpgradeRequest {}));
-            timeout(CALL_TIMEOUT, response).await.is_ok_and(|response| response.is_ok())
+            let _ = timeout(CALL_TIMEOUT, host.await_response(client.get_upgrade(GetUpgradeRequest {}))).await;
         });
-        join_all(Vec::from_iter(calls)).await.into_iter().all(|has_read| has_read)
+        join_all(Vec::from_iter(calls)).await;
     }
 }
 
@@ -215,3 +206,23 @@ const MAX_ATTEMPTS: usize = 64;
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 const CALL_TIMEOUT: Duration = Duration::from_secs(3);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_process_below_the_oldest_format_is_named() {
+        let release = |format| MemberRelease { version: "".into(), format };
+        let refusal =
+            |formats: [u32; 2]| refuse_outdated_processes(["one:1", "two:1"].into_iter().zip(&formats.map(release)));
+        assert_eq!(refusal([format::OLDEST, format::NEWEST]), Ok(()));
+        for outdated in 0..format::OLDEST {
+            let Failed(text) = refusal([format::NEWEST, outdated]).unwrap_err();
+            assert!(
+                text.contains("a release before 0.5: two:1; upgrade them to 0.5 first, or stop them all"),
+                "{text}"
+            );
+        }
+    }
+}

@@ -5,8 +5,8 @@ use metadata::Parting;
 use proto::{
     grpc::Reply,
     meridian::lifecycle::v1::{
-        BackfillProgress, FinalizeUpgradeRequest, GetUpgradeRequest, ProcessRelease, RetireClusterRequest,
-        RetireClusterResponse, UpgradeStatus, lifecycle_service_server::LifecycleService,
+        FinalizeUpgradeRequest, GetUpgradeRequest, ProcessRelease, RetireClusterRequest, RetireClusterResponse,
+        UpgradeStatus, lifecycle_service_server::LifecycleService,
     },
 };
 use tonic::{Request, Response, Status};
@@ -47,12 +47,10 @@ impl Upgrades {
             format: release.format,
         };
         let processes = self.membership.possibly_running().await.map_err(unavailable)?;
-        let backfills = upgrade.backfills.into_iter().map(|it| BackfillProgress { name: it.name, items: it.items });
         Ok(UpgradeStatus {
             format: upgrade.format,
             finalized_by: upgrade.release,
             processes: processes.into_iter().map(process).collect(),
-            backfills: backfills.collect(),
         })
     }
 }

@@ -207,7 +207,7 @@ pub(super) async fn workflow_task(
 /// Builds the worker's response for a query.
 async fn deliver_query(frontend: &Frontend, call: Call<'_>, task: QueryTask) -> Result<RawResponse, Error> {
     let normal = task.request().normal().to_owned();
-    // Earlier releases cannot read the name of the cluster, and know no split namespaces.
+    // Only in a split namespace can the answer arrive in another cluster.
     let query = match call.namespace.placement.is_split() {
         true => format!("{}@{}", task.id().0, frontend.cluster_info.cluster),
         false => task.id().0.to_string(),

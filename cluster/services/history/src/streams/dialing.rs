@@ -2,6 +2,7 @@
 
 use std::{sync::Arc, time::Duration};
 
+use environment::Backoff;
 use metadata::Peer;
 use replicator::ids::ShardId;
 use tokio::time::Instant;
@@ -28,8 +29,8 @@ pub(crate) async fn follow_clusters(
         let view = clusters.borrow_and_update().clone();
         let is_same =
             |old: &Peer, new: &Peer| old.address == new.address && old.temporal.is_some() == new.temporal.is_some();
-        followed.retain(|(old, _)| view.peer(old.id).is_some_and(|new| is_same(old, new)));
-        for peer in view.peers.values() {
+        followed.retain(|(old, _)| view.replicating_peer(old.id).is_some_and(|new| is_same(old, new)));
+        for peer in view.peers.values().filter(|peer| view.check_format(&peer.name).is_ok()) {
             if followed.iter().any(|(known, _)| known.id == peer.id) {
                 continue;
             }
@@ -58,7 +59,9 @@ fn paired_with(shard: ShardId, ours: u32, theirs: u32) -> impl Iterator<Item = S
 /// Keeps a stream open until the peer or the shard is gone.
 async fn follow(pair: Pair, group: Arc<Group>, mut gone: watch::Receiver<bool>) {
     let redial = async {
-        let mut backoff = INITIAL_BACKOFF;
+        let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF);
+        // The shortest delay is only for a stream that has lasted.
+        backoff.next_delay();
         loop {
             // Boxed, because it is large and short-lived.
             let has_lasted = match Box::pin(group.open(&pair)).await {
@@ -74,8 +77,10 @@ async fn follow(pair: Pair, group: Arc<Group>, mut gone: watch::Receiver<bool>) 
                 }
             };
             // If a stream breaks at once, opening it may be what overloads the peer.
-            backoff = if has_lasted { INITIAL_BACKOFF } else { (backoff * 2).min(MAX_BACKOFF) };
-            tokio::time::sleep(backoff).await;
+            if has_lasted {
+                backoff.reset();
+            }
+            tokio::time::sleep(backoff.next_delay()).await;
         }
     };
     tokio::select! {

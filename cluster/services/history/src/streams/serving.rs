@@ -54,6 +54,7 @@ pub(crate) fn serve(
     let Some(peer) = view.peer(ClusterId(reader)).cloned() else {
         return Err(Status::failed_precondition(format!("cluster {reader} is not known here, or not connected")));
     };
+    view.check_format(&peer.name)?;
     let (outbox, outgoing) = mpsc::unbounded_channel();
     let mut call = ServedCall { sources, peer, outbox, streams: BTreeMap::new() };
     let (reader_shard, source_shard) = call.validate(reader_shard.into(), source_shard.into())?;
@@ -165,7 +166,7 @@ impl<S: Sources> ServedCall<S> {
 
 /// Waits until the peer is no longer connected.
 async fn disconnected(mut clusters: watch::Receiver<Arc<View>>, peer: ClusterId) {
-    while clusters.borrow_and_update().peer(peer).is_some() {
+    while clusters.borrow_and_update().replicating_peer(peer).is_some() {
         if clusters.changed().await.is_err() {
             return;
         }

@@ -79,8 +79,8 @@ impl Table {
 /// Merges in what is newer in `theirs`. A deletion wins, then the later change. Returns the ids of the endpoints of
 /// which a concurrent change is known to be overridden.
 ///
-/// Earlier releases prefer the higher version, so the winner gets a version above that of the change it overrides. That
-/// also refuses the update of an operator who had read the overridden one.
+/// The winner gets a version above that of the change it overrides. That
+/// refuses the update of an operator who had read the overridden one.
 pub(super) fn merge(ours: &mut wire::Endpoints, theirs: &wire::Endpoints) -> Vec<String> {
     let rank = |endpoint: &wire::Endpoint| {
         let content = wire::Endpoint { version: 0, ..endpoint.clone() }.encode_to_vec();

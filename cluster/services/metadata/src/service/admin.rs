@@ -34,7 +34,7 @@ use crate::{
     clusters::{Join, View},
     confirm,
     endpoint::ReplicationEndpoint,
-    feed::{KNOWS_REMOVALS, Reader, WAIT_HEADER},
+    feed::{Reader, WAIT_HEADER},
     introduction::Introduction,
     status::namespace_not_found,
 };
@@ -106,9 +106,9 @@ impl AdminService for Admin {
                 return Err(Status::not_found(format!("Cluster {name} is not found.")));
             };
             if name == *view.current() {
-                let (topology, store) = (&view.federation.topology, self.metadata.namespaces().store_incarnation());
-                record.tags.extend([crate::peer_tags::own_features(topology)]);
-                record.tags.extend(crate::peer_tags::own_store(topology, store));
+                let (format, store) =
+                    (self.metadata.clusters().own_format(), self.metadata.namespaces().store_incarnation());
+                record.tags.extend(crate::peer_tags::own(format, store));
             }
             let about = self.about.clone();
             Ok(Response::new(DescribeClusterResponse {
@@ -172,13 +172,9 @@ impl AdminService for Admin {
     ) -> Reply<'_, GetNamespaceReplicationMessagesResponse> {
         Box::pin(async move {
             self.check_reader(request.metadata(), request.extensions(), &request.get_ref().cluster_name)?;
-            let header = request.metadata().get(WAIT_HEADER);
-            let reader = Reader {
-                waits: header.is_some(),
-                knows_removals: header.is_some_and(|header| header == KNOWS_REMOVALS),
-            };
+            let reader = if request.metadata().contains_key(WAIT_HEADER) { Reader::Meridian } else { Reader::Temporal };
             let mut response = Response::new(self.metadata.feed().messages(request.get_ref(), reader).await?);
-            if reader.waits {
+            if reader == Reader::Meridian {
                 response.metadata_mut().insert(WAIT_HEADER, MetadataValue::from_static("true"));
             }
             Ok(response)

@@ -1,6 +1,6 @@
 //! Adding and removing remote clusters.
 
-use std::{sync::Arc, time::Duration};
+use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use metadata::{Introduction, Join, LocalCluster, Metadata, OpenError};
 use proto::temporal::{
@@ -10,7 +10,11 @@ use proto::temporal::{
     },
     server::api::adminservice::v1::{self as admin, admin_service_client::AdminServiceClient},
 };
-use replicator_types::{ids::ClusterId, version::ClusterName};
+use replicator_types::{
+    ids::ClusterId,
+    version::{ClusterName, format},
+};
+use tokio::net::TcpListener;
 use tonic::{Code, Status};
 
 use crate::world::{self, Node, dial, memory::MemoryStore, own, pair, ports};
@@ -33,6 +37,51 @@ async fn clusters_know_each_other_both_ways() {
     let a = a.restart().await;
     assert_eq!(a.metadata.clusters().view().peers.len(), 1);
 }
+
+#[tokio::test]
+async fn a_cluster_that_has_not_finalized_the_previous_release_is_not_added() {
+    let (a, b) = (Node::start("a", 1).await, Node::start("b", 2).await);
+    b.metadata.clusters().set_own_format(format::OLDEST - 1);
+    check(a.upsert(b.address).await, Code::FailedPrecondition, NOT_FINALIZED);
+    assert!(a.metadata.clusters().view().peers.is_empty());
+}
+
+#[tokio::test]
+async fn a_peer_whose_format_has_fallen_is_refused_until_it_finalizes() {
+    let (a, b) = pair().await;
+    a.register("before", &["a", "b"]).await.unwrap();
+    b.wait("before", |_| true).await;
+
+    // As if `b` had been restored from a backup that is older than its upgrade.
+    let (store, address) = (b.store.clone(), b.address);
+    b.stopped().await;
+    hang_up_on_callers(address).await;
+    let b = Node::start_on("b", 2, store, address).await;
+    b.metadata.clusters().set_own_format(format::OLDEST - 1);
+    let mut views = a.metadata.clusters().watch();
+    while views.borrow_and_update().replicating_peer(ClusterId(2)).is_some() {
+        views.changed().await.unwrap();
+    }
+    let a_from_b = b.metadata.clusters().view().peers[&"a".into()].clone();
+    let call = a_from_b.admin().describe_cluster(admin::DescribeClusterRequest::default()).await;
+    check(call.map(drop), Code::FailedPrecondition, NOT_FINALIZED);
+
+    a.register("meanwhile", &["a", "b"]).await.unwrap();
+    b.metadata.clusters().set_own_format(format::OLDEST);
+    b.wait("meanwhile", |_| true).await;
+    assert!(a.metadata.clusters().view().replicating_peer(ClusterId(2)).is_some());
+}
+
+/// Stands for a cluster that is down, until its peer has failed to reach it. Only then does the peer connect anew.
+async fn hang_up_on_callers(address: SocketAddr) {
+    let listener = TcpListener::bind(address).await.unwrap();
+    for _ in 0..3 {
+        drop(listener.accept().await.unwrap());
+    }
+}
+
+const NOT_FINALIZED: &str =
+    "cluster b has not finalized release 0.5: run `meridian upgrade finalize` there, or upgrade it straight to 0.6";
 
 #[tokio::test]
 async fn a_list_of_clusters_has_pages() {

@@ -11,7 +11,7 @@ use replicator_types::{
         CommitOutcome, CurrentWrite, HistoryWrite, ItemKey, ItemKind, Load, Loaded, RunChange, RunWrite, StoredRun,
         Transaction, TransactionId, VisibilityRecord, VisibilityWrite,
     },
-    task::{HistoryTask, TaskKey, TaskKind, TimerTask, TransferTask},
+    task::{HistoryTask, OutdatedDispatch, TaskKey, TaskKind, TimerTask, TransferTask},
     time::Timestamp,
     version::FailoverVersion,
 };
@@ -176,7 +176,8 @@ pub fn item(kind: ItemKind, key: &'static str) -> ItemKey {
 /// A transfer task.
 #[must_use]
 pub fn transfer(run: &RunKey, id: i64) -> HistoryTask {
-    let kind = TaskKind::Transfer(TransferTask::Workflow { scheduled: EventId(2), attempt: 1 });
+    let kind =
+        TaskKind::Transfer(TransferTask::Outdated(OutdatedDispatch::Workflow { scheduled: EventId(2), attempt: 1 }));
     task(run, 0, id, kind)
 }
 

@@ -41,7 +41,7 @@ const ARIA_SEQUENCE: &str = "SELECT CAST(CONCAT_WS('/', UNIX_TIMESTAMP(create_ti
     FROM information_schema.tables WHERE table_schema = DATABASE() AND table_name = 'meridian_fingerprint'";
 
 /// What InnoDB calls the creation time of the sequence is the `ctime` of a file. Every restore changes it, but so does `chown`.
-/// Releases before 0.5 compare this one.
+/// A store that has no fingerprint of the Aria sequence yet has this one.
 const SEQUENCE: &str = "SELECT CAST(CONCAT(create_time) AS BINARY) FROM information_schema.tables \
     WHERE table_schema = DATABASE() AND table_name = 'meridian_sign'";
 

@@ -1,20 +1,17 @@
-//! What a release can do with a store: the steps that it adds to the schema, and the data formats that it supports.
+//! What a release can do with a store: the steps that it adds to the schema, and the newest data [format] that it writes.
 //!
-//! An upgrade has three phases. `meridian schema update` runs the new [steps](Step) while the earlier release serves.
-//! The processes are then replaced one by one, and keep writing the earlier [format](Format). Finalizing records the new
-//! format in the store: from then on it is written, its backfills run, and the earlier release is refused.
+//! An upgrade has three phases. `meridian schema update` runs the new [steps](Step) while the previous release serves.
+//! The processes are then replaced one by one, and keep writing the previous format. Finalizing records the new format in the
+//! store: from then on it is written, and the previous release is refused.
 
 #[cfg(feature = "next-release")]
 mod for_tests;
 
-use std::collections::BTreeSet;
-
-use bytes::Bytes;
 use prost::Message as _;
 use proto::meridian::persistence::v1::Upgrade;
-use replicator_types::version::Feature;
+use replicator_types::version::format;
 
-use crate::{Failed, Store, StoreFuture, Unavailable};
+use crate::{Failed, Store, Unavailable};
 
 /// A release of this program.
 #[derive(Debug)]
@@ -23,11 +20,11 @@ pub struct Release {
     pub version: &'static str,
     /// The steps that follow each store's own migrations, oldest first. Each raises the schema version by one.
     pub steps: &'static [Step],
-    /// The formats that it can write, oldest first. Never empty.
-    pub formats: &'static [Format],
+    /// The format that it writes once its upgrade is finalized. It reads every earlier one.
+    pub format: u32,
 }
 
-/// An expansion of the schema, for each database. It runs while an earlier release serves, so each statement creates a
+/// An expansion of the schema, for each database. It runs while the previous release serves, so each statement creates a
 /// table or an index of such a table, unless it exists. Existing tables are not locked, and their rows keep their shape.
 #[derive(Debug)]
 pub struct Step {
@@ -41,56 +38,8 @@ pub struct Step {
     pub cassandra: &'static [(&'static str, &'static str)],
 }
 
-/// A generation of what a cluster stores and sends.
-#[derive(Debug)]
-pub struct Format {
-    /// Its number, from 1.
-    pub number: u32,
-    /// The features that are neither used nor announced to peers before it is finalized.
-    pub features: &'static [Feature],
-    /// What converts older data once every process writes it.
-    pub backfills: &'static [Backfill],
-}
-
-/// Background work that converts existing data, page by page.
-#[derive(Debug)]
-pub struct Backfill {
-    /// Its name, which is stored and shown to operators.
-    pub name: &'static str,
-    /// Processes the page at a cursor, which is empty at first. A page may be processed more than once.
-    pub page: fn(&dyn Store, Bytes) -> StoreFuture<'_, Result<BackfillPage, Unavailable>>,
-}
-
-/// The result of one page of a backfill.
-#[derive(Debug)]
-pub struct BackfillPage {
-    /// The number of items in it.
-    pub items: i64,
-    /// The cursor of the next page; `None` after the last.
-    pub next: Option<Bytes>,
-}
-
 /// This release.
-const THIS: Release = Release {
-    version: env!("CARGO_PKG_VERSION"),
-    steps: &[],
-    formats: &[
-        Format { number: 1, features: &[], backfills: &[] },
-        Format {
-            number: 2,
-            features: &[Feature::InSyncSets, Feature::CausalStability, Feature::Shares],
-            backfills: &[],
-        },
-        Format {
-            number: 3,
-            features: &[Feature::PlannedChanges, Feature::SoftDeletion, Feature::Rewind, Feature::InitialMembers],
-            backfills: &[],
-        },
-    ],
-};
-
-/// From this format on, stored batches are [sealed](replicator_types::seal). An earlier release would send a seal to its peers.
-pub const SEALED_BATCHES: u32 = 3;
+pub const THIS: Release = Release { version: env!("CARGO_PKG_VERSION"), steps: &[], format: format::NEWEST };
 
 /// The name of the document that holds the last finalized upgrade.
 pub const DOCUMENT: &str = "upgrade";
@@ -106,47 +55,17 @@ impl Release {
         &THIS
     }
 
-    /// The newest format that it supports.
-    #[must_use]
-    pub fn newest_format(&self) -> u32 {
-        self.formats.last().map_or(0, |format| format.number)
-    }
-
-    /// The formats that it supports beyond a finalized one.
-    pub fn formats_after(&self, finalized: u32) -> impl Iterator<Item = &Format> {
-        self.formats.iter().filter(move |format| finalized < format.number)
-    }
-
-    /// Its features that a cluster may not use while it writes a format.
-    #[must_use]
-    pub fn withheld_features(&self, finalized: u32) -> BTreeSet<Feature> {
-        self.formats_after(finalized).flat_map(|format| format.features).copied().collect()
-    }
-
-    /// The backfill of this name.
-    #[must_use]
-    pub fn backfill(&self, name: &str) -> Option<&Backfill> {
-        self.formats.iter().flat_map(|format| format.backfills).find(|backfill| backfill.name == name)
-    }
-
     /// Checks that it may use a store in which this upgrade was the last to be finalized.
     ///
     /// # Errors
     ///
-    /// The store has a newer format, or one that is too old.
+    /// The store has a newer format.
     pub fn check(&self, upgrade: &Upgrade) -> Result<(), Failed> {
-        let (Upgrade { format, release, backfills }, version) = (upgrade, self.version);
-        if self.newest_format() < *format {
+        let (Upgrade { format, release }, version) = (upgrade, self.version);
+        if self.format < *format {
             return Err(Failed(format!(
                 "the upgrade to release {release} was finalized, and release {version} cannot read its format {format}: \
                  use that release or a later one"
-            )));
-        }
-        let is_supported = self.formats.iter().any(|known| known.number == *format);
-        if !is_supported || backfills.iter().any(|pending| self.backfill(&pending.name).is_none()) {
-            return Err(Failed(format!(
-                "release {version} cannot upgrade from format {format} of release {release}: upgrade to each release in \
-                 between, finalize it, and let its backfills finish"
             )));
         }
         Ok(())
@@ -194,8 +113,6 @@ pub async fn write_upgrade(store: &dyn Store, expected: Option<i64>, upgrade: &U
 
 #[cfg(test)]
 mod tests {
-    use proto::meridian::persistence::v1::PendingBackfill;
-
     use super::{for_tests::NEXT, *};
 
     #[test]
@@ -214,16 +131,10 @@ mod tests {
     }
 
     #[test]
-    fn a_release_uses_only_the_formats_that_it_supports() {
-        let upgrade = |format, backfill: Option<&str>| Upgrade {
-            format,
-            release: "9.9.9".into(),
-            backfills: Vec::from_iter(backfill.map(|name| PendingBackfill { name: name.into(), ..Default::default() })),
-        };
-        assert_eq!([1, 2].map(|format| NEXT.check(&upgrade(format, None))), [Ok(()), Ok(())]);
-        let refusal = |format, backfill| THIS.check(&upgrade(format, backfill)).unwrap_err().0;
-        assert!(refusal(4, None).starts_with("the upgrade to release 9.9.9 was finalized"));
-        assert!(refusal(0, None).contains("cannot upgrade from format 0"));
-        assert!(refusal(1, Some("unknown")).contains("let its backfills finish"));
+    fn a_release_opens_every_format_up_to_its_own() {
+        let upgrade = |format| Upgrade { format, release: "9.9.9".into() };
+        assert!((1..=THIS.format).all(|format| THIS.check(&upgrade(format)).is_ok()));
+        let refusal = THIS.check(&upgrade(NEXT.format)).unwrap_err().0;
+        assert!(refusal.starts_with("the upgrade to release 9.9.9 was finalized"), "{refusal}");
     }
 }

@@ -266,8 +266,7 @@ pub(crate) async fn document<D: Database>(database: &D, name: &str) -> Result<Op
 }
 
 /// Write a document if its version is the expected one. Heartbeats and checkpoints are frequent, so a replacement is one
-/// statement: a host that freezes within a transaction would block all others. It still locks the counter, on which
-/// hosts of release 0.3 rely.
+/// statement: a host that freezes within a transaction would block all others.
 pub(crate) async fn put_document<D: Database>(
     database: &D,
     name: &str,
@@ -276,9 +275,8 @@ pub(crate) async fn put_document<D: Database>(
 ) -> Result<Option<i64>, Unavailable> {
     let Some(expected) = expected else { return compare_and_put(database, &DOCUMENT, name, None, record).await };
     let mut values = Values::default();
-    values.add(record).add(name).add(expected).add(Counter::Notification.number());
-    let text = "UPDATE document SET version = version + 1, record = $1 WHERE name = $2 AND version = $3 \
-                AND (SELECT value FROM counter WHERE counter = $4 FOR UPDATE) IS NOT NULL";
+    values.add(record).add(name).add(expected);
+    let text = "UPDATE document SET version = version + 1, record = $1 WHERE name = $2 AND version = $3";
     Ok((database.execute(text, values).await? == 1).then(|| expected + 1))
 }
 

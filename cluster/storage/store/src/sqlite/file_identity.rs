@@ -43,7 +43,7 @@ impl FileIdentity {
         }
     }
 
-    /// The fingerprint that older releases store, which always includes the device number.
+    /// The fingerprint that older releases have stored, which always includes the device number.
     fn legacy_fingerprint(&self, device: u64) -> i64 {
         hash(&format!("{device}/{}/{}", self.file, self.created))
     }
@@ -54,10 +54,9 @@ impl FileIdentity {
             || self.created != 0 && (0..DEVICES).any(|device| self.legacy_fingerprint(device) == before)
     }
 
-    /// Add statements that store the fingerprints to a script.
-    pub(crate) fn store_fingerprints(&self, script: &mut Script) {
+    /// Add the statement that stores the fingerprint to a script.
+    pub(crate) fn store_fingerprint(&self, script: &mut Script) {
         put_counter(script, Counter::SecondFingerprint, self.fingerprint());
-        put_counter(script, Counter::Fingerprint, self.legacy_fingerprint(self.device));
     }
 }
 
@@ -88,8 +87,7 @@ pub(crate) async fn store_incarnation(
     );
     let recorded = counter(connection, Counter::StoreIncarnation, 1).await?;
     let mut store_incarnation = crate::incarnation::identified(recorded, starts(connection).await?);
-    if store_incarnation != recorded || stored != (identity.fingerprint(), identity.legacy_fingerprint(identity.device))
-    {
+    if store_incarnation != recorded || stored.0 != identity.fingerprint() {
         let fingerprint = match stored {
             (0, 0) => Comparison::Unavailable,
             (0, before) => Comparison::agrees_if(identity.matches_legacy_fingerprint(before)),
@@ -104,7 +102,7 @@ pub(crate) async fn store_incarnation(
         }
         let mut script = Script::default();
         put_counter(&mut script, Counter::StoreIncarnation, store_incarnation);
-        identity.store_fingerprints(&mut script);
+        identity.store_fingerprint(&mut script);
         runner.write(script).await?;
     }
     Ok(StoreIncarnation::from_number(store_incarnation))

@@ -247,7 +247,7 @@ pub fn restored(path: &Path) -> StoreFuture<'_, Result<i64, Failed>> {
             .map_err(failed)?;
         let mut script = Script::default();
         put_counter(&mut script, Counter::StoreIncarnation, store_incarnation);
-        FileIdentity::of(path)?.store_fingerprints(&mut script);
+        FileIdentity::of(path)?.store_fingerprint(&mut script);
         Runner::new(Target::File(path.to_owned(), Tuning::default())).write(script).await.map_err(failed)?;
         let closed = connection.close().await;
         closed.map_err(|error| Failed(format!("{} cannot be closed: {error}", path.display())))?;

@@ -23,7 +23,7 @@ pub(crate) async fn write_for_ever(owner: Owner) {
     for worker in 0..8_u128 {
         let owner = owner.clone();
         workers.push(tokio::spawn(async move {
-            for number in 0.. {
+            for number in 0..=u128::MAX {
                 let number = first + number * 8 + worker;
                 let run = run(&format!("w{number}"), number);
                 let mut transaction = start(&run);

@@ -58,16 +58,10 @@ impl Schedule {
         if is_now && !self.yes && io::stdin().is_terminal() && !confirm("The first drill fails over now. Go on?") {
             return Err(Failed("nothing was scheduled; --first-in and --window start it later".into()));
         }
-        let plan = self.run.plan();
-        if let Some(namespace) = plan.namespaces.first().filter(|_| plan.percent != 0) {
-            // An earlier release would drop the percentage, and drill all workflows.
-            let supported = crate::placement::fetch(&address.connect().await?, namespace).await;
-            supported.map_err(|status| address.failed("schedule the drill", &status))?;
-        }
         let schedule = DrillSchedule {
             not_before: self.first_in.map(|delay| (now + delay).into()),
             name: self.name.clone(),
-            plan: Some(plan),
+            plan: Some(self.run.plan()),
             every: every.map(proto_duration),
             window: window.as_ref().map(|(text, _)| text.clone()).unwrap_or_default(),
             times: times.map_or(0, |times| i64::try_from(times.max(1)).unwrap_or(i64::MAX)),

@@ -1,7 +1,5 @@
 //! `meridian rewind`: the servers plan and execute the rewind, and the command shows the plan and the progress.
 
-mod moment;
-
 use std::{process::ExitCode, time::Duration};
 
 use os::Failed;
@@ -14,6 +12,7 @@ use proto::{
 };
 use replicator_types::time::Timestamp;
 use reports::{
+    moment::Moment,
     rewind::{Report, Stage},
     text::{plural, shell_word},
     time::format_duration,
@@ -21,7 +20,6 @@ use reports::{
 use tokio::time::{Instant, sleep};
 use tonic::{Code, Response, Status};
 
-use self::moment::Moment;
 use crate::{
     CommandResult, Output,
     connection::{Address, Connection},
@@ -68,7 +66,7 @@ pub struct Rewind {
     #[arg(long, group = "job", conflicts_with_all = OF_A_NEW_REWIND)]
     watch: bool,
     /// Stop the rewind in progress. Workflows that were rewound stay so.
-    #[arg(long, visible_alias = "abort", group = "job", conflicts_with_all = OF_A_NEW_REWIND)]
+    #[arg(long, group = "job", conflicts_with_all = OF_A_NEW_REWIND)]
     stop: bool,
     /// The batch job to watch or stop, instead of the latest.
     #[arg(long, value_name = "ID", requires = "job", conflicts_with = "to")]
@@ -107,7 +105,7 @@ impl Rewind {
         let mut session = Session { address: &self.address, connection: self.address.connect_for(CALL_TIMEOUT).await? };
         let Some(to) = self.to else { return self.attach(&mut session, output).await };
         let now = terminal::wall_clock();
-        let to = to.resolve(now).map_err(Failed)?;
+        let to = to.resolve(now).map_err(|why| Failed(format!("--to {why}")))?;
         let rewind = self.rewind(to);
         if self.plan {
             let plan = self.plan(&mut session, &rewind).await?;

@@ -104,7 +104,7 @@ impl Survey {
             .map_err(failed)?
             .into_inner();
         let (own, peers) =
-            diagnosis.clusters.split_first().ok_or_else(|| Failed("the server is older than release 0.4".into()))?;
+            diagnosis.clusters.split_first().ok_or_else(|| Failed("the diagnosis names no cluster".into()))?;
         let name = &own.name;
         let count = processes.len().clamp(1, Cluster::MAX_PROCESSES);
         self.deployment.clusters.iter_mut().filter(|it| it.name == *name).for_each(|it| it.processes = count);

@@ -74,7 +74,6 @@ pub fn load(file: &Path) -> Result<Scenario, String> {
 }
 
 /// Prints the problems of a file. The exit code tells them from a scenario that has failed.
-#[must_use]
 pub fn refuse(problems: &str) -> ExitCode {
     problems.lines().for_each(write_note);
     ExitCode::from(2)

@@ -1,10 +1,16 @@
 //! The files that follow from a [`Record`].
 
-use std::{collections::BTreeSet, net::SocketAddr};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::SocketAddr,
+    path::Path,
+};
 
 use askama::Template;
 use os::Failed;
+use serde::{Serialize, Serializer};
 use serde_json::Value;
+use serde_saphyr::{DoubleQuoted, FlowMap};
 
 use super::{
     authority::{Authority, Identity},
@@ -23,6 +29,50 @@ struct PlaceFile<'a> {
     /// `None` for a witness.
     sql: Option<Value>,
     metrics: Option<SocketAddr>,
+}
+
+/// An entry of `global.tls.remoteClusters`.
+#[derive(Serialize)]
+struct RemoteTls<'a> {
+    server: FlowMap<OwnCertificate>,
+    client: FlowMap<Trust<'a>>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct OwnCertificate {
+    cert_file: String,
+    key_file: String,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Trust<'a> {
+    root_ca_files: [String; 1],
+    server_name: DoubleQuoted<&'a str>,
+}
+
+/// A client's `temporal.toml`.
+#[derive(Serialize)]
+struct ProfileFile<'a> {
+    #[serde(serialize_with = "in_order")]
+    profile: Vec<(&'a str, Profile<'a>)>,
+}
+
+#[derive(Serialize)]
+struct Profile<'a> {
+    address: String,
+    namespace: &'a str,
+    tls: &'a ProfileTls<'a>,
+}
+
+/// The certificates are inline, so that a profile works from any folder.
+#[derive(Serialize)]
+struct ProfileTls<'a> {
+    server_name: &'a str,
+    server_ca_cert_data: &'a str,
+    client_cert_data: &'a str,
+    client_key_data: &'a str,
 }
 
 /// What a new region has of its own.
@@ -96,24 +146,23 @@ impl Record {
         folders.add(name, "tls.crt", &identity.certificate);
         folders.add_secret(name, "tls.key", &identity.key);
         let Some(client) = self.clients.iter().find(|it| it.name == name) else { return };
-        let profiles = if client.role == Role::Operator {
+        let profiles: Vec<_> = if client.role == Role::Operator {
             let all = Vec::from_iter(self.regions.iter().map(Place::address)).join(",");
             let each = self.regions.iter().map(|it| (it.name.as_str(), it.address()));
             [("default", all)].into_iter().chain(each).collect()
         } else {
             vec![("default", self.proxy.listen.to_string())]
         };
-        // The profiles have their certificates inline, so that they work from any folder.
-        let [namespace, ca, certificate, key] =
-            [&self.namespaces[0], &self.trusted(), &identity.certificate, &identity.key].map(|it| quoted(it));
-        let profile = |(profile, address): &(&str, String)| {
-            format!(
-                "[profile.{profile}]\naddress = \"{address}\"\nnamespace = {namespace}\n\n\
-                 [profile.{profile}.tls]\nserver_name = \"{SERVER_NAME}\"\nserver_ca_cert_data = {ca}\n\
-                 client_cert_data = {certificate}\nclient_key_data = {key}\n"
-            )
+        let tls = &ProfileTls {
+            server_name: SERVER_NAME,
+            server_ca_cert_data: &self.trusted(),
+            client_cert_data: &identity.certificate,
+            client_key_data: &identity.key,
         };
-        folders.add_secret(name, "temporal.toml", &Vec::from_iter(profiles.iter().map(profile)).join("\n"));
+        let namespace = &self.namespaces[0];
+        let profiles = profiles.into_iter().map(|(name, address)| (name, Profile { address, namespace, tls }));
+        let text = toml::to_string(&ProfileFile { profile: profiles.collect() }).expect("it is plain data");
+        folders.add_secret(name, "temporal.toml", &text);
     }
 
     /// Adds a proxy configuration for each region to the folder of an application.
@@ -129,15 +178,9 @@ impl Record {
         folders.set_record(record::FILE, &(serde_json::to_string_pretty(self).expect("it is plain data") + "\n"));
     }
 
-    /// The entry of `global.tls.remoteClusters` for a place.
+    /// The entry of `global.tls.remoteClusters` for a place, indented for its position in the file.
     pub(super) fn tls_entry(&self, place: &Place) -> String {
-        let [certificate, key, ca] = ["tls.crt", "tls.key", "ca.crt"].map(|it| self.path(it));
-        format!(
-            "      \"{}\":\n        server: {{certFile: {certificate}, keyFile: {key}}}\n        \
-             client: {{rootCaFiles: [{ca}], serverName: \"{}\"}}\n",
-            place.address(),
-            place.name
-        )
+        remote_tls(&self.config_dir, place).lines().map(|line| ["      ", line, "\n"].concat()).collect()
     }
 
     /// The path at which a server finds a file of its folder, in YAML.
@@ -153,12 +196,69 @@ impl Record {
     }
 }
 
-/// A string in YAML or TOML.
+/// How a server whose files are in `folder` calls a place, in YAML.
+fn remote_tls(folder: &Path, place: &Place) -> String {
+    let [cert_file, key_file, ca] =
+        ["tls.crt", "tls.key", "ca.crt"].map(|file| folder.join(file).to_string_lossy().into_owned());
+    let entry = RemoteTls {
+        server: FlowMap(OwnCertificate { cert_file, key_file }),
+        client: FlowMap(Trust { root_ca_files: [ca], server_name: DoubleQuoted(&place.name) }),
+    };
+    yaml(&BTreeMap::from([(place.address(), entry)]))
+}
+
+/// A string in YAML, on one line.
 fn quoted(text: &str) -> String {
-    Value::from(text).to_string()
+    yaml(&DoubleQuoted(text)).trim_end().to_owned()
+}
+
+fn yaml(value: &impl Serialize) -> String {
+    serde_saphyr::to_string(value).expect("it is plain data")
+}
+
+/// Serializes pairs as a map that keeps their order.
+fn in_order<S: Serializer>(pairs: &[(&str, Profile<'_>)], serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_map(pairs.iter().map(|(name, profile)| (name, profile)))
 }
 
 const DYNAMIC: &str = "\
 # Changes take effect without a restart, except for this one. It returns clients to the nearest cluster after an outage.
 frontend.keepAliveMaxConnectionAge: [{value: 5m}]
 ";
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_entry_of_a_place_has_three_lines() {
+        let expected = "\
+\"b.example:7233\":
+  server: {certFile: /etc/m/tls.crt, keyFile: /etc/m/tls.key}
+  client: {rootCaFiles: [/etc/m/ca.crt], serverName: \"b\"}
+";
+        assert_eq!(remote_tls(Path::new("/etc/m"), &Place::parse("b=b.example:7233").unwrap()), expected);
+    }
+
+    #[test]
+    fn odd_texts_are_read_back() {
+        let place = Place::parse("no=[::1]:7233").unwrap();
+        for text in ["a, b", "{a}: [b] #c", "\"a\\\n'", "null", &"long ".repeat(40)] {
+            let entry: Value = serde_saphyr::from_str(&remote_tls(Path::new(text), &place)).unwrap();
+            assert_eq!(entry["[::1]:7233"]["server"]["keyFile"], format!("{text}/tls.key"));
+            assert_eq!(entry["[::1]:7233"]["client"]["rootCaFiles"][0], format!("{text}/ca.crt"));
+            assert_eq!(serde_saphyr::from_str::<Value>(&format!("{}: 1", quoted(text))).unwrap()[text], 1);
+        }
+    }
+
+    #[test]
+    fn profiles_keep_their_order_and_the_lines_of_their_certificates() {
+        let tls =
+            &ProfileTls { server_name: "s", server_ca_cert_data: "c\na\n", client_cert_data: "", client_key_data: "" };
+        let profile = ["default", "a"].map(|name| (name, Profile { address: "h:1".into(), namespace: "shop", tls }));
+        let text = toml::to_string(&ProfileFile { profile: profile.into() }).unwrap();
+        let start = "[profile.default]\naddress = \"h:1\"\nnamespace = \"shop\"\n\n[profile.default.tls]\n\
+                     server_name = \"s\"\nserver_ca_cert_data = \"\"\"\nc\na\n\"\"\"\n";
+        assert!(text.starts_with(start) && text.contains("\n\n[profile.a]\n"), "{text}");
+    }
+}

@@ -46,7 +46,7 @@ struct ChangedFolder {
 }
 
 impl Deployment {
-    /// Without a record, as `init` of earlier releases left the folders, the record is reconstructed from them.
+    /// If the record is missing, it is reconstructed from the folders.
     pub(super) fn open(root: &Path) -> Result<Self, Failed> {
         let lock = File::open(root).map_err(|error| Failed(format!("{}: {error}", root.display())))?;
         // A file system without locks is no obstacle.

@@ -128,7 +128,7 @@ fn add_entries(
     for (key, lines) in [(list, item), ("    remoteClusters:", record.tls_entry(new))] {
         match append(&text, key, &lines) {
             Some(longer) => text = longer,
-            // Without the list, as in earlier releases, a witness admits the quorum's members.
+            // Without the list, a witness admits the quorum's members.
             None if key == "  members:" && !text.contains("members:") => {}
             None => return Err(Failed(format!("{} lacks the line {key:?}; nothing was written", path.display()))),
         }

@@ -94,7 +94,7 @@ impl ProxyConfig {
             return Err(Failed("--namespace: the queried cluster has no such namespace".into()));
         }
         if clusters.is_empty() {
-            return Err(Failed("the queried cluster runs an earlier release, which lacks the health path".into()));
+            return Err(Failed("there is no Meridian cluster for the proxy to send calls to".into()));
         }
 
         let records = clusters
@@ -116,7 +116,7 @@ impl ProxyConfig {
 fn check_forwarding(policy: &str) -> Result<(), String> {
     match (policy, Redirection::AllApis.as_str()) {
         (policy, needed) if policy == needed => Ok(()),
-        ("", _) => Err("it does not respond or runs an earlier release, so it cannot be checked; see --cluster".into()),
+        ("", _) => Err("it does not respond, so it cannot be checked; see --cluster".into()),
         (policy, needed) => Err(format!("its dcRedirectionPolicy.policy is {policy}, and the proxy needs {needed}")),
     }
 }

@@ -18,7 +18,7 @@ use crate::{
     io::{Call, Failure, Reply, Request},
     shard::tests::world::{A, B, World, continue_as_new, done, workflow},
     time::Timestamp,
-    version::Feature,
+    version::TemporalServer,
 };
 
 fn call(world: &mut World, workflow: WorkflowKey, run: Option<RunId>, call: Call) -> Reply {
@@ -169,9 +169,10 @@ fn a_job_keeps_the_first_plan_of_a_page() {
 }
 
 #[test]
-fn a_rewind_is_refused_until_it_is_supported() {
+fn a_rewind_is_refused_beside_temporal() {
     let mut world = World::new(2);
-    world.clusters[A].shard.meta.topology.withhold([Feature::Rewind].into());
-    let refusal = "cluster a does not support rewinds until its upgrade is finalized";
-    assert_eq!(start_job(&mut world), Err(Failure::FailedPrecondition(refusal.into())));
+    let server = TemporalServer { version: "1.32.0".into(), visibility_store: "".into(), http_address: "".into() };
+    world.clusters[A].shard.meta.topology.set_temporal(crate::ids::ClusterId(2), server);
+    let Err(Failure::FailedPrecondition(refusal)) = start_job(&mut world) else { panic!("the job has started") };
+    assert!(refusal.starts_with("cluster b of the namespace is Temporal 1.32.0"), "{refusal}");
 }

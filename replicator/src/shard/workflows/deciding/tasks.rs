@@ -48,7 +48,7 @@ impl Turn {
                 lost_handlers::recheck(draft, task.run.run);
                 self.decisions.work_to_retry.push(Work::Task(task));
             }
-            TaskKind::Transfer(TransferTask::Workflow { .. } | TransferTask::Activity { .. }) => {
+            TaskKind::Transfer(TransferTask::Outdated(_)) => {
                 if let Some(run) = draft.runs.get_mut(&task.run.run) {
                     if !run.changes.is_touched() {
                         run.changes.kind = ChangeKind::Bookkeeping;

@@ -19,7 +19,6 @@ use crate::{
     ids::RunId,
     io::{Failure, Request, Response},
     schedule::{self, decide},
-    version::Feature,
     workflow::{
         comparison::digest::Digest,
         kinds::{
@@ -36,8 +35,6 @@ use crate::{
 };
 
 pub(in crate::workflow) fn create(draft: &mut Draft<'_>, params: &CreateScheduleRequest) -> Result<Response, Failure> {
-    draft.require_feature(Feature::Schedules)?;
-    draft.require_feature(Feature::OtherWorkflows)?;
     let current = draft.resolve(None).map(|run| (run, &draft.runs[&run].state));
     if let Some((run, state)) = current.filter(|(_, state)| state.execution.is_running()) {
         let start = &state.execution.start;

@@ -18,7 +18,6 @@ use crate::{
     ids::RunId,
     io::{Failure, Request, Response},
     nexus,
-    version::Feature,
     workflow::{
         api_values::normal_queue,
         command::normalized_operation,
@@ -36,7 +35,6 @@ pub(in crate::workflow) fn start(
     draft: &mut Draft<'_>,
     params: &StartNexusOperationExecutionRequest,
 ) -> Result<Response, Failure> {
-    draft.require_feature(Feature::Nexus)?;
     draft.require_no_temporal("standalone Nexus operations")?;
     // The operation's input is the run's input.
     let command = ScheduleNexusOperationCommandAttributes {

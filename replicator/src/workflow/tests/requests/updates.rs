@@ -23,7 +23,6 @@ use crate::{
     io::{
         Call, Failure, Reply, Request, RequestId, Response, StartedWorkflowTask, UpdateOutcome, UpdateStage, Updated,
     },
-    version::AnnouncedFeatures,
     workflow::request,
 };
 
@@ -436,17 +435,6 @@ fn a_failing_workflow_takes_no_updates() {
     }
     let (_, reply) = update(&mut world, "u", Stage::Accepted);
     assert!(refusal(reply.unwrap()).starts_with("WorkflowNotReady: "));
-}
-
-#[test]
-fn an_update_that_a_cluster_of_the_namespace_does_not_know_is_refused() {
-    let mut world = idle();
-    world.cluster.announced = AnnouncedFeatures::default();
-    world.cluster.announced.set(crate::ids::ClusterId(2), [].into());
-    let (_, reply) = update(&mut world, "u", Stage::Accepted);
-    let text = "cluster b of the namespace does not support updates yet: upgrade it";
-    assert_eq!(reply, Some(Err(Failure::FailedPrecondition(text.to_string()))));
-    world.check("Started WftScheduled WftStarted WftCompleted");
 }
 
 #[test]

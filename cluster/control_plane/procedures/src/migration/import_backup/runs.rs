@@ -129,11 +129,7 @@ impl Pass<'_> {
     async fn store(&self, key: &RunKey, run: &BackupRun) -> Result<Stored, Failed> {
         let import = || async { self.meridian.migrations().import_run(run.request.clone()).await };
         match with_retries_for(run.request.encoded_len(), import).await {
-            Ok(response) if response.has_stored_state => Ok(Stored::Whole),
-            Ok(_) => Err(Failed(format!(
-                "a server of the cluster is of an earlier release: upgrade it, delete namespace {}, and begin again",
-                self.copy.name
-            ))),
+            Ok(_) => Ok(Stored::Whole),
             Err(status)
                 if is_transient(&status) || matches!(status.code(), Code::PermissionDenied | Code::Unauthenticated) =>
             {

@@ -1,8 +1,6 @@
 //! `meridian demo`: its options, and the addresses and the policy with which the package `demo` runs.
 #![allow(clippy::disallowed_methods, reason = "the demo is never simulated")]
 
-mod member;
-
 use std::net::Ipv4Addr;
 
 use cli::{CommandResult, Output, write_all, write_note};
@@ -10,7 +8,6 @@ use config::Level;
 use demo::{NAMESPACE, Printer, REGIONS, Setup};
 use os::Failed;
 
-use self::member::Member;
 use crate::dev::{self, PORT_STEP, Plan};
 
 /// Run two regions and a witness with a workload, kill a region, and count the lost writes. Cause more faults from the console or
@@ -20,8 +17,6 @@ pub struct Demo {
     /// gRPC port of region a. Region b adds 100, the witness 200, and the console 210.
     #[arg(short, long, default_value_t = 7233, value_parser = clap::value_parser!(u16).range(1..=65_000))]
     port: u16,
-    #[command(flatten)]
-    member: Member,
 }
 
 impl Demo {
@@ -31,9 +26,6 @@ impl Demo {
     ///
     /// [`Failed`] if startup fails, or a write was lost.
     pub async fn run(&self, output: Output) -> Result<(), Failed> {
-        if self.member.is_set() {
-            return self.member.run(self.port).await;
-        }
         let plan = Plan::new(REGIONS.len(), self.port, None, Level::Warn).map_err(|error| Failed(error.to_string()))?;
         let setup = Setup {
             policy: dev::automatic_policy(NAMESPACE),

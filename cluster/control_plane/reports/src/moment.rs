@@ -1,4 +1,4 @@
-//! The value of `--to`: a date and time, a time of day, or a duration ago.
+//! The time that a rewind goes back to: a date and time, a time of day, or a duration ago.
 
 use std::{str::FromStr, time::Duration};
 
@@ -6,10 +6,12 @@ use replicator_types::{durations, time::Timestamp};
 
 /// A time in the past, as the operator has given it.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) enum Moment {
+pub enum Moment {
+    /// A date and a time.
     At(Timestamp),
     /// The time of day, on any day.
     Daily(Timestamp),
+    /// So long before now.
     Ago(Duration),
 }
 
@@ -26,17 +28,22 @@ impl FromStr for Moment {
 }
 
 impl Moment {
-    pub(super) fn resolve(self, now: Timestamp) -> Result<Timestamp, String> {
+    /// The time that is meant.
+    ///
+    /// # Errors
+    ///
+    /// Why it cannot be meant, as the rest of a sentence that begins with the name of the option or field.
+    pub fn resolve(self, now: Timestamp) -> Result<Timestamp, String> {
         match self {
-            Self::At(time) if now < time => Err(format!("--to {} is in the future", time.to_rfc3339())),
+            Self::At(time) if now < time => Err(format!("{} is in the future", time.to_rfc3339())),
             Self::At(time) => Ok(time),
             Self::Ago(duration) => Ok(now - duration),
             Self::Daily(time) => {
                 let ago = Duration::from_nanos(now.0.saturating_sub(time.0).rem_euclid(DAY_NANOS).unsigned_abs());
                 if MAX_AGE_OF_TIME_OF_DAY < ago {
-                    let now = reports::time::format_timestamp(now);
+                    let now = crate::time::format_timestamp(now);
                     return Err(format!(
-                        "--to is not within the last 12 hours. A time of day is in UTC, and it is now {now}. Add your offset, as \
+                        "is not within the last 12 hours. A time of day is in UTC, and it is now {now}. Add your offset, as \
                          in 14:05+01:00, or give the date too"
                     ));
                 }
@@ -91,7 +98,7 @@ mod tests {
         for text in ["", "1405", "25:00", "14:65", ":05", "14:05 pm", "-5m", "yesterday", "1é:05", "14:05+"] {
             assert!(resolve(text).unwrap_err().starts_with("expected a time"), "{text}");
         }
-        assert!(resolve("02:05").unwrap_err().starts_with("--to is not within the last 12 hours"));
-        assert_eq!(resolve("2027-01-06T00:00:00Z").unwrap_err(), "--to 2027-01-06T00:00:00Z is in the future");
+        assert!(resolve("02:05").unwrap_err().starts_with("is not within the last 12 hours"));
+        assert_eq!(resolve("2027-01-06T00:00:00Z").unwrap_err(), "2027-01-06T00:00:00Z is in the future");
     }
 }
