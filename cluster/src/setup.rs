@@ -7,7 +7,7 @@
 
 use std::{sync::Arc, time::Duration};
 
-use config::{Deployment, Place, Policy};
+use config::{Deployment, Durability, Place, Policy};
 use failover::doctor::Monitor;
 use metadata::{Join, Metadata, service::NamespaceCalls};
 use prost::Message;
@@ -49,6 +49,22 @@ struct Progress {
     is_joining: bool,
     /// The keys of the steps.
     done: Vec<String>,
+    /// In the keys, an automatic policy without a durability counts as synchronous. Release 0.5 stores no such field.
+    #[serde(default)]
+    has_synchronous_default: bool,
+}
+
+impl Progress {
+    /// A default that has changed is no change of the declaration, so an upgrade keeps the policies that are stored.
+    fn has_done(&self, step: Step<'_>) -> bool {
+        let key = match step {
+            Step::SetPolicy(policy) if policy.has_default_durability && !self.has_synchronous_default => {
+                Step::SetPolicy(&Policy { durability: Durability::Local, ..policy.clone() }).key()
+            }
+            _ => step.key(),
+        };
+        self.done.contains(&key)
+    }
 }
 
 impl Step<'_> {
@@ -57,7 +73,10 @@ impl Step<'_> {
             Self::Connect(it) => format!("connect {} {}", it.name, it.address),
             Self::AddVoter(it) => format!("voter {}", it.name),
             Self::SetPolicy(it) => {
-                let digest = content_hash(&procedures::policies::to_proto(it).encode_to_vec());
+                let mut policy = procedures::policies::to_proto(it);
+                // The other fields imply this one, and the stored keys of release 0.5 lack it.
+                policy.is_local_by_choice = false;
+                let digest = content_hash(&policy.encode_to_vec());
                 format!("policy {} {digest:x} {}", it.namespace, it.retries_activities)
             }
         }
@@ -106,7 +125,7 @@ impl Setup {
         let is_owner = self.quorum.hosts.as_ref().is_none_or(|hosts| hosts.is_my_singleton(DOCUMENT));
         for step in self.steps(policies) {
             let outcome = match step {
-                _ if stored.as_ref().is_some_and(|it| it.done.contains(&step.key())) => Ok(()),
+                _ if stored.as_ref().is_some_and(|it| it.has_done(step)) => Ok(()),
                 _ if !is_owner => {
                     return Err(Status::unavailable("another process of this cluster is at work; see its log"));
                 }
@@ -119,7 +138,7 @@ impl Setup {
             done.extend(outcome.is_ok().then(|| step.key()));
             result = result.and(outcome);
         }
-        let progress = Progress { is_joining: is_joining && result.is_err(), done };
+        let progress = Progress { is_joining: is_joining && result.is_err(), done, has_synchronous_default: true };
         if is_owner && stored.as_ref() != Some(&progress) {
             let bytes = serde_json::to_vec(&progress).expect("it is plain data");
             let written = self.store.put_document(DOCUMENT, version, bytes.into()).await.map_err(unavailable)?;
@@ -292,3 +311,26 @@ const DOCUMENT: &str = "deployment";
 const RETRY_INTERVAL: Duration = Duration::from_millis(500);
 const STEP_TIMEOUT: Duration = Duration::from_secs(30);
 const RELOAD_INTERVAL: Duration = Duration::from_secs(5);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn policy(keys: &str) -> Policy {
+        config::parse_policies(&format!("policies: {{shop: {{mode: automatic, {keys}}}}}")).unwrap().0.remove(0)
+    }
+
+    #[test]
+    fn an_upgrade_applies_no_policy_again_but_an_edit_does() {
+        let done = Step::SetPolicy(&policy("durability: local")).key();
+        let of_release_0_5: Progress =
+            serde_json::from_value(serde_json::json!({"is_joining": false, "done": [done]})).unwrap();
+        let of_this_release = Progress { has_synchronous_default: true, ..of_release_0_5.clone() };
+        let done_steps = |progress: &Progress| {
+            ["", "durability: local", "durability: remote"]
+                .map(|keys| progress.has_done(Step::SetPolicy(&policy(keys))))
+        };
+        assert_eq!(done_steps(&of_release_0_5), [true, true, false]);
+        assert_eq!(done_steps(&of_this_release), [false, true, false]);
+    }
+}

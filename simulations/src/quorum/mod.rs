@@ -604,6 +604,7 @@ impl QuorumWorld {
         let clusters = (0..self.plan.clusters).filter(|cluster| Some(*cluster) != without);
         let placement = self.hosts[asked].records[number].clone();
         let policy = Policy {
+            is_local_by_choice: false,
             mode,
             order: clusters.map(|cluster| self.hosts[cluster].name.clone()).collect(),
             is_fast: self.plan.is_fast,

@@ -48,7 +48,7 @@ fn each_fault_is_found_and_nothing_in_a_healthy_deployment() {
     let (mut quorum, links) = Quorum::with_links("doctor");
     let (at_a, at_b) = (quorum.a.address(0).to_owned(), quorum.b.address(0).to_owned());
     pair::register(&quorum.a, "default");
-    let _ = meridian_at(&at_a, "policy shop --mode automatic").ok();
+    let _ = meridian_at(&at_a, "policy shop --mode automatic --durability local").ok();
     finds(&at_a, "drills", "No drill has passed for 2 namespaces in the last 90 days");
     wait::until("a drill to pass", || {
         Some(meridian_at(&at_a, "drill run --evacuate a --stay 0")).filter(|it| it.success).ok_or("not yet")

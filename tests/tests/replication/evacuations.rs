@@ -247,9 +247,11 @@ fn the_quorum_moves_a_group_as_one_and_gives_an_evacuated_cluster_nothing() {
     let _ = meridian_at(&at_a, "group set pay bank shop").ok();
     until_ready(&at_b, 2);
     for name in ["shop", "bank"] {
-        let _ =
-            meridian_at(&at_a, &format!("policy {name} --mode automatic --detection fast --returns --minimum-stay 1s"))
-                .ok();
+        let _ = meridian_at(
+            &at_a,
+            &format!("policy {name} --mode automatic --durability local --detection fast --returns --minimum-stay 1s"),
+        )
+        .ok();
     }
     let failovers = || {
         let journal = meridian_at(&at_b, "quorum journal -o json").json();
@@ -269,9 +271,11 @@ fn the_quorum_moves_a_group_as_one_and_gives_an_evacuated_cluster_nothing() {
     // The quorum brings back a namespace that was not evacuated from its first cluster. By then it would have moved the others.
     pair::register(&quorum.a, "later");
     wait::until("b to know it", || active_in(&at_b, "a").contains("later").then_some(()).ok_or("not yet"));
-    let _ =
-        meridian_at(&at_a, "policy later --mode automatic --detection fast --order b,a --returns --minimum-stay 3s")
-            .ok();
+    let _ = meridian_at(
+        &at_a,
+        "policy later --mode automatic --durability local --detection fast --order b,a --returns --minimum-stay 3s",
+    )
+    .ok();
     wait::until_eq(&3, || active_in(&at_b, "b").len());
     assert_eq!(failovers()[4..], ["bank b", "shop b", "later b"]);
     let _ = meridian_at(&at_b, "failback a").ok();

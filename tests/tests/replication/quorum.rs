@@ -24,7 +24,7 @@ use tests::{
 use tokio::{net::TcpListener, runtime::Runtime};
 use tonic::{Response, Status, body::Body};
 
-const AUTOMATIC: [&str; 6] = ["policy", "shop", "--mode", "automatic", "--detection", "fast"];
+const AUTOMATIC: [&str; 6] = ["policy", "shop", "--mode=automatic", "--durability=local", "--detection", "fast"];
 
 fn start(address: &str, id: &str) -> cli::Outcome {
     cli::temporal(address, &["workflow", "start", "-n", "shop", "--type=T", "--task-queue=q", "--workflow-id", id])
@@ -72,7 +72,7 @@ fn a_witness_has_health_checks_and_reports_a_lost_majority() {
 #[test]
 fn a_cluster_that_dies_is_replaced_and_comes_back_as_the_standby() {
     let mut quorum = Quorum::start("quorum-replaces");
-    let _ = quorum.at_a(&["policy", "shop", "--mode", "automatic"]).ok();
+    let _ = quorum.at_a(&["policy", "shop", "--mode=automatic", "--durability=local"]).ok();
     let _ = start(quorum.a.address(0), "before").ok();
 
     quorum.a.kill();
@@ -199,7 +199,8 @@ fn without_a_majority_a_failover_needs_an_explicit_override() {
 fn while_it_is_paused_a_cluster_needs_no_majority() {
     let mut quorum = Quorum::start("quorum-paused");
     let file = provision::scratch("policies").join("policies.yaml");
-    fs::write(&file, "policies: {shop: {mode: automatic, detection: fast}}\n").expect("write the policies");
+    fs::write(&file, "policies: {shop: {mode: automatic, durability: local, detection: fast}}\n")
+        .expect("write the policies");
     let apply = ["apply", "-f", file.to_str().expect("a path")];
     let would = quorum.at_a(&[&apply[..], &["--dry-run"]].concat()).ok();
     assert_eq!(would, "Namespace shop: automatic, would change.\n");
@@ -340,7 +341,7 @@ fn a_witness_that_requires_a_secret_joins_clusters_that_share_it() {
 #[test]
 fn every_failover_is_in_the_log_of_every_member() {
     let mut quorum = Quorum::start("quorum-logs");
-    let _ = quorum.at_a(&["policy", "shop", "--mode", "automatic"]).ok();
+    let _ = quorum.at_a(&["policy", "shop", "--mode=automatic", "--durability=local"]).ok();
     quorum.witness.kill();
     for to in ["b", "a"] {
         let failover = || quorum.at_a(&["failover", "shop", "--to", to]).success.then_some(()).ok_or("refused");
@@ -361,7 +362,7 @@ fn a_cluster_whose_database_was_always_slow_is_replaced() {
     let quorum = Quorum::of("quorum-slow", clusters);
     // Writes are timed only once there is a policy. Each takes one round trip, and the limit is 250 ms.
     link.delay(Duration::from_millis(300));
-    let policy = ["policy", "shop", "--mode", "automatic", "--minimum-stay", "1s"];
+    let policy = ["policy", "shop", "--mode=automatic", "--durability=local", "--minimum-stay", "1s"];
     wait::until("the policy", || quorum.at_b(&policy).success.then_some(()).ok_or("refused"));
     quorum.until_active("b");
     let journal = quorum.at_b(&["quorum", "journal"]).ok();

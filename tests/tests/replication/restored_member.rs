@@ -100,7 +100,7 @@ fn start(name: &str, backup: Backup) -> (Quorum, Arc<Mutex<Failovers>>) {
     back_up_if(Backup::BeforeTheNamespaceIsShared, &a);
     namespace(&["update", "--cluster=a", "--cluster=b"]);
     let quorum = Quorum::found(a, b, Witness::start(&format!("{name}-witness")));
-    let _ = quorum.at_a(&["policy", "shop", "--mode", "automatic"]).ok();
+    let _ = quorum.at_a(&["policy", "shop", "--mode=automatic", "--durability=local"]).ok();
     wait::until("a to hold a lease", || begin(&quorum.a, "first"));
     back_up_if(Backup::UnderThePolicy, &quorum.a);
     (quorum, notified)

@@ -25,6 +25,8 @@ pub struct Policy {
     pub returns: bool,
     /// Which clusters have a write when it is acknowledged to the caller.
     pub durability: Durability,
+    /// Whether the file names no durability, so that the mode has decided it.
+    pub has_default_durability: bool,
     /// Whether the quorum may promote a cluster that lacks acknowledged writes of a synchronous namespace.
     pub allows_data_loss: bool,
     /// How long a write waits before the synchronous replica counts as missing; zero for the default.
@@ -72,6 +74,17 @@ pub enum Durability {
     Remote,
     /// Always also a second cluster.
     RemoteOrWait,
+}
+
+impl Durability {
+    /// The durability of a policy that names none. Automatic failover loses no write unless somebody says so.
+    #[must_use]
+    pub fn default_of(mode: Mode) -> Self {
+        match mode {
+            Mode::Automatic => Self::Remote,
+            Mode::Manual | Mode::Recommend => Self::Local,
+        }
+    }
 }
 
 /// Parses the text of a policy file.
@@ -124,7 +137,9 @@ impl Policy {
             ("remote", Durability::Remote),
             ("remote-or-wait", Durability::RemoteOrWait),
         ];
-        let durability = section.choice("durability", &durabilities, report);
+        let has_default_durability = !section.is_set("durability");
+        let written = section.choice("durability", &durabilities, report);
+        let durability = if has_default_durability { written.and(mode).map(Durability::default_of) } else { written };
         let allows_data_loss = section.boolean("allowDataLoss", report);
         let replica_timeout = section.duration("replicaTimeout", report);
         let max_lag = section.duration("maxLag", report);
@@ -145,6 +160,7 @@ impl Policy {
             minimum_stay: minimum_stay?,
             returns: returns?,
             durability: durability?,
+            has_default_durability,
             allows_data_loss: allows_data_loss?,
             replica_timeout: replica_timeout?,
             max_lag: max_lag?,
@@ -181,6 +197,15 @@ mod tests {
     use crate::report::without_lines;
 
     #[test]
+    fn automatic_means_zero_rpo_unless_local_is_written_out() {
+        let durability = |keys| parse_policies(&format!("policies: {{shop: {{{keys}}}}}")).unwrap().0[0].durability;
+        assert_eq!(durability("mode: automatic"), Durability::Remote);
+        assert_eq!(durability("mode: automatic, durability: ''"), Durability::Remote);
+        assert_eq!(durability("mode: automatic, durability: local"), Durability::Local);
+        assert_eq!(durability("mode: recommend"), Durability::Local);
+    }
+
+    #[test]
     fn a_policy_for_each_namespace() {
         let text = "policies:\n  shop: {mode: automatic, order: [a, b], detection: fast, minimumStay: 10m, returns: true, \
                     allowDataLoss: true, replicaTimeout: 1s, maxLag: 30s, \
@@ -194,6 +219,7 @@ mod tests {
             minimum_stay: Duration::from_secs(600),
             returns: true,
             durability: Durability::Remote,
+            has_default_durability: false,
             allows_data_loss: true,
             replica_timeout: Duration::from_secs(1),
             max_lag: Duration::from_secs(30),
@@ -209,6 +235,7 @@ mod tests {
             minimum_stay: Policy::MINIMUM_STAY,
             returns: false,
             durability: Durability::Local,
+            has_default_durability: true,
             allows_data_loss: false,
             replica_timeout: Duration::ZERO,
             max_lag: Duration::ZERO,

@@ -5,7 +5,10 @@ use std::{
     time::Duration,
 };
 
-use proto::meridian::doctor::v1::{ClusterState, Finding};
+use proto::meridian::{
+    doctor::v1::{ClusterState, Finding},
+    quorum::v1::{Durability, Mode, Policy},
+};
 use replicator_types::{
     namespace::{Holds, Namespace},
     time::Timestamp,
@@ -18,10 +21,22 @@ use reports::{
 use crate::observations::{FORWARDING_KEY, Observations, critical, warning};
 
 pub(crate) fn check(seen: &Observations) -> Vec<Finding> {
-    [unchecked, requirements, standbys, backlogs, workers, forwarding, clocks, certificates, settings, drills]
-        .iter()
-        .flat_map(|check| check(seen))
-        .collect()
+    [
+        unchecked,
+        requirements,
+        standbys,
+        durability,
+        backlogs,
+        workers,
+        forwarding,
+        clocks,
+        certificates,
+        settings,
+        drills,
+    ]
+    .iter()
+    .flat_map(|check| check(seen))
+    .collect()
 }
 
 fn unchecked(seen: &Observations) -> Vec<Finding> {
@@ -73,6 +88,21 @@ fn requirements(seen: &Observations) -> Vec<Finding> {
 fn has_lost_nothing(seen: &Observations, namespace: &str) -> bool {
     let unsettled = || seen.failovers.entries.iter().filter(|it| it.namespace == namespace && !it.is_settled);
     unsettled().next().is_some() && unsettled().all(|it| it.is_lossless)
+}
+
+/// Automatic policies that can lose writes, although nobody has asked for that.
+fn durability(seen: &Observations) -> Vec<Finding> {
+    let is_unchosen = |policy: &Policy| {
+        policy.mode() == Mode::Automatic && policy.durability() == Durability::Unspecified && !policy.is_local_by_choice
+    };
+    let governed = seen.quorum.decisions.iter().flat_map(|it| &it.namespaces);
+    let names =
+        Vec::from_iter(governed.filter(|it| it.policy.as_ref().is_some_and(is_unchosen)).map(|it| it.name.clone()));
+    let Some(first) = names.first() else { return Vec::new() };
+    let command = format!("meridian policy {} --durability remote", shell_word(first));
+    let text = format!("An automatic failover can lose acknowledged writes of {}.", plural(names.len(), "namespace"));
+    let advice = "Turn zero RPO on, or accept the loss with `--durability local`.";
+    vec![Finding { command, ..warning("durability", "", names, text, advice) }]
 }
 
 /// Namespaces that would be lost with this cluster, although there is another.

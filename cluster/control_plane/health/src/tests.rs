@@ -76,6 +76,19 @@ fn a_healthy_deployment_has_no_finding() {
 }
 
 #[test]
+fn an_asynchronous_automatic_policy_is_a_finding_unless_somebody_chose_it() {
+    let found = |is_local_by_choice| {
+        findings(|seen| {
+            add_quorum(seen);
+            let governed = &mut seen.quorum.decisions.as_mut().unwrap().namespaces[0];
+            governed.policy.as_mut().unwrap().is_local_by_choice = is_local_by_choice;
+        })
+    };
+    assert_eq!(found(true), [""; 0]);
+    assert_eq!(found(false), ["Warning durability shop [meridian policy shop --durability remote]"]);
+}
+
+#[test]
 fn no_drill_is_advised_in_an_outage() {
     let advises_drill = |words: &str| {
         let found = findings(|seen| {
@@ -284,7 +297,7 @@ fn a_fault_of_a_witness_concerns_the_namespaces_with_automatic_failover() {
 }
 
 fn add_quorum(seen: &mut Observations) {
-    let policy = Some(Policy { mode: Mode::Automatic.into(), ..Policy::default() });
+    let policy = Some(Policy { mode: Mode::Automatic.into(), is_local_by_choice: true, ..Policy::default() });
     let decisions = Some(Decisions {
         members: vec![Member { name: "w".into(), is_witness: true, ..Member::default() }],
         namespaces: vec![Governed {

@@ -182,14 +182,26 @@ impl Policy {
                 "allows_data_loss" => self.allows_data_loss = before.allows_data_loss,
                 "replica_timeout" => self.replica_timeout = before.replica_timeout,
                 "max_lag" => self.max_lag = before.max_lag,
-                "durability" if self.mode == Mode::Automatic || before.durability == Durability::Local => {
-                    self.durability = before.durability;
+                "durability" => {
+                    self.omit_durability(before);
+                    let has_lost_replica = before.is_synchronous() && !self.is_synchronous();
+                    notice =
+                        has_lost_replica.then_some("its durability is local now, because remote needs mode automatic");
                 }
-                "durability" => notice = Some("its durability is local now, because remote needs mode automatic"),
                 other => return Err(format!("keep: a policy has no field {other:?}")),
             }
         }
         Ok(notice)
+    }
+
+    /// Sets the durability for a request that names none. A policy that becomes automatic gets zero RPO, and a policy that stays
+    /// automatic keeps its durability.
+    pub fn omit_durability(&mut self, before: &Self) {
+        (self.durability, self.is_local_by_choice) = match (before.mode, self.mode) {
+            (Mode::Automatic, Mode::Automatic) => (before.durability, before.is_local_by_choice),
+            (Mode::Manual | Mode::Recommend, Mode::Automatic) => (Durability::Remote, false),
+            (_, Mode::Manual | Mode::Recommend) => (Durability::Local, false),
+        };
     }
 
     /// Checks that the group can carry out the policy.

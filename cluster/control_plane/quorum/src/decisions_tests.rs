@@ -453,3 +453,20 @@ fn a_split_that_races_with_the_policy_enters_the_log() {
     assert_eq!((log.share("b").ids, log.share("b").ownership), (europe(), Ownership::Held(6)));
     assert_eq!((log.share("a").ids, log.share("a").ownership), (europe().complement(), Ownership::Unleased));
 }
+
+#[test]
+fn a_policy_that_becomes_automatic_has_zero_rpo_unless_told_otherwise() {
+    use Durability::{Local, Remote, RemoteOrWait};
+    use Mode::{Automatic, Manual, Recommend};
+    for (before, mode, expected) in [
+        ((Manual, Local), Automatic, Remote),
+        ((Recommend, Local), Automatic, Remote),
+        ((Automatic, Local), Automatic, Local),
+        ((Automatic, RemoteOrWait), Automatic, RemoteOrWait),
+        ((Automatic, Remote), Manual, Local),
+    ] {
+        let mut policy = Policy { mode, ..Policy::default() };
+        policy.omit_durability(&Policy { mode: before.0, durability: before.1, ..Policy::default() });
+        assert_eq!(policy.durability, expected, "from {before:?} to {mode:?}");
+    }
+}

@@ -19,6 +19,8 @@ pub struct Policy {
     pub fails_back: bool,
     /// Which clusters have a write when it is acknowledged.
     pub durability: Durability,
+    /// The policy is automatic, and somebody has asked for it to be asynchronous. Only `meridian doctor` reads this.
+    pub is_local_by_choice: bool,
     /// If no cluster of the in-sync set is left, promote another one, and lose the writes that it lacks. Kafka calls this
     /// an unclean leader election.
     pub allows_data_loss: bool,
@@ -73,6 +75,7 @@ impl Default for Policy {
             minimum_stay: Duration::from_secs(300),
             fails_back: false,
             durability: Durability::Local,
+            is_local_by_choice: false,
             allows_data_loss: false,
             replica_timeout: None,
             max_lag: None,

@@ -171,6 +171,10 @@ impl Decisions {
             return Err("has an option that the quorum did not know before its upgrade: set it again".into());
         }
         self.is_from_backup = false;
+        // Members of release 0.5 lack this field, so a change of only the field must change nothing else.
+        if let Some(known) = self.namespaces.get_mut(&namespace) {
+            known.policy.is_local_by_choice = policy.is_local_by_choice;
+        }
         let (index, before) = (self.index, self.namespaces.get(&namespace));
         if before.map_or(policy.mode == Mode::Manual, |known| known.policy == *policy) {
             return Ok(());

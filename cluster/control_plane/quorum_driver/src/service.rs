@@ -292,6 +292,8 @@ impl QuorumService for Service {
                 // A client that does not know an option must not reset it, so only a zero clears a time.
                 keep.extend(unset.into_iter().filter(|(_, is_unset)| *is_unset).map(|(field, _)| field.to_owned()));
                 notice = policy.keep(&keep, &before).map_err(Status::invalid_argument)?.unwrap_or_default().into();
+            } else if keep.iter().any(|field| field == "durability") {
+                policy.omit_durability(&Policy::default());
             }
             if policy.order.is_empty() {
                 // By default, prefer the current active cluster.

@@ -48,7 +48,7 @@ pub struct SetPolicy {
     no_returns: bool,
     /// Where a write must be durable before it is acknowledged: in the active cluster only, or also in a synchronous
     /// replica. If no replica confirms writes, `remote` continues without one and records that in the journal;
-    /// `remote-or-wait` waits. For a new policy: [default: local]
+    /// `remote-or-wait` waits. When the mode becomes automatic: [default: remote]
     #[arg(long, value_enum, requires = "namespace", group = "change")]
     durability: Option<Durability>,
     /// How long a write waits before the synchronous replica counts as missing. For a new policy, and with 0s: 2s
@@ -230,7 +230,10 @@ impl SetPolicy {
     }
 
     fn policy(&self, mode: Mode) -> Policy {
+        let is_automatic = mode == Mode::Automatic;
+        let default_durability = if is_automatic { Durability::Remote } else { Durability::Local };
         Policy {
+            is_local_by_choice: is_automatic && self.durability == Some(Durability::Local),
             allows_data_loss: self.allow_data_loss,
             replica_timeout: self.replica_timeout.map(proto_duration),
             max_lag: self.max_lag.map(proto_duration),
@@ -239,7 +242,7 @@ impl SetPolicy {
             is_fast: self.detection == Some(Detection::Fast),
             minimum_stay: Some(proto_duration(self.minimum_stay.unwrap_or(config::Policy::MINIMUM_STAY))),
             returns: self.returns,
-            durability: match self.durability.unwrap_or(Durability::Local) {
+            durability: match self.durability.unwrap_or(default_durability) {
                 Durability::Local => Kept::Unspecified,
                 Durability::Remote => Kept::Remote,
                 Durability::RemoteOrWait => Kept::RemoteOrWait,

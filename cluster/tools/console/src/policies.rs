@@ -28,6 +28,11 @@ struct Form<'a> {
 }
 
 impl Form<'_> {
+    /// Under another mode nobody has chosen `local`, so the form must not carry `local` over to the mode `automatic`.
+    fn selects(&self, durability: &Durability) -> bool {
+        self.policy.mode() == Mode::Automatic && self.policy.durability() == *durability
+    }
+
     fn minimum_stay(&self) -> String {
         self.policy.minimum_stay.map_or_else(|| "5m".into(), |stay| format_option(duration(Some(&stay))))
     }
@@ -68,10 +73,13 @@ fn read(form: &PageRequest) -> Result<Policy, Status> {
         .into_iter()
         .find(|mode| procedures::policies::name(*mode) == form.field("mode"))
         .ok_or_else(|| unknown("mode"))?;
-    let durability = DURABILITIES
-        .into_iter()
-        .find(|(_, name)| *name == form.field("durability"))
-        .ok_or_else(|| unknown("durability"))?;
+    let is_automatic = mode == Mode::Automatic;
+    let word = match form.field("durability") {
+        "" if is_automatic => "remote",
+        "" => "local",
+        word => word,
+    };
+    let durability = DURABILITIES.into_iter().find(|(_, name)| *name == word).ok_or_else(|| unknown("durability"))?;
     Ok(Policy {
         mode: mode.into(),
         order: form.words("order"),
@@ -79,6 +87,7 @@ fn read(form: &PageRequest) -> Result<Policy, Status> {
         minimum_stay: Some(proto_duration(form.duration("stay")?)),
         returns: form.field("returns") == "yes",
         durability: durability.0.into(),
+        is_local_by_choice: is_automatic && durability.0 == Durability::Unspecified,
         ..Policy::default()
     })
 }

@@ -73,6 +73,7 @@ pub fn manual_policy(namespace: &str) -> Policy {
         minimum_stay: Policy::MINIMUM_STAY,
         returns: false,
         durability: Durability::Local,
+        has_default_durability: true,
         allows_data_loss: false,
         replica_timeout: Duration::ZERO,
         max_lag: Duration::ZERO,
@@ -319,7 +320,7 @@ fn policy_keys(policy: &Policy) -> String {
         Mode::Automatic => "automatic",
     };
     let durability = match policy.durability {
-        Durability::Local => None,
+        Durability::Local => (policy.mode == Mode::Automatic).then_some("local"),
         Durability::Remote => Some("remote"),
         Durability::RemoteOrWait => Some("remote-or-wait"),
     };

@@ -44,6 +44,7 @@ pub fn to_proto(policy: &config::Policy) -> wire::Policy {
         is_fast: policy.is_fast,
         minimum_stay: Some(proto_duration(policy.minimum_stay)),
         returns: policy.returns,
+        is_local_by_choice: policy.mode == Mode::Automatic && policy.durability == Durability::Local,
         allows_data_loss: policy.allows_data_loss,
         replica_timeout: Some(proto_duration(policy.replica_timeout)),
         max_lag: Some(proto_duration(policy.max_lag)),
