@@ -123,6 +123,11 @@ class Container(unittest.TestCase):
         run(meridian(), "validate-config", self.folder / "shown.yaml")
         self.assertEqual((self.folder / "shown.yaml").read_text().count("ca.pem"), 2)
 
+    def test_the_variables_of_a_database_server_never_end_in_sqlite(self):
+        for seeds in "CASSANDRA_SEEDS", "POSTGRES_SEEDS", "MYSQL_SEEDS":
+            self.assertIn(f"{seeds} is set, but DB is not", self.enter("start", fails=True, **{seeds: "db"}))
+            self.enter("schema", DB="sqlite", **{seeds: "db"})
+
     def test_scripts_are_sound(self):
         run(tool("shellcheck"), CONTAINER / "entrypoint", REPOSITORY / "tests/packaging/fresh.sh")
 
