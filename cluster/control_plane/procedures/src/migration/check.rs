@@ -1,7 +1,12 @@
 //! Finds out, without changing anything, whether namespaces can move from Temporal.
 
+use std::collections::BTreeMap;
+
 use os::Failed;
-use proto::temporal::server::api::adminservice::v1::{DescribeClusterRequest, DescribeClusterResponse};
+use proto::temporal::{
+    api::operatorservice::v1::ListClustersRequest,
+    server::api::adminservice::v1::{DescribeClusterRequest, DescribeClusterResponse},
+};
 use replicator_types::version::TemporalServer;
 use temporal_client::{OPEN_RUNS, runs_query, server_of};
 use tonic::Code;
@@ -55,7 +60,8 @@ impl Clusters {
 
     /// Says what must be done first, and how much there is to copy. Changes nothing.
     pub async fn check(&self, namespaces: &[String], pace: &Pace) -> Result<Report, Failed> {
-        let mut report = Report { problems: problems(&self.theirs, &self.ours), ..self.empty_report() };
+        let problems = problems(&self.theirs, &self.ours, &self.other_regions().await?);
+        let mut report = Report { problems, ..self.empty_report() };
         if !self.server.is_at_least(OLDEST_TESTED) || self.server.is_at_least(NEWEST_TESTED + 1) {
             let text = format!(
                 "only Temporal 1.{OLDEST_TESTED} and 1.{NEWEST_TESTED} are tested: rehearse with a spare namespace"
@@ -70,6 +76,15 @@ impl Clusters {
             }
         }
         Ok(report)
+    }
+
+    /// The other clusters of Meridian's deployment, by their initial failover versions.
+    async fn other_regions(&self) -> Result<BTreeMap<i64, String>, Failed> {
+        let request = ListClustersRequest { page_size: 1000, ..Default::default() };
+        let listed = call!(self.meridian, operator.list_clusters(request));
+        let all = listed.map_err(self.meridian.failed("list the clusters"))?.clusters.into_iter();
+        let others = all.filter(|it| ![&self.ours.cluster_name, &self.theirs.cluster_name].contains(&&it.cluster_name));
+        Ok(others.map(|it| (it.initial_failover_version, it.cluster_name)).collect())
     }
 
     async fn namespace_problem(&self, name: &str) -> Result<Option<String>, Failed> {
@@ -108,8 +123,12 @@ impl Clusters {
     }
 }
 
-/// What keeps two clusters from being connected.
-fn problems(theirs: &DescribeClusterResponse, ours: &DescribeClusterResponse) -> Vec<Problem> {
+/// What keeps Temporal from being connected to Meridian's cluster, and so to the other regions of its deployment.
+fn problems(
+    theirs: &DescribeClusterResponse,
+    ours: &DescribeClusterResponse,
+    other_regions: &BTreeMap<i64, String>,
+) -> Vec<Problem> {
     let mut problems = Vec::new();
     let metadata = |cluster: &DescribeClusterResponse, increment: i64, initial: i64| {
         [
@@ -121,7 +140,10 @@ fn problems(theirs: &DescribeClusterResponse, ours: &DescribeClusterResponse) ->
             format!("      initialFailoverVersion: {initial}"),
         ]
     };
-    let other_than = |taken: i64| if taken == 1 { 2 } else { 1 };
+    let other_than = |taken: i64| {
+        let is_free = |version: &i64| *version != taken && !other_regions.contains_key(version);
+        (1..=i64::MAX).find(is_free).expect("a deployment has fewer clusters")
+    };
     let (increment, initial) = (theirs.failover_version_increment, theirs.initial_failover_version);
     if !theirs.is_global_namespace_enabled {
         let text = "Temporal's global namespaces are off. Change its configuration, and restart all of its services. This \
@@ -138,6 +160,12 @@ fn problems(theirs: &DescribeClusterResponse, ours: &DescribeClusterResponse) ->
         let text = "Meridian needs global namespaces with Temporal's failover version increment, and another initial version. \
                     If they are on already, start it on an empty database";
         problems.push(problem(text, metadata(ours, increment, other_than(initial))));
+    }
+    if let Some(region) = other_regions.get(&initial).filter(|_| is_fixed) {
+        let text = format!(
+            "cluster {region} has Temporal's initial failover version, {initial}. Migrate to a deployment in which no cluster has that version"
+        );
+        problems.push(problem(text, []));
     }
     if ours.cluster_name == theirs.cluster_name {
         let text = format!(
@@ -190,10 +218,20 @@ mod tests {
     }
 
     fn last_lines(theirs: &DescribeClusterResponse, ours: &DescribeClusterResponse) -> Vec<String> {
-        problems(theirs, ours)
+        problems(theirs, ours, &BTreeMap::new())
             .iter()
             .map(|problem| problem.configuration.last().unwrap().as_str().trim().to_owned())
             .collect()
+    }
+
+    #[test]
+    fn temporal_gets_no_version_that_another_region_has() {
+        let (ours, other_regions) = (cluster("a", 1, 4), BTreeMap::from([(2, "b".to_owned())]));
+        let local = DescribeClusterResponse { is_global_namespace_enabled: false, ..cluster("active", 1, 4) };
+        let [advice] = &problems(&local, &ours, &other_regions)[..] else { panic!("one problem") };
+        assert_eq!(advice.configuration.last().unwrap().as_str().trim(), "initialFailoverVersion: 3");
+        let [collision] = &problems(&cluster("active", 2, 4), &ours, &other_regions)[..] else { panic!("one problem") };
+        assert!(collision.text.as_str().starts_with("cluster b has Temporal's initial failover version, 2."));
     }
 
     #[test]
