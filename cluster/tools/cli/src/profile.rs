@@ -31,6 +31,8 @@ struct File {
 #[derive(Default, Deserialize)]
 struct Profile {
     address: Option<String>,
+    /// Several addresses, which replace `address`. The `temporal` CLI and the SDKs take only one, and ignore this key.
+    meridian_addresses: Option<Vec<String>>,
     namespace: Option<String>,
     api_key: Option<String>,
     tls: Option<Tls>,
@@ -88,7 +90,7 @@ fn parse(text: &str, name: Option<&str>) -> Result<Defaults, String> {
         let line = text.get(..error.span().map_or(0, |span| span.start)).unwrap_or_default().matches('\n').count() + 1;
         format!("is invalid in line {line}: {}", error.message())
     })?;
-    let Profile { address, namespace, api_key, tls } = match name {
+    let Profile { address, meridian_addresses, namespace, api_key, tls } = match name {
         None | Some("default") => file.profile.remove("default").unwrap_or_default(),
         Some(name) => file.profile.remove(name).ok_or_else(|| format!("has no profile {name:?}"))?,
     };
@@ -96,7 +98,7 @@ fn parse(text: &str, name: Option<&str>) -> Result<Defaults, String> {
     let tls = tls.or_else(|| api_key.as_ref().map(|_| Tls::default())).filter(|it| !it.disabled);
     let (is_secured, tls) = (tls.is_some(), tls.unwrap_or_default());
     let all = [
-        ("TEMPORAL_ADDRESS", address),
+        ("TEMPORAL_ADDRESS", meridian_addresses.map(|all| all.join(",")).or(address)),
         ("TEMPORAL_NAMESPACE", namespace),
         ("TEMPORAL_API_KEY", api_key),
         ("TEMPORAL_TLS", is_secured.then(|| "true".into())),
@@ -134,6 +136,12 @@ mod tests {
         assert_eq!(names(Some("cloud")).unwrap(), "TEMPORAL_API_KEY TEMPORAL_TLS");
         assert_eq!(names(Some("plain")).unwrap(), "TEMPORAL_API_KEY");
         assert_eq!(names(Some("west")).unwrap_err(), r#"has no profile "west""#);
+    }
+
+    #[test]
+    fn several_addresses_replace_the_one_that_other_programs_read() {
+        let text = "[profile.default]\naddress = 'a:1'\nmeridian_addresses = ['a:1', 'b:1']\n";
+        assert_eq!(parse(text, None).unwrap()["TEMPORAL_ADDRESS"], "a:1,b:1");
     }
 
     #[test]

@@ -62,6 +62,8 @@ struct ProfileFile<'a> {
 #[derive(Serialize)]
 struct Profile<'a> {
     address: String,
+    /// The `temporal` CLI takes only one address.
+    meridian_addresses: Option<Vec<String>>,
     namespace: &'a str,
     tls: &'a ProfileTls<'a>,
 }
@@ -147,11 +149,11 @@ impl Record {
         folders.add_secret(name, "tls.key", &identity.key);
         let Some(client) = self.clients.iter().find(|it| it.name == name) else { return };
         let profiles: Vec<_> = if client.role == Role::Operator {
-            let all = Vec::from_iter(self.regions.iter().map(Place::address)).join(",");
-            let each = self.regions.iter().map(|it| (it.name.as_str(), it.address()));
+            let all = Vec::from_iter(self.regions.iter().map(Place::address));
+            let each = self.regions.iter().map(|it| (it.name.as_str(), vec![it.address()]));
             [("default", all)].into_iter().chain(each).collect()
         } else {
-            vec![("default", self.proxy.listen.to_string())]
+            vec![("default", vec![self.proxy.listen.to_string()])]
         };
         let tls = &ProfileTls {
             server_name: SERVER_NAME,
@@ -160,7 +162,12 @@ impl Record {
             client_key_data: &identity.key,
         };
         let namespace = &self.namespaces[0];
-        let profiles = profiles.into_iter().map(|(name, address)| (name, Profile { address, namespace, tls }));
+        let profiles = profiles.into_iter().map(|(name, all)| {
+            (
+                name,
+                Profile { address: all[0].clone(), meridian_addresses: (1 < all.len()).then_some(all), namespace, tls },
+            )
+        });
         let text = toml::to_string(&ProfileFile { profile: profiles.collect() }).expect("it is plain data");
         folders.add_secret(name, "temporal.toml", &text);
     }
@@ -255,7 +262,8 @@ mod tests {
     fn profiles_keep_their_order_and_the_lines_of_their_certificates() {
         let tls =
             &ProfileTls { server_name: "s", server_ca_cert_data: "c\na\n", client_cert_data: "", client_key_data: "" };
-        let profile = ["default", "a"].map(|name| (name, Profile { address: "h:1".into(), namespace: "shop", tls }));
+        let profile = ["default", "a"]
+            .map(|name| (name, Profile { address: "h:1".into(), meridian_addresses: None, namespace: "shop", tls }));
         let text = toml::to_string(&ProfileFile { profile: profile.into() }).unwrap();
         let start = "[profile.default]\naddress = \"h:1\"\nnamespace = \"shop\"\n\n[profile.default.tls]\n\
                      server_name = \"s\"\nserver_ca_cert_data = \"\"\"\nc\na\n\"\"\"\n";
