@@ -1,6 +1,6 @@
 //! How copies of the log of failovers merge.
 
-use std::collections::BTreeMap;
+use std::{cmp::Reverse, collections::BTreeMap};
 
 use proto::meridian::timeline::v1::{FailoverEntry, FailoverLog};
 use replicator::time::Timestamp;
@@ -12,7 +12,15 @@ impl Replicated for FailoverLog {
 
     fn merge_copy(&mut self, other: Self) {
         let mut all = BTreeMap::<_, FailoverEntry>::new();
-        for entry in std::mem::take(&mut self.entries).into_iter().chain(other.entries) {
+        let entries = Vec::from_iter(std::mem::take(&mut self.entries).into_iter().chain(other.entries));
+        // An entry without the ID of its namespace belongs to the earliest account of that failover that has an ID.
+        let mut named = Vec::from_iter(entries.iter().filter(|entry| !entry.namespace_id.is_empty()));
+        named.sort_by_key(|entry| Reverse((entry.time.map(Timestamp::from), &entry.namespace_id)));
+        let namespace_ids = BTreeMap::from_iter(named.iter().map(|entry| (key(entry).1, entry.namespace_id.clone())));
+        for mut entry in entries {
+            if entry.namespace_id.is_empty() {
+                entry.namespace_id = namespace_ids.get(&key(&entry).1).cloned().unwrap_or_default();
+            }
             let key = key(&entry);
             let merged = all.remove(&key).map_or_else(|| entry.clone(), |known| merge(known, &entry));
             all.insert(key, merged);
@@ -23,10 +31,14 @@ impl Replicated for FailoverLog {
     }
 }
 
-/// Identifies a failover. Moves of different workflow IDs can have the same version.
+/// A namespace's name, a failover version, and the workflow IDs that moved. Moves of different IDs can have the same version.
+type Move = (String, i64, Vec<Vec<u8>>);
+
+/// Identifies a failover, by the ID of its namespace and by the move.
 #[must_use]
-pub fn key(entry: &FailoverEntry) -> (String, i64, Vec<Vec<u8>>) {
-    (entry.namespace.clone(), entry.failover_version, entry.ids.iter().map(prost::Message::encode_to_vec).collect())
+pub fn key(entry: &FailoverEntry) -> (String, Move) {
+    let ids = entry.ids.iter().map(prost::Message::encode_to_vec).collect();
+    (entry.namespace_id.clone(), (entry.namespace.clone(), entry.failover_version, ids))
 }
 
 /// Combines two accounts of a failover. Each field only grows, or is set once.

@@ -14,7 +14,7 @@ use documents::{
     failover_log::{MAX_ENTRIES, key, merge},
 };
 use environment::{Clock, Spawner};
-use metadata::Metadata;
+use metadata::{Metadata, Namespaces};
 use proto::meridian::{
     doctor::v1::ClusterState,
     timeline::v1::{FailoverEntry, FailoverLog},
@@ -39,6 +39,18 @@ use tokio::{
 };
 use tracing::warn;
 
+/// The log for readers that go by names. It lacks the failovers of a deleted namespace whose name another namespace has now.
+pub(crate) fn by_name(mut log: Arc<FailoverLog>, namespaces: &Namespaces) -> Arc<FailoverLog> {
+    let is_of_predecessor = |entry: &FailoverEntry| {
+        let current = namespaces.get(&entry.namespace).filter(|_| !entry.namespace_id.is_empty());
+        current.is_some_and(|current| current.id.to_string() != entry.namespace_id)
+    };
+    if log.entries.iter().any(is_of_predecessor) {
+        Arc::make_mut(&mut log).entries.retain(|entry| !is_of_predecessor(entry));
+    }
+    log
+}
+
 /// Notes who ordered a failover that the quorum decided, whether the quorum made it because of a fault, and whether its
 /// rules excluded a loss.
 fn add_decision(entry: &mut FailoverEntry, decisions: &Decisions) {
@@ -51,7 +63,7 @@ fn add_decision(entry: &mut FailoverEntry, decisions: &Decisions) {
     if let Some(decided) = decided.filter(|it| it.reason != MOVED) {
         entry.author.clone_from(&decided.requester);
     }
-    let governed = decisions.namespaces.values().find(|it| it.name == entry.namespace);
+    let governed = decisions.namespaces.iter().find(|(id, _)| id.to_string() == entry.namespace_id).map(|(_, it)| it);
     if let Some(governed @ Governed { policy, .. }) =
         decided.filter(|it| it.requester == Author::quorum().as_str()).and(governed)
     {
@@ -115,7 +127,7 @@ impl FailoverRecorder {
             storing: Arc::default(),
         };
         let here = recorder.metadata.clusters().own().name.to_string();
-        for entry in recorder.document.get().entries.iter().filter(|it| it.to_cluster == here && !it.is_settled) {
+        for entry in recorder.get().entries.iter().filter(|it| it.to_cluster == here && !it.is_settled) {
             if let Some(namespace) = recorder.metadata.namespaces().get(&entry.namespace) {
                 recorder.await_source(
                     &mut recorder.lock(),
@@ -158,9 +170,9 @@ impl FailoverRecorder {
         }));
     }
 
-    /// The stored log.
+    /// The stored log, without the failovers of namespaces whose names have passed to others.
     pub fn get(&self) -> Arc<FailoverLog> {
-        self.document.get()
+        by_name(self.document.get(), self.metadata.namespaces())
     }
 
     /// Exchanges the log with the peers that respond promptly.
@@ -226,6 +238,7 @@ impl FailoverRecorder {
     fn entry(&self, namespace: &Namespace, ids: &IdSet, from: &ClusterName, to: &ClusterName) -> FailoverEntry {
         FailoverEntry {
             namespace: namespace.name.clone(),
+            namespace_id: namespace.id.to_string(),
             failover_version: namespace.placement.version_of(ids).0,
             ids: ids.to_wire(),
             time: Some((self.clock)().into()),
@@ -347,6 +360,15 @@ mod tests {
             time: Some(Timestamp::from_millis(millis).into()),
             ..FailoverEntry::default()
         }
+    }
+
+    #[test]
+    fn namespaces_that_have_had_the_same_name_share_no_entry() {
+        let of = |id: &str, millis| FailoverEntry { namespace_id: id.into(), ..entry("shop", millis) };
+        let mut log = FailoverLog { entries: vec![of("deleted", 1)] };
+        // The peer of release 0.5 has dropped the ID.
+        log.merge_copy(FailoverLog { entries: vec![of("successor", 9), of("", 1)] });
+        assert_eq!(log.entries, [of("deleted", 1), of("successor", 9)]);
     }
 
     #[test]

@@ -433,6 +433,20 @@ impl Quorum {
         }
     }
 
+    /// Like [`Self::describe`], for readers that go by names. It lacks the policy of a deleted namespace whose name another
+    /// namespace has now.
+    pub async fn describe_by_name(&self, namespaces: &metadata::Namespaces) -> Result<GetQuorumResponse, Status> {
+        let mut view = self.describe().await?;
+        if let Some(decisions) = &mut view.decisions {
+            decisions.namespaces.retain(|governed| {
+                namespaces
+                    .get(&governed.name)
+                    .is_none_or(|current| governed.namespace_id[..] == current.id.as_bytes()[..])
+            });
+        }
+        Ok(view)
+    }
+
     /// The decisions and the members, as this cluster's member sees them.
     pub async fn describe(&self) -> Result<GetQuorumResponse, Status> {
         match self.locate().await? {

@@ -171,10 +171,12 @@ impl MemberService for Service {
 impl QuorumService for Service {
     fn get_quorum(&self, _: Request<GetQuorumRequest>) -> Reply<'_, GetQuorumResponse> {
         Box::pin(async move {
-            match self.is_internal {
-                true => describe(&self.quorum.local_member()?).await.map(Response::new),
-                false => self.quorum.describe().await.map(Response::new),
-            }
+            let view = match &self.metadata {
+                _ if self.is_internal => describe(&self.quorum.local_member()?).await,
+                Some(metadata) => self.quorum.describe_by_name(metadata.namespaces()).await,
+                None => self.quorum.describe().await,
+            };
+            view.map(Response::new)
         })
     }
 

@@ -152,7 +152,7 @@ impl Doctor {
             *quarantined.entry(task.run.workflow.namespace).or_default() += 1;
         }
         let facts = Facts { replication: self.replication().await.ok(), ..Facts::default() };
-        let quorum = self.monitor.quorum.describe().await.unwrap_or_default();
+        let quorum = self.monitor.quorum.describe_by_name(self.monitor.metadata.namespaces()).await.unwrap_or_default();
         let seen = self.monitor.observe_self();
         Observations { facts: [(seen.here.clone(), facts)].into(), quorum, quarantined, ..seen }
     }

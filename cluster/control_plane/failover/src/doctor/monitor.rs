@@ -109,7 +109,11 @@ impl Monitor {
     pub async fn observe(&self) -> Observations {
         let mut seen = self.observe_self();
         if !self.quorum.decisions().members.is_empty() && !seen.peers.values().all(Contact::is_punctual) {
-            seen.quorum = timeout(INTERVAL, self.quorum.describe()).await.ok().and_then(Result::ok).unwrap_or_default();
+            seen.quorum = timeout(INTERVAL, self.quorum.describe_by_name(self.metadata.namespaces()))
+                .await
+                .ok()
+                .and_then(Result::ok)
+                .unwrap_or_default();
         }
         seen
     }
@@ -178,7 +182,7 @@ impl Monitor {
             disowned_by: state.disowned.clone().filter(|(_, at)| at.elapsed() < DISOWNED_TIME).map(|(by, _)| by),
             setup_obstacle: state.setup_obstacle.clone(),
             evacuations: self.documents.evacuations.get(),
-            failovers: self.documents.failovers.get(),
+            failovers: crate::log::by_name(self.documents.failovers.get(), self.metadata.namespaces()),
             overdue_moves: self.overdue_moves(),
             scrubs: self.documents.scrubs.get(),
             verifications: self.documents.verifications.get(),

@@ -95,7 +95,10 @@ impl Shares {
 
     /// If the rest of the namespace has followed the IDs because of a fault, a failback must take them along.
     async fn mark_as_temporary(&self, part: &MovedPart) -> Result<(), Status> {
-        let (log, ids) = (self.documents.failovers.get(), IdSet::from_wire(&part.ids).unwrap_or_default());
+        let (log, ids) = (
+            crate::log::by_name(self.documents.failovers.get(), self.metadata.namespaces()),
+            IdSet::from_wire(&part.ids).unwrap_or_default(),
+        );
         let is_of_part = |it: &&FailoverEntry| {
             (&it.namespace, &it.from_cluster, &it.to_cluster) == (&part.namespace, &part.from_cluster, &part.to_cluster)
                 && part.failover_version < it.failover_version
