@@ -9,7 +9,11 @@ use super::{
     record::{Archival, Namespace},
     refusal::{Refusal, invalid},
 };
-use crate::{ids::WorkflowId, time::Timestamp, version::ClusterName};
+use crate::{
+    ids::{NamespaceId, WorkflowId},
+    time::Timestamp,
+    version::ClusterName,
+};
 
 /// What a cluster's configuration allows for one of the two archives (history or visibility).
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
@@ -22,10 +26,16 @@ pub struct ArchivalSupport {
 
 impl ArchivalSupport {
     /// Returns the archival settings of a new namespace. `field` is the prefix of the request's field names.
-    pub(super) fn initial(&self, field: &str, state: ArchivalState, uri: &str) -> Result<Archival, Refusal> {
+    pub(super) fn initial(
+        &self,
+        field: &str,
+        id: NamespaceId,
+        state: ArchivalState,
+        uri: &str,
+    ) -> Result<Archival, Refusal> {
         let is_default = state == ArchivalState::Unspecified && !self.schemes.is_empty();
         let mut archival = Archival::default();
-        self.change(field, &mut archival, if is_default { self.default.state } else { state }, uri)?;
+        self.change(field, id, &mut archival, if is_default { self.default.state } else { state }, uri)?;
         Ok(archival)
     }
 
@@ -33,6 +43,7 @@ impl ArchivalSupport {
     pub(super) fn change(
         &self,
         field: &str,
+        id: NamespaceId,
         archival: &mut Archival,
         state: ArchivalState,
         uri: &str,
@@ -47,8 +58,9 @@ impl ArchivalSupport {
             }
             return Ok(core::mem::replace(&mut archival.state, state) != state);
         }
+        let default_uri = self.default_uri(id);
         let uri = match (uri, archival.uri.as_str()) {
-            ("", "") if is_on => &self.default.uri,
+            ("", "") if is_on => &default_uri,
             ("", uri) | (uri, "") => uri,
             (new, old) if new == old => old,
             _ => return invalid(format!("{field}_uri: Cannot update existing archival URI")),
@@ -61,6 +73,14 @@ impl ArchivalSupport {
         }
         let new = Archival { state, uri: uri.into() };
         Ok(core::mem::replace(archival, new) != *archival)
+    }
+
+    /// Each namespace gets a folder of its own, so that a later namespace of the same name cannot read the archive.
+    fn default_uri(&self, id: NamespaceId) -> String {
+        match self.default.uri.as_str() {
+            "" => String::new(),
+            uri => format!("{}/{id}", uri.strip_suffix('/').unwrap_or(uri)),
+        }
     }
 
     fn allows(&self, uri: &str) -> bool {
@@ -107,6 +127,8 @@ mod tests {
 
     use super::*;
 
+    const ID: NamespaceId = NamespaceId::from_bytes([0x11; 16]);
+
     fn support() -> ArchivalSupport {
         let default = Archival { state: Enabled, uri: "s3://usual".into() };
         ArchivalSupport { schemes: ["file:///".into(), "s3://".into()].into(), default }
@@ -114,25 +136,26 @@ mod tests {
 
     #[test]
     fn a_namespace_without_settings_gets_the_default() {
-        assert_eq!(support().initial("f", Unspecified, ""), Ok(support().default));
-        assert_eq!(support().initial("f", Disabled, ""), Ok(Archival::default()));
-        assert_eq!(ArchivalSupport::default().initial("f", Unspecified, "s3://own"), Ok(Archival::default()));
+        let own_folder = Archival { state: Enabled, uri: "s3://usual/11111111-1111-1111-1111-111111111111".into() };
+        assert_eq!(support().initial("f", ID, Unspecified, ""), Ok(own_folder));
+        assert_eq!(support().initial("f", ID, Disabled, ""), Ok(Archival::default()));
+        assert_eq!(ArchivalSupport::default().initial("f", ID, Unspecified, "s3://own"), Ok(Archival::default()));
     }
 
     #[test]
     fn a_uri_stays_once_it_is_set() {
-        let mut archival = support().initial("f", Enabled, "s3://own/a").unwrap();
-        assert_eq!(support().change("f", &mut archival, Disabled, ""), Ok(true));
-        assert!(support().change("f", &mut archival, Enabled, "s3://other").is_err());
-        assert_eq!(support().change("f", &mut archival, Enabled, ""), Ok(true));
+        let mut archival = support().initial("f", ID, Enabled, "s3://own/a").unwrap();
+        assert_eq!(support().change("f", ID, &mut archival, Disabled, ""), Ok(true));
+        assert!(support().change("f", ID, &mut archival, Enabled, "s3://other").is_err());
+        assert_eq!(support().change("f", ID, &mut archival, Enabled, ""), Ok(true));
         assert_eq!(archival.enabled_uri(), Some("s3://own/a"));
     }
 
     #[test]
     fn a_uri_must_be_a_plain_path_of_a_configured_provider() {
         for uri in ["gs://b", "s3://", "file://a", "file:///a/../b", "s3://b?x", "s3://u@b", "s3://b//c"] {
-            assert!(support().initial("f", Enabled, uri).is_err(), "{uri}");
+            assert!(support().initial("f", ID, Enabled, uri).is_err(), "{uri}");
         }
-        assert!(support().initial("f", Enabled, "file:///a/b/").is_ok());
+        assert!(support().initial("f", ID, Enabled, "file:///a/b/").is_ok());
     }
 }

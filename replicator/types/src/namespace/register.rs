@@ -37,9 +37,9 @@ pub fn register(
     let retention = federation
         .check_retention(request.workflow_execution_retention_period.as_ref(), request.is_global_namespace)?;
     let (state, uri) = (request.history_archival_state(), &request.history_archival_uri);
-    let history_archival = federation.history_archival.initial("history_archival", state, uri)?;
+    let history_archival = federation.history_archival.initial("history_archival", id, state, uri)?;
     let (state, uri) = (request.visibility_archival_state(), &request.visibility_archival_uri);
-    let visibility_archival = federation.visibility_archival.initial("visibility_archival", state, uri)?;
+    let visibility_archival = federation.visibility_archival.initial("visibility_archival", id, state, uri)?;
     if taken || request.namespace == SYSTEM {
         return Err(Refusal::AlreadyExists(request.namespace.clone()));
     }

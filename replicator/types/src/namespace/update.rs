@@ -201,10 +201,12 @@ fn set_config(
 ) -> Result<bool, Refusal> {
     let (state, uri) = (config.history_archival_state(), &config.history_archival_uri);
     let archival = &mut namespace.extra_config.history_archival;
-    let mut changed = federation.history_archival.change("config.history_archival", archival, state, uri)?;
+    let mut changed =
+        federation.history_archival.change("config.history_archival", namespace.id, archival, state, uri)?;
     let (state, uri) = (config.visibility_archival_state(), &config.visibility_archival_uri);
     let archival = &mut namespace.extra_config.visibility_archival;
-    changed |= federation.visibility_archival.change("config.visibility_archival", archival, state, uri)?;
+    changed |=
+        federation.visibility_archival.change("config.visibility_archival", namespace.id, archival, state, uri)?;
     if let Some(retention) = &config.workflow_execution_retention_ttl {
         namespace.retention = federation.check_retention(Some(retention), namespace.is_global)?;
         changed = true;

@@ -10,6 +10,7 @@ use proto::temporal::{
     server::api::replication::v1::NamespaceTaskAttributes,
 };
 use replicator::{
+    ids::NamespaceId,
     namespace::{
         Archival, Change, Namespace, NamespaceState, Refusal,
         archival::ArchivalSupport,
@@ -137,13 +138,20 @@ fn check_names(context: Context<'_>, new: &Namespace) -> Verdict {
 }
 
 /// The expected archival configuration after a request. `None` if the request is invalid.
-fn expected_archival(support: &ArchivalSupport, old: &Archival, state: ArchivalState, uri: &str) -> Option<Archival> {
+fn expected_archival(
+    support: &ArchivalSupport,
+    id: NamespaceId,
+    old: &Archival,
+    state: ArchivalState,
+    uri: &str,
+) -> Option<Archival> {
     let state = if state == ArchivalState::Unspecified { old.state } else { state };
     let is_on = state == ArchivalState::Enabled;
     if support.schemes.is_empty() {
         return (!is_on || old.state == state).then(|| Archival { state, uri: old.uri.clone() });
     }
-    let place = [old.uri.as_str(), uri, if is_on { &support.default.uri } else { "" }]
+    let own_folder = format!("{}/{id}", support.default.uri.trim_end_matches('/'));
+    let place = [old.uri.as_str(), uri, if is_on && !support.default.uri.is_empty() { &own_folder } else { "" }]
         .into_iter()
         .find(|it| !it.is_empty())
         .unwrap_or_default();
@@ -191,7 +199,13 @@ fn check_register(context: Context<'_>, request: &RegisterNamespaceRequest, chan
     expected.clusters = distinct(&request.clusters).unwrap_or(expected.clusters);
     let begin = |support: &ArchivalSupport, state, uri| {
         let is_usual = state == ArchivalState::Unspecified && !support.schemes.is_empty();
-        expected_archival(support, &Archival::default(), if is_usual { support.default.state } else { state }, uri)
+        expected_archival(
+            support,
+            expected.id,
+            &Archival::default(),
+            if is_usual { support.default.state } else { state },
+            uri,
+        )
     };
     let archives = begin(&federation.history_archival, request.history_archival_state(), &request.history_archival_uri)
         .zip(begin(
@@ -240,12 +254,14 @@ fn check_update(
     }
     let archives = expected_archival(
         &federation.history_archival,
+        old.id,
         &old.extra_config.history_archival,
         config.history_archival_state(),
         &config.history_archival_uri,
     )
     .zip(expected_archival(
         &federation.visibility_archival,
+        old.id,
         &old.extra_config.visibility_archival,
         config.visibility_archival_state(),
         &config.visibility_archival_uri,

@@ -75,6 +75,14 @@ fn until_attempted(server: &Server, outcome: &str) {
     wait::until_eq(&true, || metric(server, "archival_attempts", &[("outcome", outcome)]) > 0.0);
 }
 
+/// The ID of the namespace, and the URI of its histories.
+async fn id_and_uri(server: &Server) -> (String, String) {
+    let found =
+        client(server).await.call("DescribeNamespace", json!({"namespace": "default"})).await.expect("described");
+    let text = |value: &Value| value.as_str().expect("a text").to_owned();
+    (text(&found["namespaceInfo"]["id"]), text(&found["config"]["historyArchivalUri"]))
+}
+
 fn listed(server: &Server, query: &str) -> usize {
     let runs =
         cli::temporal(server.address(0), &["workflow", "list", "--archived", "--query", query, "-o", "json"]).json();
@@ -105,10 +113,22 @@ async fn a_run_is_read_from_each_kind_of_archive_after_its_store_was_deleted() {
         let run = start(&client(&server).await).await;
         let history = end(&client(&server).await, &run, "over").await;
         until_attempted(&server, "written");
+        let (id, own_uri) = id_and_uri(&server).await;
+        assert_eq!(own_uri, format!("{uri}/{id}"));
         drop(server);
 
+        if uri.starts_with("file") {
+            let successor = fresh();
+            register(successor.address(0)).await;
+            assert_eq!(listed(&successor, ""), 0, "a namespace of the same name has an archive of its own");
+        }
+
         let server = fresh();
-        register(server.address(0)).await;
+        let registration = json!({
+            "namespace": "default", "workflowExecutionRetentionPeriod": "86400s",
+            "historyArchivalUri": own_uri, "visibilityArchivalUri": own_uri,
+        });
+        client(&server).await.call_with_retries("RegisterNamespace", registration).await.expect("registered");
         assert_eq!(until_archived(&server, &run).await, history, "{uri}");
         assert_eq!(
             [&format!("WorkflowId = '{ID}'"), "ExecutionStatus = 'Failed'"].map(|query| listed(&server, query)),
@@ -123,7 +143,7 @@ async fn a_run_is_read_from_each_kind_of_archive_after_its_store_was_deleted() {
         assert_eq!(read(json!({"skipArchival": true})).await.expect_err("it is gone").code, Code::NotFound);
         if uri.starts_with("file") {
             let name = format!(
-                "default/histories/!2E.!2Forder!20!C3!A9/{}/0.json",
+                "{id}/default/histories/!2E.!2Forder!20!C3!A9/{}/0.json",
                 run["execution"]["runId"].as_str().unwrap()
             );
             assert_eq!(
