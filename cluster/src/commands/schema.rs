@@ -22,7 +22,8 @@ pub enum Schema {
     #[command(flatten)]
     Tables(Tables),
     /// Mark the database as restored from a backup. No server may be running on it. When a server starts, it fetches
-    /// what the backup lacks from all other clusters before it makes any decisions.
+    /// what the backup lacks from all other clusters before it makes any decisions. This also lets servers start on a database
+    /// that `store copy` has superseded.
     Restored(Restored),
 }
 
@@ -145,6 +146,7 @@ impl Restored {
     async fn run(&self) -> Result<RestoreOutput, store::Failed> {
         let named = self.database.store.read()?;
         let mut store_incarnation = begin_store_incarnation(&named).await?;
+        stores::reinstate(&named).await?;
         if self.forget_peers || !self.peer.is_empty() {
             let store = stores::open(&named).await?;
             // Opening the store may have revealed that it is a copy, which starts another store incarnation.

@@ -9,10 +9,14 @@ use cli::{
 };
 use replicator::time::Timestamp;
 use reports::{text::Text, time};
-use store::{Failed, cassandra, copy::CopyableStore, mysql, postgres, sqlite};
+use store::{
+    Failed, cassandra,
+    copy::{self, CopyableStore},
+    mysql, postgres, sqlite,
+};
 use store_manager::{
     backups::{self, Taken},
-    copying::copy_store,
+    copying::{copy_store, leave},
 };
 use tokio::time::Instant;
 use tracing::Span;
@@ -26,6 +30,8 @@ use super::{
 #[derive(Debug, clap::Subcommand)]
 pub enum Stores {
     /// Copy all data to an empty database of any supported type. No server may be running on either database.
+    ///
+    /// Unless the source is a backup, it is then marked as superseded, and no server starts on it.
     Copy {
         /// The two databases.
         #[command(flatten)]
@@ -34,7 +40,7 @@ pub enum Stores {
         #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=i64::from(config::MAX_HISTORY_SHARDS)))]
         shards: Option<u32>,
     },
-    /// Write a point-in-time snapshot of a database to a new SQLite file. Servers may keep running.
+    /// Write a point-in-time snapshot of a database to a new SQLite file. Servers may keep running, except on Cassandra.
     ///
     /// Only the file's owner may read it. The snapshot is then checked, and recorded in the source for `meridian doctor`. If it
     /// has damaged runs, the file is kept, and the command exits with 1.
@@ -83,7 +89,7 @@ impl Stores {
     ///
     /// # Errors
     ///
-    /// [`os::Failed`]. The source is unchanged.
+    /// [`os::Failed`]. The data of the source is unchanged.
     pub async fn run(&self, output: Output) -> Result<(), os::Failed> {
         let failed = |failed: Failed| os::Failed(failed.0);
         match self {
@@ -119,7 +125,7 @@ impl Stores {
             return Err(Failed("--from is neither a URL nor a file".into()));
         }
         let runs = match (self, &to) {
-            (Self::Copy { shards, .. }, _) => Some(copy(open(&from).await?, &to, *shards).await?),
+            (Self::Copy { shards, .. }, _) => Some(move_cluster(&from, &to, *shards).await?),
             (_, StoreTarget::File(file)) => back_up(&from, file).await.map(|()| None)?,
             _ => return Err(Failed("--to is a URL, but a backup is written to a file".into())),
         };
@@ -158,7 +164,31 @@ pub(super) async fn open(store: &StoreTarget) -> Result<Arc<dyn CopyableStore>, 
     })
 }
 
-async fn copy(from: Arc<dyn CopyableStore>, to: &StoreTarget, shards: Option<u32>) -> Result<u64, Failed> {
+async fn move_cluster(from: &StoreTarget, to: &StoreTarget, shards: Option<u32>) -> Result<u64, Failed> {
+    let source = open(from).await?;
+    let moved = async {
+        let runs = copy(&*source, to, shards).await?;
+        let unmarked = |why: Failed| {
+            Failed(format!("the copy is complete, but the source is not marked as superseded: {}", why.0))
+        };
+        leave(&*source).await.map(|()| runs).map_err(unmarked)
+    };
+    let runs = moved.await;
+    source.close().await;
+    runs
+}
+
+/// Lets servers start on a database again that `store copy` has superseded.
+pub(super) async fn reinstate(store: &StoreTarget) -> Result<(), Failed> {
+    match store {
+        StoreTarget::File(path) => sqlite::change_document(path, copy::SUPERSEDED, |_| Default::default()).await,
+        StoreTarget::Postgres(options) => copy::reinstate(&*postgres::open_documents(options).await?).await,
+        StoreTarget::Mysql(options) => copy::reinstate(&*mysql::open_documents(options).await?).await,
+        StoreTarget::Cassandra(_) | StoreTarget::Search(_) => copy::reinstate(&*open(store).await?).await,
+    }
+}
+
+async fn copy(from: &dyn CopyableStore, to: &StoreTarget, shards: Option<u32>) -> Result<u64, Failed> {
     let (to, mut last_report) = (open(to).await?, Instant::now());
     let progress = |runs| {
         if last_report.elapsed() > Duration::from_secs(5) {
@@ -166,8 +196,7 @@ async fn copy(from: Arc<dyn CopyableStore>, to: &StoreTarget, shards: Option<u32
             let _ = writeln!(io::stderr(), "{runs} runs so far");
         }
     };
-    let runs = copy_store(&*from, &*to, shards, progress).await;
-    from.close().await;
+    let runs = copy_store(from, &*to, shards, progress).await;
     to.close().await;
     runs
 }
@@ -175,14 +204,20 @@ async fn copy(from: Arc<dyn CopyableStore>, to: &StoreTarget, shards: Option<u32
 async fn back_up(from: &StoreTarget, file: &Path) -> Result<(), Failed> {
     let write = async |partial: &Path| {
         let snapshot = match from {
-            StoreTarget::File(path) => return sqlite::back_up(path, partial).await,
+            StoreTarget::File(path) => {
+                sqlite::back_up(path, partial).await?;
+                return copy::check_mark(sqlite::read_document(partial, copy::SUPERSEDED).await?);
+            }
             StoreTarget::Postgres(options) => postgres::snapshot(options).await?,
             StoreTarget::Mysql(options) => mysql::snapshot(options).await?,
-            _ => return Err(Failed(format!("{from} has no point-in-time reads: use its server's own snapshots"))),
+            // A keyspace has no point-in-time reads. The copy fails if a server writes meanwhile.
+            StoreTarget::Cassandra(_) | StoreTarget::Search(_) => open(from).await?,
         };
         sqlite::create_private(partial)
             .map_err(|error| Failed(format!("{} cannot be written: {error}", file.display())))?;
-        copy(snapshot, &StoreTarget::File(partial.into()), None).await.map(drop)
+        let copied = copy(&*snapshot, &StoreTarget::File(partial.into()), None).await;
+        snapshot.close().await;
+        copied.map(drop)
     };
     backups::write_file(file, write).await
 }

@@ -2,7 +2,8 @@
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
-use proto::temporal::server::api::persistence::v1::ClusterMetadata;
+use prost::Message as _;
+use proto::{meridian::persistence::v1::ShardRecord, temporal::server::api::persistence::v1::ClusterMetadata};
 use replicator::{
     ids::{ClusterId, RangeId, ShardId},
     io::StoredRun,
@@ -50,6 +51,19 @@ pub fn copy_store<'a>(
         }
         Ok(runs)
     })
+}
+
+/// Marks the source of a finished copy as superseded, so that no server starts on it. A backup stays as it is.
+///
+/// # Errors
+///
+/// The source cannot be read or written.
+pub async fn leave(source: &dyn CopyableStore) -> Result<(), Failed> {
+    let (incarnation, shards) = (source.store_incarnation().await?, source.inventory().await?.shards);
+    let mut records = shards.into_values().filter_map(|(_, record)| ShardRecord::decode(record).ok());
+    let has_served = records.any(|record| record.life[..] == incarnation.as_bytes()[..]);
+    let is_backup = incarnation.is_restored() && !has_served;
+    if is_backup { Ok(()) } else { copy::supersede(source).await }
 }
 
 /// The rows are copied with their checksums, so damage is neither hidden nor made worse, and does not stop the copy.

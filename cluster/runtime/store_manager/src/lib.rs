@@ -50,6 +50,7 @@ pub(crate) async fn open(
         Location::Cassandra(place) => Arc::new(cassandra::open(&keyspace(place)?, spawner).await?),
     };
     copy::check_finished(&*store).await?;
+    copy::check_current(&*store).await?;
     Ok(store)
 }
 

@@ -136,6 +136,60 @@ pub async fn check_finished(store: &dyn Store) -> Result<(), Failed> {
     }
 }
 
+/// The name of a document that is non-empty once the store's cluster has moved to a copy.
+pub const SUPERSEDED: &str = "superseded";
+
+/// Mark a store as the one that its cluster has left.
+///
+/// # Errors
+///
+/// The store cannot be written.
+pub async fn supersede(store: &dyn Store) -> Result<(), Failed> {
+    put_superseded(store, Bytes::from_static(b"yes")).await
+}
+
+/// Take [that mark](supersede) back.
+///
+/// # Errors
+///
+/// The store cannot be written.
+pub async fn reinstate(store: &dyn Store) -> Result<(), Failed> {
+    put_superseded(store, Bytes::new()).await
+}
+
+async fn put_superseded(store: &dyn Store, mark: Bytes) -> Result<(), Failed> {
+    let (version, stored) = store.document(SUPERSEDED).await?.unzip();
+    if stored.unwrap_or_default() != mark && store.put_document(SUPERSEDED, version, mark).await?.is_none() {
+        return Err(Failed("another command is changing the database; try again".into()));
+    }
+    Ok(())
+}
+
+/// Reject a store whose cluster has moved to a copy.
+///
+/// # Errors
+///
+/// The store is superseded, or cannot be read.
+pub async fn check_current(store: &dyn Store) -> Result<(), Failed> {
+    check_mark(store.document(SUPERSEDED).await?.map(|(_, mark)| mark))
+}
+
+/// Like [`check_current`], given the store's document [`SUPERSEDED`].
+///
+/// # Errors
+///
+/// The store is superseded.
+pub fn check_mark(mark: Option<Bytes>) -> Result<(), Failed> {
+    if mark.is_none_or(|mark| mark.is_empty()) {
+        return Ok(());
+    }
+    Err(Failed(
+        "the database is superseded, because `meridian store copy` has moved its cluster to another one: use that database. To go \
+         back to this database, stop the cluster and run `meridian schema restored` on this database"
+            .into(),
+    ))
+}
+
 /// Copy a store that is not being written to an empty one. Calls `progress` with the number of runs copied so far, and
 /// returns the total.
 ///
@@ -164,6 +218,7 @@ pub async fn copy_with_layout(
     mut progress: impl FnMut(u64),
 ) -> Result<u64, Failed> {
     check_finished(from).await?;
+    check_current(from).await?;
     Release::current().check_store(from).await?;
     let inventory = from.inventory().await?;
     let identity = inventory.identity.ok_or_else(|| Failed("no cluster has started on the source".into()))?;

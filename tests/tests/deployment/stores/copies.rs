@@ -60,6 +60,14 @@ async fn a_cluster_under_load_is_copied_through_every_database_and_its_peer_noti
         a.configure(|config| stores::with(config, &[to, visibility]));
         a.restart();
     }
+    for left in &route[..4] {
+        for verb in ["copy", "backup"] {
+            assert!(store(verb, left, &Datastore::sqlite()).err.contains("is superseded"), "{verb} of {}", left.url);
+        }
+        drop(cli::meridian(&["schema", "restored", "--store", &left.url]).ok());
+        // It counts as a backup now, and a backup can be loaded again.
+        ["copy", "backup"].into_iter().for_each(|verb| drop(store(verb, left, &Datastore::sqlite()).ok()));
+    }
     assert!(store("copy", &route[0], &route[1]).err.contains("the target is not empty"));
     let ledger = load.end().await;
     ledger.check(&client(&a).await).await;

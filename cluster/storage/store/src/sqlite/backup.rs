@@ -85,6 +85,29 @@ pub fn change_document<'a>(
     })
 }
 
+/// Read a document of a file. A server may be using the file.
+///
+/// # Errors
+///
+/// The file cannot be read, or is not ours.
+pub fn read_document<'a>(path: &'a Path, name: &'a str) -> StoreFuture<'a, Result<Option<Bytes>, Failed>> {
+    Box::pin(async move {
+        let failed = |error: sqlx::Error| Failed(format!("{} cannot be read: {error}", path.display()));
+        let options = SqliteConnectOptions::new().filename(path).busy_timeout(BUSY_TIMEOUT).disable_statement_logging();
+        let mut connection = options.connect().await.map_err(failed)?;
+        schema::inspect(&mut connection, path).await?;
+        // The first schema has no documents.
+        let has_table = sqlx::query_scalar("SELECT EXISTS (SELECT 1 FROM sqlite_schema WHERE name = 'document')");
+        let mut stored: Option<Vec<u8>> = None;
+        if has_table.fetch_one(&mut connection).await.map_err(failed)? {
+            let read = sqlx::query_scalar("SELECT record FROM document WHERE name = ?").bind(name);
+            stored = read.fetch_optional(&mut connection).await.map_err(failed)?;
+        }
+        connection.close().await.map_err(failed)?;
+        Ok(stored.map(Bytes::from))
+    })
+}
+
 /// Write a snapshot of a file to a new one, which only its owner may read. A server may be using the source.
 ///
 /// # Errors

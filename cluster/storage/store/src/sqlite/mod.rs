@@ -48,7 +48,7 @@ use tokio::sync::{Mutex, Semaphore, mpsc, oneshot};
 use uuid::Uuid;
 
 pub use self::{
-    backup::{back_up, change_document, create_private, duplicate},
+    backup::{back_up, change_document, create_private, duplicate, read_document},
     tuning::Tuning,
 };
 use self::{
