@@ -229,7 +229,8 @@ impl fmt::Display for QuorumStatus {
                 kind.to_owned(),
                 member.address.cell(),
                 last_contact.map_or_else(|| "never".to_owned(), |ago| format!("{} ago", format_duration(ago))),
-                member.trouble.as_ref().map_or_else(|| "-".to_owned(), Text::cell),
+                // The last column is not shortened, because an error may end with its way out.
+                member.trouble.as_ref().map_or_else(|| "-".to_owned(), Text::to_string),
             ]);
         }
         write!(f, "{table}\n{}", self.availability())?;
