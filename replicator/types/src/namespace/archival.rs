@@ -127,7 +127,9 @@ mod tests {
 
     use super::*;
 
-    const ID: NamespaceId = NamespaceId::from_bytes([0x11; 16]);
+    fn id() -> NamespaceId {
+        NamespaceId::from_bytes([0x11; 16])
+    }
 
     fn support() -> ArchivalSupport {
         let default = Archival { state: Enabled, uri: "s3://usual".into() };
@@ -137,25 +139,25 @@ mod tests {
     #[test]
     fn a_namespace_without_settings_gets_the_default() {
         let own_folder = Archival { state: Enabled, uri: "s3://usual/11111111-1111-1111-1111-111111111111".into() };
-        assert_eq!(support().initial("f", ID, Unspecified, ""), Ok(own_folder));
-        assert_eq!(support().initial("f", ID, Disabled, ""), Ok(Archival::default()));
-        assert_eq!(ArchivalSupport::default().initial("f", ID, Unspecified, "s3://own"), Ok(Archival::default()));
+        assert_eq!(support().initial("f", id(), Unspecified, ""), Ok(own_folder));
+        assert_eq!(support().initial("f", id(), Disabled, ""), Ok(Archival::default()));
+        assert_eq!(ArchivalSupport::default().initial("f", id(), Unspecified, "s3://own"), Ok(Archival::default()));
     }
 
     #[test]
     fn a_uri_stays_once_it_is_set() {
-        let mut archival = support().initial("f", ID, Enabled, "s3://own/a").unwrap();
-        assert_eq!(support().change("f", ID, &mut archival, Disabled, ""), Ok(true));
-        assert!(support().change("f", ID, &mut archival, Enabled, "s3://other").is_err());
-        assert_eq!(support().change("f", ID, &mut archival, Enabled, ""), Ok(true));
+        let mut archival = support().initial("f", id(), Enabled, "s3://own/a").unwrap();
+        assert_eq!(support().change("f", id(), &mut archival, Disabled, ""), Ok(true));
+        assert!(support().change("f", id(), &mut archival, Enabled, "s3://other").is_err());
+        assert_eq!(support().change("f", id(), &mut archival, Enabled, ""), Ok(true));
         assert_eq!(archival.enabled_uri(), Some("s3://own/a"));
     }
 
     #[test]
     fn a_uri_must_be_a_plain_path_of_a_configured_provider() {
         for uri in ["gs://b", "s3://", "file://a", "file:///a/../b", "s3://b?x", "s3://u@b", "s3://b//c"] {
-            assert!(support().initial("f", ID, Enabled, uri).is_err(), "{uri}");
+            assert!(support().initial("f", id(), Enabled, uri).is_err(), "{uri}");
         }
-        assert!(support().initial("f", ID, Enabled, "file:///a/b/").is_ok());
+        assert!(support().initial("f", id(), Enabled, "file:///a/b/").is_ok());
     }
 }

@@ -189,7 +189,7 @@ fn check_register(context: Context<'_>, request: &RegisterNamespaceRequest, chan
         request.active_cluster_name.as_str().into()
     };
     let mut expected = Namespace::local(
-        crate::testbed::FIRST_NAMESPACE,
+        change.map_or(crate::testbed::FIRST_NAMESPACE, |change| change.namespace.id),
         &*request.namespace,
         active,
         duration(request.workflow_execution_retention_period.as_ref()),
