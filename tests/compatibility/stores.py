@@ -26,8 +26,8 @@ from harness import PROVISIONED, REPOSITORY, eventually
 NAMES = (f"store{number}" for number in itertools.count(1))
 PASSWORD = "secret"
 
-# In these two counters a store notes its file or database, by which a server notices a restored backup.
-FORGET_LOCATION = "UPDATE counter SET value = 0 WHERE counter = 6; DELETE FROM counter WHERE counter = 7;"
+# In these counters a store notes its file or database, by which a server notices a restored backup.
+FORGET_LOCATION = "UPDATE counter SET value = 0 WHERE counter = 6; DELETE FROM counter WHERE counter IN (7, 10);"
 
 
 class Store(ABC):

@@ -13,6 +13,7 @@ FOREIGN = {
     *("--concurrency", "--parts", "--sequential", "--workflows"),  # The benchmarks
     "--task-queue-type",  # The `temporal` CLI
     *("fsGroup", "honorLabels", "restartPolicy"),  # Kubernetes
+    "serverNameOverride",  # The TypeScript SDK
     *("history_file", "spec.target.worker.namespace"),  # Fields of JSON
     *("b.east", "likeThis"),  # Examples
 }

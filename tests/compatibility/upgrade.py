@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import Any
 
 import batch_job
+import grpc
 import shares
 import undo
 from backup_import import check_import
@@ -20,7 +21,7 @@ from scenario import (
     wait_for_recovery_to_block,
     wait_for_replica,
 )
-from servers import Cluster, Json, Server, clock, command_json, decoded, payloads, start_worker
+from servers import CallError, Cluster, Json, Server, clock, command_json, decoded, payloads, start_worker
 from stores import Sqlite, Store
 from support import PROCESS, releases
 
@@ -164,11 +165,11 @@ class Upgrade:
 
     @property
     def lacks_in_sync_sets(self) -> bool:
-        """The quorum of 0.3 named a replica without knowing that it was complete. So the upgrade makes the replica enter again."""
+        """The quorum of 0.3 did not know whether a replica was complete, so the upgrade makes it enter again."""
         return self.deployment.since("0.3") and not self.deployment.since("0.4")
 
     def accept_the_replica(self) -> None:
-        """No cluster is known to have every write of a restored cluster, so the operator decides, as the changelog says."""
+        """No cluster is known to have every write, so the operator decides, as the changelog says."""
         for namespace in SYNCHRONOUS:
             force = ["failover", namespace, "--to", "b", "--force", "--yes"]
             eventually(f"the failover of {namespace}", lambda force=force: self.b.meridian(*force))
@@ -232,7 +233,11 @@ class Upgrade:
         a = self.a
         move("standby", a)
         token = self.expected["handles"]["activity_token"]
-        a.call("RespondActivityTaskCompleted", namespace="shop", taskToken=token, result=payloads("by its token"))
+        try:
+            a.call("RespondActivityTaskCompleted", namespace="shop", taskToken=token, result=payloads("by its token"))
+        except CallError as error:
+            # The retry of a call that has taken effect finds no activity. The run's result shows whether it has.
+            self.test.assertEqual(error.code, grpc.StatusCode.NOT_FOUND)
         # The run remembers this request id, so the signal is not in its result twice.
         again = {"signalName": "note", "input": payloads("once"), "requestId": "signal-once"}
         Workflow(a, "shop", "signalled").call("SignalWorkflowExecution", **again)

@@ -52,7 +52,9 @@ async def blocked(pair):
     expect_equal(await pair.active(TEMPORAL), TEMPORAL, "the active cluster")
     printed = await pair.meridian("failover", NAMESPACE, f"--to={MERIDIAN}", code=1)
     expect("quarantined" in printed, printed)
-    await pair.meridian("replication", "quarantine", "skip", f"--namespace={NAMESPACE}", "--workflow=damaged", "--yes")
+    await pair.meridian(
+        "replication", "quarantine", "skip", f"--namespace={NAMESPACE}", "--workflow-id=damaged", "--yes"
+    )
     await result(handover)
     await pair.wait_until_active(MERIDIAN)
 

@@ -1,6 +1,6 @@
 //! Adding and removing remote clusters.
 
-use std::{net::SocketAddr, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use metadata::{Introduction, Join, LocalCluster, Metadata, OpenError};
 use proto::temporal::{
@@ -14,7 +14,6 @@ use replicator_types::{
     ids::ClusterId,
     version::{ClusterName, format},
 };
-use tokio::net::TcpListener;
 use tonic::{Code, Status};
 
 use crate::world::{self, Node, dial, memory::MemoryStore, own, pair, ports};
@@ -53,31 +52,28 @@ async fn a_peer_whose_format_has_fallen_is_refused_until_it_finalizes() {
     b.wait("before", |_| true).await;
 
     // As if `b` had been restored from a backup that is older than its upgrade.
-    let (store, address) = (b.store.clone(), b.address);
-    b.stopped().await;
-    hang_up_on_callers(address).await;
-    let b = Node::start_on("b", 2, store, address).await;
     b.metadata.clusters().set_own_format(format::OLDEST - 1);
+    // A restore ends the connections. A restart of `b` would be too short for that here: the channel retries a read.
+    let a = a.restart().await;
     let mut views = a.metadata.clusters().watch();
     while views.borrow_and_update().replicating_peer(ClusterId(2)).is_some() {
         views.changed().await.unwrap();
     }
     let a_from_b = b.metadata.clusters().view().peers[&"a".into()].clone();
-    let call = a_from_b.admin().describe_cluster(admin::DescribeClusterRequest::default()).await;
-    check(call.map(drop), Code::FailedPrecondition, NOT_FINALIZED);
+    let call = async || a_from_b.admin().describe_cluster(admin::DescribeClusterRequest::default()).await.map(drop);
+    // `b` may still have a connection to the server that has stopped.
+    let refused = async {
+        while call().await.err().is_none_or(|status| status.code() != Code::FailedPrecondition) {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(30), refused).await.expect("a refusal");
+    check(call().await, Code::FailedPrecondition, NOT_FINALIZED);
 
     a.register("meanwhile", &["a", "b"]).await.unwrap();
     b.metadata.clusters().set_own_format(format::OLDEST);
     b.wait("meanwhile", |_| true).await;
     assert!(a.metadata.clusters().view().replicating_peer(ClusterId(2)).is_some());
-}
-
-/// Stands for a cluster that is down, until its peer has failed to reach it. Only then does the peer connect anew.
-async fn hang_up_on_callers(address: SocketAddr) {
-    let listener = TcpListener::bind(address).await.unwrap();
-    for _ in 0..3 {
-        drop(listener.accept().await.unwrap());
-    }
 }
 
 const NOT_FINALIZED: &str =
