@@ -48,7 +48,8 @@ def differences(recorded: Any, found: Any, ignored: set[str], path: str = "") ->
             name = key if key in found else RENAMED.get(key, key)
             if name in found:
                 yield from differences(recorded[key], found[name], ignored, f"{path}.{key}")
-            else:
+            # JSON leaves an empty map out.
+            elif not (isinstance(recorded[key], dict) and recorded[key] and recorded[key].keys() <= ignored):
                 yield f"{path}.{key} is missing; it was {recorded[key]!r:.200}"
     elif isinstance(recorded, list) and isinstance(found, list):
         if len(recorded) != len(found):
