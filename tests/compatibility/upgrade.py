@@ -41,6 +41,11 @@ RENAMED = {"deed": "kind"}
 MAX_ERASURE_BACKOFF = 6 * 3600
 
 
+def has_only_ignored_entries(recorded: Any, ignored: set[str]) -> bool:
+    """Such a map may be empty now, and JSON leaves an empty map out."""
+    return isinstance(recorded, dict) and bool(recorded) and recorded.keys() <= ignored
+
+
 def differences(recorded: Any, found: Any, ignored: set[str], path: str = "") -> Iterator[str]:
     """Where a response lacks part of the recorded one, or differs from it. Additional fields are allowed."""
     if isinstance(recorded, dict) and isinstance(found, dict):
@@ -48,8 +53,7 @@ def differences(recorded: Any, found: Any, ignored: set[str], path: str = "") ->
             name = key if key in found else RENAMED.get(key, key)
             if name in found:
                 yield from differences(recorded[key], found[name], ignored, f"{path}.{key}")
-            # JSON leaves an empty map out.
-            elif not (isinstance(recorded[key], dict) and recorded[key] and recorded[key].keys() <= ignored):
+            elif not has_only_ignored_entries(recorded[key], ignored):
                 yield f"{path}.{key} is missing; it was {recorded[key]!r:.200}"
     elif isinstance(recorded, list) and isinstance(found, list):
         if len(recorded) != len(found):
