@@ -54,6 +54,7 @@ pub(crate) struct Base {
     pub(crate) store: Arc<dyn Store>,
     /// The lowest layer of `store`.
     pub(crate) checked: Arc<CheckedStore>,
+    pub(crate) durability_risk: Option<String>,
     pub(crate) visibility: VisibilityStores,
     pub(crate) archiving: Option<Arc<Archiving>>,
     pub(crate) cluster_id: Uuid,
@@ -102,6 +103,7 @@ impl Base {
     ) -> Result<Self, StartError> {
         ports.release.check_store(&*store).await?;
         let metrics = Metrics::new(&config.cluster.name);
+        let durability_risk = store.durability_risk();
         let checked = Arc::new(CheckedStore::new(store));
         let store: Arc<dyn Store> = checked.clone();
         let visibility = VisibilityStores::start(&store, config, &metrics, ports)?;
@@ -162,6 +164,7 @@ impl Base {
             workflow_metrics: WorkflowMetrics::new(&metrics),
             failover_metrics: FailoverMetrics::new(&metrics, failover_log.clone(), metadata.clone()),
             checked,
+            durability_risk,
             heartbeats,
             writability,
             top_runs,

@@ -11,6 +11,8 @@ mod dynamic;
 mod engine;
 mod health_checks;
 mod http_server;
+mod namespace_defaults;
+mod namespace_upkeep;
 mod pages;
 mod services;
 mod setup;

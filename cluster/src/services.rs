@@ -74,7 +74,7 @@ use tonic::{
 };
 use tonic_health::ServingStatus;
 
-use crate::{base::Base, engine::Engine, health_checks::Health, setup::Setup};
+use crate::{base::Base, engine::Engine, health_checks::Health, namespace_upkeep::Upkeep, setup::Setup};
 
 /// The routes, and the handles that the cluster keeps to their services.
 pub(crate) struct Services {
@@ -222,11 +222,7 @@ impl Services {
         let operator = OperatorServiceServer::new(
             Operator::new(metadata.clone())
                 .with_protected(ports.is_protected.clone())
-                .with_confirmation(engine.confirm_settings.clone())
-                .with_governed({
-                    let quorum = engine.quorum.clone();
-                    Arc::new(move |namespace| quorum.controls_failover(namespace))
-                }),
+                .with_confirmation(engine.confirm_settings.clone()),
         );
         let operator = operator.accept_compressed(Gzip).send_compressed(Gzip);
         let doors = AuthLayer::new(frontend.clone()).with_members(known_members(&quorum, config));
@@ -277,7 +273,7 @@ impl Services {
     }
 }
 
-/// Starts observing the cluster's health, and setting up the deployment that its configuration declares.
+/// Starts observing the cluster's health, the upkeep of namespaces, and setting up the deployment that its configuration declares.
 fn start_monitor(parts: &Parts<'_>, quorum: &quorum_driver::Service) -> Monitor {
     let Parts { base, frontend, namespaces, config, ports, .. } = *parts;
     let monitor = Monitor {
@@ -294,6 +290,9 @@ fn start_monitor(parts: &Parts<'_>, quorum: &quorum_driver::Service) -> Monitor 
         state: Arc::default(),
     };
     (ports.spawn)(monitor.clone().run());
+    let defaults = config.deployment.as_ref().map(|it| it.defaults().policy);
+    let upkeep = Upkeep { defaults, namespaces: namespaces.clone(), quorum: quorum.clone(), monitor: monitor.clone() };
+    (ports.spawn)(Box::pin(upkeep.run()));
     if let Some(declared) = config.deployment.clone() {
         monitor.set_setup_obstacle(Some("this process has just started".into()));
         let (store, namespaces, quorum) = (base.store.clone(), namespaces.clone(), quorum.clone());
@@ -342,6 +341,7 @@ impl Recovery {
             drills: drills.clone(),
             settings: failover::doctor::static_settings(config),
             store: base.store.clone(),
+            durability_risk: base.durability_risk.clone(),
             ports: ports.clone(),
         };
         let evacuator = Evacuator {

@@ -19,7 +19,7 @@ use proto::{
     },
 };
 use quorum_driver::Author;
-use replicator::namespace::removal::PROTECTED_KEY;
+use replicator::namespace::{Namespace, removal::PROTECTED_KEY};
 use replicator::{history::content::content_hash, identity::Database, time::proto_duration};
 use serde::{Deserialize, Serialize};
 use store::Store;
@@ -233,29 +233,14 @@ impl Setup {
             self.register(policy).await?;
             return Box::pin(self.set_policy(policy, false)).await;
         };
-        let current = self.monitor.quorum.decisions().namespaces.get(&namespace.id).map(|it| (&it.policy).into());
-        if is_joining && (current.is_some() || procedures::policies::is_applied(policy, None)) {
+        let has_policy = self.monitor.quorum.decisions().namespaces.contains_key(&namespace.id);
+        if is_joining && (has_policy || procedures::policies::is_applied(policy, None)) {
             return Ok(());
         }
         if is_joining {
             self.require_first()?;
         }
-        if namespace.retries_lost_activities() != policy.retries_activities {
-            self.namespaces
-                .update(procedures::policies::retry_activities(&namespace.name, policy.retries_activities))
-                .await?;
-        }
-        if let Some(update) = procedures::policies::share_settings(policy, &namespace.data) {
-            self.namespaces.update(update).await?;
-        }
-        if !procedures::policies::is_applied(policy, current.as_ref()) {
-            let request = SetPolicyRequest {
-                reason: "the deployment declares it".into(),
-                ..procedures::policies::request(policy)
-            };
-            self.quorum.set_policy(signed(request)).await?;
-        }
-        Ok(())
+        apply_policy(&self.namespaces, &self.quorum, &namespace, policy, "the deployment declares it").await
     }
 
     async fn register(&self, policy: &Policy) -> Result<(), Status> {
@@ -303,7 +288,36 @@ impl Setup {
     }
 }
 
-fn signed<T>(message: T) -> Request<T> {
+/// Gives a namespace a policy of the configuration. Changes only what differs.
+pub(crate) async fn apply_policy(
+    namespaces: &NamespaceCalls,
+    quorum: &quorum_driver::Service,
+    namespace: &Namespace,
+    policy: &Policy,
+    reason: &str,
+) -> Result<(), Status> {
+    if namespace.retries_lost_activities() != policy.retries_activities {
+        namespaces.update(procedures::policies::retry_activities(&namespace.name, policy.retries_activities)).await?;
+    }
+    if let Some(update) = procedures::policies::share_settings(policy, &namespace.data) {
+        namespaces.update(update).await?;
+    }
+    let current = quorum.quorum.decisions().namespaces.get(&namespace.id).map(|it| (&it.policy).into());
+    if !procedures::policies::is_applied(policy, current.as_ref()) {
+        let request = SetPolicyRequest { reason: reason.into(), ..procedures::policies::request(policy) };
+        quorum.set_policy(signed(request)).await?;
+    }
+    Ok(())
+}
+
+/// Whether this cluster has ever connected to a declared one.
+pub(crate) async fn has_connected(store: &dyn Store, place: &Place) -> Result<bool, Status> {
+    let document = store.document(DOCUMENT).await.map_err(|cause| metadata::status::unavailable(&cause))?;
+    let progress: Option<Progress> = document.and_then(|(_, bytes)| serde_json::from_slice(&bytes).ok());
+    Ok(progress.is_some_and(|it| it.has_done(Step::Connect(place))))
+}
+
+pub(crate) fn signed<T>(message: T) -> Request<T> {
     Author::configuration().attach_to(Request::new(message))
 }
 

@@ -4,12 +4,12 @@ use std::sync::{Arc, Mutex, PoisonError, atomic::AtomicBool};
 
 use adapters::Ports;
 use config::{Config, Redirection};
-use failover::notifications::Notifications;
+use failover::{active_cluster::ActiveClusterChange, notifications::Notifications};
 use frontend::{Frontend, Policy, Registry};
 use futures_util::future::BoxFuture;
 use metadata::{
     Metadata,
-    service::{ClustersHandler, FailoverHandler, NamespaceCalls},
+    service::{ClustersHandler, Delegated, FailoverHandler, NamespaceCalls},
 };
 use network::access_control;
 use nexus_calls::NexusDispatcher;
@@ -17,12 +17,14 @@ use proto::meridian::placement::v1::Purpose;
 use quorum_driver::{Author, FailoverKind, Quorum};
 use replicator::{entropy::Entropy, placement::IdSet, version::ClusterName};
 use store::Store;
+use tokio::sync::{mpsc, oneshot};
+use tonic::Status;
 
 use crate::{
     base::{Base, StartError, offer},
     cluster::Cluster,
     engine::Engine,
-    services,
+    namespace_defaults, services,
     services::Services,
 };
 
@@ -40,8 +42,11 @@ impl Cluster {
             engine.subscribe_to_namespaces(&base, &ports).await;
             engine.begin(&base, &ports).await;
             let namespaces = NamespaceCalls::new(base.metadata.namespaces().clone(), offer());
+            let (change_sender, changes) = mpsc::unbounded_channel();
+            let defaults = config.deployment.clone().map(|it| namespace_defaults::hook(it, &base, &engine.quorum));
             let namespaces = namespaces
-                .with_failover_handler(failover_hook(engine.quorum.clone()))
+                .with_defaults(defaults)
+                .with_failover_handler(failover_hook(engine.quorum.clone(), change_sender))
                 .with_clusters_handler(clusters_hook(engine.quorum.clone()))
                 .with_confirmation(engine.confirm_settings.clone());
             let frontend = frontend(&base, &engine, &namespaces, config, &ports, &mut entropy);
@@ -62,6 +67,7 @@ impl Cluster {
                 ports: &ports,
             };
             let services = Box::pin(Services::new(&parts, notifications)).await;
+            (ports.spawn)(Box::pin(services.failovers.clone().serve_active_cluster_changes(changes)));
             (ports.spawn)(Box::pin(services.failovers.serve_quorum(requests.handovers)));
             Ok(Self {
                 name: config.cluster.name.clone(),
@@ -156,23 +162,23 @@ async fn notifications(base: &Base, engine: &Engine, config: &Config, ports: &Po
     Notifications::start(parts, base.metadata.namespaces(), &ports.spawn).await
 }
 
-/// Returns the callback that has the quorum fail over the namespaces that it governs.
-fn failover_hook(quorum: Quorum) -> FailoverHandler {
-    Arc::new(move |namespace, to, by| {
-        let quorum = quorum.clone();
+/// Returns the callback that hands a namespace over if it need not be forced, and that has the quorum force the namespaces that it
+/// governs.
+fn failover_hook(quorum: Quorum, changes: mpsc::UnboundedSender<ActiveClusterChange>) -> FailoverHandler {
+    Arc::new(move |namespace, to, requester| {
+        let (quorum, author, (reply, replied)) =
+            (quorum.clone(), Author::named(requester.name.clone()), oneshot::channel());
+        // If the receiver is gone, so is `reply`.
+        _ = changes.send(ActiveClusterChange { namespace: namespace.clone(), to: to.clone(), requester, reply });
         Box::pin(async move {
-            if !quorum.controls_failover(namespace.id) {
-                return Ok(None);
+            match replied.await.map_err(|_| Status::unavailable("the server is stopping"))?? {
+                Delegated::No if quorum.controls_failover(namespace.id) => {
+                    let request = (author.as_str(), Purpose::Unspecified);
+                    let forced = quorum.fail_over((&namespace, &IdSet::ALL), &to, request, FailoverKind::Forced).await;
+                    forced.map(Delegated::Moved)
+                }
+                done => Ok(done),
             }
-            quorum
-                .fail_over(
-                    (&namespace, &IdSet::ALL),
-                    &to,
-                    (Author::named(by).as_str(), Purpose::Unspecified),
-                    FailoverKind::Forced,
-                )
-                .await
-                .map(Some)
         })
     })
 }

@@ -92,6 +92,8 @@ server:
           datacenter: ""
           # Of a keyspace that the chart creates.
           replicationFactor: 3
+          # With fewer than three replicas: accept that a power cut loses what a periodic commit log has not synced.
+          allowPeriodicCommitLog: false
           user: ""
           existingSecret: ""
           tls: {}

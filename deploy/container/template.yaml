@@ -33,6 +33,7 @@ persistence:
         user: "${CASSANDRA_USER}"
         password: "${CASSANDRA_PASSWORD}"
         maxConns: ${CASSANDRA_MAX_CONNS}
+        allowPeriodicCommitLog: ${MERIDIAN_CASSANDRA_ALLOW_PERIODIC_COMMIT_LOG}
         tls:
           enabled: ${CASSANDRA_TLS_ENABLED}
           enableHostVerification: ${CASSANDRA_HOST_VERIFICATION}

@@ -14,7 +14,7 @@ FOREIGN = {
     "--task-queue-type",  # The `temporal` CLI
     *("fsGroup", "honorLabels", "restartPolicy"),  # Kubernetes
     "serverNameOverride",  # The TypeScript SDK
-    *("history_file", "spec.target.worker.namespace"),  # Fields of JSON
+    *("history_file", "namespace_delete_delay", "spec.target.worker.namespace"),  # Fields of JSON
     *("b.east", "likeThis"),  # Examples
 }
 

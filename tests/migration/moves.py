@@ -144,10 +144,12 @@ async def import_file(pair):
     await application.start_workers(MERIDIAN)
     handle = meridian.get_workflow_handle("first-reset")
     await until("the signal", lambda: handle.signal("go"))
+    expect(loaded["awaits_activation"], "the run is paused")
+    await pair.json("import", f"--file={file}", "--activate")
     expect_equal(await result(handle), "released", "the result")
     # Temporal starts a child without a workflow task, and schedules one in a later transaction.
     start = events[0]["workflowExecutionStartedEventAttributes"]
     start |= {"workflowId": "unscheduled", "originalExecutionRunId": OTHER_RUN, "firstExecutionRunId": OTHER_RUN}
     file.write_text(json.dumps({"events": events[:1]}))
-    await pair.json("import", f"--file={file}")
+    await pair.json("import", f"--file={file}", "--activate")
     await has_event(meridian.get_workflow_handle("unscheduled"), "workflow_task_completed")

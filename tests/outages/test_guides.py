@@ -138,6 +138,13 @@ class Guide(Deployment):
     async def until_ready(self, line, at="b"):
         await self.eventually(line, lambda: self.output(f"{line} --plan", at))
 
+    def start(self, name):
+        """The namespaces that a test registers are the guides' examples of those without automatic failover."""
+        file, defaults = self.folder / name / "cluster.yaml", "deployment:\n  defaults: {mode: manual}\n"
+        if file.exists() and defaults not in (text := file.read_text()):
+            file.write_text(text.replace("deployment:\n", defaults))
+        super().start(name)
+
     async def register(self, *namespaces):
         for name in namespaces:
             line = f"temporal operator namespace create -n {name} --global --cluster a --cluster b"

@@ -26,13 +26,13 @@ class ReusedName(Deployment):
         await self.eventually(line, lambda: self.output(line, at))
 
     async def test_it_has_its_own_policy_and_its_own_failovers(self):
-        await self.deploy()
+        await self.deploy("--no-protect")
         for target in "ba":
             await self.until_done(f"meridian failover shop --to {target}")
-        await self.output("meridian policy shop --mode manual")
         # The temporal CLI takes the operator's default profile.
         await self.until_done("temporal operator namespace delete -n shop --yes")
         await self.until_done("temporal operator namespace create -n shop --global --cluster a --cluster b")
+        await self.output("meridian policy shop --mode manual", "a")
 
         # No command names a durability.
         await self.until_done("meridian policy shop --mode automatic", "a")

@@ -116,7 +116,8 @@ class Undo(Guide):
                 await self.order(name)
         await self.output("meridian store backup --from meridian.db --to backup.db", "a", self.folder / "a")
         await self.output("temporal operator namespace delete -n shop --yes", "a")
-        await self.follow("A deleted namespace", "a")
+        await self.output("meridian namespace purge shop --yes", "a")
+        await self.follow("An erased namespace", "a")
         await self.follow("A lowered retention", "a")
 
         async with await self.shop_workers("a"):

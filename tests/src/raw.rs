@@ -78,6 +78,12 @@ impl Client {
         self.with_metadata("xdc-redirection", "false")
     }
 
+    /// A client on the same connection whose changes of the active cluster are forced, as all are in Temporal.
+    #[must_use]
+    pub fn forcing(&self) -> Self {
+        self.with_metadata("meridian-force", "always")
+    }
+
     /// A client on the same connection that adds a header to its calls.
     #[must_use]
     pub fn with_metadata(&self, key: &'static str, value: &'static str) -> Self {

@@ -1,8 +1,14 @@
 //! The URL of a database or an index on the command line. No message repeats a URL, because it may contain a password.
 
-use std::{collections::BTreeMap, convert::Infallible, fmt, path::PathBuf, str::FromStr};
+use std::{
+    collections::BTreeMap,
+    convert::Infallible,
+    fmt,
+    path::{Path, PathBuf},
+    str::FromStr,
+};
 
-use config::{Keyspace, Login, Pem, PemSource, SearchIndex, TlsClient, TlsIdentity};
+use config::{Keyspace, Location, Login, Pem, PemSource, SearchIndex, TlsClient, TlsIdentity};
 use percent_encoding::percent_decode_str;
 use store::{Failed, cassandra, mysql, postgres};
 
@@ -41,6 +47,20 @@ impl fmt::Display for StoreTarget {
             Self::Mysql(options) => options.fmt(f),
             Self::Cassandra(options) => options.fmt(f),
             Self::Search(index) => write!(f, "index {} at {}", index.name, index.origin),
+        }
+    }
+}
+
+impl StoreTarget {
+    /// The main store of a cluster's configuration file.
+    pub(super) fn of_configuration(file: &Path) -> Result<Self, Failed> {
+        let (config, _) = config::load(file, None).map_err(|error| Failed(error.to_string()))?;
+        match &config.persistence.location {
+            Location::Memory => Err(Failed(format!("the database of {} is in memory", file.display()))),
+            Location::File(path) => Ok(Self::File(path.clone())),
+            Location::Postgres(database) => Ok(Self::Postgres(store_manager::postgres_options(database))),
+            Location::Mysql(database) => Ok(Self::Mysql(store_manager::mysql_options(database))),
+            Location::Cassandra(keyspace) => store_manager::keyspace(keyspace).map(Self::Cassandra),
         }
     }
 }
@@ -88,6 +108,7 @@ fn read(scheme: &str, rest: &str) -> Result<StoreTarget, Failed> {
     };
     let is_secured = switch("tls")?.unwrap_or(authority.is_some() || identity.is_some());
     let verify_host = switch("enableHostVerification")?.unwrap_or(scheme != "http");
+    let allows_periodic_commit_log = switch("allowPeriodicCommitLog")?.unwrap_or_default();
     let tls = TlsClient {
         identity,
         authorities: authority.into_iter().collect(),
@@ -97,15 +118,22 @@ fn read(scheme: &str, rest: &str) -> Result<StoreTarget, Failed> {
     let datacenter = settings.remove("datacenter");
     if !settings.is_empty() {
         return Err(invalid_url(
-            "the valid keys are datacenter, tls, caFile, certFile, keyFile and enableHostVerification",
+            "the valid keys are datacenter, allowPeriodicCommitLog, tls, caFile, certFile, keyFile and enableHostVerification",
         ));
     }
     let name = name.to_owned();
     match scheme {
         "cassandra" => {
             let nodes = Keyspace::nodes(hosts, None).ok_or_else(|| invalid_url("a host is not HOST or HOST:PORT"))?;
-            let keyspace =
-                Keyspace { nodes, name, datacenter, login, tls: is_secured.then_some(tls), ..Keyspace::default() };
+            let keyspace = Keyspace {
+                nodes,
+                name,
+                datacenter,
+                login,
+                tls: is_secured.then_some(tls),
+                allows_periodic_commit_log,
+                ..Keyspace::default()
+            };
             store_manager::keyspace(&keyspace).map(StoreTarget::Cassandra)
         }
         "http" if is_secured => Err(invalid_url("TLS needs https://")),

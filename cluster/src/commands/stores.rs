@@ -1,6 +1,12 @@
 //! `meridian store`: copies a cluster's database to another one, backs it up, and checks it.
 
-use std::{io, io::Write as _, path::Path, sync::Arc, time::Duration};
+use std::{
+    io,
+    io::Write as _,
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
 
 use adapters::Ports;
 use cli::{
@@ -44,11 +50,41 @@ pub enum Stores {
     ///
     /// Only the file's owner may read it. The snapshot is then checked, and recorded in the source for `meridian doctor`. If it
     /// has damaged runs, the file is kept, and the command exits with 1.
-    Backup(SourceAndTarget),
+    Backup(BackupEnds),
     /// Record that another tool has backed up a database, for `meridian doctor` and the metrics. Servers may keep running.
     RecordBackup(OtherBackup),
     /// Compare every run of a backup, or of a stopped cluster's database, with its checksums. Exits with 1 if any is damaged.
     Check(Checkable),
+}
+
+/// The database to back up, and the file.
+#[derive(Debug, clap::Args)]
+pub struct BackupEnds {
+    /// The database: a URL as for `meridian schema`, or the path of a SQLite file.
+    #[arg(
+        long,
+        env = "MERIDIAN_STORE",
+        hide_env_values = true,
+        value_name = "URL",
+        required_unless_present = "config"
+    )]
+    from: Option<StoreUrl>,
+    /// Back up the database that this configuration file of a cluster names, whatever --from is.
+    #[arg(long, value_name = "FILE")]
+    config: Option<PathBuf>,
+    /// The new file.
+    #[arg(long, env = "MERIDIAN_TARGET_STORE", hide_env_values = true, value_name = "FILE")]
+    to: StoreUrl,
+}
+
+impl BackupEnds {
+    fn source(&self) -> Result<StoreTarget, Failed> {
+        match (&self.config, &self.from) {
+            (Some(file), _) => StoreTarget::of_configuration(file),
+            (None, Some(url)) => url.read(),
+            (None, None) => Err(Failed("--from or --config is required".into())),
+        }
+    }
 }
 
 /// A backup that another tool has taken.
@@ -93,13 +129,15 @@ impl Stores {
     pub async fn run(&self, output: Output) -> Result<(), os::Failed> {
         let failed = |failed: Failed| os::Failed(failed.0);
         match self {
-            Self::Copy { ends, .. } => self.copied(ends).await.map_err(failed)?.write(output),
+            Self::Copy { ends, .. } => {
+                self.copied(&ends.from.read().map_err(failed)?, &ends.to).await.map_err(failed)?.write(output)
+            }
             Self::Backup(ends) => {
-                let began = os::wall_clock();
-                self.copied(ends).await.map_err(failed)?.write(output)?;
+                let (began, from) = (os::wall_clock(), ends.source().map_err(failed)?);
+                self.copied(&from, &ends.to).await.map_err(failed)?.write(output)?;
                 let verdict = check(&ends.to).await.and_then(|checked| checked.verdict());
                 verdict.map_err(|why| os::Failed(format!("the backup is written, but {why}")))?;
-                if let Err(why) = record(&ends.from, "meridian store backup", began).await {
+                if let Err(why) = record(&from, "meridian store backup", began).await {
                     let why = Text::from(why.0);
                     let _ = writeln!(
                         io::stderr(),
@@ -109,7 +147,10 @@ impl Stores {
                 Ok(())
             }
             Self::RecordBackup(OtherBackup { store, tool, time }) => {
-                record(store, tool, time.unwrap_or_else(os::wall_clock)).await.map_err(failed)?.write(output)
+                record(&store.read().map_err(failed)?, tool, time.unwrap_or_else(os::wall_clock))
+                    .await
+                    .map_err(failed)?
+                    .write(output)
             }
             Self::Check(Checkable { store }) => {
                 let checked = check(store).await.map_err(failed)?;
@@ -119,14 +160,14 @@ impl Stores {
         }
     }
 
-    async fn copied(&self, ends: &SourceAndTarget) -> Result<Copied, Failed> {
-        let (from, to) = (ends.from.read()?, ends.to.read()?);
-        if matches!(&from, StoreTarget::File(path) if !path.exists()) {
+    async fn copied(&self, from: &StoreTarget, to: &StoreUrl) -> Result<Copied, Failed> {
+        let to = to.read()?;
+        if matches!(from, StoreTarget::File(path) if !path.exists()) {
             return Err(Failed("--from is neither a URL nor a file".into()));
         }
         let runs = match (self, &to) {
-            (Self::Copy { shards, .. }, _) => Some(move_cluster(&from, &to, *shards).await?),
-            (_, StoreTarget::File(file)) => back_up(&from, file).await.map(|()| None)?,
+            (Self::Copy { shards, .. }, _) => Some(move_cluster(from, &to, *shards).await?),
+            (_, StoreTarget::File(file)) => back_up(from, file).await.map(|()| None)?,
             _ => return Err(Failed("--to is a URL, but a backup is written to a file".into())),
         };
         let shards = if let Self::Copy { shards, .. } = self { *shards } else { None };
@@ -223,14 +264,14 @@ async fn back_up(from: &StoreTarget, file: &Path) -> Result<(), Failed> {
 }
 
 /// Records a backup in the database that was backed up.
-async fn record(store: &StoreUrl, tool: &str, time: Timestamp) -> Result<Recorded, Failed> {
-    let (store, taken) = (store.read()?, Taken::new(tool, time, os::wall_clock())?);
-    match &store {
+async fn record(store: &StoreTarget, tool: &str, time: Timestamp) -> Result<Recorded, Failed> {
+    let taken = Taken::new(tool, time, os::wall_clock())?;
+    match store {
         StoreTarget::File(path) if !path.exists() => return Err(Failed("--store is neither a URL nor a file".into())),
         StoreTarget::File(path) => taken.record_in_file(path).await?,
         StoreTarget::Postgres(options) => taken.record(&*postgres::open_documents(options).await?).await?,
         StoreTarget::Mysql(options) => taken.record(&*mysql::open_documents(options).await?).await?,
-        StoreTarget::Cassandra(_) => taken.record(&*open(&store).await?).await?,
+        StoreTarget::Cassandra(_) => taken.record(&*open(store).await?).await?,
         StoreTarget::Search(_) => return Err(Failed("--store is an index, not the database of a cluster".into())),
     }
     Ok(Recorded { store: store.to_string().into(), tool: tool.into(), time: time::format_timestamp(time) })

@@ -40,6 +40,7 @@
   "CASSANDRA_PORT" $store.port
   "KEYSPACE" $store.keyspace
   "MERIDIAN_CASSANDRA_DATACENTER" $store.datacenter
+  "MERIDIAN_CASSANDRA_ALLOW_PERIODIC_COMMIT_LOG" $store.allowPeriodicCommitLog
   "CASSANDRA_REPLICATION_FACTOR" ($store.replicationFactor | default 3)
   "CASSANDRA_USER" $store.user
   "CASSANDRA_TLS_ENABLED" $tls.enabled
@@ -104,6 +105,9 @@ datastores:
       port: {{ $config.persistence.default.cassandra.port | default 9042 }}
       keyspace: "${KEYSPACE:-temporal}"
       datacenter: "${MERIDIAN_CASSANDRA_DATACENTER}"
+      {{- if $config.persistence.default.cassandra.allowPeriodicCommitLog }}
+      allowPeriodicCommitLog: true
+      {{- end }}
       user: "${CASSANDRA_USER}"
       password: "${CASSANDRA_PASSWORD}"
       {{- with $config.persistence.default.cassandra.tls }}

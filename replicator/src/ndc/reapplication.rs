@@ -22,7 +22,6 @@ use crate::{
         event::{Attributes, HistoryEvent},
     },
     ids::{EventId, RunId},
-    namespace::ClosedRuns,
     task::ExpiredBranch,
     version::FailoverVersion,
     workflow::{
@@ -291,13 +290,17 @@ fn clear_pending(draft: &mut Draft<'_>, source: RunId, pending: &[PendingRange])
     run.changes.note_update();
 }
 
-/// Reset the current run if it is closed, the namespace is configured for that, and it lacks an input. Returns `false` if
+/// Reset the current run if it is closed, the namespace's policy wants that, and the run lacks an input. Returns `false` if
 /// the draft must be written first.
 fn reset_if_closed(draft: &mut Draft<'_>, loser: &Loser<'_>, inputs: &[HistoryEvent]) -> Result<bool, Need> {
-    let current = draft.resolve(None).filter(|_| draft.namespace.closed_runs() == ClosedRuns::Reset);
-    let Some((current, run)) = current.and_then(|current| Some((current, draft.runs.get(&current)?))) else {
+    let Some((current, run)) = draft.resolve(None).and_then(|current| Some((current, draft.runs.get(&current)?)))
+    else {
         return Ok(true);
     };
+    let policy = draft.namespace.closed_runs();
+    if !run.state.execution.close().is_some_and(|close| policy.resets(close.status, draft.topology)) {
+        return Ok(true);
+    }
     // Do not reset a run only to terminate it, or to change a setting.
     let is_missing = |event: &HistoryEvent| {
         let is_cancel =
@@ -305,7 +308,7 @@ fn reset_if_closed(draft: &mut Draft<'_>, loser: &Loser<'_>, inputs: &[HistoryEv
         (is_message(event) || is_cancel) && matches!(loser.judge(draft, event), Err(InputOutcome::WorkflowClosed))
     };
     let finish_event = run.state.workflow_task.last_completed;
-    if run.state.execution.close().is_none() || finish_event == EventId::NONE || !inputs.iter().any(is_missing) {
+    if finish_event == EventId::NONE || !inputs.iter().any(is_missing) {
         return Ok(true);
     }
     if !run.changes.batches.is_empty() || !run.changes.events.is_empty() {
@@ -316,7 +319,12 @@ fn reset_if_closed(draft: &mut Draft<'_>, loser: &Loser<'_>, inputs: &[HistoryEv
         return Err(Need::Events(range));
     }
     let id = draft.entropy.run_id_at(draft.now);
-    let order = reset::ResetParams { base: current, finish_event, reason: RESET_REASON, request_id: "" };
+    let order = reset::ResetParams {
+        base: current,
+        finish_event,
+        reason: crate::workflow::conflicts::reapplied::RESET_REASON,
+        request_id: "",
+    };
     // A run that cannot be reset stays closed, and its discarded inputs are reported.
     if reset::reset(draft, order, id).is_ok() {
         reset::reapply_events(draft, id, &[(current, range)], finish_event, |event| {
@@ -329,6 +337,3 @@ fn reset_if_closed(draft: &mut Draft<'_>, loser: &Loser<'_>, inputs: &[HistoryEv
 fn is_message(event: &HistoryEvent) -> bool {
     event.attributes.as_ref().is_some_and(event::is_message)
 }
-
-/// Reset reason for a closed workflow that is reopened to reapply inputs.
-const RESET_REASON: &str = "inputs came from a cluster in which the workflow was active, too";

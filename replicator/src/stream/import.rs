@@ -23,8 +23,8 @@ use proto::{
     temporal::{
         api::{
             common::v1::{Callback, DataBlob, WorkflowExecution},
-            enums::v1::{EncodingType, EventType, PendingActivityState},
-            history::v1::HistoryEvent,
+            enums::v1::{EncodingType, EventType, PendingActivityState, WorkflowTaskFailedCause},
+            history::v1::{HistoryEvent, WorkflowExecutionPausedEventAttributes, WorkflowTaskFailedEventAttributes},
             workflow::v1::{PendingActivityInfo, pending_activity_info::pause_info::PausedBy},
         },
         server::api::{
@@ -39,7 +39,10 @@ use proto::{
 
 use super::translation::search_attributes;
 use crate::{
-    history::{HistoryBatch, event::Attributes},
+    history::{
+        HistoryBatch,
+        event::{Attributes, closes_run},
+    },
     ids::{EventId, NamespaceId, RunId, RunKey, WorkflowKey},
     namespace::Namespace,
     search::{Names, value},
@@ -333,6 +336,65 @@ fn own_run_id(workflow: &str, named: String, events: &mut [HistoryEvent]) -> Str
     }
     rename(&if named.is_empty() { created.0.to_string() } else { named })
 }
+
+/// Ends the history of a run that would go on with a pause, so that the run is stored paused in one transaction. See
+/// [`MutableState::awaits_activation`].
+pub fn pause_until_activation(events: &mut Vec<HistoryEvent>) {
+    let (mut pending_task, mut is_paused) = (None, false);
+    for event in events.iter() {
+        match &event.attributes {
+            Some(Attributes::WorkflowTaskScheduledEventAttributes(_)) => pending_task = Some((event.event_id, 0)),
+            Some(Attributes::WorkflowTaskStartedEventAttributes(it)) => {
+                pending_task = Some((it.scheduled_event_id, event.event_id));
+            }
+            Some(
+                Attributes::WorkflowTaskCompletedEventAttributes(_)
+                | Attributes::WorkflowTaskFailedEventAttributes(_)
+                | Attributes::WorkflowTaskTimedOutEventAttributes(_),
+            ) => pending_task = None,
+            Some(Attributes::WorkflowExecutionPausedEventAttributes(_)) => is_paused = true,
+            Some(Attributes::WorkflowExecutionUnpausedEventAttributes(_)) => is_paused = false,
+            _ => {}
+        }
+    }
+    let Some(last) = events.last().filter(|last| !is_paused && !last.attributes.as_ref().is_some_and(closes_run))
+    else {
+        return;
+    };
+    let (event_time, next_id) = (last.event_time, last.event_id.saturating_add(1));
+    let failure = pending_task.map(|(scheduled_event_id, started_event_id)| {
+        let cause = match started_event_id {
+            0 => WorkflowTaskFailedCause::WorkflowPauseRequestedBeforeTaskStarted,
+            _ => WorkflowTaskFailedCause::ForceCloseCommand,
+        };
+        let failed = WorkflowTaskFailedEventAttributes {
+            scheduled_event_id,
+            started_event_id,
+            cause: cause.into(),
+            identity: IMPORTER.into(),
+            ..Default::default()
+        };
+        (EventType::WorkflowTaskFailed, Attributes::WorkflowTaskFailedEventAttributes(failed))
+    });
+    let pause = Attributes::WorkflowExecutionPausedEventAttributes(WorkflowExecutionPausedEventAttributes {
+        identity: IMPORTER.into(),
+        reason: "the run waits for `meridian import --activate`".into(),
+        request_id: MutableState::IMPORT_PAUSE.into(),
+    });
+    let added = failure.into_iter().chain([(EventType::WorkflowExecutionPaused, pause)]);
+    events.extend(added.zip(0..).map(|((event_type, attributes), offset)| HistoryEvent {
+        event_id: next_id.saturating_add(offset),
+        event_time,
+        event_type: event_type.into(),
+        // SDKs that do not know the pause must replay the history all the same.
+        worker_may_ignore: event_type == EventType::WorkflowExecutionPaused,
+        attributes: Some(attributes),
+        ..Default::default()
+    }));
+}
+
+/// The identity in the events that an import adds.
+pub const IMPORTER: &str = "meridian import";
 
 /// Replaces what an event says of versions and namespace ids, and notes the types of search attributes.
 fn adapt(event: &mut HistoryEvent, namespace: &Namespace, find: &dyn Fn(&str) -> Option<NamespaceId>) {

@@ -20,11 +20,12 @@ use proto::{
 };
 use replicator::{
     ids::NamespaceId,
+    namespace::Force,
     placement::{BUCKETS, IdSet},
     time::proto_duration,
 };
 use tokio::time::{sleep, timeout};
-use tonic::{Code, Status};
+use tonic::{Code, Request, Status, metadata::MetadataValue};
 
 use crate::{
     callers::{Callers, Tolerance, is_retried},
@@ -146,7 +147,7 @@ async fn force_share(callers: &Callers, to: usize, ids: &IdSet) {
         ids: ids.to_wire(),
         ..Default::default()
     };
-    match timeout(CALL_TIMEOUT, ShareServiceClient::new(callers.channel(to, to)).force_move(request)).await {
+    match timeout(CALL_TIMEOUT, ShareServiceClient::new(callers.channel(to, to)).force_move(forced(request))).await {
         Ok(Ok(_)) => callers.ledger.count("operator: forced a share"),
         Ok(Err(status)) => record_refusal(callers, "ForceMove", &status),
         Err(_) => callers.ledger.count("operator: no answer"),
@@ -192,13 +193,20 @@ pub(crate) async fn pending_evacuation(callers: &Callers) -> Option<String> {
     (!has_ended).then(|| format!("the evacuations are {one:?} in a, and {other:?} in b"))
 }
 
+/// Marks a failover as `meridian failover --force --unreachable-target` does.
+pub(crate) fn forced<T>(message: T) -> Request<T> {
+    let mut request = Request::new(message);
+    request.metadata_mut().insert(Force::HEADER, MetadataValue::from_static(Force::Always.as_str()));
+    request
+}
+
 async fn force(callers: &Callers, to: usize) {
     callers.ledger.note(format!("the operator forces {NAMESPACE} to {}", name(to)));
     let config = NamespaceReplicationConfig { active_cluster_name: name(to).into(), ..Default::default() };
     let request =
         UpdateNamespaceRequest { namespace: NAMESPACE.into(), replication_config: Some(config), ..Default::default() };
     let mut client = callers.client(to, to);
-    match timeout(CALL_TIMEOUT, client.update_namespace(request)).await {
+    match timeout(CALL_TIMEOUT, client.update_namespace(forced(request))).await {
         Ok(Ok(response)) => {
             callers.ledger.count("operator: forced");
             callers.ledger.note(format!("{} is active under {}", name(to), response.into_inner().failover_version));

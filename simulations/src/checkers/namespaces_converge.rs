@@ -49,7 +49,6 @@ pub fn replicated_part(namespace: &Namespace) -> Namespace {
         min_next_version: Default::default(),
         resumed_at: None,
         sync_replica: None,
-        kept_until: None,
         ..namespace.clone()
     }
 }

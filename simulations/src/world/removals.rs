@@ -19,10 +19,9 @@ impl World {
     pub(super) fn remove_namespace(&mut self, number: usize) {
         let active = self.namespaces[number].active;
         let id = self.namespaces[number].id;
-        let now = self.local_time(active);
         let here = &mut self.clusters[active];
         let Some(record) = here.records.get_mut(&id).filter(|_| here.is_up) else { return };
-        let removed = remove(record, |_| false, now, &Federation::standalone(here.topology.clone()));
+        let removed = remove(record, |_| false, &Federation::standalone(here.topology.clone()));
         let Ok(Some(Change { namespace, .. })) = removed else { return };
         *record = namespace;
         self.coverage.hit("path: namespace removed");

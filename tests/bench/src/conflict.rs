@@ -77,7 +77,7 @@ pub(crate) async fn measure(options: &Options) -> anyhow::Result<Figures> {
         signal(&here, &id(run), "lost").await?;
     }
     let active = json!({"namespace": NAMESPACE, "replicationConfig": {"activeClusterName": "b"}});
-    there.call("UpdateNamespace", active).await.map_err(|refusal| anyhow::anyhow!("fail over: {refusal}"))?;
+    there.forcing().call("UpdateNamespace", active).await.map_err(|refusal| anyhow::anyhow!("fail over: {refusal}"))?;
     // Replication flows only from the winner to the loser, so the winner's first event causes the conflict.
     to_b.heal();
     let described = json!({"namespace": NAMESPACE});

@@ -202,7 +202,7 @@ async fn fail_over(a: &Server, b: &Server, failovers: usize) -> anyhow::Result<F
         let moved = Instant::now();
         let update = json!({"namespace": NAMESPACE, "replicationConfig": {"activeClusterName": name}});
         let worker = tokio::spawn(first_task(clients[to].clone()));
-        clients[to].call("UpdateNamespace", update).await.map_err(refused)?;
+        clients[to].forcing().call("UpdateNamespace", update).await.map_err(refused)?;
         worker.await??;
         first_tasks.push(milliseconds(moved.elapsed()));
     }

@@ -92,9 +92,10 @@ async fn a_deleted_namespace_is_gone_from_every_cluster() {
     }
     until_counted(&b, "50").await;
 
-    let refusal = b.call("DeleteNamespace", json!({"namespace": "orders"})).await.expect_err("it is active in a");
+    let at_once = json!({"namespace": "orders", "namespaceDeleteDelay": "0s"});
+    let refusal = b.call("DeleteNamespace", at_once.clone()).await.expect_err("it is active in a");
     assert!(refusal.message.contains("active in cluster a"), "{refusal}");
-    let deleted = a.call("DeleteNamespace", json!({"namespace": "orders"})).await.expect("it is deleted");
+    let deleted = a.call("DeleteNamespace", at_once).await.expect("it is deleted");
     for client in [&a, &b] {
         wait::until_async("the end of every run", async || {
             let runs = json!({"namespace": deleted["deletedNamespace"], "execution": {"workflowId": "order-49"}});

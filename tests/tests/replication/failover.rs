@@ -105,7 +105,7 @@ async fn a_call_to_a_cluster_that_stands_still_ends_with_the_failover() {
         wait::until_async("b to forward the call", async || if 0.0 < pending() { Ok(()) } else { Err("no call") })
             .await;
         let to_b = json!({"namespace": "default", "replicationConfig": {"activeClusterName": "b"}});
-        client.call("UpdateNamespace", to_b).await.expect("a forced failover");
+        client.forcing().call("UpdateNamespace", to_b).await.expect("a forced failover");
     };
     let (waited, ()) = tokio::join!(start("meanwhile"), failover);
     let refusal = waited.expect_err("a does not answer").to_string();

@@ -27,6 +27,8 @@ pub struct Keyspace {
     pub connect_timeout: Option<Duration>,
     /// The timeout of a request.
     pub timeout: Option<Duration>,
+    /// Whether the operator accepts that a power cut loses the writes that a periodic commit log has not synced.
+    pub allows_periodic_commit_log: bool,
 }
 
 /// Credentials for a server.
@@ -91,6 +93,7 @@ impl Keyspace {
         let [connect_timeout, timeout] =
             ["connectTimeout", "timeout"].map(|key| section.duration(key, report).filter(|time| !time.is_zero()));
         let levels = section.section("consistency", report).and_then(|levels| read_consistency(levels, report));
+        let allows_periodic_commit_log = section.boolean("allowPeriodicCommitLog", report);
         section.inert("writeTimeout", "timeout applies to writes, too", report);
         section.inert("allowedAuthenticators", "every authenticator gets the user and the password", report);
         for key in ["disableInitialHostLookup", "addressTranslator"] {
@@ -110,6 +113,7 @@ impl Keyspace {
             connections,
             connect_timeout,
             timeout,
+            allows_periodic_commit_log: allows_periodic_commit_log?,
         })
     }
 }

@@ -65,7 +65,7 @@ pub use crate::{
     cluster::Cluster,
     config::{Config, parse},
     database::{Database, DatabaseTls, PasswordCommand},
-    deployment::{Deployment, Place},
+    deployment::{Defaults, Deployment, Place},
     destinations::Destinations,
     dynamic::{Change, Dynamic, DynamicFile, Setting},
     encoding::{decode_text, decode_text_lossy},

@@ -114,7 +114,8 @@ fn read_all(section: Section<'_>, report: &mut Report) -> Option<Vec<Policy>> {
 
 /// Reads a map from namespaces to policies.
 pub fn read_each(mut section: Section<'_>, report: &mut Report) -> Option<Vec<Policy>> {
-    let all = Vec::from_iter(section.names().map(|name| Policy::read(name, section.section(name, report)?, report)));
+    let all =
+        Vec::from_iter(section.names().map(|name| Policy::read(name, section.section(name, report)?, None, report)));
     all.into_iter().collect()
 }
 
@@ -122,11 +123,40 @@ impl Policy {
     /// The default of `minimumStay`.
     pub const MINIMUM_STAY: Duration = Duration::from_secs(300);
 
-    fn read(namespace: &str, mut section: Section<'_>, report: &mut Report) -> Option<Self> {
+    /// The policy that a mode gives when nothing else is said.
+    #[must_use]
+    pub fn of_mode(namespace: &str, mode: Mode) -> Self {
+        Self {
+            namespace: namespace.into(),
+            mode,
+            order: Vec::new(),
+            is_fast: false,
+            minimum_stay: Self::MINIMUM_STAY,
+            returns: false,
+            durability: Durability::default_of(mode),
+            has_default_durability: true,
+            allows_data_loss: false,
+            replica_timeout: Duration::ZERO,
+            max_lag: Duration::ZERO,
+            retries_activities: false,
+            borrows_workers: true,
+            placements: Vec::new(),
+        }
+    }
+
+    /// Without `default_mode`, the mode is required.
+    pub(crate) fn read(
+        namespace: &str,
+        mut section: Section<'_>,
+        default_mode: Option<Mode>,
+        report: &mut Report,
+    ) -> Option<Self> {
         let modes = [("manual", Mode::Manual), ("recommend", Mode::Recommend), ("automatic", Mode::Automatic)];
         // An empty mode must not turn automatic failover off.
-        let mode = section.required_text("mode", "manual, recommend or automatic", report);
-        let mode = mode.and_then(|_| section.choice("mode", &modes, report));
+        let mode = default_mode.filter(|_| !section.has("mode")).or_else(|| {
+            section.required_text("mode", "manual, recommend or automatic", report)?;
+            section.choice("mode", &modes, report)
+        });
         let order = section.texts("order", report);
         let is_fast = section.choice("detection", &[("normal", false), ("fast", true)], report);
         let is_given = section.has("minimumStay");

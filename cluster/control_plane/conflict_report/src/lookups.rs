@@ -12,7 +12,7 @@ use multi_host::{
 use proto::{
     grpc::Reply,
     meridian::{
-        divergence::v1::{Effect, EffectKind, EffectState},
+        divergence::v1::{self as wire, Effect, EffectKind, EffectState, Fate},
         internal::v1::{
             LookUpRequest, LookUpResponse, LostClose, lookup_service_client::LookupServiceClient,
             lookup_service_server::LookupService,
@@ -29,6 +29,7 @@ use replicator::{
     ids::{EventId, NamespaceId, RunId, WorkflowKey},
     io::{Call, Request as ShardRequest, Response as ShardResponse, RunView},
     schedule,
+    workflow::conflicts::reapplied::RESET_REASON,
 };
 use tokio::time::{Instant, timeout_at};
 use tonic::{Code, Request, Response, Status};
@@ -80,6 +81,35 @@ impl ConflictReport {
             effects.push(effect);
         }
         effects
+    }
+
+    /// Says of each reapplied input whether a closed workflow was reset for it.
+    pub(super) async fn name_resets(&self, report: &mut wire::Conflict, loser: &RunView, deadline: Instant) {
+        let receivers = report.events.iter().map(|event| event.into_run_id.clone());
+        let others = BTreeSet::from_iter(receivers.filter(|run| !run.is_empty() && *run != loser.run.run.to_string()));
+        for run in others {
+            if before(deadline, self.was_reset_for_inputs(&loser.run.workflow, &run)).await == Some(true) {
+                let received =
+                    report.events.iter_mut().filter(|it| it.into_run_id == run && it.fate() == Fate::Reapplied);
+                received.for_each(|event| event.reason = "the workflow had closed, and was reset to receive it".into());
+            }
+        }
+    }
+
+    async fn was_reset_for_inputs(&self, workflow: &WorkflowKey, run: &str) -> Result<bool, Status> {
+        let view = self.view(workflow, run_id(run)?).await?;
+        let end = view.next_event_id.min(EventId(MAX_SEARCHED_EVENTS));
+        let is_that_reset = |event: &HistoryEvent| {
+            matches!(&event.attributes, Some(Attributes::WorkflowTaskFailedEventAttributes(it))
+                if it.new_run_id == run && it.failure.as_ref().is_some_and(|failure| failure.message == RESET_REASON))
+        };
+        let mut pages = Pages::new(&self.history, &view, EventId::FIRST..end);
+        while let Some(events) = pages.next().await? {
+            if events.iter().any(is_that_reset) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// The ids of the runs that the winner has recorded as its children or actions.

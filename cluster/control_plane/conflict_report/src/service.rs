@@ -211,6 +211,7 @@ impl ConflictReport {
                 add_event(&mut report, event, outcome);
             }
         }
+        self.name_resets(&mut report, view, deadline).await;
         let mixed = before(deadline, self.workers_of_both_sides(workers, view, conflict)).await.unwrap_or_default();
         // Most losing branches have no effects, and need no more than their own events.
         if !has_effects && conflict.winning_run.is_none() && mixed.is_empty() {

@@ -1,9 +1,10 @@
-//! `meridian.failover.v1.FailoverService` and its companions: graceful failovers (`handovers`), plans (`plan`, `outage`),
+//! `meridian.failover.v1.FailoverService` and its companions: graceful failovers (`handovers`), Temporal's own failover (`active_cluster`), plans (`plan`, `outage`),
 //! `evacuations`, the `shares` of split namespaces, and the `log` of what each failover has cost.
 //!
 //! Three parts prepare for failovers and report on them: `doctor` collects the observations from which health is judged,
 //! `drill_service` stores and schedules drills, and `notifications` tells people and programs.
 
+pub mod active_cluster;
 pub mod doctor;
 pub mod drill_service;
 pub mod evacuations;

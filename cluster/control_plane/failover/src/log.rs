@@ -56,14 +56,14 @@ pub(crate) fn by_name(mut log: Arc<FailoverLog>, namespaces: &Namespaces) -> Arc
 fn add_decision(entry: &mut FailoverEntry, decisions: &Decisions) {
     let is_this = |kind: &Kind| matches!(kind, Kind::FailedOver { version, .. } if version.0 == entry.failover_version);
     let ids = IdSet::from_wire(&entry.ids).unwrap_or_default();
-    let decided = decisions
-        .journal
-        .iter()
-        .rfind(|it| it.subject == entry.namespace && is_this(&it.kind) && it.ids.overlaps(&ids));
+    let governed = decisions.namespaces.iter().find(|(id, _)| id.to_string() == entry.namespace_id).map(|(_, it)| it);
+    // The log does not follow a namespace to another name.
+    let subject = governed.map_or(&entry.namespace, |it| &it.name);
+    let decided =
+        decisions.journal.iter().rfind(|it| it.subject == *subject && is_this(&it.kind) && it.ids.overlaps(&ids));
     if let Some(decided) = decided.filter(|it| it.reason != MOVED) {
         entry.author.clone_from(&decided.requester);
     }
-    let governed = decisions.namespaces.iter().find(|(id, _)| id.to_string() == entry.namespace_id).map(|(_, it)| it);
     if let Some(governed @ Governed { policy, .. }) =
         decided.filter(|it| it.requester == Author::quorum().as_str()).and(governed)
     {

@@ -8,7 +8,7 @@ use proto::meridian::{
 };
 use quorum_driver::{Author, FailoverKind};
 use replicator::{
-    namespace::{GroupMembership, Namespace, moves},
+    namespace::{Force, GroupMembership, Namespace, moves},
     placement::IdSet,
     version::ClusterName,
 };
@@ -83,11 +83,13 @@ impl Failovers {
         ids: &IdSet,
         to: &str,
         (author, purpose): (&Author, Purpose),
+        force: Force,
     ) -> Result<Arc<Namespace>, Status> {
         self.check_split(name, ids, to).await?;
         let (namespace, to, ids) = (self.resolve(name)?, ClusterName::from(to), ids.clone());
         let (namespaces, quorum) = (self.driver.metadata.namespaces(), &self.driver.quorum);
         self.driver.metadata.check_name(&namespace, &to).await?;
+        self.check_target(name, &to, force).await?;
         tracing::info!(namespace = name, %ids, %to, "moving workflows by force");
         if !quorum.controls_failover(namespace.id) {
             let moving = ids.clone();

@@ -12,11 +12,12 @@ use proto::{
         workflow_service_client::WorkflowServiceClient,
     },
 };
-use replicator_types::namespace::GroupMembership;
+use replicator_types::namespace::{Force, GroupMembership};
 use tonic::{
-    Status,
+    Request, Status,
     client::GrpcService,
     codegen::{Body, StdError},
+    metadata::MetadataValue,
 };
 
 use crate::{
@@ -55,15 +56,26 @@ where
         Ok(FailoverServiceClient::new(self.0.clone()).abort_handover(request).await?.into_inner().in_time)
     }
 
-    /// Makes a move without the cooperation of the active cluster. Returns the new failover version of the IDs.
+    /// Makes a move without the cooperation of the active cluster. Returns the new failover version of the IDs. The server refuses a
+    /// target that no member hears: see [`is_unheard_target`].
     pub async fn force(&self, forced: &Move) -> Result<i64, Status> {
+        self.force_with(forced, Force::IfTargetIsHeard).await
+    }
+
+    /// Like [`Self::force`], also to a target that no member hears. A cluster that is cut off steps down in this way.
+    pub async fn force_to_unheard_target(&self, forced: &Move) -> Result<i64, Status> {
+        self.force_with(forced, Force::Always).await
+    }
+
+    async fn force_with(&self, forced: &Move, force: Force) -> Result<i64, Status> {
         match forced.forced_call() {
             ForcedCall::WholeNamespace(request) => {
-                let updated = WorkflowServiceClient::new(self.0.clone()).update_namespace(*request).await?;
+                let updated =
+                    WorkflowServiceClient::new(self.0.clone()).update_namespace(marked(*request, force)).await?;
                 Ok(updated.into_inner().failover_version)
             }
             ForcedCall::SomeIds(request) => {
-                let placement = ShareServiceClient::new(self.0.clone()).force_move(request).await?;
+                let placement = ShareServiceClient::new(self.0.clone()).force_move(marked(request, force)).await?;
                 Ok(parse_placement(placement.get_ref())?.version_of(&forced.ids).0)
             }
         }
@@ -106,3 +118,25 @@ where
         Ok(Some(Group { name, members }))
     }
 }
+
+fn marked<T>(message: T, force: Force) -> Request<T> {
+    let mut request = Request::new(message);
+    request.metadata_mut().insert(Force::HEADER, MetadataValue::from_static(force.as_str()));
+    request
+}
+
+/// The refusal of a forced failover to a cluster that may be down.
+#[must_use]
+pub fn unheard_target(text: &str) -> Status {
+    let mut status = Status::failed_precondition(text);
+    status.metadata_mut().insert(UNHEARD_TARGET_HEADER, MetadataValue::from_static("true"));
+    status
+}
+
+/// Whether an error is [`unheard_target`]. A further confirmation overrides that refusal.
+#[must_use]
+pub fn is_unheard_target(status: &Status) -> bool {
+    status.metadata().contains_key(UNHEARD_TARGET_HEADER)
+}
+
+const UNHEARD_TARGET_HEADER: &str = "meridian-unheard-target";

@@ -10,7 +10,7 @@ mod handover;
 mod moves;
 
 pub use self::{
-    client::Client,
+    client::{Client, is_unheard_target, unheard_target},
     groups::{Group, groups_of},
     handover::{Handover, NotMoved, already_handing_over, is_already_handing_over},
     moves::{ForcedCall, Move, parse_placement},

@@ -27,7 +27,7 @@ pub struct Move {
 /// The call that forces a move.
 #[derive(Clone, Debug, PartialEq)]
 pub enum ForcedCall {
-    /// Temporal's own failover, which a Temporal cluster understands too.
+    /// Temporal's own failover, which a Temporal cluster understands too. Meridian forces it only with a mark.
     WholeNamespace(Box<UpdateNamespaceRequest>),
     /// The move of only some IDs.
     SomeIds(ForceMoveRequest),

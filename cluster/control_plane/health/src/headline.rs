@@ -30,12 +30,14 @@ pub(crate) fn of(seen: &Observations, namespaces: &[NamespaceHealth], findings: 
             (!names.is_empty()).then(|| format!("{words}: {}", few(&names)))
         },
     );
+    let unserved = Vec::from_iter(service.into_iter().flatten().chain(only_in_lost_clusters(seen)));
     let parts = Vec::from_iter(
         clusters(seen)
             .into_iter()
-            .chain(failovers(seen))
+            .chain(failovers(seen, unserved.is_empty()))
             .chain(unrecorded(seen))
-            .chain(service.into_iter().chain(stopped).flatten()),
+            .chain(unserved)
+            .chain(stopped.into_iter().flatten()),
     );
     match (parts.is_empty(), findings.len()) {
         (true, 0) => format!("Nothing is down: {} served.", plural(namespaces.len(), "namespace")),
@@ -72,8 +74,18 @@ fn clusters(seen: &Observations) -> Vec<String> {
     clusters.chain(witnesses.map(|it| format!("witness {} {}", it.name, state(!it.denial.is_empty())))).collect()
 }
 
-/// The failovers that an outage has caused, while it lasts and a little longer.
-fn failovers(seen: &Observations) -> Option<String> {
+/// The namespaces of which this cluster knows only from the last heartbeat of a peer that is lost.
+fn only_in_lost_clusters(seen: &Observations) -> impl Iterator<Item = String> {
+    let lost = seen.peers.iter().filter(|(name, _)| seen.state(name) != ClusterState::Up && !seen.is_link_cut(name));
+    lost.filter_map(|(name, contact)| {
+        let count = contact.heartbeat.as_ref().map(|it| it.unreplicated_namespaces).filter(|count| 0 < *count)?;
+        Some(format!("only in {name}: {}", plural(count, "namespace")))
+    })
+}
+
+/// The failovers that an outage has caused, while it lasts and a little longer. "Nothing lost" speaks for the whole deployment, so it
+/// is said only if `is_all_served`.
+fn failovers(seen: &Observations, is_all_served: bool) -> Option<String> {
     let age = |it: &FailoverEntry| seen.now.since(it.time.unwrap_or_default().into());
     let current = BTreeSet::from_iter(seen.namespaces.iter().map(|it| (&it.name, it.home().cluster.as_str())));
     let is_news = |it: &&FailoverEntry| {
@@ -91,7 +103,8 @@ fn failovers(seen: &Observations) -> Option<String> {
     let lossy = || moves.iter().filter(|it| !it.is_lossless && it.writes_paused.is_none());
     let loss = match (lossy().find(|it| !it.is_settled), lossy().map(|it| it.late_tasks).sum::<i64>()) {
         (Some(open), _) => format!("what {} had not replicated is missing", open.from_cluster),
-        (None, 0) => "nothing lost".into(),
+        (None, 0) if is_all_served => "nothing lost".into(),
+        (None, 0) => "what moved is complete".into(),
         (None, late) => format!("{} arrived late", plural(late.try_into().unwrap_or(0), "write")),
     };
     let targets = Vec::from_iter(BTreeSet::from_iter(moves.iter().map(|it| it.to_cluster.as_str()))).join(" and ");

@@ -24,6 +24,7 @@ mod verifications;
 mod workers;
 
 mod headline;
+mod liveness;
 
 #[cfg(test)]
 mod tests;
@@ -33,6 +34,7 @@ use proto::meridian::doctor::v1::{Availability, Diagnosis};
 pub use self::{
     contact::{Contact, HEARTBEAT_INTERVAL, HEARTBEAT_TIMEOUT},
     departures::{departed, departed_ids, evacuated_ids, evacuated_namespaces, is_evacuated},
+    liveness::Liveness,
     observations::{FORWARDING_KEY, Observations, OverdueMove, Skew},
     verdicts::Route,
     workers::{fails_more, is_failing},

@@ -26,6 +26,7 @@ pub(crate) fn check(seen: &Observations) -> Vec<Finding> {
         requirements,
         standbys,
         durability,
+        stores,
         backlogs,
         workers,
         forwarding,
@@ -103,6 +104,17 @@ fn durability(seen: &Observations) -> Vec<Finding> {
     let text = format!("An automatic failover can lose acknowledged writes of {}.", plural(names.len(), "namespace"));
     let advice = "Turn zero RPO on, or accept the loss with `--durability local`.";
     vec![Finding { command, ..warning("durability", "", names, text, advice) }]
+}
+
+/// Stores that acknowledge a write before it is on a disk.
+fn stores(seen: &Observations) -> Vec<Finding> {
+    let risky = seen.facts.iter().filter(|(_, facts)| !facts.durability_risk.is_empty());
+    let finding = |(cluster, facts): (&String, &proto::meridian::doctor::v1::Facts)| {
+        let text = format!("A power cut in cluster {cluster} can lose acknowledged writes: {}.", facts.durability_risk);
+        let advice = "Set `commitlog_sync` to `batch` or `group` on every node, and restart the cluster's servers.";
+        warning("durability", cluster, seen.shared_by(&[cluster]), text, advice)
+    };
+    risky.map(finding).collect()
 }
 
 /// Namespaces that would be lost with this cluster, although there is another.

@@ -246,4 +246,4 @@ const TAKEOVER_TIME: Duration = Duration::from_secs(20);
 const MAX_RELAY_AGE: Duration = Duration::from_millis(1_600);
 
 /// By then a third cluster has noticed the same silence, and has reported it.
-const HEARSAY_AGE: Duration = Duration::from_secs(6);
+pub(crate) const HEARSAY_AGE: Duration = Duration::from_secs(6);

@@ -59,7 +59,11 @@ impl Evaluator<'_> {
             Some(Unprotected { namespace, name, ids, reason, blocks_writes, force_target, is_restored })
         };
         if !is_leased {
-            return found("automatic failover is paused, so writes wait for no synchronous replica", false, None);
+            return found(
+                "automatic failover is paused, so writes wait for a replica only while it answers",
+                false,
+                None,
+            );
         }
         if is_restored {
             let reason = format!("cluster {} was restored from a backup, and no other was in sync", share.cluster);

@@ -433,17 +433,26 @@ impl Quorum {
         }
     }
 
-    /// Like [`Self::describe`], for readers that go by names. It lacks the policy of a deleted namespace whose name another
-    /// namespace has now.
+    /// Like [`Self::describe`], for readers that go by names. The log knows a namespace by the name that it first had. Here
+    /// each has its present name, and an erased one is left out.
     pub async fn describe_by_name(&self, namespaces: &metadata::Namespaces) -> Result<GetQuorumResponse, Status> {
         let mut view = self.describe().await?;
+        // Returns whether the namespace is kept.
+        let rename = |id: &[u8], name: &mut String| {
+            let id = id.try_into().ok().map(NamespaceId::from_bytes);
+            match id.and_then(|id| namespaces.get_by_id(id)) {
+                Some(record) => {
+                    name.clone_from(&record.name);
+                    !record.is_removed()
+                }
+                None => id.is_none() || namespaces.get(name).is_none(),
+            }
+        };
         if let Some(decisions) = &mut view.decisions {
-            decisions.namespaces.retain(|governed| {
-                namespaces
-                    .get(&governed.name)
-                    .is_none_or(|current| governed.namespace_id[..] == current.id.as_bytes()[..])
-            });
+            decisions.namespaces.retain_mut(|it| rename(&it.namespace_id, &mut it.name));
         }
+        let is_deleted = |name: &str| namespaces.get(name).is_some_and(|it| it.is_deleted());
+        view.unprotected.retain_mut(|it| rename(&it.namespace_id, &mut it.namespace) && !is_deleted(&it.namespace));
         Ok(view)
     }
 
@@ -520,7 +529,7 @@ impl Quorum {
                     "automatic failover takes effect once cluster {cluster} has accepted a lease"
                 )));
             }
-            match view.unprotected.iter().find(|it| it.namespace == namespace.name) {
+            match view.unprotected.iter().find(|it| it.namespace_id[..] == namespace.id.as_bytes()[..]) {
                 None => break,
                 Some(it) if until <= Instant::now() => {
                     return Ok(Some(format!("zero RPO is not in force yet: {}", it.reason)));

@@ -68,6 +68,7 @@ pub(super) async fn describe(member: &LocalMember) -> Result<GetQuorumResponse, 
     });
     let unprotected = group_view.unprotected.into_iter().map(|it| Unprotected {
         namespace: it.name,
+        namespace_id: it.namespace.as_bytes().to_vec().into(),
         reason: it.reason,
         blocks_writes: it.blocks_writes,
         is_partial: !it.ids.is_all(),

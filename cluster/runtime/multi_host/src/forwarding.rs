@@ -13,7 +13,7 @@ use tonic::{
 };
 
 /// The hops that a call has made.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Default)]
 pub struct Hops {
     /// Another cluster has forwarded it.
     pub from_peer: bool,

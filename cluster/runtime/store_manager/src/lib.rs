@@ -29,8 +29,7 @@ pub(crate) async fn open(
         Location::Memory => Arc::new(sqlite::open(&sqlite::Location::Memory, spawner).await?),
         Location::File(path) => Arc::new(sqlite::open(&sqlite::Location::File(path.clone()), spawner).await?),
         Location::Postgres(database) => {
-            let mut options = postgres::Options::from_address(&address(database));
-            options.password_source = database.password_command.clone().map(password::source);
+            let mut options = postgres_options(database);
             options.max_connections = database.max_connections;
             options.max_lifetime = database.max_connection_lifetime;
             // Another server that is unaware of this one would only steal its shards.
@@ -39,8 +38,7 @@ pub(crate) async fn open(
             Arc::new(postgres::open(&options, spawner).await?)
         }
         Location::Mysql(database) => {
-            let mut options = mysql::Options::from_address(&address(database));
-            options.password_source = database.password_command.clone().map(password::source);
+            let mut options = mysql_options(database);
             options.max_connections = database.max_connections;
             options.max_lifetime = database.max_connection_lifetime;
             options.exclusive = exclusive;
@@ -52,6 +50,22 @@ pub(crate) async fn open(
     copy::check_finished(&*store).await?;
     copy::check_current(&*store).await?;
     Ok(store)
+}
+
+/// The connection options for a database of PostgreSQL.
+#[must_use]
+pub fn postgres_options(database: &config::Database) -> postgres::Options {
+    let mut options = postgres::Options::from_address(&address(database));
+    options.password_source = database.password_command.clone().map(password::source);
+    options
+}
+
+/// The connection options for a database of MySQL or MariaDB.
+#[must_use]
+pub fn mysql_options(database: &config::Database) -> mysql::Options {
+    let mut options = mysql::Options::from_address(&address(database));
+    options.password_source = database.password_command.clone().map(password::source);
+    options
 }
 
 /// The connection options for a keyspace.
@@ -70,6 +84,7 @@ pub fn keyspace(keyspace: &Keyspace) -> Result<cassandra::Options, Failed> {
         connections: keyspace.connections.unwrap_or(defaults.connections),
         connect_timeout: keyspace.connect_timeout.unwrap_or(defaults.connect_timeout),
         timeout: keyspace.timeout.unwrap_or(defaults.timeout),
+        allows_periodic_commit_log: keyspace.allows_periodic_commit_log,
         ..defaults
     })
 }
@@ -103,16 +118,8 @@ pub fn is_listed_in_main_store(persistence: &Persistence) -> bool {
 /// Creates the tables in an empty SQL database.
 pub(crate) async fn create_schema(location: &Location) -> Result<(), Failed> {
     match location {
-        Location::Postgres(database) => {
-            let mut options = postgres::Options::from_address(&address(database));
-            options.password_source = database.password_command.clone().map(password::source);
-            postgres::schema::setup(&options).await.map(drop)
-        }
-        Location::Mysql(database) => {
-            let mut options = mysql::Options::from_address(&address(database));
-            options.password_source = database.password_command.clone().map(password::source);
-            mysql::schema::setup(&options).await.map(drop)
-        }
+        Location::Postgres(database) => postgres::schema::setup(&postgres_options(database)).await.map(drop),
+        Location::Mysql(database) => mysql::schema::setup(&mysql_options(database)).await.map(drop),
         Location::Memory | Location::File(_) | Location::Cassandra(_) => Ok(()),
     }
 }

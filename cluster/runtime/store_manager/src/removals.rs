@@ -86,7 +86,7 @@ impl Removals {
                 let is_empty = self.delete_runs(&parts, &namespace).await;
                 open.insert(namespace.id, (namespace.clone(), matches!(is_empty, Ok(true)).then_some(now)));
                 let is_over = match is_empty {
-                    Ok(true) if since.is_some() => parts.release_record(&namespace, now).await,
+                    Ok(true) if since.is_some() => parts.release_record(&namespace).await,
                     other => other.map(|_| false),
                 };
                 match is_over {
@@ -150,13 +150,10 @@ impl Removals {
 
 impl Parts {
     /// Handles the record of a namespace that has no runs left. Returns whether the cleanup is complete.
-    async fn release_record(&self, namespace: &Namespace, now: Timestamp) -> Result<bool, Unavailable> {
+    async fn release_record(&self, namespace: &Namespace) -> Result<bool, Unavailable> {
         // Other clusters may still have the old record, and must not resurrect the namespace.
         if namespace.is_global {
             return Ok(true);
-        }
-        if namespace.kept_until.is_some_and(|until| now < until) {
-            return Ok(false);
         }
         let gone = self.namespaces.purge(namespace.id).await;
         gone.map(|()| true).map_err(|status| Unavailable(status.message().to_owned()))

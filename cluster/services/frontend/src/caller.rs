@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use replicator::time::Timestamp;
-use tonic::metadata::MetadataMap;
+use replicator::{namespace::Force, time::Timestamp};
+use tonic::{Status, metadata::MetadataMap};
 
 use crate::{access_control::Origin, rpc::Rpc};
 
@@ -49,6 +49,15 @@ impl Caller {
             && matches!(method, "GetClusterInfo" | "ListNamespaces" | "DescribeNamespace" | "UpdateNamespace")
     }
 
+    /// When a change of the active cluster is forced.
+    pub(crate) fn force(&self) -> Result<Force, Status> {
+        // The commands and drills of release 0.5 change the active cluster only to force it. Their mark is that they claim to be
+        // operators and name no client, whereas SDKs, Temporal's CLI and the HTTP API all name one.
+        let is_of_release_0_5 = self.is_operator() && self.header("client-name").is_empty();
+        let unmarked = if is_of_release_0_5 { Force::IfTargetIsHeard } else { Force::IfActiveIsDown };
+        Ok(requested_force(&self.headers)?.unwrap_or(unmarked))
+    }
+
     /// Whether another cluster forwarded the call. Such a call is served here or rejected.
     pub(crate) fn was_forwarded(&self) -> bool {
         self.header(FORWARDED) == "true"
@@ -58,6 +67,17 @@ impl Caller {
     pub(crate) fn disables_forwarding(&self) -> bool {
         matches!(self.header(REDIRECTION), "false" | "0" | "f" | "F" | "FALSE" | "False")
     }
+}
+
+/// The mark of a forced failover, if a request has one.
+///
+/// # Errors
+///
+/// The header has an unknown value.
+pub fn requested_force(headers: &MetadataMap) -> Result<Option<Force>, Status> {
+    let Some(value) = headers.get(Force::HEADER) else { return Ok(None) };
+    let unknown = || Status::invalid_argument(format!("{}: unknown value {value:?}", Force::HEADER));
+    value.to_str().ok().and_then(Force::parse).map(Some).ok_or_else(unknown)
 }
 
 /// Temporal's header for the kind of caller.

@@ -64,7 +64,7 @@ pub(crate) fn namespace(name: &str) -> Namespace {
         resumed_at: None,
         sync_replica: None,
         next_sync_replica: None,
-        kept_until: None,
+        deletion: None,
         id: NamespaceId::from_bytes(id),
         name: name.into(),
         state: NamespaceState::Registered,
@@ -138,7 +138,7 @@ impl Namespaces for Arc<FakeNamespaces> {
     fn update(
         &self,
         _: api::UpdateNamespaceRequest,
-        _: Option<String>,
+        _: metadata::service::Requester,
     ) -> NamespaceFuture<'_, api::UpdateNamespaceResponse> {
         async { Ok(Default::default()) }.boxed()
     }

@@ -79,6 +79,7 @@ pub use matching::Sharing;
 
 pub use crate::{
     access_control::{AccessControl, Audit, AuditEntry, Authorizer, Origin, OriginResolver, OwnCall},
+    caller::requested_force,
     errors::Error,
     frontend::{AllowedDestinations, ClusterInfo, Frontend, Lease, LeaseScope, NoLease, Parts, Peers},
     middleware::{AuthLayer, AuthMiddleware, IsMember},

@@ -12,6 +12,7 @@ use bytes::{Buf as _, Bytes};
 use flate2::read::GzDecoder;
 use http::{Request, Response};
 use http_body_util::{BodyExt as _, Full, Limited};
+use replicator::namespace::Restorable;
 use tonic::{Status, body::Body, codegen::Service, metadata::MetadataMap, server::NamedService};
 
 use crate::{
@@ -179,6 +180,10 @@ async fn admit(
     let message = message(whole.clone())?;
     let claim = Claim::read(rpc, &message)?;
     frontend.authorize(&to_authorize(&message), Some(&claim.namespace)).await?;
+    // A restore under another name takes that name, as a registration would.
+    if let Some(name) = headers.get_bin(Restorable::NEW_NAME_HEADER).and_then(|name| name.to_bytes().ok()) {
+        frontend.authorize(&to_authorize(&message), Some(&String::from_utf8_lossy(&name))).await?;
+    }
     head.extensions.insert(Rights { frontend: frontend.clone(), headers, origin });
     Ok(Request::from_parts(head, Body::new(Full::new(whole))))
 }

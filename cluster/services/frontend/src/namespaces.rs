@@ -3,7 +3,11 @@
 use std::{future::Future, pin::Pin, sync::Arc};
 
 use futures_util::{FutureExt, future::BoxFuture};
-use metadata::{Metadata, Routings, routings::Decide, service::NamespaceCalls};
+use metadata::{
+    Metadata, Routings,
+    routings::Decide,
+    service::{NamespaceCalls, Requester},
+};
 use proto::temporal::api::workflowservice::v1 as api;
 use replicator::{ids::NamespaceId, namespace::Namespace, routing::Routing, version::ClusterName};
 use tonic::Status;
@@ -62,11 +66,11 @@ pub trait Namespaces: Send + Sync + 'static {
     /// `ListNamespaces`.
     fn list(&self, request: &api::ListNamespacesRequest) -> Result<api::ListNamespacesResponse, Status>;
 
-    /// `UpdateNamespace`, with the caller's name if it is known.
+    /// `UpdateNamespace`.
     fn update(
         &self,
         request: api::UpdateNamespaceRequest,
-        by: Option<String>,
+        requester: Requester,
     ) -> NamespaceFuture<'_, api::UpdateNamespaceResponse>;
 
     /// `DeprecateNamespace`.
@@ -104,7 +108,7 @@ impl Namespaces for Registry {
 
     fn members_of_group(&self, group: &str) -> Vec<String> {
         let is_member = |it: &Arc<Namespace>| {
-            !it.is_removed() && replicator::namespace::GroupMembership::of(&it.data).is_some_and(|it| it.group == group)
+            !it.is_deleted() && replicator::namespace::GroupMembership::of(&it.data).is_some_and(|it| it.group == group)
         };
         self.namespaces.list().into_iter().filter(is_member).map(|it| it.name.clone()).collect()
     }
@@ -148,7 +152,7 @@ impl Namespaces for Registry {
     }
 
     fn register(&self, request: api::RegisterNamespaceRequest) -> NamespaceFuture<'_, api::RegisterNamespaceResponse> {
-        self.calls.register(request).boxed()
+        self.calls.register_with_defaults(request).boxed()
     }
 
     fn describe(&self, request: &api::DescribeNamespaceRequest) -> Result<api::DescribeNamespaceResponse, Status> {
@@ -162,9 +166,9 @@ impl Namespaces for Registry {
     fn update(
         &self,
         request: api::UpdateNamespaceRequest,
-        by: Option<String>,
+        requester: Requester,
     ) -> NamespaceFuture<'_, api::UpdateNamespaceResponse> {
-        self.calls.update_by(request, by).boxed()
+        self.calls.update_by(request, requester).boxed()
     }
 
     fn deprecate(

@@ -457,6 +457,7 @@ const LISTING_VERBS: [&str; 3] = ["List", "Count", "Scan"];
 /// Checks that the namespace's state allows the method.
 fn check_state(rpc: &Rpc, namespace: &Namespace) -> Result<(), Error> {
     let state = match namespace.state {
+        _ if namespace.is_restorable() => State::Deleted,
         _ if namespace.is_soft_deleted() && !is_served_while_soft_deleted(rpc) => State::SoftDeleted,
         NamespaceState::Registered => State::Registered,
         NamespaceState::Deprecated => State::Deprecated,

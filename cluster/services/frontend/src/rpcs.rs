@@ -565,7 +565,7 @@ pub(crate) static OTHERS: [Service; 23] = {
             name: "meridian.shares.v1.ShareService",
             rows: &[
                 local("GetPlacement", Name(1), READ),
-                local("ForceMove", Name(1), ADMIN),
+                local("ForceMove", Name(1), ADMIN).and_peers(),
                 local("Coalesce", Name(1), ADMIN),
                 local("StartCanary", Name(1), ADMIN),
                 local("AbortCanary", Name(1), ADMIN),

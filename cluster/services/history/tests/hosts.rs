@@ -278,7 +278,7 @@ fn namespace() -> Namespace {
         resumed_at: None,
         sync_replica: None,
         next_sync_replica: None,
-        kept_until: None,
+        deletion: None,
         id: namespace_id(),
         name: "n".into(),
         state: NamespaceState::Registered,

@@ -3,10 +3,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt,
-    sync::{
-        Arc, PoisonError,
-        atomic::{AtomicU32, Ordering::Relaxed},
-    },
+    sync::{Arc, PoisonError},
     time::Duration,
 };
 
@@ -108,6 +105,11 @@ impl View {
         self.records.get(peer).map_or(Ok(()), |record| peer_tags::check_format(peer.as_str(), &record.tags))
     }
 
+    /// Whether a Meridian peer had finalized the upgrade to this release when it last described itself.
+    pub(crate) fn has_finalized(&self, peer: &ClusterName) -> bool {
+        self.records.get(peer).and_then(|record| peer_tags::finalized_format(&record.tags)) >= Some(format::NEWEST)
+    }
+
     /// The peer with this id, unless [its format](Self::check_format) rules out replication.
     #[must_use]
     pub fn replicating_peer(&self, id: ClusterId) -> Option<&Peer> {
@@ -157,8 +159,6 @@ pub struct Clusters {
     writing: Arc<Mutex<()>>,
     /// The peers that are being asked to describe themselves.
     asking: Arc<std::sync::Mutex<BTreeSet<ClusterName>>>,
-    /// The format that this cluster has finalized.
-    own_format: Arc<AtomicU32>,
 }
 
 impl Clusters {
@@ -213,16 +213,10 @@ impl Clusters {
             stored = ports.store.clusters().await.map_err(OpenError::Unavailable)?;
         }
         let (retired, _) = documents::read(ports, RETIRED).await.map_err(OpenError::Unavailable)?;
-        let view = build(ports, own, &stored, retired, None)?;
+        let mut view = build(ports, own, &stored, retired, None)?;
+        view.federation.topology.set_finalized_format(format::OLDEST);
         let view = Arc::new(watch::Sender::new(Arc::new(view)));
-        Ok(Some(Self {
-            ports: ports.clone(),
-            own: own.clone(),
-            view,
-            writing: Arc::default(),
-            asking: Arc::default(),
-            own_format: Arc::new(format::OLDEST.into()),
-        }))
+        Ok(Some(Self { ports: ports.clone(), own: own.clone(), view, writing: Arc::default(), asking: Arc::default() }))
     }
 
     /// This cluster, as its configuration describes it.
@@ -405,12 +399,14 @@ impl Clusters {
 
     /// Records the format that this cluster has finalized, which its description states.
     pub fn set_own_format(&self, format: u32) {
-        self.own_format.store(format, Relaxed);
+        if self.own_format() != format {
+            self.view.send_modify(|view| Arc::make_mut(view).federation.topology.set_finalized_format(format));
+        }
     }
 
     /// The format that this cluster has finalized.
     pub(crate) fn own_format(&self) -> u32 {
-        self.own_format.load(Relaxed)
+        self.view().federation.topology.finalized_format()
     }
 
     /// Remove a peer. `in_use` names a namespace that both clusters have, if there is one.
@@ -486,9 +482,12 @@ impl Clusters {
     async fn reload(&self) -> Result<(), Status> {
         let stored = self.ports.store.clusters().await.map_err(|cause| unavailable(&cause))?;
         let (retired, _) = documents::read(&self.ports, RETIRED).await.map_err(|cause| unavailable(&cause))?;
-        let view = build(&self.ports, &self.own, &stored, retired, Some(&self.view()))
+        let mut view = build(&self.ports, &self.own, &stored, retired, Some(&self.view()))
             .map_err(|error| Status::internal(error.to_string()))?;
-        self.view.send_modify(|before| *before = Arc::new(view));
+        self.view.send_modify(|before| {
+            view.federation.topology.set_finalized_format(before.federation.topology.finalized_format());
+            *before = Arc::new(view);
+        });
         Ok(())
     }
 

@@ -5,7 +5,7 @@ use futures_util::future::join_all;
 use proto::temporal::server::api::replication::v1::NamespaceTaskAttributes;
 use replicator_types::{
     namespace::{
-        Collision, NamespaceState,
+        Collision,
         collision::{NameClaim, between},
     },
     version::ClusterName,
@@ -68,7 +68,7 @@ impl Names {
                 let is_shared = ours.is_global && ours.is_on(&peer.name);
                 // If it is the peer's namespace that is shared, the peer replicates it to this cluster.
                 let needs_check = is_shared || is_first || self.is_found(&peer.name, &ours.name);
-                if ours.state == NamespaceState::Deleted || !needs_check || self.is_same(&peer.name, ours.id) {
+                if ours.is_deleted() || !needs_check || self.is_same(&peer.name, ours.id) {
                     continue;
                 }
                 match look_up(peer.admin_channel(), &ours.name, &peer.name).await {

@@ -145,10 +145,12 @@ impl Feed {
         let mut locked = self.namespaces.lock_writes().await;
         let mut last = store.last_published().await.map_err(|cause| unavailable(&cause))?;
         locked.read().await?;
-        let namespaces = self.namespaces.list().into_iter();
+        let mut namespaces = self.namespaces.list();
+        // The reader must learn that a namespace has given up its name before it learns of the next owner.
+        namespaces.sort_by_key(|it| (!it.is_deleted(), it.deletion.is_none()));
         let is_replicated =
             |namespace: &Namespace| namespace.state != NamespaceState::Deleted || namespace.is_removed();
-        let replicated = namespaces.filter(|namespace| namespace.is_global && is_replicated(namespace));
+        let replicated = namespaces.into_iter().filter(|namespace| namespace.is_global && is_replicated(namespace));
         let tasks: Vec<_> =
             replicated.map(|namespace| replication::task(&namespace, NamespaceOperation::Update)).collect();
         if last == NO_POSITION
@@ -163,10 +165,12 @@ impl Feed {
     }
 }
 
-/// Whether a message says that a namespace was removed.
+/// Whether a message says that a namespace was deleted or removed.
 fn is_removal(task: &ReplicationTask) -> bool {
     let Some(Attributes::NamespaceTaskAttributes(namespace)) = &task.attributes else { return false };
-    namespace.info.as_ref().is_some_and(|info| info.state == NamespaceState::Deleted as i32)
+    let deletion = namespace.meridian.as_ref().and_then(|ours| ours.deletion.as_ref());
+    deletion.is_some_and(|it| it.erase_time.is_some())
+        || namespace.info.as_ref().is_some_and(|info| info.state == NamespaceState::Deleted as i32)
 }
 
 /// The position before the first message. Readers also send it to resume from their last position.

@@ -50,7 +50,7 @@ use futures_util::future::join;
 use proto::{meridian::migration::v1::Migration, temporal::api::workflowservice::v1::RegisterNamespaceRequest};
 use replicator_types::{
     ids::{ClusterId, NamespaceId},
-    namespace::{Collision, Namespace, NamespaceState, register::register},
+    namespace::{Collision, Namespace, register::register},
     placement::VersionMap,
     version::ClusterName,
 };
@@ -234,6 +234,12 @@ impl Metadata {
     pub async fn import_namespace(&self, id: NamespaceId, mut request: RegisterNamespaceRequest) -> Result<(), Status> {
         match self.namespaces.get_by_id(id) {
             Some(known) if known.is_importing() && known.name == request.namespace => return Ok(()),
+            Some(known) if known.is_restorable() => {
+                return Err(Status::already_exists(format!(
+                    "the deleted namespace {} has that id here: restore it, or erase it with `meridian namespace purge`",
+                    known.name
+                )));
+            }
             Some(known) => {
                 let text = format!("namespace {} has that id here, and is not being imported", known.name);
                 return Err(Status::already_exists(text));
@@ -364,8 +370,7 @@ impl Metadata {
 fn in_use(clusters: &Clusters, namespaces: &Namespaces, other: &ClusterName) -> Option<String> {
     let here = &clusters.own().name;
     let shared = namespaces.list().into_iter().find(|namespace| {
-        let is_alive = namespace.state != NamespaceState::Deleted;
-        is_alive && namespace.is_replicated() && namespace.is_on(here) && namespace.is_on(other)
+        !namespace.is_deleted() && namespace.is_replicated() && namespace.is_on(here) && namespace.is_on(other)
     });
     shared.map(|namespace| namespace.name.clone())
 }

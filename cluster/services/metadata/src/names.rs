@@ -66,6 +66,16 @@ impl Names {
         self.check(&namespace.name, &NameClaim::from_namespace(namespace, &self.clusters.own().name), peer).await
     }
 
+    /// Refuses a new name of a namespace if another namespace has that name in a peer.
+    ///
+    /// # Errors
+    ///
+    /// Like [`Self::check_change`].
+    pub(crate) async fn check_free(&self, renamed: &Namespace, peer: &ClusterName) -> Result<(), Status> {
+        self.same().remove(&(peer.clone(), renamed.id));
+        self.check_peer(renamed, peer).await
+    }
+
     async fn check(&self, name: &str, ours: &NameClaim, peer: &ClusterName) -> Result<(), Status> {
         // A failover must not wait for a result that is already known.
         if ours.id().is_some_and(|id| self.is_same(peer, id)) {

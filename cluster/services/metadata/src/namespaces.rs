@@ -17,7 +17,7 @@ use replicator_types::{
     namespace::{
         Change, Federation, Namespace, Refusal, merge,
         merge::ExistingNamespaces,
-        recovery, removal, replication,
+        recovery, replication,
         settings::{Cause, Overridden},
         stored,
     },
@@ -331,21 +331,20 @@ impl Namespaces {
         }
     }
 
-    /// Removes a namespace, and returns its new record.
-    ///
-    /// # Errors
-    ///
-    /// When there is no such namespace, it cannot be removed here, or the store is unavailable.
-    pub(crate) async fn remove(&self, name: String, keep: Duration) -> Result<Arc<Namespace>, Status> {
-        let (clock, known) = (self.shared.ports.clock.clone(), name.clone());
-        let remove = move |table: &Table, federation: &Federation| {
-            let old = table.by_name(&known).ok_or_else(|| Refusal::NotFound(known.clone()))?;
-            removal::remove(old, |name| table.by_name.contains_key(name), clock() + keep, federation)
+    /// Like [`Self::change_if`], for a change of the name. `decide` also learns which names are taken. Returns the record.
+    pub(crate) async fn rename(
+        &self,
+        old: &Namespace,
+        decide: impl Fn(&Namespace, &dyn Fn(&str) -> bool, Timestamp, &Federation) -> Result<Option<Change>, Refusal>
+        + Send
+        + 'static,
+    ) -> Result<Arc<Namespace>, Status> {
+        let (clock, id, name) = (self.shared.ports.clock.clone(), old.id, old.name.clone());
+        let rename = move |table: &Table, federation: &Federation| {
+            let old = table.by_id.get(&id).ok_or_else(|| Refusal::NotFound(name.clone()))?;
+            decide(old, &|name| table.by_name.contains_key(name), clock(), federation)
         };
-        match self.write(remove).await? {
-            Some(removed) => Ok(removed),
-            None => self.resolve(&name),
-        }
+        self.write(rename).await?.or_else(|| self.get_by_id(id)).ok_or_else(|| namespace_not_found(&old.name))
     }
 
     /// Deletes the record of a removed namespace that has no runs left.

@@ -55,7 +55,7 @@ pub(crate) fn check_format(cluster: &str, tags: &BTreeMap<String, String>) -> Re
 }
 
 /// The format that a cluster has stated. Release 0.5 states its own format by listing all its features.
-fn finalized_format(tags: &BTreeMap<String, String>) -> Option<u32> {
+pub(crate) fn finalized_format(tags: &BTreeMap<String, String>) -> Option<u32> {
     match tags.get(FORMAT) {
         Some(number) => number.parse().ok(),
         None => (*tags.get(FEATURES)? == features_of_release_0_5()).then_some(format::OLDEST),

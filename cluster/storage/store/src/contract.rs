@@ -221,6 +221,12 @@ pub trait Store: Send + Sync + 'static {
     /// Remove the records of these processes.
     fn remove_members(&self, ids: Vec<Uuid>) -> StoreFuture<'_, Result<(), Unavailable>>;
 
+    /// Why a power cut may lose writes that the database has acknowledged, as a clause, if a reason was found when the store was
+    /// opened. Only the store of the database itself answers, and no layer above it.
+    fn durability_risk(&self) -> Option<String> {
+        None
+    }
+
     /// The store incarnation, which changes when the store is restored from a backup.
     fn store_incarnation(&self) -> StoreFuture<'_, Result<StoreIncarnation, Unavailable>>;
 

@@ -147,6 +147,7 @@ impl Deployment {
             witnesses: self.witnesses.iter().map(|name| place(name)).collect(),
             policies: self.namespaces.clone(),
             policy_file: None,
+            written_defaults: None,
             retention: Duration::from_secs(3 * 86_400),
             protects_namespaces: false,
             creates_schema: false,

@@ -170,7 +170,8 @@ async fn fail_over(
     let wanted = Move::new(namespace, ids, to);
     match kind {
         Failover::WithoutQuorum => client.take_over_without_quorum(namespace).await.map(drop),
-        Failover::Forced => client.force(&wanted).await.map(drop),
+        // A scenario that sends the command to another cluster than its target has chosen that.
+        Failover::Forced => client.force_to_unheard_target(&wanted).await.map(drop),
         Failover::Graceful => {
             let parts = wanted.by_source(&context.namespaces.placement(namespace));
             // The known placement may be stale, so it only divides a move that needs several handovers.

@@ -35,6 +35,7 @@ impl Outbound {
         current: Option<&MutableState>,
         meta: &Metadata,
     ) -> Vec<Output> {
+        let runs = runs.filter(|run| !run.awaits_activation());
         let mut outputs: Vec<Output> = runs.clone().flat_map(|run| self.calls.begin(now, run, current, meta)).collect();
         outputs.extend(runs.flat_map(|run| self.nexus.begin(now, run, &meta.namespaces[&run.run.workflow.namespace])));
         outputs

@@ -290,11 +290,11 @@ fn two_resets_of_one_run() {
 /// If a namespace opts in, a closed workflow is reset to reapply the inputs of a losing branch, and only if there are
 /// any.
 #[test]
-fn a_closed_run_is_reset_if_its_namespace_opts_in() {
+fn a_completed_run_is_reset_unless_its_namespace_opts_out() {
     for (is_enabled, signals) in [(true, vec!["late"]), (true, vec![]), (false, vec!["late"])] {
         let mut world = World::new(2);
-        if is_enabled {
-            world.set_data("meridian.closed-runs", "reset");
+        if !is_enabled {
+            world.set_data("meridian.closed-runs", "stay");
         }
         let run = world.start(A, 0);
         world.deliver_all();

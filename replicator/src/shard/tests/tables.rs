@@ -250,8 +250,12 @@ fn backfill_where_the_run_is_current_active_and_open_reapplies_inputs_in_place()
 /// Temporal reruns the workflow even when there are no inputs to reapply. Here a namespace has to opt in:
 /// `reset::a_closed_run_is_reset_if_its_namespace_opts_in`.
 #[test]
-fn backfill_where_the_run_is_closed_reruns_nothing_and_reports_the_loss() {
-    let (mut world, run) = split_brain();
+fn backfill_where_the_run_stays_closed_reruns_nothing_and_reports_the_loss() {
+    let mut world = World::new(2);
+    world.set_data("meridian.closed-runs", "stay");
+    let run = world.start(A, 0);
+    world.deliver_all();
+    world.failover(B, &[B]);
     world.signal(A, "one");
     world.work(B, std::vec![done()]);
     world.deliver_all();

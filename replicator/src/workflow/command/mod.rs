@@ -38,7 +38,7 @@ use super::{
 use crate::{
     ids::EventId,
     io::{Failure, Reply, RequestId},
-    namespace::{Namespace, NamespaceState},
+    namespace::Namespace,
     search::{self, Names, Problem},
     version::{ClusterName, Feature},
 };
@@ -207,7 +207,7 @@ impl<'d> Completion<'_, 'd> {
             let own = &own.name;
             return refuse(format!("cannot process cross namespace commands: source namespace {own}, target {name}"));
         }
-        let is_target = |other: &&Namespace| other.name == name && other.state != NamespaceState::Deleted;
+        let is_target = |other: &&Namespace| other.name == name && !other.is_deleted();
         let Some(target) = self.transition.namespaces.values().find(is_target) else {
             return refuse(format!("Namespace {name} is not found."));
         };

@@ -259,6 +259,9 @@ pub const CLOSE_LOST_REASON: &str = "another run has continued it, and its close
 /// Termination reason for a run that lost to another run. Every cluster recognises this text.
 pub const LOST_REASON: &str = "lost to another run of the workflow: its namespace was active in two clusters";
 
+/// Reset reason for a closed workflow that is reopened to reapply inputs.
+pub const RESET_REASON: &str = "inputs came from a cluster in which the workflow was active, too";
+
 /// Termination reason for a run that another cluster has continued as another run, and removed since. Its chain goes on.
 pub const CONTINUED_REMOTELY_REASON: &str =
     "another run has continued it in another cluster, which has removed it since; this cluster was away";

@@ -22,6 +22,16 @@ impl MutableState {
         self.execution.options.pause.is_some()
     }
 
+    /// The request ID of the pause with which the open run of a history file is stored.
+    pub const IMPORT_PAUSE: &str = "meridian-import";
+
+    /// Whether the run came from a history file, and has not been unpaused since. Unlike any other paused run, it starts no child,
+    /// sends nothing, and has no timers.
+    #[must_use]
+    pub fn awaits_activation(&self) -> bool {
+        self.is_open() && self.execution.options.pause.as_ref().is_some_and(|it| it.request_id == Self::IMPORT_PAUSE)
+    }
+
     /// The run's pause, if it is paused or was paused when it closed. Includes a pause that is still buffered behind a
     /// started workflow task, which takes effect when that task ends.
     #[must_use]

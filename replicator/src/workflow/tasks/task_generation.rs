@@ -96,9 +96,9 @@ impl MutableState {
     }
 
     /// Whether the run generates tasks for its own progress. A zombie does not: only replication changes it. Neither
-    /// does a run that only Temporal's own worker can continue.
+    /// does a run that only Temporal's own worker can continue, or one that waits for its activation.
     fn has_own_tasks(&self) -> bool {
-        self.execution.is_running() && !self.is_on_system_queue()
+        self.execution.is_running() && !self.is_on_system_queue() && !self.awaits_activation()
             || planted(Defect::ZombieHasTasks) && self.execution.is_zombie()
     }
 
@@ -339,7 +339,7 @@ impl TaskGenerator<'_> {
         };
         let needs_call =
             state.pending_externals.needing_call().next().is_some() || nexus::pending_outbound(state).next().is_some();
-        let is_dormant = state.is_on_system_queue() && !state.is_schedule();
+        let is_dormant = state.is_on_system_queue() && !state.is_schedule() || state.awaits_activation();
         let needs_call = (needs_call || waits_for_others()) && !state.execution.is_zombie() && !is_dormant;
         let slot = &mut state.local.outstanding.call;
         if needs_call && slot.is_none() {

@@ -529,7 +529,7 @@ pub(super) fn namespace() -> Namespace {
         resumed_at: None,
         sync_replica: None,
         next_sync_replica: None,
-        kept_until: None,
+        deletion: None,
         id: NamespaceId(Entropy::new(1).uuid()),
         name: "shop".to_string(),
         state: crate::namespace::NamespaceState::Registered,

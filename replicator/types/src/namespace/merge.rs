@@ -1,11 +1,12 @@
 //! Merges a namespace record received from a peer.
 //!
-//! A task contains the peer's whole record. Its two parts are merged independently, so that clusters that received the
+//! A task contains the peer's whole record. Its parts are merged independently, so that clusters that received the
 //! same records agree, even if some arrived twice, late or out of order:
 //!
 //! ```text
 //!   settings   of each field the greater stamp, and the later state
 //!   failover   for each workflow ID the greater failover version
+//!   name       that of the later deletion or restore
 //! ```
 //!
 //! Temporal sends no stamps, and replaces all settings by those with a greater config version. Such
@@ -25,7 +26,7 @@ use prost::Message;
 use proto::temporal::server::api::{enums::v1::NamespaceOperation, replication::v1::NamespaceTaskAttributes};
 
 use super::{
-    InitialMembers, Namespace, NamespaceState, ReplicationState, Stamps,
+    Deletion, InitialMembers, Namespace, NamespaceState, ReplicationState, Stamps,
     federation::distinct,
     recovery,
     refusal::{Refusal, invalid},
@@ -73,13 +74,25 @@ pub fn merge(
             let new = removal::merge_removed(old, merge_parts(old, received, has_stamps), is_taken);
             Ok((new != *old).then_some(new))
         }
+        // A deletion or a restore changes the name, so the two records may have different ones.
+        ExistingNamespaces { by_id: Some(old), by_name } if old.deletion.is_some() || received.deletion.is_some() => {
+            let is_later = old.deletion < received.deletion;
+            if is_later && by_name.is_some_and(|other| other.id != old.id) {
+                return invalid(COLLISION);
+            }
+            let followed = if is_later { removal::follow_deletion(old, &received) } else { old.clone() };
+            let new = recovery::suspend_if_outdated(old, merge_parts(&followed, received, has_stamps), here);
+            Ok((new != *old).then_some(new))
+        }
         ExistingNamespaces { by_id: Some(old), by_name: Some(same) } if old.id == same.id => {
             let new = recovery::suspend_if_outdated(old, merge_parts(old, received, has_stamps), here);
             Ok((new != *old).then_some(new))
         }
-        _ => invalid("namespace replication encountered name / UUID collision"),
+        _ => invalid(COLLISION),
     }
 }
+
+const COLLISION: &str = "namespace replication encountered name / UUID collision";
 
 /// The changes that are overridden when `task` is merged into `old`, for the report to operators. Of a conflict between
 /// two stamped changes, at least the first cluster that has both learns in this way.
@@ -96,8 +109,9 @@ pub fn overridden(old: &Namespace, task: &NamespaceTaskAttributes) -> Vec<Overri
 pub fn operation_to_forward(old: Option<&Namespace>, new: &Namespace) -> Option<NamespaceOperation> {
     // A namespace that is deleted only here is not replicated.
     let is_public = new.state != NamespaceState::Deleted || new.is_removed();
-    let has_newer_settings =
-        old.is_some_and(|old| compare_settings(old, new) == Ordering::Less || old.stamps != new.stamps);
+    let has_newer_settings = old.is_some_and(|old| {
+        compare_settings(old, new) == Ordering::Less || old.stamps != new.stamps || old.deletion < new.deletion
+    });
     let has_other_history = old.is_some_and(|old| {
         let is_partial = !new.placement.ahead_of(&old.placement).is_all();
         is_partial && (&old.failover_history, old.split_version) != (&new.failover_history, new.split_version)
@@ -238,7 +252,7 @@ fn parse(task: &NamespaceTaskAttributes) -> Result<Namespace, Refusal> {
         resumed_at: None,
         sync_replica: None,
         next_sync_replica: None,
-        kept_until: None,
+        deletion: task.meridian.as_ref().and_then(|ours| ours.deletion.as_ref()).map(Deletion::from_wire),
     })
 }
 
@@ -335,7 +349,7 @@ mod tests {
     #[test]
     fn a_removed_namespace_stays_removed_and_releases_its_name() {
         let here = global(&["a", "b"], 1);
-        let removal = removal::remove(&here, |_| false, at(9), &abc()).unwrap().unwrap().namespace;
+        let removal = removal::remove(&here, |_| false, &abc()).unwrap().unwrap().namespace;
         let check = |old: &Namespace, by_name: Option<&Namespace>, incoming: &Namespace, name: &str| {
             let new =
                 merge(ExistingNamespaces { by_id: Some(old), by_name }, &attributes(incoming), &"b".into()).unwrap();
@@ -455,7 +469,7 @@ mod tests {
                     }
                 }
             }
-            let replicated = |it: &Namespace| Namespace { kept_until: None, largest_version_step: None, ..it.clone() };
+            let replicated = |it: &Namespace| Namespace { largest_version_step: None, ..it.clone() };
             let [a, b, c] = [0, 1, 2].map(|cluster| replicated(&world.records[cluster]));
             prop_assert_eq!(&a, &b);
             prop_assert_eq!(&b, &c);
@@ -506,7 +520,7 @@ mod tests {
                 }
                 Step::Remove(by) => {
                     if let Ok(Some(Change { namespace, publish })) =
-                        removal::remove(&self.records[by], |_| false, now, &self.federations[by])
+                        removal::remove(&self.records[by], |_| false, &self.federations[by])
                     {
                         assert!(publish.is_some());
                         self.received[by].push(attributes(&namespace));

@@ -4,6 +4,7 @@
 //! record and whether it is replicated ([`Change`]), or a [`Refusal`], in which case nothing has changed.
 
 pub mod closed_runs;
+pub mod deletion;
 pub mod group;
 mod initial_members;
 mod snapshot;
@@ -39,11 +40,13 @@ pub mod stored;
 
 pub use closed_runs::ClosedRuns;
 pub use collision::Collision;
+pub use deletion::{Deletion, Fate, Restorable};
 pub use federation::Federation;
 pub use group::GroupMembership;
 pub use handover::{AbandonReason, Handover, HandoverParams, Outcome, Step};
 pub use holds::{Hold, Holds};
 pub use initial_members::InitialMembers;
+pub use moves::Force;
 pub use record::{Archival, ExtraConfig, Namespace, NamespaceState, Pause, ReplicationState};
 pub use refusal::Refusal;
 pub use snapshot::NamespaceSnapshot;

@@ -11,6 +11,38 @@ use crate::{
     version::{ClusterName, Topology},
 };
 
+/// How far the author of a failover accepts a loss. It travels in a header, because Temporal's request has no field for it.
+#[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
+pub enum Force {
+    /// The failover is graceful, unless the active cluster is down. A request without the header means this.
+    IfActiveIsDown,
+    /// The failover is forced, if some member hears its target.
+    IfTargetIsHeard,
+    /// The failover is forced, also to a cluster that may be down. A cluster that is cut off steps down in this way.
+    Always,
+}
+
+impl Force {
+    /// The name of the header.
+    pub const HEADER: &str = "meridian-force";
+
+    /// The value of the header.
+    #[must_use]
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::IfActiveIsDown => "if-active-is-down",
+            Self::IfTargetIsHeard => "if-target-is-heard",
+            Self::Always => "always",
+        }
+    }
+
+    /// Reads the value of the header.
+    #[must_use]
+    pub fn parse(value: &str) -> Option<Self> {
+        [Self::IfActiveIsDown, Self::IfTargetIsHeard, Self::Always].into_iter().find(|force| force.as_str() == value)
+    }
+}
+
 /// Makes `to` active for some IDs, without asking the clusters that have them.
 ///
 /// # Errors

@@ -8,7 +8,7 @@ use proto::temporal::api::{
     namespace::v1::BadBinaryInfo,
 };
 
-use super::{ClosedRuns, InitialMembers, Stamps};
+use super::{ClosedRuns, Deletion, Fate, InitialMembers, Restorable, Stamps};
 use crate::{
     defects::{Defect, planted},
     ids::{ClusterId, NamespaceId, StoreIncarnation, WorkflowId},
@@ -70,8 +70,8 @@ pub struct Namespace {
     pub sync_replica: Option<ClusterName>,
     /// The cluster that is to replace the synchronous replica, and must have every write too. Not replicated.
     pub next_sync_replica: Option<ClusterName>,
-    /// The record of a removed namespace is kept at least until this time. Local to the cluster.
-    pub kept_until: Option<Timestamp>,
+    /// The latest deletion or restore. `None` if there was none, or if the namespace is removed.
+    pub deletion: Option<Deletion>,
 }
 
 /// Additional settings of a namespace. A peer replaces the whole record, so a setting that is not sent is deleted
@@ -230,7 +230,7 @@ impl Namespace {
             resumed_at: None,
             sync_replica: None,
             next_sync_replica: None,
-            kept_until: None,
+            deletion: None,
         }
     }
 
@@ -325,6 +325,29 @@ impl Namespace {
         self.members().any(|member| member == cluster)
     }
 
+    /// If the namespace is deleted, and can still be restored: its former name, and until when.
+    #[must_use]
+    pub fn restorable(&self) -> Option<Restorable> {
+        match self.deletion.as_ref()? {
+            Deletion { fate: Fate::ErasedAt(until), name, .. } => {
+                Some(Restorable { until: *until, name: name.clone() })
+            }
+            Deletion { fate: Fate::Restored, .. } => None,
+        }
+    }
+
+    /// Whether the namespace is deleted, and can still be restored.
+    #[must_use]
+    pub fn is_restorable(&self) -> bool {
+        self.deletion.as_ref().is_some_and(|deletion| deletion.fate != Fate::Restored)
+    }
+
+    /// Whether callers see the namespace as deleted, whether or not it can be restored.
+    #[must_use]
+    pub fn is_deleted(&self) -> bool {
+        self.state == NamespaceState::Deleted || self.is_restorable()
+    }
+
     /// What happens to inputs of losing branches when the workflow is closed.
     #[must_use]
     pub fn closed_runs(&self) -> ClosedRuns {
@@ -401,6 +424,10 @@ impl Namespace {
 
     /// The entry of `data` that tells the state of an import.
     pub const IMPORT_KEY: &str = "meridian.import";
+
+    /// The entry of the data with which a new namespace is registered if it is to get its deployment's default policy. An empty
+    /// value removes the entry, once the quorum has that policy.
+    pub const DEFAULT_POLICY_KEY: &str = "meridian.default-policy";
     /// Its value during the import.
     pub const IMPORT_RUNNING: &str = "running";
 }

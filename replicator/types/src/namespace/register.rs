@@ -3,7 +3,7 @@
 use proto::temporal::{api::workflowservice::v1::RegisterNamespaceRequest, server::api::enums::v1::NamespaceOperation};
 
 use super::{
-    Change, ClosedRuns, Federation, Holds, Namespace,
+    Change, ClosedRuns, Federation, Holds, Namespace, Restorable,
     federation::distinct,
     refusal::{Refusal, invalid},
 };
@@ -65,6 +65,7 @@ pub fn register(
     namespace.owner_email.clone_from(&request.owner_email);
     namespace.data.clone_from(&request.data);
     namespace.data.remove(Namespace::SHARES_KEY);
+    namespace.data.remove(Restorable::KEY);
     super::texts::check(None, &namespace)?;
     namespace.extra_config.history_archival = history_archival;
     namespace.extra_config.visibility_archival = visibility_archival;
@@ -77,7 +78,7 @@ pub fn register(
 }
 
 /// A name must not be empty, nor longer than the limit in bytes.
-fn check_name(name: &str) -> Result<(), Refusal> {
+pub(super) fn check_name(name: &str) -> Result<(), Refusal> {
     match name.len() {
         0 => invalid("Namespace is not set on request."),
         length if length > NAME_LIMIT => invalid("Namespace length exceeds limit."),
@@ -89,7 +90,7 @@ fn check_name(name: &str) -> Result<(), Refusal> {
 const NAME_LIMIT: usize = 1000;
 
 /// The name under which a Temporal cluster keeps its own workflows.
-const SYSTEM: &str = "temporal-system";
+pub(super) const SYSTEM: &str = "temporal-system";
 
 #[cfg(test)]
 mod tests {

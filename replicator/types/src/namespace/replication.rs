@@ -18,7 +18,7 @@ use proto::{
     },
 };
 
-use super::{Archival, ExtraConfig, Namespace};
+use super::{Archival, Deletion, ExtraConfig, Namespace};
 use crate::{
     time::{Timestamp, proto_duration},
     version::FailoverVersion,
@@ -82,6 +82,7 @@ pub fn describe(namespace: &Namespace) -> GetNamespaceResponse {
             version_map: namespace.placement.to_wire(),
             split_version: namespace.split_version.0,
             initial_members: namespace.initial_members.to_wire(),
+            deletion: namespace.deletion.as_ref().map(Deletion::to_wire),
             ..namespace.stamps.to_wire()
         }),
     }

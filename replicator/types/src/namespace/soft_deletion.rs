@@ -66,11 +66,13 @@ impl Action {
 }
 
 impl Namespace {
-    /// Whether the namespace is soft-deleted. A deletion overrides that, so that the runs are erased.
+    /// Whether nothing in the namespace runs, expires or is erased: after a soft deletion, and after a deletion that can still be
+    /// taken back. A removal overrides that, so that the runs are erased.
     #[must_use]
     pub fn is_soft_deleted(&self) -> bool {
-        self.state != NamespaceState::Deleted
-            && self.data.get(SoftDeletion::KEY).is_some_and(|value| value.starts_with(Action::Delete.word()))
+        let has_entry =
+            || self.data.get(SoftDeletion::KEY).is_some_and(|value| value.starts_with(Action::Delete.word()));
+        self.state != NamespaceState::Deleted && (self.is_restorable() || has_entry())
     }
 }
 
@@ -85,7 +87,7 @@ impl Namespace {
 /// knows of no soft deletion.
 pub fn change(old: &Namespace, action: Action, now: Timestamp, federation: &Federation) -> Result<Change, Refusal> {
     let (here, last) = (federation.topology.current(), SoftDeletion::from_data(&old.data));
-    if old.state == NamespaceState::Deleted {
+    if old.is_deleted() {
         return Err(Refusal::FailedPrecondition(format!("namespace {} is deleted", old.name)));
     }
     match action {
@@ -159,7 +161,7 @@ mod tests {
     #[test]
     fn a_deletion_overrides_a_soft_deletion() {
         let (deleted, all) = (changed(&global(&["a", "b"], 1), Action::Delete, 5, "a"), two_clusters("a"));
-        let removed = removal::remove(&deleted, |_| false, at(9), &all).unwrap().unwrap().namespace;
+        let removed = removal::remove(&deleted, |_| false, &all).unwrap().unwrap().namespace;
         assert!(removed.is_removed() && !removed.is_soft_deleted());
         assert!(change(&removed, Action::Restore, at(10), &all).is_err());
     }

@@ -52,7 +52,7 @@ pub fn encode(namespace: &Namespace) -> Vec<u8> {
             .unwrap_or_default(),
         next_sync_replica: namespace.next_sync_replica.as_ref().map(ToString::to_string).unwrap_or_default(),
         partner: namespace.sync_replica.as_ref().map(ToString::to_string).unwrap_or_default(),
-        kept_until: namespace.kept_until.map(Into::into),
+        deletion: namespace.deletion.as_ref().map(super::Deletion::to_wire),
         replication_state: namespace.replication_state.to_wire(),
         pause: namespace.replication_state.pause().map(|pause| rows::Pause {
             to_cluster: pause.to.as_ref().map(ToString::to_string).unwrap_or_default(),
@@ -116,7 +116,7 @@ pub fn decode(bytes: &[u8]) -> Result<Namespace, Corrupt> {
         resumed_in: row.resumed_in.as_ref().try_into().ok().map(StoreIncarnation::from_bytes),
         next_sync_replica: (!row.next_sync_replica.is_empty()).then(|| ClusterName::from(row.next_sync_replica)),
         sync_replica: (!row.partner.is_empty()).then(|| ClusterName::from(row.partner)),
-        kept_until: row.kept_until.as_ref().map(Timestamp::from),
+        deletion: row.deletion.as_ref().map(super::Deletion::from_wire),
     })
 }
 

@@ -112,7 +112,12 @@ pub(super) fn any_namespace() -> impl Strategy<Value = Namespace> {
             resumed_in: (states.1 == 1).then(|| crate::ids::StoreIncarnation::from_number(2)),
             next_sync_replica: (states.1 == 1).then(|| "c".into()),
             sync_replica: (states.1 == 1).then(|| "b".into()),
-            kept_until: (states.1 == 2).then_some(Timestamp(counters.1)),
+            deletion: (states.1 == 2).then(|| super::Deletion {
+                sequence: 1,
+                fate: super::Fate::Restored,
+                time: Timestamp(counters.1),
+                name: "former".into(),
+            }),
         },
     )
 }

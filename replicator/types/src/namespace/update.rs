@@ -18,7 +18,7 @@ use proto::temporal::{
 };
 
 use super::{
-    Change, ClosedRuns, Federation, Holds, Namespace, NamespaceState, Pause, ReplicationState,
+    Change, ClosedRuns, Federation, Holds, Namespace, NamespaceState, Pause, ReplicationState, Restorable,
     federation::distinct,
     holds, moves,
     refusal::{Refusal, invalid},
@@ -70,6 +70,9 @@ pub fn update(
         failover = set_active(&mut new, config, now, federation)?;
     }
 
+    if old.is_restorable() && new.state != old.state {
+        return Err(Refusal::FailedPrecondition(format!("namespace {} is deleted", old.name)));
+    }
     if new.state == NamespaceState::Deleted && old.state != NamespaceState::Deleted {
         // Ending the protection takes a call of its own.
         removal::require_unprotected(old)?;
@@ -169,6 +172,8 @@ fn set_info(namespace: &mut Namespace, info: &UpdateNamespaceInfo) -> Result<boo
         namespace.data.extend(info.data.clone());
         holds::remove_released(&mut namespace.data);
         namespace.data.remove(Namespace::SHARES_KEY);
+        namespace.data.remove(Restorable::KEY);
+        namespace.data.retain(|key, value| key != Namespace::DEFAULT_POLICY_KEY || !value.is_empty());
         changed = true;
     }
     if info.state != i32::from(enums::NamespaceState::Unspecified) {

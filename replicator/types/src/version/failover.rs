@@ -63,6 +63,8 @@ pub struct Topology {
     disconnected: BTreeSet<ClusterName>,
     /// Former clusters that will never return.
     retired: BTreeSet<ClusterId>,
+    /// The [data format](super::format) that this cluster has finalized.
+    finalized_format: u32,
     /// Whether this cluster erases a run only behind a barrier. Every server does.
     has_barriers: bool,
     /// The peers that are Temporal clusters.
@@ -86,11 +88,29 @@ impl Topology {
             shards: BTreeMap::new(),
             disconnected: BTreeSet::new(),
             retired: BTreeSet::new(),
+            finalized_format: super::format::NEWEST,
             has_barriers: true,
             temporal: BTreeMap::new(),
         };
         topology.add(current, id)?;
         Ok(topology)
+    }
+
+    /// Records the data format that this cluster has finalized. Until then, it counts as the newest.
+    pub fn set_finalized_format(&mut self, format: u32) {
+        self.finalized_format = format;
+    }
+
+    /// The data format that this cluster has finalized.
+    #[must_use]
+    pub fn finalized_format(&self) -> u32 {
+        self.finalized_format
+    }
+
+    /// Whether this cluster has finalized the upgrade to this release.
+    #[must_use]
+    pub fn is_finalized(&self) -> bool {
+        super::format::NEWEST <= self.finalized_format
     }
 
     /// Adds a cluster, or confirms a known one.

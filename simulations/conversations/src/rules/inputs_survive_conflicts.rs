@@ -3,9 +3,7 @@
 use std::collections::BTreeSet;
 
 use proto::temporal::api::history::v1::{HistoryEvent, history_event::Attributes as E};
-use replicator::{
-    divergence::InputOutcome, history::event::closes_run, ids::EventId, namespace::ClosedRuns, workflow::MutableState,
-};
+use replicator::{divergence::InputOutcome, history::event::closes_run, ids::EventId, workflow::MutableState};
 use simulations::checkers::{
     has_inherited_signal,
     verdict::{Verdict, require},
@@ -48,9 +46,12 @@ fn check(context: Context<'_>, loser: &MutableState) -> Verdict {
         return Ok(());
     };
     // Inputs have no target run if the workflow was closed when they arrived, unless its namespace resets it for them.
-    let resets = here.records.get(&workflow.namespace).is_some_and(|record| record.closed_runs() == ClosedRuns::Reset);
-    let was_closed =
-        runs().any(|run| run.execution.close().is_some_and(|close| close.next_run.is_none() && !close.lost));
+    let ends =
+        || runs().filter_map(|run| run.execution.close()).filter(|close| close.next_run.is_none() && !close.lost);
+    let policy = here.records.get(&workflow.namespace).map(|record| record.closed_runs());
+    let resets =
+        policy.is_some_and(|policy| ends().all(|close| policy.resets(close.status, &here.federation.topology)));
+    let was_closed = ends().next().is_some();
     let has_reset_point = runs().all(|run| EventId::NONE < run.workflow_task.last_completed || run.is_open());
     if was_closed && !(resets && has_reset_point) || context.past.had(&[Disturbance::ConfigChange]) {
         return Ok(());

@@ -92,9 +92,7 @@ impl Actors {
         let result = match (verb, &rest.split_whitespace().collect::<Vec<_>>()[..]) {
             ("update", _) => update::update(old, &request.clone().unwrap_or_default(), now, federation).map(Some),
             ("deprecate", _) => update::deprecate(old, federation).map(Some),
-            ("remove", _) => {
-                removal::remove(old, |name| here.records.values().any(|it| it.name == name), now, federation)
-            }
+            ("remove", _) => removal::remove(old, |name| here.records.values().any(|it| it.name == name), federation),
             ("add-attributes", _) => {
                 use proto::temporal::api::operatorservice::v1::AddSearchAttributesRequest as Add;
                 let added: Add = message(&format!("search_attributes={{{rest}}}"))?;

@@ -28,6 +28,7 @@ use tokio::time::timeout;
 use tonic::{Response, Status, transport::Channel};
 
 use super::plan::{CLUSTERS, NAMES, Plan};
+use crate::operator::forced;
 use crate::{client::NAMESPACE, configuration::address};
 
 /// A channel to each cluster, from its own region.
@@ -84,7 +85,7 @@ impl Calls {
             ids: ids.to_wire(),
             ..Default::default()
         };
-        with_timeout(ShareServiceClient::new(self.0[to].clone()).force_move(request)).await.map(drop)
+        with_timeout(ShareServiceClient::new(self.0[to].clone()).force_move(forced(request))).await.map(drop)
     }
 
     pub(super) async fn hand_over(&self, ids: &IdSet, to: usize) -> CallResult {
@@ -172,7 +173,7 @@ impl Calls {
             replication_config: Some(config),
             ..Default::default()
         };
-        with_timeout(self.workflows(at).update_namespace(request)).await.map(drop)
+        with_timeout(self.workflows(at).update_namespace(forced(request))).await.map(drop)
     }
 
     fn workflows(&self, at: usize) -> WorkflowServiceClient<Channel> {

@@ -157,6 +157,7 @@ pub(super) fn declare(members: &[Member], plan: &Plan) {
         witnesses: places(true),
         policies: policies.into(),
         policy_file: None,
+        written_defaults: None,
         retention: Duration::from_secs(3 * 86_400),
         protects_namespaces: false,
         creates_schema: false,

@@ -74,7 +74,8 @@ fn deleted() {
         side.quietly("RegisterNamespace", register(side, "gone", json!({}))).await;
         let described = side.quietly("DescribeNamespace", json!({"namespace": name})).await;
         let id = described["namespaceInfo"]["id"].as_str().expect("an id").to_owned();
-        let deleted = side.quietly("DeleteNamespace", json!({"namespace": name})).await;
+        // Without a delay of its own, the call leaves the namespace restorable for a day here, and erases it in Temporal.
+        let deleted = side.quietly("DeleteNamespace", json!({"namespace": name, "namespaceDeleteDelay": "0s"})).await;
         let new_name = deleted["deletedNamespace"].as_str().expect("a name").to_owned();
         side.note("its name", json!(new_name.replace(&id[..5], "the id")));
         side.call("DescribeNamespace", json!({"namespace": name})).await;

@@ -77,6 +77,7 @@ async fn clusters_on_cassandra_and_postgres_hand_over_to_and_fro() {
     }
     ledger.check_alike(clients).await;
     drop(meridian(&a, "replication verify default --to b").ok());
+    assert!(!meridian(&a, "doctor").out.contains("commit log"), "the node syncs each batch");
 }
 
 #[tokio::test]
@@ -97,4 +98,20 @@ async fn the_schema_command_says_what_is_wrong_and_never_the_password() {
         let refused = schema(verb, &url);
         assert!(!refused.success && refused.err.contains(why) && !refused.err.contains("hunter2"), "{refused:?}");
     }
+}
+
+#[test]
+#[ignore = "starts a node of its own"]
+fn one_replica_with_a_periodic_commit_log_is_refused_or_reported() {
+    let variables = ["CASSANDRA_COMMITLOG_SYNC=periodic", "CASSANDRA_YAML=commitlog_sync_period: 10s"];
+    let node = scratch_servers::Server::start("cassandra", &variables);
+    let (hosts, choice) = (node.address(), "allowPeriodicCommitLog");
+    let yaml = format!("cassandra: {{hosts: '{hosts}', keyspace: one, {choice}: true}}");
+    let keyspace = Datastore { name: "one".into(), url: format!("cassandra://{hosts}/one"), yaml }.replicated(1);
+    let refused = cli::meridian(&["schema", "update", "--store", &keyspace.url]);
+    assert!(!refused.success && refused.err.contains(choice), "{refused:?}");
+    drop(cli::meridian(&["schema", "update", "--store", &format!("{}?{choice}=true", keyspace.url)]).ok());
+    let a = pair::on_stores("periodic", "a", &[&keyspace, &Datastore::sqlite()], "");
+    let found = meridian(&a, "doctor").out;
+    assert!(found.contains("Cassandra syncs its commit log only periodically"), "{found}");
 }

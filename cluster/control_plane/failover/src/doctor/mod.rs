@@ -62,6 +62,8 @@ pub struct Doctor {
     pub store: Arc<dyn Store>,
     /// See [`static_settings`].
     pub settings: BTreeMap<String, String>,
+    /// See [`Store::durability_risk`].
+    pub durability_risk: Option<String>,
     /// The environment.
     pub ports: Ports,
 }
@@ -99,6 +101,7 @@ impl Doctor {
         let mut facts = Facts {
             replication: Some(self.replication().await?),
             settings: self.settings.clone().into_iter().chain((self.ports.settings)()).collect(),
+            durability_risk: self.durability_risk.clone().unwrap_or_default(),
             ..process::facts(&self.ports)
         };
         let frontend = &self.monitor.frontend;

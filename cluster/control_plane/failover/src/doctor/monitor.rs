@@ -23,7 +23,7 @@ use replication_status::heartbeats::Heartbeats;
 use replicator::{
     identity::{Database, Evidence},
     ids::NamespaceId,
-    namespace::{Namespace, NamespaceState},
+    namespace::Namespace,
     placement::{IdSet, Placement},
 };
 use store_manager::writability::Writability;
@@ -177,6 +177,7 @@ impl Monitor {
                 clock_doubt: self.clock_doubt.get().unwrap_or_default(),
                 has_expired_certificate: self.has_expired_certificate(),
                 work: self.failing_work(&peers),
+                unreplicated_namespaces: 0,
             },
             peers,
             disowned_by: state.disowned.clone().filter(|(_, at)| at.elapsed() < DISOWNED_TIME).map(|(by, _)| by),
@@ -189,7 +190,7 @@ impl Monitor {
             ..Observations::default()
         };
         let (mut namespaces, before) = (self.metadata.namespaces().list(), std::mem::take(&mut state.refused));
-        namespaces.retain(|it| it.state != NamespaceState::Deleted && it.is_on(view.current()));
+        namespaces.retain(|it| !it.is_deleted() && it.is_on(view.current()));
         namespaces.sort_by(|one, other| one.name.cmp(&other.name));
         let shares =
             namespaces.iter().flat_map(|it| views_of_shares(it.clone()).into_iter().map(move |share| (it, share)));
@@ -215,6 +216,7 @@ impl Monitor {
             }
             if namespace.is_replicated() { &mut seen.namespaces } else { &mut seen.unreplicated }.push(namespace);
         }
+        seen.own.unreplicated_namespaces = seen.unreplicated.len().try_into().unwrap_or(u32::MAX);
         seen
     }
 

@@ -6,12 +6,17 @@ use std::{collections::BTreeSet, time::Duration};
 use documents::document::Replicated;
 use environment::Backoff;
 use failover_client::{ForcedCall, is_already_handing_over};
+use metadata::service::Requester;
 use proto::meridian::{
     evacuation::v1::{Evacuation, EvacuationRequest, Evacuations, Move, MoveState},
     failover::v1::{AbortHandoverRequest, HandOverRequest, failover_service_server::FailoverService},
 };
 use quorum_driver::Author;
-use replicator::{namespace::Namespace, placement::IdSet, time::duration};
+use replicator::{
+    namespace::{Force, Namespace},
+    placement::IdSet,
+    time::duration,
+};
 use tokio::{
     select,
     sync::mpsc,
@@ -169,12 +174,16 @@ impl Evacuator {
         }
         let new_version = match failover_client::Move::new(&namespace.name, &ids, &planned.to_cluster).forced_call() {
             ForcedCall::WholeNamespace(request) => {
-                self.namespaces.update_by(*request, Some(terms.author.as_str().into())).await?.failover_version
+                let name = Some(terms.author.as_str().into());
+                self.namespaces
+                    .update_by(*request, Requester { name, force: Force::IfTargetIsHeard, timeout: None })
+                    .await?
+                    .failover_version
             }
             ForcedCall::SomeIds(request) => {
                 let by = (&terms.author, request.purpose());
                 self.failovers
-                    .force_move(&request.namespace, &ids, &request.to_cluster, by)
+                    .force_move(&request.namespace, &ids, &request.to_cluster, by, Force::IfTargetIsHeard)
                     .await?
                     .placement
                     .version_of(&ids)

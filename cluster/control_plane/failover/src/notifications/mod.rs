@@ -201,7 +201,9 @@ impl Notifier {
             (&namespace.name, namespace.placement.version_of(&namespace.placement.share_of(&self.parts.cluster)));
         let decisions = self.decisions();
         let is_this = |kind: &Kind| matches!(kind, Kind::FailedOver { version: decided, .. } if *decided == version);
-        let entry = decisions.journal.iter().rev().find(|entry| entry.subject == *name && is_this(&entry.kind));
+        // The log does not follow a namespace to another name.
+        let subject = decisions.namespaces.get(&namespace.id).map_or(name, |it| &it.name);
+        let entry = decisions.journal.iter().rev().find(|entry| entry.subject == *subject && is_this(&entry.kind));
         let at = namespace.failover_history.last().map_or_else(|| (self.parts.clock)(), |(at, _)| *at);
         self.enqueue(self.failover_message(namespace, from, version, at, entry), at).await;
     }

@@ -22,7 +22,7 @@ use proto::{
 };
 use quorum_driver::Author;
 use replicator::{
-    namespace::{Namespace, moves},
+    namespace::{Force, Namespace, moves},
     version::ClusterName,
 };
 use tonic::{Request, Response, Status};
@@ -95,8 +95,10 @@ impl ShareService for Shares {
     fn force_move(&self, request: Request<ForceMoveRequest>) -> Reply<'_, Placement> {
         Box::pin(async move {
             let (author, purpose) = (Author::of(&request), request.get_ref().purpose());
+            let force = frontend::requested_force(request.metadata())?.unwrap_or(Force::IfTargetIsHeard);
             let ForceMoveRequest { namespace, to_cluster, ids, .. } = request.into_inner();
-            let moved = self.failovers.force_move(&namespace, &parse_ids(&ids)?, &to_cluster, (&author, purpose)).await;
+            let moved =
+                self.failovers.force_move(&namespace, &parse_ids(&ids)?, &to_cluster, (&author, purpose), force).await;
             moved.map(|it| self.describe(&it))
         })
     }

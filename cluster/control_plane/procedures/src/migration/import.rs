@@ -76,6 +76,8 @@ pub struct Loaded {
     run_id: Text,
     events: i64,
     is_open: bool,
+    /// Whether the run is paused until the file is imported with `--activate`.
+    awaits_activation: bool,
     /// The fields of the file that this release of the API does not have.
     omitted_fields: Vec<Text>,
     confined_namespaces: Vec<Text>,
@@ -123,6 +125,7 @@ impl Import {
             execution: workflow_id.map(|workflow_id| WorkflowExecution { workflow_id, run_id: String::new() }),
             default_workflow_id: file.file_stem().unwrap_or_default().to_string_lossy().into(),
             events: Some(Events::Json(json.into())),
+            activate: self.activate,
             ..Default::default()
         };
         let stored = with_retries_for(size, || async { meridian.migrations().import_run(request.clone()).await }).await;
@@ -133,6 +136,7 @@ impl Import {
             run_id: run.run_id.into(),
             events: stored.new_events,
             is_open: stored.is_open,
+            awaits_activation: stored.awaits_activation,
             omitted_fields: stored.omitted_fields.into_iter().map(Into::into).collect(),
             confined_namespaces: stored.confined_namespaces.into_iter().map(Into::into).collect(),
             dropped_callbacks: stored.dropped_callbacks,
@@ -303,8 +307,16 @@ impl fmt::Display for Imported {
 
 impl fmt::Display for Loaded {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { workflow_id, run_id, events, is_open, omitted_fields, confined_namespaces, dropped_callbacks } =
-            self;
+        let Self {
+            workflow_id,
+            run_id,
+            events,
+            is_open,
+            awaits_activation,
+            omitted_fields,
+            confined_namespaces,
+            dropped_callbacks,
+        } = self;
         if !omitted_fields.is_empty() {
             writeln!(
                 f,
@@ -318,7 +330,12 @@ impl fmt::Display for Loaded {
         if 0 < *dropped_callbacks {
             writeln!(f, "Callbacks that would complete Nexus operations were left out: {dropped_callbacks}.")?;
         }
-        let state = if *is_open { "It is open, and goes on here" } else { "It is closed" };
+        let state = match (is_open, awaits_activation) {
+            (true, true) => "It is open, and paused until you run this again with --activate",
+            (true, false) if *events == 0 => return write!(f, "Workflow {workflow_id}, run {run_id}, goes on here."),
+            (true, false) => "It is open, and goes on here",
+            (false, _) => "It is closed",
+        };
         write!(f, "Imported workflow {workflow_id}, run {run_id}, with {}. {state}.", plural(*events, "event"))
     }
 }

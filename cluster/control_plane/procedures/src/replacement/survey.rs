@@ -18,7 +18,8 @@ use proto::{
         },
     },
     temporal::api::{
-        namespace::v1::NamespaceInfo,
+        enums::v1::NamespaceState,
+        namespace::v1::{NamespaceFilter, NamespaceInfo},
         operatorservice::v1::{ListClustersRequest, operator_service_client::OperatorServiceClient},
         replication::v1::{ClusterReplicationConfig, NamespaceReplicationConfig},
         workflowservice::v1::{
@@ -27,7 +28,7 @@ use proto::{
         },
     },
 };
-use replicator_types::namespace::Namespace;
+use replicator_types::namespace::{Namespace, Restorable};
 use tonic::Code;
 
 use crate::replacement::operator::Address;
@@ -125,11 +126,17 @@ impl Survey {
             is_temporal,
             quorum: quorum.unwrap_or_default(),
         };
-        let mut request = ListNamespacesRequest { page_size: PAGE_SIZE, ..Default::default() };
+        // A deleted namespace that can be restored needs its clusters like any other.
+        let namespace_filter = Some(NamespaceFilter { include_deleted: true });
+        let mut request = ListNamespacesRequest { page_size: PAGE_SIZE, namespace_filter, ..Default::default() };
         loop {
             let page = workflows.list_namespaces(request.clone()).await.map_err(failed)?.into_inner();
             for namespace in page.namespaces {
-                let NamespaceInfo { name, data, .. } = namespace.namespace_info.unwrap_or_default();
+                let info = namespace.namespace_info.unwrap_or_default();
+                if info.state() == NamespaceState::Deleted && !info.data.contains_key(Restorable::KEY) {
+                    continue;
+                }
+                let NamespaceInfo { name, data, .. } = info;
                 let config = namespace.replication_config.unwrap_or_default();
                 let clusters = config.clusters.into_iter().map(|cluster| cluster.cluster_name).collect();
                 match namespace.is_global_namespace {

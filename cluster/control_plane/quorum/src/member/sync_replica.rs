@@ -110,8 +110,11 @@ impl Member {
     fn next_replica_step(&self, id: NamespaceId, governed: &Governed) -> Option<Step> {
         let (decisions, status) = (self.decisions(), self.checked_status(id)?);
         let enforce = |enforced: Enforced| (enforced != status.enforced).then_some(Step::Enforce(enforced));
-        if !decisions.is_leased(governed) || self.forced.contains_key(&id) {
+        if self.forced.contains_key(&id) {
             return enforce(Enforced::default());
+        }
+        if !decisions.is_leased(governed) {
+            return enforce(Enforced::only(self.replica_during_pause(governed, status)));
         }
         let Some(share) = governed.shares.get(&self.me.name) else {
             // A standby prepares for a handover, after which the old side is its replica.
@@ -145,6 +148,21 @@ impl Member {
             is_fenced: self.sync_replica_states.get(&id).is_some_and(|state| state.is_fenced),
         };
         replicas.next_step()
+    }
+
+    /// The cluster for which writes wait while automatic failover is paused. The log names no replica then, so nothing rests on
+    /// this choice, and it needs no majority. The present replica stays for as long as it answers.
+    fn replica_during_pause<'a>(&self, governed: &'a Governed, status: &'a NamespaceStatus) -> Option<&'a ClusterName> {
+        let policy = &governed.policy;
+        if !policy.is_synchronous() || status.is_replica_late {
+            return None;
+        }
+        let answers = |name: &&ClusterName| {
+            let is_listed = **name != self.me.name && policy.order.contains(name) && governed.lists(name);
+            is_listed && self.evaluator().report_of(name).is_some_and(|report| report.fault.is_none())
+        };
+        let caught_up = policy.order.iter().filter(|name| status.nearly_caught_up.contains(name));
+        status.enforced.clusters().chain(caught_up).find(answers)
     }
 
     pub(super) fn enforce(&mut self, namespace: NamespaceId, enforced: Enforced) {

@@ -1,6 +1,6 @@
 //! Stores a run from a history that the public API has returned, or from a backup.
 
-use multi_host::operator_calls::named_namespace;
+use multi_host::operator_calls::{failure_status, named_namespace};
 use proto::{
     meridian::migration::v1::{
         ImportRunRequest, ImportRunResponse, RemoveImportedRunRequest, RemoveImportedRunResponse,
@@ -9,14 +9,18 @@ use proto::{
     temporal::api::{
         common::v1::WorkflowExecution,
         history::v1::{History, HistoryEvent},
+        workflowservice::v1::UnpauseWorkflowExecutionRequest,
     },
 };
 use replicator::{
     history::{HistoryBatch, event::Attributes},
     ids::EventId,
-    io::{Load, Loaded},
+    io::{Call, Load, Loaded, Request},
     namespace::Namespace,
-    stream::{import::ImportedRun, temporal::removal_task},
+    stream::{
+        import::{IMPORTER, ImportedRun, pause_until_activation},
+        temporal::removal_task,
+    },
     workflow::MutableState,
 };
 use tonic::Status;
@@ -32,7 +36,8 @@ pub(super) async fn import(
     let namespace = named_namespace(&here.metadata, &request.namespace)?;
     if namespace.is_replicated() {
         let text = format!(
-            "namespace {} has other clusters, which would not get the run: add them after the import",
+            "namespace {} has other clusters, which would not get the run: create a namespace that names one cluster, and add \
+             the others after the import",
             namespace.name
         );
         return Err(Status::failed_precondition(text));
@@ -43,7 +48,10 @@ pub(super) async fn import(
     let (mut events, omitted_fields) = match request.events.take() {
         Some(Events::History(history)) => (history.events, Vec::new()),
         Some(Events::Json(json)) => {
-            let file = http_api::read_history_file(&json).map_err(Status::invalid_argument)?;
+            let mut file = http_api::read_history_file(&json).map_err(Status::invalid_argument)?;
+            if !request.activate {
+                pause_until_activation(&mut file.events);
+            }
             (file.events, file.omitted_fields)
         }
         None => return Err(Status::invalid_argument("history is missing")),
@@ -104,6 +112,15 @@ async fn store(
 ) -> Result<ImportRunResponse, Status> {
     let (key, own) = (&run.run, here.metadata.clusters().view().federation.topology.current_id());
     let before = here.stored_state(key).await?;
+    let execution =
+        Some(WorkflowExecution { workflow_id: key.workflow.workflow.to_string(), run_id: key.run.to_string() });
+    if request.activate && before.as_ref().is_some_and(MutableState::awaits_activation) {
+        let unpause = UnpauseWorkflowExecutionRequest { identity: IMPORTER.into(), ..Default::default() };
+        let call =
+            Request { workflow: key.workflow.clone(), run: Some(key.run), call: Call::Unpause(Box::new(unpause)) };
+        here.history.call(call).await.map_err(failure_status)?;
+        return Ok(ImportRunResponse { execution, is_open: true, ..ImportRunResponse::default() });
+    }
     if !namespace.is_importing() {
         check_is_unused(here, run).await?;
     }
@@ -129,10 +146,8 @@ async fn store(
         return Err(Status::not_found(format!("run {} was deleted here, or its retention has ended", key.run)));
     };
     Ok(ImportRunResponse {
-        execution: Some(WorkflowExecution {
-            workflow_id: key.workflow.workflow.to_string(),
-            run_id: key.run.to_string(),
-        }),
+        execution,
+        awaits_activation: stored.awaits_activation(),
         new_events: (run.next_event_id().0 - first.0).max(0),
         is_open: stored.is_open(),
         has_stored_state: request.stored_state.is_some(),

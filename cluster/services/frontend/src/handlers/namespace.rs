@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use metadata::service::Requester;
 use proto::temporal::api::{
     namespace::v1::{NamespaceInfo, namespace_info},
     workflowservice::v1 as api,
@@ -46,8 +47,12 @@ pub(crate) async fn update(
     if let Some(info) = &request.update_info {
         authorize_group(frontend, caller, &request.namespace, &info.data).await?;
     }
-    let by = frontend.subject(&caller.headers, &caller.origin).map(|subject| subject.0);
-    let mut response = frontend.namespaces.update(request, by).await?;
+    let requester = Requester {
+        name: frontend.subject(&caller.headers, &caller.origin).map(|subject| subject.0),
+        force: caller.force()?,
+        timeout: caller.deadline.map(|deadline| deadline.since(frontend.now())),
+    };
+    let mut response = frontend.namespaces.update(request, requester).await?;
     add_limits(frontend, response.namespace_info.as_mut());
     Ok(response)
 }

@@ -246,7 +246,7 @@ async fn until_split_is(frontend: &Frontend, call: Call<'_>, is_split: bool) {
 /// Waits until the namespace is deleted. The worker's next poll may find a new namespace of the same name.
 async fn until_deleted(frontend: &Frontend, call: Call<'_>) {
     let mut namespace = Some(call.namespace.clone());
-    while let Some(known) = namespace.filter(|it| !it.is_removed()) {
+    while let Some(known) = namespace.filter(|it| !it.is_removed() && !it.is_restorable()) {
         namespace = frontend.namespaces.changed(&known).await;
     }
 }

@@ -2,6 +2,7 @@
 
 mod admin;
 mod attributes;
+mod deletion;
 mod endpoints;
 mod namespaces;
 mod operator;
@@ -10,6 +11,9 @@ mod soft_deletion;
 pub use crate::service::{
     admin::{Admin, ServerInfo},
     attributes::all_search_attributes,
-    namespaces::{ClustersHandler, ConfirmSettings, FailoverHandler, NamespaceCalls, NamespaceFeatures},
-    operator::{IsGoverned, IsProtected, Operator, listed_cluster},
+    namespaces::{
+        ApplyDefaults, ClustersHandler, ConfirmSettings, Delegated, FailoverHandler, NamespaceCalls, NamespaceFeatures,
+        Requester,
+    },
+    operator::{IsProtected, Operator, listed_cluster},
 };

@@ -1,6 +1,6 @@
 //! The five calls of WorkflowService about namespaces.
 
-use std::{cmp::Ordering, pin::Pin, sync::Arc};
+use std::{cmp::Ordering, pin::Pin, sync::Arc, time::Duration};
 
 use proto::temporal::api::{
     enums::v1 as enums,
@@ -14,14 +14,15 @@ use proto::temporal::api::{
 use replicator_types::{
     ids::NamespaceId,
     namespace::{
-        Namespace, NamespaceState, Refusal, register,
+        Force, Namespace, Refusal, Restorable, register,
         replication::{config, failover_history, info, replication_config},
         update,
     },
-    placement::IdSet,
+    placement::{IdSet, Placement},
     version::{ClusterName, FailoverVersion},
 };
-use tonic::Status;
+use tokio::time::timeout;
+use tonic::{Code, Status};
 
 use crate::{namespaces::Namespaces, status::namespace_not_found};
 
@@ -33,18 +34,47 @@ pub struct NamespaceCalls {
     failover_handler: Option<FailoverHandler>,
     clusters_handler: Option<ClustersHandler>,
     confirm: Option<ConfirmSettings>,
+    defaults: Option<ApplyDefaults>,
 }
 
 /// Waits until a namespace's synchronous replica, if it has one, has its settings.
 pub type ConfirmSettings = Arc<dyn Fn(NamespaceId) -> BoxFuture<Result<(), Status>> + Send + Sync>;
 
-/// Fails a namespace over to a cluster, if the quorum governs it. Returns the new failover version, or `None` if the
-/// namespace is not governed. Also gets the name of the caller, if known.
-pub type FailoverHandler = Arc<
-    dyn Fn(Arc<Namespace>, ClusterName, Option<String>) -> BoxFuture<Result<Option<FailoverVersion>, Status>>
-        + Send
-        + Sync,
->;
+/// Fails a namespace over to a cluster, unless that is to be done by changing this cluster's record.
+pub type FailoverHandler =
+    Arc<dyn Fn(Arc<Namespace>, ClusterName, Requester) -> BoxFuture<Result<Delegated, Status>> + Send + Sync>;
+
+/// Who asks for a change of a namespace, and on which terms.
+#[derive(Clone, Debug)]
+pub struct Requester {
+    /// The caller's name, if it is known.
+    pub name: Option<String>,
+    /// When a change of the active cluster is forced.
+    pub force: Force,
+    /// For how long the caller waits, if it has said so.
+    pub timeout: Option<Duration>,
+}
+
+impl Default for Requester {
+    fn default() -> Self {
+        Self { name: None, force: Force::IfActiveIsDown, timeout: None }
+    }
+}
+
+/// What a [`FailoverHandler`] has done.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Delegated {
+    /// Nothing. The failover is forced by changing this cluster's record.
+    No,
+    /// The namespace has moved under this version, and this cluster's record follows.
+    Moved(FailoverVersion),
+    /// The namespace has moved under this version, which this cluster cannot record, because it cannot write.
+    MovedUnrecorded(FailoverVersion),
+}
+
+/// Fills in what a caller's registration leaves to the deployment.
+pub type ApplyDefaults =
+    Arc<dyn Fn(RegisterNamespaceRequest) -> BoxFuture<Result<RegisterNamespaceRequest, Status>> + Send + Sync>;
 
 /// Agrees to a namespace's new list of clusters before its record changes. Also gets the name of the caller, if known.
 pub type ClustersHandler =
@@ -66,7 +96,7 @@ impl NamespaceCalls {
     /// A service for `namespaces` that announces `features`.
     #[must_use]
     pub fn new(namespaces: Namespaces, features: NamespaceFeatures) -> Self {
-        Self { namespaces, features, failover_handler: None, clusters_handler: None, confirm: None }
+        Self { namespaces, features, failover_handler: None, clusters_handler: None, confirm: None, defaults: None }
     }
 
     /// Sets the handler that is tried first for a failover.
@@ -79,6 +109,12 @@ impl NamespaceCalls {
     #[must_use]
     pub fn with_clusters_handler(self, clusters_handler: ClustersHandler) -> Self {
         Self { clusters_handler: Some(clusters_handler), ..self }
+    }
+
+    /// Sets the defaults of the namespaces that callers register.
+    #[must_use]
+    pub fn with_defaults(self, defaults: Option<ApplyDefaults>) -> Self {
+        Self { defaults, ..self }
     }
 
     /// Makes changes of settings wait for the synchronous replica.
@@ -115,6 +151,43 @@ impl NamespaceCalls {
         tracing::info!(namespace = added.name, id = %added.id, version = %added.home().version, "namespace registered");
         self.namespaces.await_peers(&added).await;
         Ok(RegisterNamespaceResponse::default())
+    }
+
+    /// Like [`Self::register`], with the deployment's defaults. Waits briefly for the default policy, so that the first workflows
+    /// have its protection.
+    ///
+    /// # Errors
+    ///
+    /// As [`Self::register`], or that the deployment is not connected yet.
+    pub async fn register_with_defaults(
+        &self,
+        request: RegisterNamespaceRequest,
+    ) -> Result<RegisterNamespaceResponse, Status> {
+        let (name, names_clusters) = (request.namespace.clone(), !request.clusters.is_empty());
+        let Some(defaults) = self.defaults.as_ref().filter(|_| self.namespaces.get(&name).is_none()) else {
+            return self.register(request).await;
+        };
+        let local = RegisterNamespaceRequest { is_global_namespace: false, ..request.clone() };
+        let is_valid_as_local = self
+            .namespaces
+            .preview(|_, all| register::register(&local, false, NamespaceId::from_bytes([0; 16]), all))
+            .is_ok();
+        let response = self.register(defaults(request).await?).await.map_err(|status| {
+            let is_due_to_defaults = status.code() == Code::InvalidArgument && is_valid_as_local && !names_clusters;
+            if is_due_to_defaults {
+                Status::invalid_argument(format!("{} {REPLICATED}", status.message()))
+            } else {
+                status
+            }
+        })?;
+        let until_governed = async {
+            let mut namespace = self.namespaces.get(&name);
+            while let Some(waiting) = namespace.filter(|it| it.data.contains_key(Namespace::DEFAULT_POLICY_KEY)) {
+                namespace = self.namespaces.changed(&waiting).await;
+            }
+        };
+        _ = timeout(DEFAULT_POLICY_TIMEOUT, until_governed).await;
+        Ok(response)
     }
 
     /// DescribeNamespace, by name or by id.
@@ -162,7 +235,7 @@ impl NamespaceCalls {
             found.truncate(fitting);
             after = found.last().map(|namespace| namespace.name.clone());
             let is_end = count < remaining && fitting == count;
-            let shown = found.iter().filter(|n| include_deleted || n.state != NamespaceState::Deleted);
+            let shown = found.iter().filter(|n| include_deleted || !n.is_deleted());
             response.namespaces.extend(shown.map(|namespace| self.description(namespace)));
             if is_end {
                 return Ok(response);
@@ -181,10 +254,10 @@ impl NamespaceCalls {
     ///
     /// When there is no such namespace, or it cannot be changed as the request says.
     pub async fn update(&self, request: UpdateNamespaceRequest) -> Result<UpdateNamespaceResponse, Status> {
-        self.update_by(request, None).await
+        self.update_by(request, Requester::default()).await
     }
 
-    /// Like [`Self::update`], with the caller's name if it is known.
+    /// Like [`Self::update`], for a caller.
     ///
     /// # Errors
     ///
@@ -192,10 +265,10 @@ impl NamespaceCalls {
     pub async fn update_by(
         &self,
         request: UpdateNamespaceRequest,
-        by: Option<String>,
+        requester: Requester,
     ) -> Result<UpdateNamespaceResponse, Status> {
         check_name(&request.namespace)?;
-        let name = request.namespace.clone();
+        let (name, by) = (request.namespace.clone(), requester.name.clone());
         let decide = |old: Option<&Namespace>, now, federation: &_| match old {
             Some(old) => update::update(old, &request, now, federation),
             None => Err(Refusal::NotFound(request.namespace.clone())),
@@ -203,7 +276,7 @@ impl NamespaceCalls {
         self.namespaces.check_names(&name, decide).await?;
         let old = self.namespaces.get(&name).filter(|_| request.config.is_some() || request.update_info.is_some());
         self.delegate_clusters(&request, by.clone()).await?;
-        let new = match self.delegate_failover(&request, by.clone()).await? {
+        let new = match self.delegate_failover(&request, requester).await? {
             Some(failed_over) => failed_over,
             None => {
                 let to = request.replication_config.as_ref().map_or("", |config| &config.active_cluster_name);
@@ -252,16 +325,24 @@ impl NamespaceCalls {
         if new.clusters == old.clusters { Ok(()) } else { handler(old, new.clusters, by).await }
     }
 
-    /// Delegates the request to the quorum, if it is a failover of a namespace that the quorum governs.
+    /// Offers the request to the failover handler, if it is a valid failover. Returns the record if the handler has moved the namespace.
     async fn delegate_failover(
         &self,
         request: &UpdateNamespaceRequest,
-        by: Option<String>,
+        requester: Requester,
     ) -> Result<Option<Arc<Namespace>>, Status> {
         let to = request.replication_config.as_ref().map_or("", |config| &config.active_cluster_name);
         let Some(failover_handler) = self.failover_handler.as_ref().filter(|_| !to.is_empty()) else { return Ok(None) };
         let mut namespace = self.namespaces.resolve(&request.namespace)?;
-        let Some(version) = failover_handler(namespace.clone(), to.into(), by).await? else { return Ok(None) };
+        self.namespaces.preview(|now, federation| update::update(&namespace, request, now, federation))?;
+        let version = match failover_handler(namespace.clone(), to.into(), requester).await? {
+            Delegated::No => return Ok(None),
+            Delegated::Moved(version) => version,
+            Delegated::MovedUnrecorded(version) => {
+                Arc::make_mut(&mut namespace).placement = Placement::whole(to.into(), version);
+                version
+            }
+        };
         // The shares of a split namespace may all get the same version, one after the other.
         let has_moved = |it: &Namespace| match it.placement.highest().version.cmp(&version) {
             Ordering::Equal => !it.placement.is_split(),
@@ -302,7 +383,10 @@ impl NamespaceCalls {
 
     fn info(&self, namespace: &Namespace) -> NamespaceInfo {
         let mut info = info(namespace);
-        if namespace.is_soft_deleted() {
+        if let Some(restorable) = namespace.restorable() {
+            info.set_state(enums::NamespaceState::Deleted);
+            info.data.insert(Restorable::KEY.into(), restorable.to_value());
+        } else if namespace.is_soft_deleted() {
             info.set_state(enums::NamespaceState::SoftDeleted);
         }
         if namespace.placement.is_split() {
@@ -334,6 +418,12 @@ fn check_new_members(old: &Namespace, new: &Namespace) -> Result<(), Refusal> {
 fn check_name(name: &str) -> Result<(), Status> {
     if name.is_empty() { Err(Status::invalid_argument("Namespace is not set on request.")) } else { Ok(()) }
 }
+
+const REPLICATED: &str = "A namespace that names no cluster is replicated to the clusters of the deployment. That needs the \
+    master cluster, and a retention of at least a day. Name one cluster to keep the namespace there.";
+
+/// Less than the ten seconds for which SDKs wait.
+const DEFAULT_POLICY_TIMEOUT: Duration = Duration::from_secs(7);
 
 /// Default size of a page of namespaces.
 const DEFAULT_PAGE_SIZE: usize = 100;

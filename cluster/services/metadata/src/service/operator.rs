@@ -15,7 +15,7 @@ use proto::{
 use replicator_types::{
     ids::NamespaceId,
     namespace::{
-        Change, Federation, Namespace, Refusal, removal, search_attributes,
+        Change, Fate, Federation, Namespace, Refusal, Restorable, SoftDeletion, removal, search_attributes,
         soft_deletion::{self, Action},
     },
     time::{Timestamp, duration},
@@ -29,7 +29,7 @@ use crate::{
     service::{
         admin::cluster_page,
         attributes::{registered, system_search_attributes},
-        endpoints,
+        deletion, endpoints,
         soft_deletion::describe_restore,
     },
     status::{namespace_not_found, refused},
@@ -39,13 +39,9 @@ use crate::{
 #[derive(Clone)]
 pub struct Operator {
     metadata: Metadata,
-    is_governed: IsGoverned,
     is_protected: IsProtected,
     confirm: Option<super::ConfirmSettings>,
 }
-
-/// Returns whether the quorum governs a namespace.
-pub type IsGoverned = Arc<dyn Fn(NamespaceId) -> bool + Send + Sync>;
 
 /// Returns whether the configuration protects the namespace of this name from deletion.
 pub type IsProtected = Arc<dyn Fn(&str) -> bool + Send + Sync>;
@@ -54,13 +50,7 @@ impl Operator {
     /// A service for `metadata`.
     #[must_use]
     pub fn new(metadata: Metadata) -> Self {
-        Self { metadata, confirm: None, is_governed: Arc::new(|_| false), is_protected: Arc::new(|_| false) }
-    }
-
-    /// Refuses to delete the namespaces for which `is_governed` holds.
-    #[must_use]
-    pub fn with_governed(self, is_governed: IsGoverned) -> Self {
-        Self { is_governed, ..self }
+        Self { metadata, confirm: None, is_protected: Arc::new(|_| false) }
     }
 
     /// Refuses to delete the namespaces for which `is_protected` holds.
@@ -126,11 +116,37 @@ impl Operator {
             Action::Delete => tracing::info!(namespace = new.name, "namespace soft-deleted"),
             Action::Restore => tracing::info!(namespace = new.name, "namespace restored"),
         }
-        if let Some(confirm) = &self.confirm {
-            confirm(new.id).await?;
+        self.confirm(&new).await
+    }
+
+    /// Waits for the synchronous replica, and briefly for the other peers.
+    async fn confirm(&self, changed: &Namespace) -> Result<(), Status> {
+        if let Some(confirm) = self.confirm.as_ref().filter(|_| !changed.is_removed()) {
+            confirm(changed.id).await?;
         }
-        namespaces.await_peers(&new).await;
+        self.metadata.namespaces().await_peers(changed).await;
         Ok(())
+    }
+
+    /// Takes a soft deletion or a deletion back. A name means the deleted namespace that last had it, unless its present owner is
+    /// soft-deleted and is to keep the name.
+    async fn restore(&self, name: &str, id: &str, new_name: Option<String>) -> Result<(), Status> {
+        let predecessor = deletion::last_deleted(self.metadata.namespaces(), name).filter(|_| id.is_empty());
+        let found = match (self.find(name, id), predecessor) {
+            (Ok(owner), _) if owner.is_deleted() || owner.is_soft_deleted() && new_name.is_none() => owner,
+            (_, Some(predecessor)) => predecessor,
+            (owner, None) => owner?,
+        };
+        if found.is_restorable() || found.is_removed() || new_name.is_some() {
+            let restored = deletion::restore(&self.metadata, &found, new_name).await?;
+            tracing::info!(namespace = restored.name, id = %restored.id, "deleted namespace restored");
+            return self.confirm(&restored).await;
+        }
+        let was_restored = found.deletion.as_ref().is_some_and(|it| it.fate == Fate::Restored);
+        if was_restored && SoftDeletion::from_data(&found.data).is_none() {
+            return self.confirm(&found).await;
+        }
+        self.change_soft_deletion(&found, Action::Restore).await
     }
 }
 
@@ -198,21 +214,18 @@ impl OperatorService for Operator {
     fn delete_namespace(&self, request: Request<DeleteNamespaceRequest>) -> Reply<'_, DeleteNamespaceResponse> {
         Box::pin(async move {
             let DeleteNamespaceRequest { namespace, namespace_id, namespace_delete_delay } = request.into_inner();
-            let namespaces = self.metadata.namespaces();
             let found = self.find_deletable(&namespace, &namespace_id)?;
-            // Before the next refusal, whose advice would take the automatic failover away for nothing.
             removal::require_unprotected(&found).map_err(|refusal| refused(&refusal))?;
-            if (self.is_governed)(found.id) {
-                let text =
-                    format!("the quorum decides where namespace {} is: set its policy to manual first", found.name);
-                return Err(Status::failed_precondition(text));
-            }
             endpoints::check_unused(&self.metadata.nexus_endpoints().table(), &found.name)?;
-            let keep = duration(namespace_delete_delay.as_ref());
-            let removed = namespaces.remove(found.name.clone(), keep).await?;
-            tracing::info!(namespace = found.name, id = %found.id, now_called = removed.name, "namespace removed");
-            namespaces.await_peers(&found).await;
-            Ok(Response::new(DeleteNamespaceResponse { deleted_namespace: removed.name.clone() }))
+            if namespace_delete_delay.is_some_and(|delay| delay.seconds < 0 || delay.nanos < 0) {
+                return Err(Status::invalid_argument("namespace_delete_delay must not be negative"));
+            }
+            let delay = namespace_delete_delay.map(|delay| duration(Some(&delay)));
+            let deleted = deletion::delete(&self.metadata, &found, delay).await?;
+            let restorable_until = deleted.restorable().map(|it| it.until.to_rfc3339());
+            tracing::info!(namespace = found.name, id = %found.id, now_called = deleted.name, restorable_until, "namespace deleted");
+            self.confirm(&deleted).await?;
+            Ok(Response::new(DeleteNamespaceResponse { deleted_namespace: deleted.name.clone() }))
         })
     }
 
@@ -232,8 +245,11 @@ impl OperatorService for Operator {
         request: Request<api::RestoreNamespaceRequest>,
     ) -> Reply<'_, api::RestoreNamespaceResponse> {
         Box::pin(async move {
-            let found = self.find(&request.get_ref().namespace, &request.get_ref().namespace_id)?;
-            self.change_soft_deletion(&found, Action::Restore).await?;
+            let new_name = request.metadata().get_bin(Restorable::NEW_NAME_HEADER).map(|value| {
+                let name = value.to_bytes().ok().and_then(|bytes| String::from_utf8(bytes.into()).ok());
+                name.ok_or_else(|| Status::invalid_argument(format!("{} is no text", Restorable::NEW_NAME_HEADER)))
+            });
+            self.restore(&request.get_ref().namespace, &request.get_ref().namespace_id, new_name.transpose()?).await?;
             Ok(Response::new(Default::default()))
         })
     }

@@ -8,6 +8,7 @@ mod options;
 mod session;
 mod tables;
 
+mod commit_log;
 mod keys;
 mod nodes;
 mod records;
@@ -65,10 +66,11 @@ use crate::{
 /// # Errors
 ///
 /// The keyspace is unreachable, or its schema is missing, belongs to another application, or has a version that this
-/// release does not support.
+/// release does not support. Or a power cut would lose acknowledged writes, and the options do not allow that.
 pub fn open<'a>(options: &'a Options, spawner: &'a Spawner) -> StoreFuture<'a, Result<CassandraStore, Failed>> {
     Box::pin(async move {
         let tables = Arc::new(Tables::open(options).await?);
+        let durability_risk = commit_log::check(&tables.session, options).await?;
         let store_incarnation = tables
             .store_incarnation(false)
             .await
@@ -79,6 +81,7 @@ pub fn open<'a>(options: &'a Options, spawner: &'a Spawner) -> StoreFuture<'a, R
             store_incarnation: StoreIncarnation::from_number(store_incarnation),
             spawner: spawner.clone(),
             writers: Mutex::new(Some(BTreeMap::new())),
+            durability_risk,
         })
     })
 }
@@ -97,7 +100,13 @@ pub fn open_read_only<'a>(
         let tables = Arc::new(Tables::open_for_reading(options).await?);
         let number = shared::value(&tables.counters().await?, Counter::StoreIncarnation);
         let store_incarnation = StoreIncarnation::from_number(number);
-        Ok(CassandraStore { tables, store_incarnation, spawner: spawner.clone(), writers: Mutex::new(None) })
+        Ok(CassandraStore {
+            tables,
+            store_incarnation,
+            spawner: spawner.clone(),
+            writers: Mutex::new(None),
+            durability_risk: None,
+        })
     })
 }
 
@@ -110,6 +119,7 @@ pub struct CassandraStore {
     spawner: Spawner,
     /// `None`: the store is closed.
     writers: Mutex<Option<BTreeMap<ShardId, Jobs>>>,
+    durability_risk: Option<String>,
 }
 
 impl CassandraStore {
@@ -143,6 +153,10 @@ impl CassandraStore {
 }
 
 impl Store for CassandraStore {
+    fn durability_risk(&self) -> Option<String> {
+        self.durability_risk.clone()
+    }
+
     fn commit(&self, transaction: Transaction) -> StoreFuture<'_, Result<CommitOutcome, Unavailable>> {
         Box::pin(async move { reads::commit(&self.writer(transaction.shard)?, transaction).await })
     }

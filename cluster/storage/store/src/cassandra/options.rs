@@ -27,6 +27,8 @@ pub struct Options {
     pub connect_timeout: Duration,
     /// Timeout of a request.
     pub timeout: Duration,
+    /// Whether a periodic commit log is accepted with fewer than three replicas.
+    pub allows_periodic_commit_log: bool,
 }
 
 impl Options {
@@ -44,6 +46,7 @@ impl Options {
             connections: 2,
             connect_timeout: crate::server::CONNECT_TIMEOUT,
             timeout: Duration::from_secs(10),
+            allows_periodic_commit_log: false,
         }
     }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use scylla::client::session::Session;
 use uuid::Uuid;
 
-use super::{Options, session};
+use super::{Options, commit_log, session};
 pub use crate::server::schema::SchemaState;
 use crate::{Failed, StoreFuture, Unavailable, cassandra::tables::Tables, release::Release, server};
 
@@ -89,7 +89,12 @@ pub fn setup(options: &Options, replicas: Option<u32>) -> StoreFuture<'_, Result
 pub fn update(options: &Options) -> StoreFuture<'_, Result<i64, Failed>> {
     Box::pin(async move {
         let session = session::connect(options).await?;
-        match read_state(&session, options).await?.0 {
+        let state = read_state(&session, options).await?.0;
+        // An upgrade begins with this step, so the operator learns of the refusal while the old servers still run.
+        if matches!(state, SchemaState::Ours(_)) {
+            commit_log::check(&session, options).await?;
+        }
+        match state {
             SchemaState::Ours(version) if (1..latest()).contains(&version) => migrate(&session, options, version).await,
             found => server::schema::check_version(options, found, latest()),
         }

@@ -14,6 +14,7 @@ use crate::{
 
 /// The tables of a keyspace.
 pub(crate) struct Tables {
+    pub(super) session: Arc<scylla::client::session::Session>,
     pub(crate) records: Records,
     pub(crate) nodes: Nodes,
     /// A fingerprint that differs in a copy of the keyspace.
@@ -54,7 +55,8 @@ impl Tables {
         let records = Records::prepare(session.clone(), options.serial_consistency).await.map_err(failed)?;
         Ok(Self {
             records,
-            nodes: Nodes::prepare(session).await.map_err(failed)?,
+            nodes: Nodes::prepare(session.clone()).await.map_err(failed)?,
+            session,
             fingerprint,
             partition_locks: Mutex::default(),
         })

@@ -7,7 +7,7 @@ mod shares;
 
 use std::{fmt, process::ExitCode, time::Duration};
 
-use failover_client::{Client, Group, Move};
+use failover_client::{Client, Group, Move, is_unheard_target};
 use os::Failed;
 use proto::{
     meridian::{
@@ -55,6 +55,10 @@ pub struct Failover {
     /// Skip the confirmation prompt.
     #[arg(long, requires = "force")]
     yes: bool,
+    /// Force the failover although no member hears the target. Sent to an active cluster that is cut off, this makes that
+    /// cluster step down. If the target is down, nobody serves the namespace afterwards.
+    #[arg(long, requires = "force", conflicts_with = "without_quorum")]
+    unreachable_target: bool,
     /// Fail over a quorum-managed namespace although a majority of the members is lost. Must be sent to the target
     /// cluster. Waits until all leases have expired.
     #[arg(long, requires = "force")]
@@ -191,7 +195,7 @@ impl Failover {
             let result = if from == to || self.plan {
                 member.unchanged(from.into(), version)
             } else if let Some((lost, missing)) = losses.next() {
-                let (new_version, to) = (member.force(channel.clone(), to).await?, to.into());
+                let (new_version, to) = (member.force(channel.clone(), to, output).await?, to.into());
                 FailoverResult {
                     to,
                     new_version,
@@ -230,12 +234,21 @@ impl Failover {
     }
 
     /// Returns the new failover version.
-    async fn force(&self, channel: Connection, to: &str) -> Result<i64, Failed> {
-        let client = Client::new(channel);
+    async fn force(&self, channel: Connection, to: &str, output: Output) -> Result<i64, Failed> {
+        let (client, forced) = (Client::new(channel), self.move_to(to));
+        let may_prompt = !self.yes && output != Output::Json;
+        let question = format!("No member hears {to}, so nobody may serve the namespace afterwards. Fail over anyway?");
         let new_version = if self.without_quorum {
             client.take_over_without_quorum(&self.namespace).await
+        } else if self.unreachable_target {
+            client.force_to_unheard_target(&forced).await
         } else {
-            client.force(&self.move_to(to)).await
+            match client.force(&forced).await {
+                Err(status) if is_unheard_target(&status) && may_prompt && confirm(&question) => {
+                    client.force_to_unheard_target(&forced).await
+                }
+                result => result,
+            }
         };
         new_version.map_err(|status| self.failed(to, &status))
     }
@@ -261,6 +274,7 @@ impl Failover {
             plan: false,
             force: false,
             yes: false,
+            unreachable_target: false,
             without_quorum: false,
             abort: false,
             alone: true,
@@ -409,6 +423,7 @@ mod tests {
             plan: false,
             force: true,
             yes: true,
+            unreachable_target: false,
             without_quorum: false,
             abort: false,
             alone: true,

@@ -19,17 +19,17 @@ pub struct Import {
     /// The namespace. For files it must exist; otherwise it is created.
     #[arg(short, long, default_value = "default")]
     namespace: String,
-    /// A history, as `temporal workflow show -o json` or the Web UI writes it. An open run goes on at once.
+    /// A history, as `temporal workflow show -o json` or the Web UI writes it. An open run is paused until --activate.
     #[arg(long, value_name = "FILE", required_unless_present = "from", conflicts_with = "from")]
     file: Option<PathBuf>,
     /// The workflow id for the file's run, instead of the one in its history.
     #[arg(long, value_name = "ID", conflicts_with = "from")]
     workflow_id: Option<String>,
-    /// Make this the last pass: start running the workflows, and create the schedules.
-    #[arg(long, conflicts_with = "file")]
+    /// Make this the last pass: start running the workflows, and create the schedules. With --file, let the run go on.
+    #[arg(long)]
     activate: bool,
     /// Activate the namespace although something is not carried.
-    #[arg(long, requires = "activate")]
+    #[arg(long, requires = "activate", conflicts_with = "file")]
     force: bool,
     /// Do without the settings that the caller may not read, such as those of Temporal Cloud's operator service.
     #[arg(long, conflicts_with = "file")]

@@ -101,14 +101,9 @@ impl Record {
         if let Some(problem) = problems.iter().flatten().next() {
             return Err(Failed(format!("the configuration of {name} would be invalid: {problem}")));
         }
-        if let Some(store) = store {
+        if store.is_some() {
             folders.add_secret(name, "cluster.yaml", &text);
             folders.add(name, "dynamic.yaml", DYNAMIC);
-            let escaped =
-                ['\\', '"', '$', '`'].iter().fold(store.to_owned(), |text, it| text.replace(*it, &format!("\\{it}")));
-            let variables =
-                format!("# The database that meridian-backup.service backs up.\nMERIDIAN_STORE=\"{escaped}\"\n");
-            folders.add_secret(name, "backup.env", &variables);
         } else {
             folders.add(name, "witness.yaml", &text);
         }

@@ -44,9 +44,12 @@ pub struct Init {
     /// How long the namespaces keep closed runs.
     #[arg(long, value_name = "TIME", default_value = "3d", value_parser = time::parse)]
     retention: Duration,
-    /// Protect the namespaces from deletion, as `meridian protect` does.
+    /// Protect the namespaces from deletion, as `meridian protect` does. This is the default.
     #[arg(long)]
     protect: bool,
+    /// Let one call delete the namespaces.
+    #[arg(long, conflicts_with = "protect")]
+    no_protect: bool,
     /// As for `meridian policy`. [default: remote]
     #[arg(long, value_enum)]
     durability: Option<Durability>,
@@ -162,7 +165,7 @@ impl Init {
             namespaces: self.namespaces.clone(),
             policy: self.policy(),
             retention_seconds: self.retention.as_secs(),
-            protect: self.protect,
+            protect: self.protect || !self.no_protect,
             authorization: self.authorization,
             shards: self.shards,
             config_dir: self.config_dir.clone().unwrap_or_default().into(),

@@ -196,7 +196,9 @@ impl ImportBackup {
 
     /// One update, so that no interruption leaves the copy running without its peers.
     async fn activate(&self, original: &Record, members: &Members, meridian: &Side) -> Result<(), Failed> {
-        let data = BTreeMap::from([(Record::IMPORT_KEY.into(), FINISHED.into())]);
+        let mut data = BTreeMap::from([(Record::IMPORT_KEY.into(), FINISHED.into())]);
+        // The copy is a new namespace of the deployment.
+        data.extend(members.is_global.then(|| (Record::DEFAULT_POLICY_KEY.into(), "pending".into())));
         let mut info = UpdateNamespaceInfo { data, ..Default::default() };
         if original.state == NamespaceState::Deprecated {
             info.set_state(enums::NamespaceState::Deprecated);
