@@ -167,10 +167,11 @@ fn check_target(
     if !is_applicable {
         return Err(InputOutcome::NotApplicable);
     }
-    // The caller went on to start another run. Stopping the winner as well would leave none.
+    // The caller went on to start another run. Stopping the winner as well would leave none. That holds for a closed winner
+    // too, because it may be reset for the other inputs.
     let written = (FailoverVersion(event.version), TaskId(event.task_id));
     let is_replaced = is_stop_request(event) && winner.local.newest_loser.is_some_and(|started| written < started);
-    if is_replaced && winner.is_open() { Err(InputOutcome::Replaced) } else { Ok(()) }
+    if is_replaced { Err(InputOutcome::Replaced) } else { Ok(()) }
 }
 
 /// Whether the run already has the input: as an event on its own branch, through an earlier reapplication, or because

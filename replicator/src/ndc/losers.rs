@@ -144,9 +144,9 @@ fn record(run: &mut Run, verdict: Verdict, suppression: Suppression) {
     }
 }
 
-/// Records in the winner that a run which was meant to replace it has lost.
+/// Records in the winner that a run which was meant to replace it has lost. A closed winner needs that too: it may be reset.
 fn note_losing_replacement(winner: &mut Run, started: StartClock) {
-    if winner.state.is_open() && winner.state.local.newest_loser < Some(started) {
+    if winner.state.local.newest_loser < Some(started) {
         winner.state.local.newest_loser = Some(started);
         winner.changes.note_bookkeeping(TransactionPolicy::Passive);
     }
