@@ -71,13 +71,14 @@ fn is_overdue(context: Context<'_>, task: &HistoryTask) -> bool {
                     && is_caught_up(context, if it.awaits.is_empty() { 1 } else { 601_000 })
                     && context.is_free_of(&[Disturbance::ChannelFault], 601_000)
             }
-            // Reapplications wait for quarantined tasks and for the resync from a restored peer, for a limited time.
+            // Reapplications wait for quarantined tasks and for a resync, for a limited time. A resync follows a restore, and a partition
+            // in which a third cluster relays the runs.
             TaskKind::Transfer(TransferTask::Reapply) => {
                 let is_resyncing = here.shard.pending_resyncs().any(|(pending, _)| pending == namespace);
                 let is_idle = |run: &MutableState| run.execution.is_zombie() && !run.has_inputs_to_reapply();
                 is_decided()
                     && !here.states().any(|run| run.run == task.run && is_idle(run))
-                    && (!is_resyncing || context.is_free_of(&[Disturbance::Restore], 6_000))
+                    && (!is_resyncing || context.is_free_of(&[Disturbance::Restore, Disturbance::Partition], 6_000))
                     && here.shard.quarantined().next().is_none()
                     && context.is_free_of(&[Disturbance::ChannelFault], 6_000)
                     && !may_wait_for_writer(context, task)

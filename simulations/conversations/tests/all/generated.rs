@@ -48,6 +48,11 @@ fn inputs_are_applied_as_soon_as_their_workflow_has_left_quarantine() {
 }
 
 #[test]
+fn a_reapplication_waits_for_the_resync_of_a_relay() {
+    assert_no_violation("clusters 3 & cut a b & start & move b & start & wait 4s");
+}
+
+#[test]
 fn omitted_events_fill_a_frame() {
     assert_no_violation(
         "set blob 20000000 & start & signal large input=x*16800000 & reset 3 & decide & update u wait_policy=ACCEPTED \
