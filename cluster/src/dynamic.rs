@@ -72,9 +72,9 @@ impl DynamicConfig {
     }
 
     /// Returns a function that checks whether the HTTP API currently accepts a `Host` header.
-    pub(crate) fn host_filter(&self) -> Box<dyn Fn(&str) -> bool + Send + Sync> {
-        let current = self.current.clone();
-        Box::new(move |host| lock(&current).allows_host(host))
+    pub(crate) fn host_filter(&self, config: &Config) -> Box<dyn Fn(&str) -> bool + Send + Sync> {
+        let (current, default) = (self.current.clone(), config.default_hosts());
+        Box::new(move |host| lock(&current).allows_host(host, &default))
     }
 
     /// Returns a function that gives the currently allowed destinations of callbacks and Nexus requests.

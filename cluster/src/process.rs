@@ -234,10 +234,11 @@ impl Member {
             let (metrics, marked) = (cluster.counters(), span.clone());
             let tls = security.frontend.clone().map(|server| (server, security::refusals("http", metrics, marked)));
             let (headers, origins) = (config.frontend.http_headers.clone(), config.frontend.http_origins.clone());
-            let policy = Policy { version: SERVER_VERSION, headers, origins, allows_host: dynamic.host_filter() };
+            let policy =
+                Policy { version: SERVER_VERSION, headers, origins, allows_host: dynamic.host_filter(&config) };
             let console = Console::new(
                 Transport::new(cluster.routes()),
-                Arc::from(dynamic.host_filter()),
+                Arc::from(dynamic.host_filter(&config)),
                 tls.is_some(),
                 ports.spawn.clone(),
                 ports.now.clone(),

@@ -385,11 +385,13 @@ impl Recovery {
 
 /// Recognises the other members of the quorum by their certificates.
 fn known_members(quorum: &quorum_driver::Service, config: &Config) -> frontend::IsMember {
-    let declared = config.deployment.iter().flat_map(|it| &it.witnesses).map(|witness| witness.name.clone());
+    // A cluster that has lost its database has no peers yet. The members must still reach it, to learn that its vote is gone.
+    let places = config.deployment.iter().flat_map(|it| it.clusters.iter().chain(&it.witnesses));
+    let declared = places.filter(|it| it.name != config.cluster.name).map(|it| (it.name.clone(), it.address.clone()));
     let members = KnownMembers::start(quorum.clone(), declared.collect());
     Arc::new(move |certificate| {
         let names = tls::Names::new(certificate.iter().cloned());
-        !certificate.is_empty() && members.includes(&|member| names.matches_cluster(member))
+        !certificate.is_empty() && members.includes(&|name, address| names.are_of_member(name, address))
     })
 }
 

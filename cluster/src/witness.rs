@@ -14,7 +14,7 @@ use proto::meridian::{
     doctor::v1::doctor_service_server::DoctorServiceServer, quorum::v1::member_service_server::MemberServiceServer,
 };
 use quorum::{MemberId, Peer};
-use quorum_driver::{Parts, Quorum, Service, Transport, recognition::WitnessCallers, rollback::RollbackDetector};
+use quorum_driver::{Parts, Quorum, Service, Transport, rollback::RollbackDetector};
 use replicator::entropy::Entropy;
 use store::{Store, Unavailable, sqlite};
 use tokio::net::TcpListener;
@@ -149,9 +149,14 @@ fn start_member<'a>(
         (ports.spawn)(Box::pin(service.clone().admit_members()));
         let (health, health_service) = tonic_health::server::health_reporter();
         health.set_service_status("", ServingStatus::Serving).await;
-        let callers = WitnessCallers::load(name, members, service.quorum.clone(), store, ports.spawn.clone()).await?;
-        let guard = RequireMember { tokens, callers: Arc::new(callers), reloaded, name: name.to_owned() };
         let quorum = service.quorum.clone();
+        let guard = RequireMember {
+            tokens,
+            configured: members.into(),
+            quorum: quorum.clone(),
+            reloaded,
+            name: name.to_owned(),
+        };
         let members = MemberServiceServer::new(service).max_decoding_message_size(proto::grpc::MAX_MESSAGE_BYTES);
         let members = InterceptedService::new(members, guard.clone());
         let doctor = InterceptedService::new(DoctorServiceServer::new(WitnessFacts(ports.clone())), guard);
@@ -163,22 +168,31 @@ fn start_member<'a>(
 #[derive(Clone)]
 struct RequireMember {
     tokens: ClusterTokens,
-    callers: Arc<WitnessCallers>,
+    /// `witness.members` at the start.
+    configured: Arc<[String]>,
+    quorum: Quorum,
     /// It knows the members that were added to the file after the start.
     reloaded: Option<Security>,
     /// The witness's name. A rejection includes it, because the caller selects its secret by that name.
     name: String,
 }
 
+impl RequireMember {
+    fn is_member(&self, names: &tls::Names) -> bool {
+        self.quorum.lists(&|name, address| name != self.name && names.are_of_member(name, address))
+            || self.configured.iter().any(|name| names.has(name))
+            || self.reloaded.as_ref().is_some_and(|reloaded| reloaded.admits(names))
+    }
+}
+
 impl Interceptor for RequireMember {
     fn call(&mut self, request: Request<()>) -> Result<Request<()>, Status> {
         let presented = request.metadata().get(ClusterTokens::HEADER).and_then(|presented| presented.to_str().ok());
         let names = request.extensions().get::<tls::Caller>().and_then(|caller| caller.names.as_ref());
-        if presented.is_some_and(|presented| self.tokens.caller(presented).is_some())
-            || names.is_some_and(|names| self.callers.is_member(&|member| names.matches_cluster(member)))
-            || names.zip(self.reloaded.as_ref()).is_some_and(|(names, reloaded)| reloaded.admits(names))
-            || self.tokens.is_empty() && self.callers.admits_others(names.is_some())
-        {
+        // Such a witness listens on loopback, or has been started with `--allow-no-auth`.
+        let is_open = self.tokens.is_empty() && self.configured.is_empty();
+        let has_secret = presented.is_some_and(|presented| self.tokens.caller(presented).is_some());
+        if is_open || has_secret || names.is_some_and(|names| self.is_member(names)) {
             return Ok(request);
         }
         let text = match self.tokens.is_empty() {

@@ -53,9 +53,9 @@ groups:
       - alert: MeridianLongPause
         expr: |
           sum by (namespace, to_cluster) (handover_pause_seconds_count)
-            - sum by (namespace, to_cluster) (handover_pause_seconds_bucket{le="1"})
+            - sum by (namespace, to_cluster) (handover_pause_seconds_bucket{le=~"1|1.0"})
             > (sum by (namespace, to_cluster) (handover_pause_seconds_count offset 10m)
-              - sum by (namespace, to_cluster) (handover_pause_seconds_bucket{le="1"} offset 10m)
+              - sum by (namespace, to_cluster) (handover_pause_seconds_bucket{le=~"1|1.0"} offset 10m)
               or 0 * sum by (namespace, to_cluster) (handover_pause_seconds_count))
         labels: {severity: info}
         annotations:

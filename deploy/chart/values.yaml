@@ -15,8 +15,8 @@ serviceAccount:
   extraAnnotations: {}
   # Mounts the token for the API of Kubernetes in each pod that has an account. Meridian needs none, but a sidecar may.
   automountToken: false
-# `helm upgrade` refuses to change currentCluster, numHistoryShards, initialFailoverVersion or fullname, unless the new value is
-# repeated here, such as `numHistoryShards: 64` after resharding.
+# `helm upgrade` refuses to change currentCluster, numHistoryShards, initialFailoverVersion, internodeTLS or fullname, unless the
+# new value is repeated here, such as `numHistoryShards: 64` after resharding.
 confirmChange: {}
 
 # All clusters that replicate with each other: use the same list in every installation, and append new ones. The position
@@ -57,6 +57,8 @@ topologyKeys: [topology.kubernetes.io/zone, kubernetes.io/hostname]
 server:
   # multi-process: a Deployment for each service. single-process: one pod, with the settings of `frontend`.
   layout: multi-process
+  # Accepts that callers need neither a client certificate nor a token. Anyone who reaches a port then has full access.
+  allowNoAuth: false
   image: {repository: meridian, tag: "", pullPolicy: IfNotPresent}
   imagePullSecrets: []
   config:
@@ -82,7 +84,8 @@ server:
           passwordCommand: {}
           maxConns: 20
           maxConnLifetime: 1h
-          # enabled, enableHostVerification, caFile, certFile and keyFile. Mount the files with `additionalVolumes`.
+          # enabled, enableHostVerification, caFile, certFile and keyFile. Any of them turns verified TLS on, unless
+          # one of the first two is false. Mount the files with `additionalVolumes`.
           tls: {}
         # Needs a visibility store. `existingSecret`, `secretKey` and `tls` are as for SQL.
         cassandra:
@@ -147,8 +150,10 @@ server:
       serverName: ""
       # A secret with the entry gossip.key. Default: `secret` has that entry, or else the chart generates a key.
       gossipSecret: ""
-      # In place of `secret`: the chart generates a CA and a certificate for ten years.
+      # In place of `secret`: the chart generates a CA and a certificate for ten years. For a secured frontend, it does so anyway.
       generate: false
+      # Accepts that anyone who reaches the internal ports bypasses a secured frontend.
+      allowOpen: false
     # cert-manager issues the certificates of the frontend or the witness, of the processes, and of a Web UI with a login.
     certManager:
       enabled: false
@@ -208,7 +213,7 @@ server:
   matching: {}
   worker: {}
 
-# For an installation that is a witness. Of `server`, it uses only image, imagePullSecrets, tls.frontend, tls.certManager,
+# For an installation that is a witness. Of `server`, it uses only allowNoAuth, image, imagePullSecrets, tls.frontend, tls.certManager,
 # metrics, config.logLevel and config.clusterTokens.
 witness:
   service: {type: ClusterIP, port: 7300, annotations: {}}
@@ -252,8 +257,6 @@ web:
     oidc: {providerUrl: "", clientId: "", existingSecret: "", callbackUrl: "", scopes: [openid, profile, email]}
     # Instead, the port of a sidecar that logs users in and forwards to 127.0.0.1:8080. A NetworkPolicy closes the other ports.
     sidecarPort: null
-  # Deploys the Web UI with the cluster's private key, even without a login. Whoever reaches it then acts as this cluster.
-  insecureUseClusterCertificate: false
   podDisruptionBudget: {}
   networkPolicy: {enabled: false, from: [], egress: []}
   # This section also takes the other settings of a pod that `server` lists.

@@ -30,6 +30,8 @@ services:
   a:
     <<: *cluster
     environment: &environment
+      # Only this machine and the other containers reach the ports.
+      TEMPORAL_ALLOW_NO_AUTH: "true"
       DB: postgres12
       POSTGRES_SEEDS: database-a
       POSTGRES_USER: meridian
@@ -51,7 +53,7 @@ services:
     depends_on: {database-b: {condition: service_healthy}}
   witness:
     image: meridian
-    command: [witness, --config, /etc/meridian/witness.yaml]
+    command: [witness, --allow-no-auth, --config, /etc/meridian/witness.yaml]
     configs: [{source: witness, target: /etc/meridian/witness.yaml}]
     volumes: ["witness:/var/lib/meridian"]
     # It serves no page.

@@ -5,6 +5,8 @@ services:
   meridian:
     image: meridian
     build: {context: ../.., dockerfile: deploy/container/Dockerfile}
+    # Only this machine and the other container reach the ports.
+    environment: {TEMPORAL_ALLOW_NO_AUTH: "true"}
     ports: ["127.0.0.1:7233:7233", "127.0.0.1:7243:7243"]
     volumes: ["data:/var/lib/meridian"]
     stop_grace_period: 90s

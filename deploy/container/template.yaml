@@ -61,9 +61,12 @@ persistence:
 global:
   membership:
     broadcastAddress: "${TEMPORAL_BROADCAST_ADDRESS}"
+    gossipKeyFile: "${MERIDIAN_GOSSIP_KEY_FILE}"
+  allowOpenInternode: ${MERIDIAN_ALLOW_OPEN_INTERNODE}
+  allowAnyAudience: ${MERIDIAN_JWT_ALLOW_ANY_AUDIENCE}
   metrics:
     prometheus:
-      listenAddress: "${PROMETHEUS_ENDPOINT:-0.0.0.0:9090}"
+      listenAddress: "${PROMETHEUS_ENDPOINT:-127.0.0.1:9090}"
   tls:
     refreshInterval: "${TEMPORAL_TLS_REFRESH_INTERVAL}"
     expirationChecks:

@@ -12,10 +12,10 @@ from manual import Name
 FOREIGN = {
     *("--concurrency", "--parts", "--sequential", "--workflows"),  # The benchmarks
     "--task-queue-type",  # The `temporal` CLI
-    *("fsGroup", "honorLabels", "restartPolicy"),  # Kubernetes
+    *("fsGroup", "honorLabels", "restartPolicy", "svc.cluster.local"),  # Kubernetes
     "serverNameOverride",  # The TypeScript SDK
     *("history_file", "namespace_delete_delay", "spec.target.worker.namespace"),  # Fields of JSON
-    *("b.east", "likeThis"),  # Examples
+    *("b.example", "likeThis"),  # Examples
 }
 
 PAGES = manual.pages()

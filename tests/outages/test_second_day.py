@@ -210,7 +210,10 @@ class Folders(Deployment):
 
     async def test_an_extended_deployment_is_what_init_would_have_written_and_keeps_its_edits(self):
         two = "--region a=a.example:7233 --region b=b.example:7233 --witness w=w.example:7300 --authorization"
-        region, witness = "--region c=c.example:7233 --store c=postgres://me:pw@db/c", "--witness x=x.example:7300"
+        region, witness = (
+            "--region c=c.example:7233 --store c=postgres://me:pw@db/c?sslmode=require",
+            "--witness x=x:7300",
+        )
         await self.output(f"meridian init whole {two} {region} {witness}")
         await self.output(f"meridian init grown {two}")
         for options in region, witness:
@@ -258,7 +261,7 @@ class Folders(Deployment):
     async def test_a_witness_has_no_metrics_on_a_port_that_is_taken(self):
         await self.output("meridian init . --region a=h:100 --region b=h:200 --witness w=h:80 --witness x=h:300")
         self.assertNotIn("metrics", (self.folder / "w/witness.yaml").read_text())
-        self.assertIn('listenAddress: "0.0.0.0:320"', (self.folder / "x/witness.yaml").read_text())
+        self.assertIn('listenAddress: "127.0.0.1:320"', (self.folder / "x/witness.yaml").read_text())
 
 
 class OwnAuthority(Deployment):

@@ -38,8 +38,8 @@ class Setup(Deployment):
             if settings_of(unit, "Type") != ["oneshot"]:
                 self.spawn(name, *commands, folder)
                 continue
-            (variables,), (file,) = settings_of(unit, "Environment"), settings_of(unit, "EnvironmentFile")
-            script = f"set -ae; {variables}; . {file}; " + "; ".join(commands).replace("$$", "$").replace("%%", "%")
+            (variables,) = settings_of(unit, "Environment")
+            script = f"set -ae; {variables}; " + "; ".join(commands).replace("$$", "$").replace("%%", "%")
             await self.output(f"sh -c {shlex.quote(script)}", folder=folder)
 
     async def follow_on(self, name, block):
@@ -132,9 +132,26 @@ class Setup(Deployment):
         (self.folder / "w").rmdir()
         await self.output(f"{self.init_line()} --store a=mysql://me:hunter2@db/meridian?ssl-mode=REQUIRED")
         secrets = [path for path in self.folder.rglob("*.*") if re.search("PRIVATE KEY|hunter2", path.read_text())]
-        self.assertEqual([path.stat().st_mode & 0o777 for path in secrets], [0o600] * 10, secrets)
+        self.assertEqual([path.stat().st_mode & 0o777 for path in secrets], [0o600] * 9, secrets)
         validated = await self.command("meridian validate-config cluster.yaml", folder=self.folder / "a")
         self.assertEqual((validated.returncode, validated.stderr), (0, ""))
+
+    async def test_an_advised_command_works_for_a_name_that_means_something_to_a_shell(self):
+        await self.deploy(places="ab")
+        name, queue = "-x; touch y", "--it's $(touch z)"
+        await self.output(shlex.join(["temporal", "operator", "namespace", "create", f"--namespace={name}"]), "a")
+        await self.output(shlex.join(["meridian", "hold", f"--task-queue={queue}", "--reason=test", "--", name]), "a")
+
+        async def advice():
+            return [it["command"] for it in (await self.status("a"))["findings"] if it["check"] == "hold"]
+
+        async def is_advised(count):
+            expect(len(commands := await advice()) == count, commands)
+
+        await self.eventually("the advice", lambda: is_advised(1))
+        await self.output(shlex.join(["sh", "-c", *await advice()]), "a")
+        await self.eventually("the release", lambda: is_advised(0))
+        self.assertEqual([*self.folder.glob("[yz]")], [])
 
     async def test_haproxy_accepts_host_names_and_ipv6(self):
         require("haproxy")
@@ -148,7 +165,8 @@ class Setup(Deployment):
             ("--region 'c=h x:1'", "neither a host name nor an IP address"),
             ("--region c=h:1 --region d=h:11", "--region d: port 11 of h is used twice"),
             ("--store c=postgres://me:hunter2@db/x", "--store must be NAME=URL"),
-            ("--store a=postgres://me:hunter2@db", "databaseName"),
+            ("--store a=postgres://me:hunter2@localhost", "databaseName"),
+            ("--store a=postgres://me:hunter2@db/x", "add ?sslmode=verify-full"),
             ("--store a=oracle://me:hunter2@db/x", "--store a: expected"),
             ("--durability remote", "need a quorum"),
             ("--ca-cert none --ca-key none", "--ca-key none"),

@@ -14,8 +14,8 @@ from machine import tool
 from harness import REPOSITORY, meridian, run
 
 STORES = "server.config.persistence"
-HOST = f"{STORES}.default.sql.host=db"
-SQLITE = f"server.layout=single-process,{STORES}.default.sql.driver=sqlite"
+HOST = f"server.allowNoAuth=true,{STORES}.default.sql.host=db"
+SQLITE = f"server.allowNoAuth=true,server.layout=single-process,{STORES}.default.sql.driver=sqlite"
 PAIR = ["--values", CHART / "examples/two-clusters.yaml", "--set"]
 THREE = ["--values", CHART / "examples/three-places.yaml", "--set"]
 SERVICES = ["frontend", "history", "matching", "worker"]
@@ -145,7 +145,7 @@ class Chart(unittest.TestCase):
         search = {"host": "search", "index": "runs", "secondaryIndex": "next", "caFile": authority}
         search |= {"user": "you", "existingSecret": "index"}
         stores = {"default": {"driver": "cassandra", "cassandra": cassandra}, "visibility": {"elasticsearch": search}}
-        objects = rendered("--set-json", f"{STORES}={json.dumps(stores)}")
+        objects = rendered("--set", "server.allowNoAuth=true", "--set-json", f"{STORES}={json.dumps(stores)}")
         persistence = self.configured(objects, "history")["persistence"]
         self.assertEqual(persistence["datastores"]["default"]["cassandra"]["password"], "ring/password")
         for key, index in [("visibilityStore", "runs"), ("secondaryVisibilityStore", "next")]:
@@ -258,6 +258,31 @@ class Chart(unittest.TestCase):
                 arguments = [*THREE, f"currentCluster=east,{values}"]
                 self.assertIn(said, run(tool("helm"), "template", "prod", CHART, *arguments, fails=True))
 
+    def test_what_is_open_by_accident_is_refused_and_each_opt_out_reaches_the_server(self):
+        database, tokens = f"{STORES}.default.sql.host=db", "server.config.authorization"
+        mtls = f"{database},server.tls.frontend.secret=tls"
+        groups = f"{tokens}.authorizer=default,{tokens}.claimMapper=default,{tokens}.groupPermissions.ops={{a:read}}"
+        groups += f",{tokens}.jwtKeyProvider.keySourceURIs={{keys}},{tokens}.issuer=i,server.layout=single-process"
+        for values, opt_out in [
+            (database, "server.allowNoAuth=true"),
+            (f"{mtls},server.tls.frontend.requireClientAuth=false", "server.allowNoAuth=true"),
+            (mtls, "server.tls.internode.allowOpen=true"),
+            (f"{database},{groups}", "server.config.additional.global.allowAnyAudience=true"),
+        ]:
+            with self.subTest(values):
+                self.assertIn(opt_out, run(tool("helm"), "template", "prod", CHART, "--set", values, fails=True))
+                self.configured(rendered("--set", f"{values},{opt_out}"), "server" if groups in values else "history")
+        witness = [*THREE, "currentCluster=witness,server.tls.frontend.secret="]
+        self.assertIn("allowNoAuth", run(tool("helm"), "template", "prod", CHART, *witness, fails=True))
+        self.assertIn("TEMPORAL_ALLOW_NO_AUTH", json.dumps(rendered(*witness, "--set", "server.allowNoAuth=true")))
+
+    def test_no_object_has_a_key_twice(self):
+        for place in ["east", "witness"]:
+            text = run(tool("helm"), "template", "prod", CHART, *THREE, f"currentCluster={place}")
+            for document in (it for it in yaml.compose_all(text) if isinstance(it, yaml.MappingNode)):
+                keys = [key.value for key, _ in document.value]
+                self.assertCountEqual(keys, set(keys))
+
     def test_bad_values_are_named(self):
         for values, said in [
             ("web.enabled=true", "server.config.persistence.default.sql.host is missing"),
@@ -275,6 +300,8 @@ class Chart(unittest.TestCase):
             (f"{HOST},server.config.notifications[0].uri=https://h", "uri"),
             (f"{HOST},server.config.audit.calls=all", "/server/config/audit"),
             (f"{HOST},server.history.service.port=1", "/server/history/service"),
+            (f"{HOST},server.config.authorization.issuer=i", "authorization.issuer would have no effect"),
+            (f"{HOST},web.insecureUseClusterCertificate=true", "/web/insecureUseClusterCertificate"),
             (f"{HOST},server.tls.internode.secret=s", "server.tls.internode.serverName is missing"),
         ]:
             with self.subTest(values=values):

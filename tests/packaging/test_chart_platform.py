@@ -12,7 +12,7 @@ from machine import tool
 from harness import run
 
 EAST = ["--values", CHART / "examples/three-places.yaml", "--set", "currentCluster=east"]
-PLATFORM = [*EAST, "--values", CHART / "examples/platform.yaml"]
+PLATFORM = [*EAST, "--values", CHART / "examples/platform.yaml", "--set", "server.tls.internode.gossipSecret=gossip"]
 WITNESS = ["--set", "currentCluster=witness"]
 LOGIN = "web.auth.sidecarPort=4180,web.sidecarContainers[0].name=login,web.sidecarContainers[0].image=login"
 
@@ -138,12 +138,16 @@ class Platform(unittest.TestCase):
         self.assertIsNone(mounted(LOGIN))
         self.assertIn("Set web.tls.secret", self.notes(*EAST))
         self.assertEqual(mounted(f"{LOGIN},web.tls.secret=own"), ([{"secretName": "own"}], True))
-        insecure = "web.insecureUseClusterCertificate=true"
-        self.assertEqual(mounted(insecure), ([{"secretName": "frontend-tls"}], True))
-        self.assertIn("WARNING", self.notes(*EAST, "--set", insecure))
         authority = {"secretName": "frontend-tls", "items": [{"key": "ca.crt", "path": "ca.crt"}]}
-        self.assertEqual(mounted("server.tls.frontend.requireClientAuth=false"), ([authority], False))
-        self.assertEqual(mounted("server.tls.frontend.secret="), ([], False))
+        tls_alone = "server.allowNoAuth=true,server.tls.frontend.requireClientAuth=false"
+        self.assertEqual(mounted(tls_alone), ([authority], False))
+        web = pods(rendered(*EAST, "--set", tls_alone))["web"]
+        self.assertEqual(variables(web)["TEMPORAL_TLS_ENABLE_HOST_VERIFICATION"], "true")
+        self.assertEqual(mounted("server.allowNoAuth=true,server.tls.frontend.secret="), ([], False))
+
+    def test_two_renderings_agree(self):
+        self.assertEqual(rendered(*PLATFORM), rendered(*PLATFORM))
+        self.assertIn("gossipSecret is missing", self.refused(*PLATFORM, "--set", "server.tls.internode.gossipSecret="))
 
     def test_the_web_ui_has_its_login(self):
         objects = rendered(*PLATFORM)

@@ -78,6 +78,7 @@ class Container(unittest.TestCase):
             ({"LOG_LEVEL": "info\nx: y"}, "LOG_LEVEL has a line break"),
             ({"NUM_HISTORY_SHARDS": "many"}, "persistence.numHistoryShards"),
             ({"LOG_LEVEL": "loud"}, "log.level"),
+            ({"BIND_ON_IP": "0.0.0.0"}, "TEMPORAL_ALLOW_NO_AUTH=true"),
         ]:
             with self.subTest(environment=environment):
                 self.assertIn(said, self.enter(fails=True, **environment))

@@ -220,6 +220,19 @@ class Kubernetes(unittest.TestCase):
         renamed = "witnesses[0].name=north,currentCluster=north"
         self.assertIn("from witness to north", self.install("--set", renamed, status=1))
 
+    def test_internal_ports_are_secured_but_never_in_the_middle_of_a_rollout(self):
+        values = "server.replicaCount=1,server.tls.internode.secret="
+        self.enter("west")
+        self.install("--set", values)
+        self.assertEqual(len(self.generated()), 2)
+
+        self.enter("east")
+        self.install("--set", f"{values},server.tls.internode.allowOpen=true")
+        self.assertIn("internodeTLS would change from false to true", self.install("--set", values, status=1))
+        self.assertEqual(self.generated(), [])
+        self.install("--set", f"{values},confirmChange.internodeTLS=true")
+        self.assertEqual(len(self.generated()), 2)
+
     def test_volumes_outlast_their_installations(self):
         sqlite = "server.layout=single-process,server.config.persistence.default.sql.driver=sqlite"
         for place, counts in [("west", {"server": 1}), ("witness", {"witness": 1})]:

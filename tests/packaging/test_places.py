@@ -114,20 +114,22 @@ class Places(unittest.TestCase):
     def test_the_platform_example_with_issued_certificates(self):
         # No identity provider runs here, so the commands in the pods present the clusters' certificates.
         permissions = {name: ["temporal-system:admin"] for name in ["east", "west"]}
-        authorization = {"jwtKeyProvider": None, "certificatePermissions": permissions}
+        authorization = {"authorizer": "default", "claimMapper": "default", "certificatePermissions": permissions}
         values = ["--values", CHART / "examples/platform.yaml", "--set", "server.replicaCount=1,proxy.enabled=false"]
+        values += ["--set", "server.tls.internode.gossipSecret=gossip"]
         values += ["--set-json", f"server.config.authorization={json.dumps(authorization)}"]
         for place in [self.east, self.west]:
             place.database("postgres.databases.svc", "a$b c")
         for place in self.network.places:
             del place.secrets["frontend-tls"]
+            place.secrets["gossip"] = {"gossip.key": place.name * 8}
             self.install(place, *values)
         self.connected()
         self.fails_over()
 
     def test_single_processes_with_tokens_are_installed_in_reverse_and_upgraded(self):
         values = f"server.layout=single-process,{SQL}.driver=sqlite,server.tls.frontend.secret="
-        values += ",server.config.clusterTokens.existingSecret=tokens"
+        values += ",server.config.clusterTokens.existingSecret=tokens,server.allowNoAuth=true"
         # Otherwise the chart sets this for the proxy, and restarts the server.
         values += r",server.dynamicConfig.frontend\.keepAliveMaxConnectionAge[0].value=5m"
         for place in [self.witness, self.west, self.east]:

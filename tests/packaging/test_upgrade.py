@@ -6,12 +6,14 @@ import sys
 import unittest
 from pathlib import Path
 
+import yaml
 from clusters import pair
 from machine import tool
 
 from harness import (
     earlier_meridian,
     free_port,
+    free_ports,
     mariadb,
     meridian,
     poll,
@@ -90,6 +92,76 @@ class Upgrade(unittest.TestCase):
             return "eu-" in b.meridian("placement", "shop")
 
         poll("the split", is_split)
+
+    def test_the_files_of_the_production_page_are_accepted_or_refused_with_a_way_out(self):
+        places = ["--region", "a=a.example:7233", "--region", "b=b.example:7233", "--witness", "w=w.example:7300"]
+        stores = [f"--store={it}=postgres://meridian:secret@db.{it}.example/m?sslmode=verify-full" for it in "ab"]
+        run(EARLIER, "init", ".", *places, "-n", "shop", "--protect", "--authorization", *stores, cwd=self.folder)
+        for place, file in [("a", "cluster.yaml"), ("b", "cluster.yaml"), ("w", "witness.yaml")]:
+            said = run(meridian(), "validate-config", file, cwd=self.folder / place)
+            self.assertEqual(said.strip(), f"{file}: a server can start with it")
+
+        file = self.folder / "a/cluster.yaml"
+        config = yaml.safe_load(file.read_text())
+        config["services"]["history"] = {"rpc": {"grpcPort": 7234, "membershipPort": 6934, "bindOnIP": "10.0.0.1"}}
+        validate = ["validate-config", file.name, "--services", "history"]
+        file.write_text(yaml.safe_dump(config))
+        self.assertIn("global.allowOpenInternode: true", run(meridian(), *validate, cwd=file.parent, fails=True))
+        config["global"] |= {"allowOpenInternode": True, "allowAnyAudience": True}
+        file.write_text(yaml.safe_dump(config))
+        for program in [EARLIER, meridian()]:
+            run(program, *validate, cwd=file.parent)
+
+    def test_a_deployment_of_init_keeps_its_policies_and_clusters_and_survives_a_region(self):
+        places = {name: ",".join(map(str, free_ports(self, 3))) for name in "abw"}
+        a, b, w = (f"{name}=127.0.0.1:{ports}" for name, ports in places.items())
+        options = ["-n", "shop", "--protect", "--authorization", "--shards", "4"]
+        run(EARLIER, "init", ".", "--region", a, "--region", b, "--witness", w, *options, cwd=self.folder)
+
+        def serve(program, name):
+            command = ["witness", "--config", "witness.yaml"] if name == "w" else ["server", "--config", "cluster.yaml"]
+            return start(self, self.folder / name, program, *command)
+
+        def call(program, *arguments, at="a", fails=False):
+            profile = ["--config-file", "operator/temporal.toml", "--profile", at]
+            return run(program, *arguments, *profile, cwd=self.folder, fails=fails)
+
+        def is_healthy():
+            return all("Nothing is down" in call(meridian(), "status", at=at, fails=None) for at in "ab")
+
+        def settings():
+            policies = json.loads(call(meridian(), "policy", "-o", "json"))["policies"]
+            found = {it["namespace"]: [it["mode"], it["durability"], it["order"]] for it in policies}
+            for name in ["shop", "bank", "alone"]:
+                described = json.loads(call(temporal, "operator", "namespace", "describe", "-n", name, "-o", "json"))
+                found[name] = [*found.get(name, []), described["replicationConfig"]["clusters"]]
+            return found
+
+        temporal, processes = tool("temporal"), {name: serve(EARLIER, name) for name in places}
+        poll("the deployment", is_healthy)
+        call(temporal, "operator", "namespace", "create", "-n", "alone")
+        call(temporal, "operator", "namespace", "create", "-n", "bank", "--global", "--cluster", "a", "--cluster", "b")
+        poll("a policy", lambda: "local" in call(EARLIER, "policy", "bank", "--mode", "automatic", fails=None))
+        before = settings()
+        for name in "wba":
+            self.assertEqual(processes[name].stop(), 0)
+            processes[name] = serve(meridian(), name)
+            poll(f"the deployment with the new {name}", is_healthy)
+        for name in "ab":
+            call(meridian(), "upgrade", "finalize", at=name)
+        print(before)
+        self.assertEqual(settings(), before)
+
+        def shop(at):
+            return json.loads(call(meridian(), "policy", "shop", "-o", "json", at=at))["policies"][0]
+
+        poll("a synchronous replica", lambda: shop("a")["confirmed_by"])
+        lost, survivor = ("a", "b") if shop("a")["active"] == "a" else ("b", "a")
+        order = ["-n", "shop", "--workflow-id", "order"]
+        call(temporal, "workflow", "start", *order, "--type", "Order", "--task-queue", "nobody", at=lost)
+        processes[lost].crash()
+        signal = ["workflow", "signal", *order, "--name", "paid"]
+        poll("a write", lambda: "succeeded" in call(temporal, *signal, at=survivor, fails=None))
 
     def upgraded_on(self, stores, sql):
         for name in "ab":

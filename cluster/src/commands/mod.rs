@@ -16,6 +16,7 @@ pub mod validate_config;
 pub mod witness;
 
 mod help;
+mod no_auth;
 mod store_check;
 mod store_url;
 mod variables;

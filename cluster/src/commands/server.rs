@@ -7,9 +7,11 @@ use config::{Service, Services};
 use network::listen::Listeners;
 use observability::logs;
 use os::Failed;
-use tracing::warn;
 
-use super::dev;
+use super::{
+    dev,
+    no_auth::{NoAuth, refuse_exposures},
+};
 use crate::{dev::Overrides, process};
 
 /// Run a cluster, or some of its services, from a configuration file.
@@ -23,9 +25,8 @@ pub struct Server {
     config: Option<PathBuf>,
     #[command(flatten)]
     services: ServiceSelection,
-    /// Suppress the warning that authorization is disabled.
-    #[arg(long)]
-    allow_no_auth: bool,
+    #[command(flatten)]
+    no_auth: NoAuth,
 }
 
 #[derive(Debug, clap::Subcommand)]
@@ -72,17 +73,15 @@ impl Server {
         for notice in notices {
             write_note(&format!("{}: {notice}", file.display()));
         }
+        refuse_exposures(file, config.exposures(self.no_auth.strangers()))?;
         let listeners = Listeners::bind(&config).await.map_err(|error| Failed(error.to_string()))?;
         logs::init(&config.log);
-        if config.authorization.is_none() && !self.allow_no_auth && !config.frontend.grpc.ip().is_loopback() {
-            warn!("authorization is disabled; set global.authorization, or pass --allow-no-auth");
-        }
         process::run(config, listeners, &Overrides::default()).await
     }
 }
 
 /// Prints a multi-line error, such as several configuration problems, line by line, and returns a one-line error.
-fn print_multiline(failed: Failed) -> Failed {
+pub(super) fn print_multiline(failed: Failed) -> Failed {
     if !failed.0.contains('\n') {
         return failed;
     }

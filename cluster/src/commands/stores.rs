@@ -181,10 +181,19 @@ async fn check(store: &StoreUrl) -> Result<store_check::Checked, Failed> {
         return Err(Failed(format!("{} is neither a URL nor a file", path.display())));
     }
     // Opening a file upgrades its schema and records where it lies. A backup must stay as it is, so a snapshot is checked.
-    let folder = tempfile::tempdir().map_err(|error| Failed(format!("cannot create a temporary folder: {error}")))?;
+    let folder = scratch_beside(&path)?;
     let snapshot = folder.path().join("snapshot");
     sqlite::back_up(&path, &snapshot).await?;
     store_check::check(open(&StoreTarget::File(snapshot)).await?).await
+}
+
+/// A folder for a copy of a file. The system's temporary folder is often too small for a database, so it serves only for a file on a
+/// medium that cannot be written.
+fn scratch_beside(file: &Path) -> Result<tempfile::TempDir, Failed> {
+    let mut builder = tempfile::Builder::new();
+    let builder = builder.prefix(".meridian-check-");
+    let folder = builder.tempdir_in(file.parent().unwrap_or(file)).or_else(|_| builder.tempdir());
+    folder.map_err(|error| Failed(format!("cannot create a temporary folder: {error}")))
 }
 
 /// Open a store that no server is using.

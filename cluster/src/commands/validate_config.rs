@@ -13,7 +13,7 @@ use os::Failed;
 use reports::text::Text;
 use serde::Serialize;
 
-use super::server::ServiceSelection;
+use super::{no_auth::NoAuth, server::ServiceSelection};
 use crate::dynamic::DynamicConfig;
 
 /// Validate a configuration file without starting a server.
@@ -23,6 +23,8 @@ pub struct ValidateConfig {
     file: PathBuf,
     #[command(flatten)]
     services: ServiceSelection,
+    #[command(flatten)]
+    no_auth: NoAuth,
 }
 
 /// The result of validating a file.
@@ -79,8 +81,10 @@ impl ValidateConfig {
     }
 
     fn check_cluster(&self, findings: &mut Findings) -> Result<(), LoadError> {
-        let (config, notices) = config::load(&self.file, self.services.get())?;
-        let mut problems = Security::load(&config).err().unwrap_or_default();
+        let (config, mut notices) = config::load(&self.file, self.services.get())?;
+        let mut problems = config.exposures(self.no_auth.strangers());
+        problems.extend(Security::load(&config).err().unwrap_or_default());
+        notices.extend(unrecognisable(&config.tls, &config.cluster.name, &config.cluster.rpc_address));
         problems.extend(access_control::guard(&config).err());
         problems.extend(access_control::secrets::load::<ClusterTokens>(&config.cluster_tokens).err());
         problems.extend(access_control::secrets::load::<ApiKeys>(&config.temporal_api_keys).err());
@@ -96,12 +100,26 @@ impl ValidateConfig {
     }
 
     fn check_witness(&self, findings: &mut Findings) -> Result<(), LoadError> {
-        let (witness, notices) = config::load_witness(&self.file)?;
-        let mut problems = Security::of(&witness.tls, None).err().unwrap_or_default();
+        let (witness, mut notices) = config::load_witness(&self.file)?;
+        let mut problems = witness.exposures(self.no_auth.strangers());
+        problems.extend(Security::of(&witness.tls, None).err().unwrap_or_default());
+        notices.extend(unrecognisable(&witness.tls, &witness.name, &witness.rpc_address));
         problems.extend(access_control::secrets::load::<ClusterTokens>(&witness.cluster_tokens).err());
         findings.add(&self.file, problems, notices);
         Ok(())
     }
+}
+
+/// The certificates that a member presents to its peers, and by which the peers would not recognise it.
+fn unrecognisable(settings: &config::Tls, name: &str, address: &str) -> Vec<Notice> {
+    let presented = settings.remote_clusters.values().filter_map(|client| Some(&client.identity.as_ref()?.certificate));
+    let notices = presented.filter_map(|certificate| {
+        let names = tls::Names::read(certificate).filter(|names| !names.are_of_member(name, address))?;
+        let text =
+            format!("is for {}: no peer recognises {name} by it, because it lacks the name {name}", names.list());
+        Some(Notice { path: certificate.path.clone(), text, line: None })
+    });
+    notices.collect()
 }
 
 impl Findings {
@@ -183,7 +201,8 @@ mod tests {
     fn files() {
         let directory = tempfile::tempdir().unwrap();
         let file = directory.path().join("a.yaml");
-        let command = ValidateConfig { file: file.clone(), services: ServiceSelection::default() };
+        let command =
+            ValidateConfig { file: file.clone(), services: ServiceSelection::default(), no_auth: NoAuth::default() };
         let failed = command.check().unwrap_err().to_string();
         assert!(failed.starts_with(&format!("{}: ", file.display())), "{failed}");
         std::fs::write(&file, "log: {level: loud}").unwrap();

@@ -9,6 +9,10 @@ use observability::logs;
 use os::Failed;
 use tokio::net::TcpListener;
 
+use super::{
+    no_auth::{NoAuth, refuse_exposures},
+    server::print_multiline,
+};
 use crate::dev::Overrides;
 
 /// Run a witness: a quorum member without a cluster. Two clusters and a witness at a third site make three members.
@@ -17,6 +21,8 @@ pub struct Witness {
     /// Configuration file with the witness's name, listen address and state file.
     #[arg(long, value_name = "FILE")]
     config: PathBuf,
+    #[command(flatten)]
+    no_auth: NoAuth,
 }
 
 impl Witness {
@@ -30,6 +36,7 @@ impl Witness {
         for notice in notices {
             write_note(&format!("{}: {notice}", self.config.display()));
         }
+        refuse_exposures(&self.config, witness.exposures(self.no_auth.strangers())).map_err(print_multiline)?;
         let bind = async |address: SocketAddr, purpose: &str| {
             let listener = TcpListener::bind(address).await;
             listener.map_err(|error| Failed(format!("cannot listen on {address} for {purpose}: {error}")))

@@ -144,6 +144,7 @@ impl World {
         let spawned = tasks.clone();
         let mut config = config(&address, self.number);
         config.host = Some(config::Host {
+            allows_open_internode: false,
             services: services.iter().copied().collect::<Services>(),
             internal: inside.local_addr().expect("bound"),
             gossip: gossip.local_addr().expect("bound"),

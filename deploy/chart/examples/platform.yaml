@@ -1,6 +1,7 @@
 # What a platform team adds to three-places.yaml: a ResourceQuota's resources, cert-manager, a login for the Web UI, and monitoring.
 #   helm install meridian deploy/chart -f three-places.yaml -f platform.yaml --set currentCluster=east
 # Besides `database` and `pager`, a region needs the secret `web-login` with the key clientSecret.
+# With `helm template`, as in Argo CD, set server.tls.internode.gossipSecret too.
 additionalLabels: {team: workflows}
 serviceAccount: {create: true}
 server:
@@ -13,6 +14,7 @@ server:
       claimMapper: default
       jwtKeyProvider: {keySourceURIs: ["https://id.example/.well-known/jwks.json"]}
       issuer: https://id.example
+      audience: meridian
       groupPermissions: {workflows: ["temporal-system:admin"]}
       certificatePermissions: {shop.example: ["shop:application"]}
   tls:

@@ -48,6 +48,9 @@ global:
     gossipKeyFile: /etc/meridian/tls/{{ if $tls.gossip }}gossip{{ else }}internode{{ end }}/gossip.key
     {{- end }}
   {{- end }}
+  {{- if and $apart .Values.server.tls.internode.allowOpen }}
+  allowOpenInternode: true
+  {{- end }}
   metrics: {prometheus: {listenAddress: "0.0.0.0:9090"}}
   {{- with $config.authorization }}
   authorization: {{- toYaml . | nindent 4 }}

@@ -1,6 +1,7 @@
 {{/*
 The names of the secrets for TLS, wherever those come from, as JSON: frontend, internode and gossip. An empty name means no TLS,
-or no secret of its own for the gossip key. serverName is the name in the certificate of the processes.
+or no secret of its own for the gossip key. serverName is the name in the certificate of the processes, and isGenerated says whether the chart
+makes that certificate.
 */}}
 {{- define "meridian.tls" -}}
 {{- $name := include "meridian.name" . }}
@@ -10,15 +11,18 @@ or no secret of its own for the gossip key. serverName is the name in the certif
 {{- if and $isIssued (not $names.frontend) }}{{ $_ := set $names "frontend" (print $name "-frontend-tls") }}{{ end }}
 {{- if and (include "meridian.apart" .) (not (include "meridian.isWitness" .)) }}
 {{- $own := $tls.internode }}
+{{- $isSecured := or (and $names.frontend $tls.frontend.requireClientAuth) (.Values.server.config.authorization).authorizer }}
 {{- if and $own.generate $own.secret }}
 {{- fail "server.tls.internode has both generate and secret: set only one" }}
 {{- else if $own.secret }}
 {{- $serverName := required "server.tls.internode.serverName is missing: a name in the certificate of the processes" $own.serverName }}
 {{- $_ := mergeOverwrite $names (dict "internode" $own.secret "serverName" $serverName "gossip" ($own.gossipSecret | default "")) }}
-{{- else if or $own.generate $isIssued }}
+{{- else if or $own.generate $isIssued (and $isSecured (not $own.allowOpen)) }}
+{{- $isGenerated := or $own.generate (not $isIssued) }}
 {{- /* The two sources have different secrets, so that neither takes over a secret of the other. */}}
-{{- $secret := print $name ($own.generate | default false | ternary "-internode-generated" "-internode-tls") }}
-{{- $_ := mergeOverwrite $names (dict "internode" $secret "serverName" "internode" "gossip" ($own.gossipSecret | default (print $name "-gossip"))) }}
+{{- $secret := print $name ($isGenerated | ternary "-internode-generated" "-internode-tls") }}
+{{- $gossip := $own.gossipSecret | default (print $name "-gossip") }}
+{{- $_ := mergeOverwrite $names (dict "internode" $secret "isGenerated" $isGenerated "serverName" "internode" "gossip" $gossip) }}
 {{- end }}
 {{- end }}
 {{- toJson $names }}

@@ -27,8 +27,6 @@ How the Web UI is deployed, as JSON. A client certificate admits whoever can ope
 {{- if eq $own $frontend }}{{ fail "web.tls.secret is the cluster's own secret: give the Web UI a certificate of its own" }}{{ end }}
 {{- if not $hasLogin }}{{ fail "web.tls.secret needs a login: set web.auth.oidc or web.auth.sidecarPort" }}{{ end }}
 {{- $result = dict "isDeployed" true "secret" $own "hasIdentity" true }}
-{{- else if $web.insecureUseClusterCertificate }}
-{{- $result = dict "isDeployed" true "secret" $frontend "hasIdentity" true }}
 {{- else if not .Values.server.tls.frontend.requireClientAuth }}
 {{- $result = dict "isDeployed" true "secret" $frontend }}
 {{- else if and $hasLogin (.Values.server.tls.certManager).enabled }}

@@ -1,7 +1,15 @@
 {{- /* Secrets that only this installation's processes use. An upgrade keeps their contents, because old and new pods run together. */}}
 {{- $tls := include "meridian.tls" . | fromJson }}
 {{- $own := .Values.server.tls.internode }}
-{{- if and $tls.internode $own.generate }}
+{{- $hasGossipKey := and $tls.gossip (not $own.gossipSecret) }}
+{{- /* `helm template` cannot read what is installed, so it would generate other contents each time. */}}
+{{- if and (or $tls.isGenerated $hasGossipKey) (not $own.generate) (not (lookup "v1" "ConfigMap" .Release.Namespace "")) }}
+{{- if $tls.isGenerated }}
+{{- fail "the internal ports need a certificate, and without access to Kubernetes the chart cannot keep one that it generates: set server.tls.internode.secret or server.tls.certManager, or accept open internal ports with server.tls.internode.allowOpen=true" }}
+{{- end }}
+{{- fail "server.tls.internode.gossipSecret is missing: without access to Kubernetes, the chart would generate another gossip key each time" }}
+{{- end }}
+{{- if $tls.isGenerated }}
 ---
 apiVersion: v1
 kind: Secret
@@ -18,7 +26,7 @@ data:
   tls.key: {{ b64enc $certificate.Key }}
   {{- end }}
 {{- end }}
-{{- if and $tls.gossip (not $own.gossipSecret) }}
+{{- if $hasGossipKey }}
 ---
 apiVersion: v1
 kind: Secret

@@ -1,5 +1,5 @@
 {{- /*
-Refuses an upgrade that changes what the stored data belongs to. The installed configuration is the record.
+Refuses an upgrade that changes what the stored data belongs to, or how the processes call each other. The installed configuration is the record.
 `confirmChange` repeats the new value and is no switch, because `--reuse-values` would keep a switch on.
 */}}
 {{- $isWitness := include "meridian.isWitness" . }}
@@ -10,6 +10,7 @@ Refuses an upgrade that changes what the stored data belongs to. The installed c
   "currentCluster" "The stored data belongs to the earlier name."
   "numHistoryShards" "Keep the earlier number, or first copy the database with `meridian store copy --shards`."
   "initialFailoverVersion" "The position in `clusters` has changed: give the entry its earlier initialFailoverVersion."
+  "internodeTLS" "Old and new pods could not call each other. Evacuate the cluster and scale its Deployments to zero first, or keep the internal ports open with server.tls.internode.allowOpen=true."
   "fullname" "Helm would replace every object, and a pod with a volume would start on an empty one." }}
 {{- range (lookup "v1" "ConfigMap" .Release.Namespace "").items }}
 {{- $labels := .metadata.labels | default dict }}

@@ -53,6 +53,9 @@ spec:
           {{- include "meridian.container" $about | nindent 10 }}
           env:
             - {name: MERIDIAN_TEMPLATE, value: /etc/meridian/chart/template.yaml}
+            {{- if $server.allowNoAuth }}
+            - {name: TEMPORAL_ALLOW_NO_AUTH, value: "true"}
+            {{- end }}
             {{- if eq $service "frontend" }}
             # For `kubectl exec ... meridian status`.
             - {name: TEMPORAL_CONFIG_FILE, value: /etc/meridian/chart/temporal.toml}

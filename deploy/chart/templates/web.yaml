@@ -29,12 +29,8 @@ spec:
             {{- end }}
             {{- if $web.secret }}
             - {name: TEMPORAL_TLS_CA, value: /tls/ca.crt}
-            {{- if or ($own.tls).secret $web.isIssued }}
             - {name: TEMPORAL_TLS_SERVER_NAME, value: {{ include "meridian.serverName" . | quote }}}
             - {name: TEMPORAL_TLS_ENABLE_HOST_VERIFICATION, value: "true"}
-            {{- else }}
-            - {name: TEMPORAL_TLS_SERVER_NAME, value: {{ .Values.currentCluster | quote }}}
-            {{- end }}
             {{- end }}
             {{- $oidc := ($own.auth).oidc | default dict }}
             {{- if $oidc.providerUrl }}

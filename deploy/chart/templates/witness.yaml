@@ -6,7 +6,6 @@
 {{- $secrets := pick (include "meridian.secrets" . | fromJson) "tls/frontend" "tokens" }}
 {{- $state := dict "name" $member.name "rpcAddress" $member.address "grpcPort" 7300 "bindOnIP" "0.0.0.0" "file" "/var/lib/meridian/witness.db" }}
 {{- if and (include "meridian.tls" . | fromJson).frontend .Values.server.tls.frontend.requireClientAuth }}
-{{- /* Without the list, a new witness admits every certificate of the CA, also an application's. */}}
 {{- $members := list }}
 {{- range include "meridian.others" . | fromJsonArray }}{{ $members = append $members .name }}{{ end }}
 {{- $_ := set $state "members" $members }}
@@ -14,14 +13,18 @@
 {{- $global := set (include "meridian.clusterTokens" . | fromYaml) "metrics" (dict "prometheus" (dict "listenAddress" "0.0.0.0:9090")) }}
 {{- with include "meridian.publicTls" . }}{{ $_ := set $global "tls" (fromYaml .) }}{{ end }}
 {{- $config := dict "log" (dict "stdout" true "level" .Values.server.config.logLevel) "global" $global "witness" $state }}
-{{- $config = mergeOverwrite $config (deepCopy ($own.additionalConfig | default dict)) | toYaml }}
+{{- $config = mergeOverwrite $config (deepCopy ($own.additionalConfig | default dict)) }}
+{{- $variables := $own.additionalEnv | default list }}
+{{- if .Values.server.allowNoAuth }}
+{{- $variables = append $variables (dict "name" "TEMPORAL_ALLOW_NO_AUTH" "value" "true") }}
+{{- else if not (or $config.witness.members $config.global.clusterTokens) }}
+{{- fail "anyone who reaches the witness would count as a member of the quorum: set server.tls.frontend.secret with requireClientAuth, or server.config.clusterTokens, or accept that with server.allowNoAuth=true" }}
+{{- end }}
+{{- $config = toYaml $config }}
 {{- $_ := set $about "podAnnotations" (include "meridian.processAnnotations" (dict "root" . "config" $config) | fromJson) }}
 apiVersion: v1
 kind: ConfigMap
 {{ include "meridian.metadata" $about }}
-data:
-  name: {{ $name }}
-  labels: {{- include "meridian.labels" $about | nindent 4 }}
 data:
   witness.yaml: |
     {{- $config | nindent 4 }}
@@ -47,7 +50,7 @@ spec:
           {{- include "meridian.image" . | nindent 10 }}
           {{- include "meridian.container" $about | nindent 10 }}
           args: [witness, --config, /etc/meridian/chart/witness.yaml]
-          env: {{ $own.additionalEnv | default list | toJson }}
+          env: {{ toJson $variables }}
           ports: [{name: grpc, containerPort: 7300}, {name: metrics, containerPort: 9090}]
           # No probe waits for the quorum: the other members can reach the witness only once its pod is ready.
           startupProbe: {httpGet: {path: /health/live, port: metrics}, periodSeconds: 2, failureThreshold: 60}

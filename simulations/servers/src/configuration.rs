@@ -17,6 +17,7 @@ pub(crate) fn process(name: &str, cluster: usize, shards: u32, (number, hosts): 
     let ip = Ipv4Addr::new(10, 0, cluster as u8, number as u8 + 1);
     let socket = |port| SocketAddr::from((ip, port));
     let host = (hosts > 1).then(|| config::Host {
+        allows_open_internode: false,
         services: Services::ALL,
         internal: socket(7234),
         gossip: socket(6933),

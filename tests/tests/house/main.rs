@@ -412,7 +412,7 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
 ];
 
 /// Everything that the core links. None of it has a clock, a thread, a socket or a runtime.
-const CORE_LINKS: &[&str] = &["bytes", "jiff", "prost", "prost-types", "proto", "replicator-types", "uuid"];
+const CORE_LINKS: &[&str] = &["bytes", "jiff", "prost", "prost-types", "proto", "replicator-types", "shlex", "uuid"];
 
 /// Everything that the generated messages link.
 const MESSAGES_LINK: &[&str] = &["bytes", "prost", "prost-types"];

@@ -26,6 +26,13 @@ pub(crate) fn host_and_port(text: &str) -> Option<(String, u16)> {
     Some((host.to_owned(), port_number(port)?))
 }
 
+/// Whether a host of a URL or an address is this machine: a loopback address, `localhost`, or the path of a socket.
+#[must_use]
+pub fn is_local_host(host: &str) -> bool {
+    let ip = host.trim_matches(['[', ']']).parse::<std::net::IpAddr>();
+    ip.is_ok_and(|ip| ip.is_loopback()) || host == "localhost" || host.starts_with('/')
+}
+
 /// Whether two sockets cannot listen on `a` and `b` at the same time.
 pub(crate) fn collide(a: SocketAddr, b: SocketAddr) -> bool {
     a.port() == b.port() && (a.ip() == b.ip() || a.ip().is_unspecified() || b.ip().is_unspecified())

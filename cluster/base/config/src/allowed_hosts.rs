@@ -1,10 +1,39 @@
 //! `frontend.httpAllowedHosts` of the dynamic configuration: the host names under which the HTTP API may be called.
 
-use std::fmt;
+use std::{fmt, net::IpAddr};
 
 use replicator_types::namespace::workers::matches_pattern;
 
-use crate::{report::Report, section::Section, text_list};
+use crate::{address, report::Report, section::Section, text_list};
+
+/// The host names that are accepted if the dynamic configuration lists none.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub enum DefaultHosts {
+    /// A page under a foreign name gets nowhere: TLS fails for it, or it has no token.
+    Any,
+    /// The hosts of these addresses, and the names that no stranger can own. The owner of any other name can point it at this server,
+    /// and a browser then lets the owner's pages call the server (DNS rebinding).
+    Own(Vec<String>),
+}
+
+impl DefaultHosts {
+    /// Whether a `Host` header is accepted.
+    pub(crate) fn allow(&self, host: &str) -> bool {
+        let Self::Own(addresses) = self else { return true };
+        let name = without_port(host).trim_matches(['[', ']']).to_ascii_lowercase();
+        let is_private = !name.contains('.') || PRIVATE_DOMAINS.iter().any(|domain| name.ends_with(domain));
+        let mut own = addresses.iter().filter_map(|it| address::host_and_port(it));
+        is_private || name.parse::<IpAddr>().is_ok() || own.any(|(own, _)| own.eq_ignore_ascii_case(&name))
+    }
+}
+
+/// The names of this machine, and those of Kubernetes's Services.
+const PRIVATE_DOMAINS: [&str; 3] = [".localhost", ".svc", ".svc.cluster.local"];
+
+fn without_port(host: &str) -> &str {
+    let parts = host.rsplit_once(':').filter(|(_, port)| port.bytes().all(|byte| byte.is_ascii_digit()));
+    parts.map_or(host, |(name, _)| name)
+}
 
 /// Host name patterns, in which `*` matches anything.
 #[derive(Clone, Debug, Eq, PartialEq)]
@@ -18,9 +47,7 @@ impl AllowedHosts {
 
     /// Whether a `Host` header matches one of the patterns, with or without its port.
     pub(crate) fn allow(&self, host: &str) -> bool {
-        let name = host.rsplit_once(':').filter(|(_, port)| port.bytes().all(|byte| byte.is_ascii_digit()));
-        let name = name.map_or(host, |(name, _)| name);
-        self.0.iter().any(|pattern| matches_pattern(pattern, host) || matches_pattern(pattern, name))
+        self.0.iter().any(|pattern| matches_pattern(pattern, host) || matches_pattern(pattern, without_port(host)))
     }
 }
 
@@ -35,7 +62,21 @@ pub(crate) const HOSTS: &str = "frontend.httpAllowedHosts";
 
 #[cfg(test)]
 mod tests {
+    use super::DefaultHosts;
     use crate::{Dynamic, report::without_lines};
+
+    #[test]
+    fn an_open_server_accepts_no_name_that_a_stranger_can_own() {
+        let own = DefaultHosts::Own(vec!["a.example:7233".into()]);
+        let accepted =
+            ["", "localhost:7243", "meridian", "10.0.0.1:80", "[::1]:7243", "A.example:7243", "m.ns.svc:7243"];
+        for host in accepted {
+            assert!(Dynamic::default().allows_host(host, &own), "{host}");
+        }
+        for host in ["page.example", "a.example.page.example:7243", "10.0.0.1.page.example", "m.svc.example", "page."] {
+            assert!(!Dynamic::default().allows_host(host, &own), "{host}");
+        }
+    }
 
     #[test]
     fn names_and_patterns() {
@@ -43,14 +84,14 @@ mod tests {
         let (dynamic, notices) = Dynamic::parse(text).expect("it reads");
         assert_eq!(notices, []);
         for host in ["a.example:7243", "x.b.example", "x.b.example:80", ".b.example", "cde", "c-d-d-e"] {
-            assert!(dynamic.allows_host(host), "{host}");
+            assert!(dynamic.allows_host(host, &DefaultHosts::Own(Vec::new())), "{host}");
         }
         for host in ["", "a.example", "a.example:80", "b.example", "x.b.example.c", "ce", "ced", "de"] {
-            assert!(!dynamic.allows_host(host), "{host}");
+            assert!(!dynamic.allows_host(host, &DefaultHosts::Any), "{host}");
         }
-        assert!(Dynamic::default().allows_host("anything"));
+        assert!(Dynamic::default().allows_host("any.thing", &DefaultHosts::Any));
         let nobody = Dynamic::parse("frontend.httpAllowedHosts: [{value: []}]").expect("it reads").0;
-        assert!(!nobody.allows_host("a.example"));
+        assert!(!nobody.allows_host("a.example", &DefaultHosts::Any));
         let change = &dynamic.changes(&nobody)[0];
         assert_eq!(change.before.as_deref(), Some("[a.example:7243, *.b.example, c*d*e]"));
     }

@@ -16,8 +16,8 @@ pub struct Archival {
 pub struct Archive {
     /// Whether API calls may read from the archive.
     pub is_readable: bool,
-    /// Whether `file://` is allowed.
-    pub has_filestore: bool,
+    /// The settings for `file://`, if that scheme is allowed.
+    pub filestore: Option<Filestore>,
     /// The settings for `s3://`, if that scheme is allowed.
     pub s3: Option<S3>,
     /// The credentials file for `gs://`, if that scheme is allowed. If empty, credentials come from the environment.
@@ -26,6 +26,21 @@ pub struct Archive {
     pub is_default: bool,
     /// The URI for namespaces that specify none.
     pub default_uri: String,
+}
+
+/// The permissions with which an archive is created. The umask applies too.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub struct Filestore {
+    /// Of each file.
+    pub file_mode: u32,
+    /// Of the folder of a namespace, and of the folders that are created above it.
+    pub folder_mode: u32,
+}
+
+impl Default for Filestore {
+    fn default() -> Self {
+        Self { file_mode: 0o600, folder_mode: 0o700 }
+    }
 }
 
 /// S3 connection settings. Credentials come from the environment.
@@ -57,7 +72,7 @@ impl Archive {
     /// The allowed URI prefixes.
     #[must_use]
     pub fn schemes(&self) -> Vec<String> {
-        let all = [("file:///", self.has_filestore), ("s3://", self.s3.is_some()), ("gs://", self.gs.is_some())];
+        let all = [("file:///", self.filestore.is_some()), ("s3://", self.s3.is_some()), ("gs://", self.gs.is_some())];
         all.into_iter().filter(|(_, is_allowed)| *is_allowed).map(|(scheme, _)| scheme.to_owned()).collect()
     }
 
@@ -75,12 +90,7 @@ impl Archive {
         for name in providers.names().filter(|name| ["filestore", "s3store", "gstorage"].contains(name)) {
             let mut provider = providers.section(name, report)?;
             match name {
-                "filestore" => {
-                    archive.has_filestore = true;
-                    for key in ["fileMode", "dirMode"] {
-                        provider.inert(key, "the umask of the process decides", report);
-                    }
-                }
+                "filestore" => archive.filestore = Some(Filestore::read(&mut provider, report)?),
                 "s3store" => archive.s3 = Some(S3::read(&mut provider, report)?),
                 _ => archive.gs = provider.text("credentialsPath", report),
             }
@@ -99,6 +109,24 @@ impl Archive {
         section.finish(report);
         defaults.finish(report);
         Some(Some(archive))
+    }
+}
+
+impl Filestore {
+    fn read(section: &mut Section<'_>, report: &mut Report) -> Option<Self> {
+        let mut mode = |key, default| {
+            let text = section.text(key, report)?;
+            let mode = u32::from_str_radix(&text, 8).ok().filter(|mode| mode & default == default && *mode <= 0o777);
+            if mode.is_none() && !text.is_empty() {
+                let problem = format!("is {text:?}; an octal mode from \"0{default:o}\" to \"0777\" is required");
+                report.problem(section.path(key), problem);
+                return None;
+            }
+            mode.or(Some(default))
+        };
+        let Self { file_mode, folder_mode } = Self::default();
+        let (file_mode, folder_mode) = (mode("fileMode", file_mode), mode("dirMode", folder_mode));
+        Some(Self { file_mode: file_mode?, folder_mode: folder_mode? })
     }
 }
 

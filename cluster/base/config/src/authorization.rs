@@ -15,8 +15,8 @@ pub struct Authorization {
     pub permissions_claim: String,
     /// The format of a permission, as a regular expression; empty means `namespace:role`.
     pub permissions_pattern: String,
-    /// The required token audience; empty accepts any.
-    pub audience: String,
+    /// Whom a token must be meant for.
+    pub audience: Audience,
     /// The required token issuer; empty accepts any holder of a signing key.
     pub issuer: String,
     /// The permissions of callers, keyed by a name in their certificate.
@@ -27,6 +27,17 @@ pub struct Authorization {
     pub groups: BTreeMap<String, Vec<String>>,
     /// An operator's external service that decides instead of the roles.
     pub external_authorizer: Option<ExternalAuthorizer>,
+}
+
+/// Whom a token must be meant for. An identity provider signs the tokens of all its services with the same keys.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub enum Audience {
+    /// The token names this audience.
+    Named(String),
+    /// This server has no name, so a token that names any audience is for another service (RFC 7519, 4.1.3).
+    Unnamed,
+    /// The operator accepts the tokens of every service.
+    Any,
 }
 
 /// An external service that authorizes calls.
@@ -42,8 +53,8 @@ pub struct ExternalAuthorizer {
 
 impl Authorization {
     /// Without an authorizer and a claim mapper, every call is allowed. Temporal configures the two separately, but
-    /// either one alone protects nothing there.
-    pub(crate) fn read(mut section: Section<'_>, report: &mut Report) -> Option<Option<Self>> {
+    /// either one alone protects nothing there. `fallback` applies if the section has no audience.
+    pub(crate) fn read(mut section: Section<'_>, fallback: Audience, report: &mut Report) -> Option<Option<Self>> {
         let parts = ["authorizer", "claimMapper"];
         let choices = [
             ("", AuthorizerKind::Disabled),
@@ -77,25 +88,33 @@ impl Authorization {
                 section.and_then(|section| ExternalAuthorizer::read(section, report)).map(Some)
             }
             AuthorizerKind::Disabled | AuthorizerKind::Roles => {
-                section.inert("external", "it is only used with authorizer: external", report);
+                section.refused("external", "would have no effect; set authorizer: external, or remove it", report);
                 Some(None)
             }
         };
         let is_enabled = match (authorizer != AuthorizerKind::Disabled, mapper?) {
             (true, true) => true,
             (false, false) => {
-                let keys = [
-                    "jwtKeyProvider",
-                    "permissionsClaimName",
+                let refusal =
+                    format!("would have no effect: {AUTHORIZATION_DISABLED}; set both to default, or remove this key");
+                for key in [
                     "permissionsRegex",
                     "audience",
                     "issuer",
                     "certificatePermissions",
                     "groupsClaimName",
                     "groupPermissions",
-                ];
-                for key in keys {
-                    section.inert(key, AUTHORIZATION_DISABLED, report);
+                ] {
+                    section.refused(key, &refusal, report);
+                }
+                // Temporal's container writes a refresh interval and the usual claim even if nobody asks for authorization.
+                match sources.as_ref().is_some_and(|sources| !sources.is_empty()) {
+                    true => report.problem(path.clone(), &refusal),
+                    false => section.inert("jwtKeyProvider", AUTHORIZATION_DISABLED, report),
+                }
+                match claim.as_deref() {
+                    Some("permissions") => section.inert("permissionsClaimName", AUTHORIZATION_DISABLED, report),
+                    _ => section.refused("permissionsClaimName", &refusal, report),
                 }
                 false
             }
@@ -106,6 +125,7 @@ impl Authorization {
                 return None;
             }
         };
+        let [audience_path, issuer_path] = ["audience", "issuer"].map(|key| section.path(key));
         section.finish_strictly(report);
         if !is_enabled {
             return Some(None);
@@ -116,17 +136,30 @@ impl Authorization {
             report.problem(path, "is missing; a file or URL with the keys that sign tokens (a JWKS) is required");
             return None;
         }
+        let (issuer, groups) = (issuer?, groups?);
+        let audience = Some(audience?).filter(|name| !name.is_empty()).map_or(fallback, Audience::Named);
+        if audience == Audience::Unnamed && !groups.is_empty() {
+            report.problem(audience_path, GROUPS_NEED_AUDIENCE);
+        } else if audience == Audience::Unnamed && !key_sources.is_empty() {
+            report.notice(audience_path, "is not set: every token that names an audience (aud) is refused");
+        }
+        if issuer.is_empty() && !groups.is_empty() {
+            report.problem(
+                issuer_path,
+                "is missing; groupPermissions needs it, because a group of that name may exist at any issuer",
+            );
+        }
         let or = |given: String, default: &str| if given.is_empty() { default.to_owned() } else { given };
         Some(Some(Self {
             key_sources,
             refresh: refresh.map(|time| if time.is_zero() { DEFAULT_REFRESH_INTERVAL } else { time })?,
             permissions_claim: or(claim?, "permissions"),
             permissions_pattern: pattern?,
-            audience: audience?,
-            issuer: issuer?,
+            audience,
+            issuer,
             certificates,
             groups_claim: or(groups_claim?, "groups"),
-            groups: groups?,
+            groups,
             external_authorizer: external_authorizer?,
         }))
     }
@@ -174,6 +207,9 @@ impl ExternalAuthorizer {
 
 const AUTHORIZATION_DISABLED: &str = "without authorizer and claimMapper every caller is allowed everything";
 
+const GROUPS_NEED_AUDIENCE: &str = "is missing; with groupPermissions, every service that a member of a group logs in to would hold a \
+     token with the group's permissions; set the audience of this server's tokens, or accept that with global.allowAnyAudience: true";
+
 const HALF_CONFIGURED: &str = "is missing; with only one of authorizer and claimMapper every caller would be allowed everything, so \
                     set both to default, or none";
 
@@ -205,13 +241,13 @@ mod tests {
             refresh: Duration::from_secs(300),
             permissions_claim: "may".into(),
             permissions_pattern: String::new(),
-            audience: "meridian".into(),
+            audience: Audience::Named("meridian".into()),
             certificates: BTreeMap::new(),
             groups_claim: "groups".into(),
             groups: Default::default(),
             external_authorizer: None,
         };
-        assert_eq!(read("global.authorization", text, Authorization::read), (Some(Some(expected)), vec![]));
+        assert_eq!(read("global.authorization", text, unnamed), (Some(Some(expected)), vec![]));
     }
 
     #[test]
@@ -219,7 +255,7 @@ mod tests {
         let text = "{authorizer: external, claimMapper: default, external: {url: 'https://opa.example/allow', timeout: \
                     300ms}, certificatePermissions: {billing.example: ['orders:write', 'bills:read'], ops: \
                     ['temporal-system:admin']}}";
-        let (authorization, lines) = read("global.authorization", text, Authorization::read);
+        let (authorization, lines) = read("global.authorization", text, unnamed);
         assert_eq!(lines, Vec::<String>::new());
         let authorization = authorization.flatten().unwrap();
         assert_eq!(authorization.certificates["billing.example"], ["orders:write", "bills:read"]);
@@ -235,7 +271,7 @@ mod tests {
     fn an_external_authorizer_needs_its_url() {
         let check = |external: &str, expected: &str| {
             let text = format!(
-                "{{authorizer: external, claimMapper: default, external: {external}, jwtKeyProvider: {{keySourceURIs: [k]}}}}"
+                "{{authorizer: external, claimMapper: default, external: {external}, jwtKeyProvider: {{keySourceURIs: [k]}}, audience: m}}"
             );
             check(&text, expected);
         };
@@ -246,7 +282,7 @@ mod tests {
         );
         super::tests::check(
             "{external: {url: 'http://a'}}",
-            "~ global.authorization.external: has no effect: it is only used with authorizer: external",
+            "! global.authorization.external: would have no effect; set authorizer: external, or remove it",
         );
     }
 
@@ -278,8 +314,44 @@ mod tests {
         check("{authHeaderName: x-token}", "! global.authorization.authHeaderName: can only be authorization");
     }
 
+    #[test]
+    fn a_key_of_authorization_that_is_off_is_refused() {
+        let keys = [
+            "jwtKeyProvider: {keySourceURIs: [k]}",
+            "permissionsClaimName: may",
+            "audience: a",
+            "issuer: i",
+            "certificatePermissions: {ops: ['a:read']}",
+            "groupPermissions: {ops: ['a:read']}",
+        ];
+        for key in keys {
+            let (_, lines) = read("global.authorization", &format!("{{{key}}}"), unnamed);
+            assert!(matches!(&lines[..], [line] if line.starts_with('!') && line.contains("no effect")), "{lines:?}");
+        }
+    }
+
+    #[test]
+    fn groups_need_an_audience_and_an_issuer() {
+        let refused = |keys: &str, fallback: Audience| {
+            let text = format!(
+                "{{authorizer: default, claimMapper: default, jwtKeyProvider: {{keySourceURIs: [k]}}, groupPermissions: {{g: ['a:read']}}, {keys}}}"
+            );
+            let (_, lines) = read("a", &text, |section, report| Authorization::read(section, fallback, report));
+            Vec::from_iter(lines.iter().filter_map(|line| Some(line.split_once(':')?.0.to_owned())))
+        };
+        assert_eq!(refused("", Audience::Unnamed), ["! a.audience", "! a.issuer"]);
+        assert_eq!(refused("issuer: i", Audience::Unnamed), ["! a.audience"]);
+        assert_eq!(refused("audience: m", Audience::Unnamed), ["! a.issuer"]);
+        assert_eq!(refused("audience: m, issuer: i", Audience::Unnamed), [""; 0]);
+        assert_eq!(refused("issuer: i", Audience::Any), [""; 0]);
+    }
+
+    fn unnamed(section: Section<'_>, report: &mut Report) -> Option<Option<Authorization>> {
+        Authorization::read(section, Audience::Unnamed, report)
+    }
+
     #[track_caller]
     fn check(text: &str, expected: &str) {
-        assert_eq!(read("global.authorization", text, Authorization::read).1.join("\n"), expected, "{text}");
+        assert_eq!(read("global.authorization", text, unnamed).1.join("\n"), expected, "{text}");
     }
 }

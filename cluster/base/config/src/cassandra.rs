@@ -86,7 +86,7 @@ impl Keyspace {
         if tls.iter().flatten().any(|tls| tls.verify_host && tls.server_name.is_some()) {
             report.problem(
                 section.path("tls.serverName"),
-                "does not exist yet; the certificate of a node must name its IP address",
+                "does not exist yet; the certificate of a node must name its IP address, or set enableHostVerification: false",
             );
         }
         let connections = section.is_set("maxConns").then(|| section.integer("maxConns", 1..=1000, report)).flatten();

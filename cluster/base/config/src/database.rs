@@ -2,7 +2,7 @@
 
 use std::{fmt, path::PathBuf, time::Duration};
 
-use crate::{address, report::Report, section::Section};
+use crate::{address, report::Report, section::Section, tls::DatastoreSwitches};
 
 /// A database on a server.
 #[derive(Clone, Eq, PartialEq)]
@@ -31,6 +31,8 @@ pub struct Database {
 /// TLS to a database.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct DatabaseTls {
+    /// Whether the configuration says nothing about TLS. It is then used if the server offers it.
+    pub is_optional: bool,
     /// Whether the server's certificate must carry the host's name.
     pub verify_host: bool,
     /// Trusted CAs, in PEM. If `None`, the system's CAs are used when the host name is verified; otherwise the
@@ -95,11 +97,9 @@ impl Database {
             let attributes = sql.section("connectAttributes", report);
             attributes.into_iter().for_each(|attributes| read_attributes(attributes, server, report));
         }
-        let tls = if sql.is_set("tls") {
-            sql.section("tls", report).and_then(|tls| read_tls(tls, report))
-        } else {
-            Some(None)
-        };
+        let is_remote = address.as_ref().is_some_and(|(host, _)| !address::is_local_host(host));
+        let fallback = is_remote.then(|| DatabaseTls { is_optional: true, ..DatabaseTls::default() });
+        let tls = sql.section("tls", report).and_then(|tls| read_tls(tls, fallback, report));
         sql.finish(report);
         let (host, port) = address?;
         Some(Self {
@@ -185,9 +185,9 @@ fn read_attributes(mut attributes: Section<'_>, server: Server, report: &mut Rep
     }
 }
 
-fn read_tls(mut tls: Section<'_>, report: &mut Report) -> Option<Option<DatabaseTls>> {
-    let enabled = tls.boolean("enabled", report);
-    let verify_host = tls.boolean("enableHostVerification", report);
+/// `fallback` applies if the section neither asks for TLS nor turns it off.
+fn read_tls(mut tls: Section<'_>, fallback: Option<DatabaseTls>, report: &mut Report) -> Option<Option<DatabaseTls>> {
+    let switches = DatastoreSwitches::read(&mut tls, report);
     let mut file = |key| tls.text(key, report).map(|name| (!name.is_empty()).then(|| PathBuf::from(name)));
     let (authorities, certificate, key) = (file("caFile"), file("certFile"), file("keyFile"));
     for (key, file) in [("caData", "caFile"), ("certData", "certFile"), ("keyData", "keyFile")] {
@@ -204,8 +204,9 @@ fn read_tls(mut tls: Section<'_>, report: &mut Report) -> Option<Option<Database
             return None;
         }
     };
-    let (verify_host, authorities) = (verify_host?, authorities?);
-    Some(enabled?.then_some(DatabaseTls { verify_host, authorities, client }))
+    let (DatastoreSwitches { is_enabled, verify_host }, authorities) = (switches?, authorities?);
+    let tls = DatabaseTls { is_optional: false, verify_host, authorities, client };
+    Some(is_enabled.map_or(fallback, |is_enabled| is_enabled.then_some(tls)))
 }
 
 /// The value in Temporal's samples.
@@ -239,7 +240,7 @@ mod tests {
             password_command: None,
             max_connections: 20,
             max_connection_lifetime: None,
-            tls: None,
+            tls: Some(DatabaseTls { is_optional: true, ..DatabaseTls::default() }),
         }
     }
 
@@ -249,13 +250,19 @@ mod tests {
             assert_eq!(read("sql", &format!("{{{WHOLE}{keys}}}"), postgres), (Some(expected), vec![]), "{keys}");
         };
         check("", whole());
-        check(", connectProtocol: tcp, maxIdleConns: 0, tls: {enabled: false}, connectAttributes: {}", whole());
+        check(", connectProtocol: tcp, maxIdleConns: 0, tls: {caFile: ''}, connectAttributes: {}", whole());
+        check(", tls: {enabled: false}", Database { tls: None, ..whole() });
         let limits =
             Database { max_connections: 5, max_connection_lifetime: Some(Duration::from_secs(3600)), ..whole() };
         check(", maxConns: 5, maxConnLifetime: 1h", limits);
         let tls = |tls| Database { tls: Some(tls), ..whole() };
-        check(", tls: {enabled: true}", tls(DatabaseTls::default()));
+        check(", tls: {enabled: true, enableHostVerification: false}", tls(DatabaseTls::default()));
+        let by_system = DatabaseTls { verify_host: true, ..DatabaseTls::default() };
+        check(", tls: {enabled: true}", tls(by_system.clone()));
+        check(", tls: {enableHostVerification: true}", tls(by_system.clone()));
+        check(", tls: {caFile: /ca.pem}", tls(DatabaseTls { authorities: Some("/ca.pem".into()), ..by_system }));
         let verified = DatabaseTls {
+            is_optional: false,
             verify_host: true,
             authorities: Some("/ca.pem".into()),
             client: Some(("/c.pem".into(), "/k.pem".into())),

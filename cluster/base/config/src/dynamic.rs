@@ -10,7 +10,7 @@ use std::{
 };
 
 use crate::{
-    allowed_hosts::{AllowedHosts, HOSTS},
+    allowed_hosts::{AllowedHosts, DefaultHosts, HOSTS},
     destinations::Destinations,
     encoding::decode_text,
     file,
@@ -375,8 +375,8 @@ impl Dynamic {
 
     /// Whether the HTTP API accepts this `Host` header.
     #[must_use]
-    pub fn allows_host(&self, host: &str) -> bool {
-        self.hosts.as_ref().is_none_or(|hosts| hosts.allow(host))
+    pub fn allows_host(&self, host: &str, default: &DefaultHosts) -> bool {
+        self.hosts.as_ref().map_or_else(|| default.allow(host), |hosts| hosts.allow(host))
     }
 
     /// Whether the file protects a namespace from deletion.

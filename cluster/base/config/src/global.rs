@@ -3,8 +3,15 @@
 use std::{collections::BTreeMap, net::SocketAddr, path::PathBuf};
 
 use crate::{
-    address, audit::Audit, authorization::Authorization, host::Membership, notifications::NotificationTarget,
-    report::Report, section::Section, service::Services, tls::Tls,
+    address,
+    audit::Audit,
+    authorization::{Audience, Authorization},
+    host::Membership,
+    notifications::NotificationTarget,
+    report::Report,
+    section::Section,
+    service::Services,
+    tls::Tls,
 };
 
 /// The contents of the section.
@@ -31,8 +38,14 @@ pub(crate) struct Global {
 impl Global {
     pub(crate) fn read(mut global: Section<'_>, services: Option<Services>, report: &mut Report) -> Option<Self> {
         let tls = global.section("tls", report).and_then(|section| Tls::read(section, services, report));
+        // Release 0.5 refuses unknown keys in `tls` and `authorization`, and has to start with these two during an upgrade.
+        let allows_open_internode = global.boolean("allowOpenInternode", report);
+        let fallback = match global.boolean("allowAnyAudience", report) {
+            Some(true) => Audience::Any,
+            Some(false) | None => Audience::Unnamed,
+        };
         let authorization = global.section("authorization", report);
-        let authorization = authorization.and_then(|section| Authorization::read(section, report));
+        let authorization = authorization.and_then(|section| Authorization::read(section, fallback, report));
         let audit = global.section("audit", report).and_then(|section| Audit::read(section, report));
         let tokens = global.section("clusterTokens", report);
         let tokens = tokens.and_then(|it| read_files(it, "the file with the secrets that both clusters have", report));
@@ -50,7 +63,7 @@ impl Global {
         pprof?;
         Some(Self {
             metrics: metrics?,
-            membership: membership?,
+            membership: membership?.with_open_internode(allows_open_internode?),
             tls: tls?,
             authorization: authorization?,
             audit: audit?,

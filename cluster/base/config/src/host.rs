@@ -28,6 +28,8 @@ pub struct Host {
     pub max_join: Option<Duration>,
     /// The approximate time until a dead process is detected; `None` for the default.
     pub failure_detection: Option<Duration>,
+    /// Whether the operator accepts that callers without a certificate reach the internal port.
+    pub allows_open_internode: bool,
 }
 
 /// `global.membership`: how processes find each other.
@@ -38,9 +40,15 @@ pub(crate) struct Membership {
     failure_detection: Option<Duration>,
     /// The file with the gossip keys.
     pub(crate) gossip_keys: Option<PathBuf>,
+    /// `global.allowOpenInternode`.
+    allows_open_internode: bool,
 }
 
 impl Membership {
+    pub(crate) fn with_open_internode(self, allows_open_internode: bool) -> Self {
+        Self { allows_open_internode, ..self }
+    }
+
     pub(crate) fn read(mut membership: Section<'_>, services: Option<Services>, report: &mut Report) -> Option<Self> {
         let max_join = membership.duration("maxJoinDuration", report);
         let failure_detection = membership.duration("failureDetection", report);
@@ -79,6 +87,7 @@ impl Membership {
             max_join: max_join.map(|time| Some(time).filter(|time| !time.is_zero()))?,
             failure_detection: failure_detection?,
             gossip_keys: Some(keys?).filter(|name| !name.is_empty()).map(PathBuf::from),
+            allows_open_internode: false,
         })
     }
 }
@@ -95,8 +104,8 @@ impl Host {
             report.problem("global.membership.broadcastAddress".to_owned(), problem);
             return None;
         };
-        let Membership { max_join, failure_detection, .. } = membership;
-        Some(Self { services, internal, gossip, http, broadcast, max_join, failure_detection })
+        let Membership { max_join, failure_detection, allows_open_internode, .. } = membership;
+        Some(Self { services, internal, gossip, http, broadcast, max_join, failure_detection, allows_open_internode })
     }
 
     /// The advertised RPC address: `host:port`.

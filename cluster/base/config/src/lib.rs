@@ -54,12 +54,16 @@ mod config;
 mod file;
 mod witness;
 
+mod exposure;
+
 pub mod strict;
 
 pub use crate::{
-    archival::{Archival, Archive, S3},
+    address::is_local_host,
+    allowed_hosts::DefaultHosts,
+    archival::{Archival, Archive, Filestore, S3},
     audit::Audit,
-    authorization::{Authorization, ExternalAuthorizer},
+    authorization::{Audience, Authorization, ExternalAuthorizer},
     backlog::ReplicationBacklog,
     cassandra::{Keyspace, Login},
     cluster::Cluster,
@@ -69,6 +73,7 @@ pub use crate::{
     destinations::Destinations,
     dynamic::{Change, Dynamic, DynamicFile, Setting},
     encoding::{decode_text, decode_text_lossy},
+    exposure::Strangers,
     file::{LoadError, MAX_FILE_BYTES},
     frontend::Frontend,
     host::Host,

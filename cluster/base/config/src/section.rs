@@ -75,6 +75,11 @@ impl<'a> Section<'a> {
         self.get(key).is_some_and(|node| !node.is_zero())
     }
 
+    /// Whether any key has a value other than its zero value. That does not count as reading the key.
+    pub(crate) fn has_values(&self) -> bool {
+        self.entries.iter().any(|(_, node)| !node.is_zero())
+    }
+
     /// Whether `key` has any value, even its zero value.
     pub fn has(&mut self, key: &'a str) -> bool {
         self.get(key).is_some()
@@ -338,7 +343,7 @@ pub(crate) mod tests {
     pub(crate) fn read<T>(
         part: &str,
         text: &str,
-        read: fn(Section<'_>, &mut Report) -> Option<T>,
+        read: impl FnOnce(Section<'_>, &mut Report) -> Option<T>,
     ) -> (Option<T>, Vec<String>) {
         let mut report = Report::default();
         let node = yaml::parse(text, &mut report).expect(text);

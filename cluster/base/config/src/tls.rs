@@ -173,11 +173,6 @@ fn read_internode(
     group.finish_strictly(report);
     match (server?, client?) {
         (Some(server), client) => {
-            if !server.require_client {
-                let text =
-                    "is not set: anyone who can reach the internode port is treated as a process of this cluster";
-                report.notice(path.replace("certFile", "requireClientAuth"), text);
-            }
             let client = client.expect("there is an identity");
             Some(Some(Internode { server, client }))
         }
@@ -303,15 +298,36 @@ impl TlsClient {
         Self { path: path.to_owned(), identity: None, authorities: Vec::new(), server_name: None, verify_host: true }
     }
 
-    /// Reads the `tls` section of a datastore. The inner `None` means that TLS is not enabled.
+    /// Reads the `tls` section of a datastore. The inner `None` means that it does not ask for TLS.
     pub(crate) fn read_for_datastore(store: &mut Section<'_>, report: &mut Report) -> Option<Option<Self>> {
         let mut tls = store.section("tls", report)?;
-        let (is_enabled, verify_host) = (tls.boolean("enabled", report), tls.boolean("enableHostVerification", report));
+        let switches = DatastoreSwitches::read(&mut tls, report);
         let (identity, authority) = (read_identity(&mut tls, report), read_one(&mut tls, "caFile", "caData", report));
         let server_name = tls.text("serverName", report).filter(|name| !name.is_empty());
         tls.finish_strictly(report);
-        let (identity, authorities, verify_host) = (identity?, authority?.into_iter().collect(), verify_host?);
-        Some(is_enabled?.then(|| Self { path: store.path("tls"), identity, authorities, server_name, verify_host }))
+        let (identity, authorities) = (identity?, authority?.into_iter().collect());
+        let DatastoreSwitches { is_enabled, verify_host } = switches?;
+        let client = Self { path: store.path("tls"), identity, authorities, server_name, verify_host };
+        Some((is_enabled == Some(true)).then_some(client))
+    }
+}
+
+/// What the `tls` section of a datastore asks for. Any setting turns TLS on, and the server is verified, unless the section says `false`.
+pub(crate) struct DatastoreSwitches {
+    /// `None` if the section does not say.
+    pub(crate) is_enabled: Option<bool>,
+    pub(crate) verify_host: bool,
+}
+
+impl DatastoreSwitches {
+    pub(crate) fn read(tls: &mut Section<'_>, report: &mut Report) -> Option<Self> {
+        let has_settings = tls.has_values();
+        let [is_enabled, verify_host] = ["enabled", "enableHostVerification"]
+            .map(|key| tls.boolean(key, report).map(|it| tls.has(key).then_some(it)));
+        Some(Self {
+            is_enabled: is_enabled?.or(has_settings.then_some(true)),
+            verify_host: verify_host?.unwrap_or(true),
+        })
     }
 }
 
@@ -515,11 +531,6 @@ mod tests {
 
     #[test]
     fn missing_client_auth_gets_a_notice() {
-        check(
-            &format!("{{internode: {{server: {{{IDENTITY}}}}}}}"),
-            "~ tls.internode.server.requireClientAuth: is not set: anyone who can reach the internode port is treated \
-             as a process of this cluster",
-        );
         check(
             &format!("{{frontend: {{server: {{{IDENTITY}, clientCaFiles: [a.pem]}}}}}}"),
             "~ tls.frontend.server.requireClientAuth: is not set: clients without a certificate are accepted as well",

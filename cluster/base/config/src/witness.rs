@@ -33,7 +33,7 @@ pub struct Witness {
     pub tls: Tls,
     /// Files with the secrets shared with clusters, by cluster name.
     pub cluster_tokens: BTreeMap<String, PathBuf>,
-    /// The names of the other members. If there are any, a caller needs a secret, or a certificate with a member's name.
+    /// The names of the other members. If there are any, a caller needs a secret, or a certificate with exactly such a name.
     pub members: Vec<String>,
 }
 

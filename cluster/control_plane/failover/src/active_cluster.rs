@@ -14,16 +14,14 @@ use proto::meridian::{
     shares::v1::{ForceMoveRequest, share_service_client::ShareServiceClient},
 };
 use quorum_driver::Author;
+use replicator::command_line::CommandLine;
 use replicator::{
     namespace::{Force, Namespace},
     placement::IdSet,
     time::{duration, proto_duration},
     version::{ClusterName, FailoverVersion},
 };
-use reports::{
-    text::{plural, shell_word},
-    time::format_duration,
-};
+use reports::{text::plural, time::format_duration};
 use tokio::{
     select,
     sync::{mpsc, oneshot},
@@ -117,9 +115,9 @@ impl Failovers {
                 let problem = self.monitor.observe_self().problem(to.as_str());
                 Err(unheard_target(&format!(
                     "{}, so nobody may serve namespace {namespace} after the failover. If this cluster is cut off and is to step \
-                     down, run `{} --unreachable-target`",
+                     down, run `{}`",
                     problem.unwrap_or_else(|| format!("cluster {to} does not respond")),
-                    force_command(namespace, to.as_str())
+                    force_command(namespace, to.as_str()).flag("--unreachable-target")
                 )))
             }
         }
@@ -246,8 +244,8 @@ fn limits(time_left: Option<Duration>) -> [Duration; 2] {
     [DEFAULT_CATCH_UP.min(usable - max_pause), max_pause]
 }
 
-fn force_command(namespace: &str, to: &str) -> String {
-    format!("meridian failover {} --to {} --force", shell_word(namespace), shell_word(to))
+fn force_command(namespace: &str, to: &str) -> CommandLine {
+    CommandLine::new("failover").operand(namespace).option("--to", to).flag("--force")
 }
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);

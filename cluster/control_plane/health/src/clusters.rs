@@ -3,8 +3,9 @@
 use std::sync::Arc;
 
 use proto::meridian::doctor::v1::{ClusterState, Finding, Remedy};
+use replicator_types::command_line::CommandLine;
 use replicator_types::namespace::Namespace;
-use reports::text::{plural, shell_word};
+use reports::text::plural;
 
 use crate::{
     Contact, Observations, departed,
@@ -46,7 +47,10 @@ fn no_majority(seen: &Observations) -> Option<Finding> {
         }
     };
     let other = seen.peers.iter().find(|(_, it)| !it.is_answering() && !it.is_temporal);
-    Some(Finding { command: other.map(|(name, _)| command_at(seen, name, "status")).unwrap_or_default(), ..finding })
+    Some(Finding {
+        command: other.map(|(name, _)| command_at(seen, name, CommandLine::new("status"))).unwrap_or_default(),
+        ..finding
+    })
 }
 
 fn refused(seen: &Observations, cluster: &str) -> Finding {
@@ -70,7 +74,7 @@ fn unreachable(seen: &Observations, cluster: &str, contact: &Contact) -> Finding
                 critical("peers", cluster, names(&active), format!("{text} Calls cannot be forwarded to it."), advice)
             }
         };
-        return Finding { command: command_at(seen, cluster, "status"), ..finding };
+        return Finding { command: command_at(seen, cluster, CommandLine::new("status")), ..finding };
     }
     let doubt = match seen.reaches_nobody() {
         true => format!(" Cluster {here} reaches nobody, so it may be the one that is cut off."),
@@ -130,8 +134,7 @@ fn other_database(seen: &Observations, cluster: &str) -> Finding {
     let lost = Vec::from_iter(seen.peers.keys().filter(|it| seen.state(it) == ClusterState::OtherDatabase));
     let is_decidable = !seen.lacks_majority() || seen.automatic().is_empty();
     let can_replace = is_decidable && lost.iter().all(|it| active_in(seen, it).is_empty());
-    let names = Vec::from_iter(lost.into_iter().map(|it| shell_word(it))).join(" ");
-    let command = if can_replace { format!("meridian cluster replace {names}") } else { String::new() };
+    let command = if can_replace { CommandLine::new("cluster replace").operands(lost).into() } else { String::new() };
     Finding { command, ..warning("database", cluster, seen.shared_by(&[cluster]), text, advice) }
 }
 
@@ -147,19 +150,19 @@ fn with_failover(seen: &Observations, active: &[&Arc<Namespace>], finding: Findi
     };
     let unfenced = Vec::from_iter(movable.iter().filter(|it| seen.cannot_be_fenced(it)));
     if let [first, more @ ..] = &unfenced[..] {
-        let only = if more.is_empty() { format!(" -n {}", shell_word(&first.name)) } else { String::new() };
+        let command = CommandLine::new("quorum pause").optional("-n", more.is_empty().then_some(&first.name)).into();
         let advice = "It has not taken a lease yet, so the quorum cannot make sure that it has stopped. If it is down, pause the \
                       quorum, and then fail over by force.";
-        return Finding { command: format!("meridian quorum pause{only}"), advice: advice.into(), ..finding };
+        return Finding { command, advice: advice.into(), ..finding };
     }
     let left = departed(target, &seen.evacuations, &seen.failovers);
     let is_temporal = |cluster: &str| seen.peers.get(cluster).is_some_and(|it| it.is_temporal);
-    let (words, remedy) = if is_temporal(&finding.cluster) || is_temporal(target) {
-        (format!("failover {} --to {} --force", shell_word(name), shell_word(target)), Remedy::Unspecified)
+    let (command, remedy) = if is_temporal(&finding.cluster) || is_temporal(target) {
+        (CommandLine::new("failover").operand(name).option("--to", target), Remedy::Unspecified)
     } else if seen.is_evacuated(target, name) && movable.iter().all(|it| left.contains(&it.name)) {
-        (format!("failback {} --force", shell_word(target)), Remedy::Evacuate)
+        (CommandLine::new("failback").operand(target), Remedy::Evacuate)
     } else {
-        (format!("evacuate {} --force", shell_word(&finding.cluster)), Remedy::Evacuate)
+        (CommandLine::new("evacuate").operand(&finding.cluster), Remedy::Evacuate)
     };
     let (runner, remedy) = match seen.state(&seen.here) {
         ClusterState::Up => (seen.here.as_str(), remedy),
@@ -169,13 +172,13 @@ fn with_failover(seen: &Observations, active: &[&Arc<Namespace>], finding: Findi
         true => "The quorum is about to fail over. If it has not in a few seconds, do it by force.".into(),
         false => finding.advice.clone(),
     };
-    Finding { command: command_at(seen, runner, &words), remedy: remedy.into(), advice, ..finding }
+    let command = command_at(seen, runner, command.flag("--force"));
+    Finding { command, remedy: remedy.into(), advice, ..finding }
 }
 
 /// A command line that goes to a cluster.
-fn command_at(seen: &Observations, cluster: &str, words: &str) -> String {
-    let address = seen.peers.get(cluster).map(|it| format!(" --address {}", shell_word(&it.address)));
-    format!("meridian {words}{}", address.unwrap_or_default())
+fn command_at(seen: &Observations, cluster: &str, command: CommandLine) -> String {
+    command.optional("--address", seen.peers.get(cluster).map(|it| &it.address)).into()
 }
 
 fn sentence(seen: &Observations, cluster: &str) -> String {

@@ -3,7 +3,8 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use proto::meridian::{doctor::v1::Finding, verification::v1::Damage};
-use reports::text::{plural, shell_word};
+use replicator_types::command_line::CommandLine;
+use reports::text::plural;
 
 use crate::observations::{Observations, critical, warning};
 
@@ -39,13 +40,11 @@ fn finding(seen: &Observations, first: &Damage, count: usize) -> Finding {
     let text = format!(
         "Cluster {cluster} has {runs} in namespace {namespace}. One is {example}. It is not repaired, because {obstacle}."
     );
-    let address =
-        seen.peers.get(cluster).map(|it| format!(" --address {}", shell_word(&it.address))).unwrap_or_default();
-    let command = format!(
-        "meridian replication repair {} --workflow-id {} --run-id {run_id}{address}",
-        shell_word(namespace),
-        shell_word(workflow_id)
-    );
+    let command = CommandLine::new("replication repair")
+        .operand(namespace)
+        .option("--workflow-id", workflow_id)
+        .option("--run-id", run_id);
+    let command = command.optional("--address", seen.peers.get(cluster).map(|it| &it.address)).into();
     let advice = "The repair is tried again every minute. If it cannot succeed, add --accept to take the best copy that there is, \
                   or --discard to remove the run from that cluster.";
     Finding { command, ..critical("damage", cluster, namespaces, text, advice) }

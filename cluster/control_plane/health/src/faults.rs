@@ -11,13 +11,14 @@ use proto::meridian::{
     quorum::v1::{Governed, MemberStatus, Mode, Policy, Unprotected},
     status::v1::PeerStatus,
 };
+use replicator_types::command_line::CommandLine;
 use replicator_types::{
     namespace::{GroupMembership, Namespace},
     time::duration,
 };
 use reports::{
     evacuation::{Progress, is_running},
-    text::{plural, shell_word},
+    text::plural,
     time::format_duration,
 };
 
@@ -58,7 +59,7 @@ fn moves(seen: &Observations) -> Vec<Finding> {
         let text = format!("The {owner} is over, but namespace {namespace}{part} has not returned to {to} yet.");
         let advice =
             "It returns by itself as soon as a graceful failover is possible. This plan shows what prevents one.";
-        let command = format!("meridian failover {} --to {} --plan", shell_word(namespace), shell_word(to));
+        let command = CommandLine::new("failover").operand(namespace).option("--to", to).flag("--plan").into();
         Finding { command, ..warning("moves", "", vec![namespace.clone()], text, advice) }
     };
     seen.overdue_moves.iter().map(finding).collect()
@@ -136,7 +137,7 @@ fn evacuations(seen: &Observations) -> Vec<Finding> {
         sources.chain([cluster]).all(|it| seen.state(it) == ClusterState::Up)
     };
     let findings = seen.evacuations.by_cluster.iter().filter_map(|(cluster, last)| {
-        let (is_failback, word) = (last.request.as_ref().is_some_and(|it| it.is_failback), shell_word(cluster));
+        let is_failback = last.request.as_ref().is_some_and(|it| it.is_failback);
         let (what, verb) = if is_failback { ("failback", "failback") } else { ("evacuation", "evacuate") };
         let failed = last.moves.iter().filter(|it| it.state() == MoveState::Failed);
         let failed = BTreeMap::from_iter(failed.map(|it| (&it.namespace, it.from_cluster.as_str())));
@@ -145,22 +146,28 @@ fn evacuations(seen: &Observations) -> Vec<Finding> {
             let text = format!("The {what} of cluster {cluster} is in progress: {}.", Progress::of(last));
             let mut pending = last.moves.iter().filter(|it| it.state() <= MoveState::Moving);
             let (advice, option) = match pending.all(|it| seen.state(&it.to_cluster) == ClusterState::Up) {
-                true => ("It needs no operator.", "watch"),
-                false => ("It waits for a target that is not up.", "abort"),
+                true => ("It needs no operator.", "--watch"),
+                false => ("It waits for a target that is not up.", "--abort"),
             };
-            (Vec::new(), text, advice, format!("meridian {verb} {word} --{option}"), Remedy::Watch)
+            (Vec::new(), text, advice, CommandLine::new(verb).operand(cluster).flag(option).into(), Remedy::Watch)
         } else if !can_fail_back(cluster) {
             return None;
         } else if !left.is_empty() {
             let text = format!("The {what} of cluster {cluster} has left {} behind.", plural(left.len(), "namespace"));
-            (left, text, "See why, and repeat it.", format!("meridian {verb} {word} --watch"), Remedy::Watch)
+            (
+                left,
+                text,
+                "See why, and repeat it.",
+                CommandLine::new(verb).operand(cluster).flag("--watch").into(),
+                Remedy::Watch,
+            )
         } else if last.is_cluster_evacuated || !last.evacuated_namespaces.is_empty() {
             let text = format!("Cluster {cluster} is reachable, but evacuated: the quorum does not fail over to it.");
             (
                 last.evacuated_namespaces.clone(),
                 text,
                 "Fail back once it is healthy.",
-                format!("meridian failback {word}"),
+                CommandLine::new("failback").operand(cluster).into(),
                 Remedy::FailBack,
             )
         } else {
@@ -222,12 +229,12 @@ fn quorum(seen: &Observations) -> Vec<Finding> {
     findings.extend(quorum.members.iter().filter(is_heard).filter_map(|member| reported_fault(seen, member)));
     let paused = names(&|it, policy| policy.mode() == Mode::Automatic && (it.is_paused || decisions.is_paused));
     if let Some(first) = paused.first() {
-        let only = if decisions.is_paused { String::new() } else { format!(" -n {}", shell_word(first)) };
+        let resume = CommandLine::new("quorum resume").optional("-n", (!decisions.is_paused).then_some(first));
         // A cluster that is down takes no lease. After a resumption, the quorum could not fence it, and not even force would move it.
         let stranded =
             seen.names(|it| paused.contains(&it.name) && seen.state(it.home().cluster.as_str()) != ClusterState::Up);
         let (advice, command) = match stranded.is_empty() {
-            true => ("Resume it when the maintenance is over.", format!("meridian quorum resume{only}")),
+            true => ("Resume it when the maintenance is over.", resume.into()),
             false => ("Keep it paused until every namespace is active in a cluster that is up.", String::new()),
         };
         findings
@@ -272,7 +279,7 @@ fn reported_fault(seen: &Observations, member: &MemberStatus) -> Option<Finding>
     Some(if active.is_empty() {
         warning("quorum", name, active, text, "Repair the cluster. Until then the cluster is no standby.")
     } else if seen.cluster_health(name).can_evacuate {
-        let (command, remedy) = (format!("meridian evacuate {}", shell_word(name)), Remedy::Evacuate.into());
+        let (command, remedy) = (CommandLine::new("evacuate").operand(name).into(), Remedy::Evacuate.into());
         Finding { command, remedy, ..critical("quorum", name, active, text, "Repair it, or evacuate it.") }
     } else {
         critical("quorum", name, active, text, "Repair it: no other cluster can take its namespaces over.")
@@ -287,18 +294,18 @@ fn unprotected(all: &[Unprotected]) -> impl Iterator<Item = Finding> {
         by_reason.entry(kind).or_default().push(it.namespace.clone());
     }
     by_reason.into_iter().map(|((reason, blocks_writes, is_restored, target), names)| {
-        let (count, first) = (plural(names.len(), "namespace"), shell_word(&names[0]));
+        let (count, first) = (plural(names.len(), "namespace"), &names[0]);
         let (command, advice) = match (blocks_writes, target.is_empty()) {
             _ if is_restored => (
-                format!("meridian quorum pause -n {first}"),
+                CommandLine::new("quorum pause").option("-n", first).to_string(),
                 "Accept the loss, and resume automatic failover once these workflows are served.",
             ),
             (true, false) => (
-                format!("meridian failover {first} --to {} --force", shell_word(target)),
+                CommandLine::new("failover").operand(first).option("--to", target).flag("--force").into(),
                 "Bring that cluster back with its database, or accept the loss.",
             ),
             (true, true) => (
-                format!("meridian policy {first} --durability remote"),
+                CommandLine::new("policy").operand(first).option("--durability", "remote").into(),
                 "Bring a standby back, or let the active cluster write alone.",
             ),
             (false, _) => (
@@ -381,11 +388,8 @@ fn groups(seen: &Observations) -> Vec<Finding> {
         members.sort_by_key(|(position, _)| *position);
         let (first, names) = (members[0].1, members.iter().map(|(_, it)| it.name.clone()).collect());
         if members.iter().any(|(_, it)| it.home().cluster != first.home().cluster) {
-            let command = format!(
-                "meridian failover {} --to {}",
-                shell_word(&first.name),
-                shell_word(first.home().cluster.as_str())
-            );
+            let command =
+                CommandLine::new("failover").operand(&first.name).option("--to", &first.home().cluster).into();
             let text = format!("The namespaces of group {group} are active in different clusters.");
             return Some(Finding { command, ..warning("groups", "", names, text, "Bring them together.") });
         }

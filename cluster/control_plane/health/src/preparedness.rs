@@ -9,12 +9,13 @@ use proto::meridian::{
     doctor::v1::{ClusterState, Finding},
     quorum::v1::{Durability, Mode, Policy},
 };
+use replicator_types::command_line::{CommandLine, shell_word};
 use replicator_types::{
     namespace::{Holds, Namespace},
     time::Timestamp,
 };
 use reports::{
-    text::{plural, shell_word},
+    text::plural,
     time::{format_duration, format_timestamp},
 };
 
@@ -73,7 +74,7 @@ fn requirements(seen: &Observations) -> Vec<Finding> {
                 _ => ("readiness", "If it lasts, check that cluster's configuration and log."),
             };
             let command =
-                format!("meridian failover {} --to {} --plan", shell_word(namespace), shell_word(&unmet.cluster));
+                CommandLine::new("failover").operand(namespace).option("--to", &unmet.cluster).flag("--plan").into();
             Finding {
                 command,
                 ..warning(check, &unmet.cluster, Vec::new(), format!("Namespace {namespace}: {}.", unmet.text), advice)
@@ -100,7 +101,7 @@ fn durability(seen: &Observations) -> Vec<Finding> {
     let names =
         Vec::from_iter(governed.filter(|it| it.policy.as_ref().is_some_and(is_unchosen)).map(|it| it.name.clone()));
     let Some(first) = names.first() else { return Vec::new() };
-    let command = format!("meridian policy {} --durability remote", shell_word(first));
+    let command = CommandLine::new("policy").operand(first).option("--durability", "remote").into();
     let text = format!("An automatic failover can lose acknowledged writes of {}.", plural(names.len(), "namespace"));
     let advice = "Turn zero RPO on, or accept the loss with `--durability local`.";
     vec![Finding { command, ..warning("durability", "", names, text, advice) }]
@@ -271,7 +272,7 @@ fn drills(seen: &Observations) -> Vec<Finding> {
         plural(untested.len(), "namespace"),
         format_duration(seen.max_drill_age)
     );
-    let command = format!("meridian drill run --evacuate {}", shell_word(first.home().cluster.as_str()));
+    let command = CommandLine::new("drill run").option("--evacuate", &first.home().cluster).into();
     vec![Finding {
         command,
         ..warning("drills", "", untested, text, "Run one, or have the servers run them with `meridian drill schedule`.")

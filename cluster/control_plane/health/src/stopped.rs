@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 
 use proto::meridian::doctor::v1::Finding;
+use replicator_types::command_line::CommandLine;
 use replicator_types::namespace::{Hold, Holds, Namespace, SoftDeletion};
-use reports::{text::shell_word, time::format_timestamp};
+use reports::time::format_timestamp;
 
 use crate::observations::{Observations, warning};
 
@@ -23,7 +24,7 @@ fn soft_deletion(namespace: &Namespace) -> Option<Finding> {
     let name = &namespace.name;
     let text = format!("Namespace {name} is soft-deleted since {}.", format_timestamp(deletion.time));
     let advice = "It keeps its runs and its name until it is deleted. If it is still needed, restore it.";
-    let command = format!("meridian namespace restore {}", shell_word(name));
+    let command = CommandLine::new("namespace restore").operand(name).into();
     Some(Finding { command, ..warning("soft-deleted", "", vec![name.clone()], text, advice) })
 }
 
@@ -33,8 +34,8 @@ fn hold(namespace: &Namespace, hold: Hold<'_>) -> Finding {
     let end = hold.until.map_or_else(String::new, |until| format!(" until {}", format_timestamp(until)));
     let text = format!("The tasks of {what}namespace {name} are held{end}: {}.", hold.reason.trim_end_matches('.'));
     let advice = "Timeouts keep running meanwhile. Release the hold when its reason is gone.";
-    let queue = hold.task_queue.map_or_else(String::new, |queue| format!(" --task-queue {}", shell_word(queue)));
-    let command = format!("meridian hold {}{queue} --release", shell_word(name));
+    let command =
+        CommandLine::new("hold").operand(name).optional("--task-queue", hold.task_queue).flag("--release").into();
     Finding { command, ..warning("hold", "", vec![name.clone()], text, advice) }
 }
 

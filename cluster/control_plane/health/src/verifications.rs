@@ -3,8 +3,9 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use proto::meridian::{doctor::v1::Finding, verification::v1::Verification};
+use replicator_types::command_line::CommandLine;
 use replicator_types::time::Timestamp;
-use reports::text::{plural, shell_word};
+use reports::text::plural;
 
 use crate::observations::{Observations, warning};
 
@@ -22,7 +23,7 @@ pub(crate) fn check(seen: &Observations) -> Vec<Finding> {
             let text =
                 format!("Clusters {cluster} and {peer} differ in {} of namespace {namespace}.", runs(*different));
             let other = if *peer == seen.here { cluster } else { peer };
-            let command = format!("meridian replication verify {} --to {}", shell_word(namespace), shell_word(other));
+            let command = CommandLine::new("replication verify").operand(namespace).option("--to", other).into();
             let advice = "A cluster copies back what it lacks. If this lasts, look at the runs before a failover.";
             findings.push(Finding { command, ..warning("verification", "", vec![namespace.clone()], text, advice) });
         }

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use proto::meridian::doctor::v1::{Finding, WorkResults};
+use replicator_types::command_line::CommandLine;
 use replicator_types::namespace::WorkerSelection;
-use reports::text::shell_word;
 
 use crate::observations::{Observations, warning};
 
@@ -44,7 +44,7 @@ fn sickness(seen: &Observations, cluster: &str) -> Option<Finding> {
         example.work, example.namespace
     );
     let advice = "If the cause is in that region, take the work away from it. Nothing moves by itself for this reason.";
-    let command = format!("meridian evacuate {} --workers", shell_word(cluster));
+    let command = CommandLine::new("evacuate").operand(cluster).flag("--workers").into();
     Some(Finding {
         command,
         ..warning("failing-workers", cluster, by_namespace.into_keys().cloned().collect(), text, advice)
@@ -73,7 +73,7 @@ fn exclusion(seen: &Observations, cluster: &str) -> Option<Finding> {
     let namespaces = Some(seen.names(|it| WorkerSelection(&it.data).excludes(cluster))).filter(|it| !it.is_empty())?;
     let text =
         format!("The workers of {cluster} get no tasks, so they would not take over if the other workers were lost.");
-    let command = format!("meridian failback {}", shell_word(cluster));
+    let command = CommandLine::new("failback").operand(cluster).into();
     Some(Finding {
         command,
         ..warning("excluded-workers", cluster, namespaces, text, "Fail back once they are healthy.")

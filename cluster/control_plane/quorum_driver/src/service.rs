@@ -16,6 +16,7 @@ use proto::{
     },
 };
 use quorum::{Action, Peer, Policy, Rules, timing::TICK};
+use replicator::command_line::CommandLine;
 use replicator::{identity::Database, time::proto_duration};
 use tokio::time::{Instant, sleep, timeout};
 use tonic::{Request, Response, Status};
@@ -230,9 +231,10 @@ impl QuorumService for Service {
             }
             if peer.versions.is_some() && self.database_of(&peer, &greeting) == Database::Another {
                 return Err(Status::failed_precondition(format!(
-                    "cluster {0} has another database than the one that is known here: start it on its own, or run \
-                     `meridian cluster replace {0}`",
-                    peer.name
+                    "cluster {} has another database than the one that is known here: start it on its own, or run \
+                     `{}`",
+                    peer.name,
+                    CommandLine::new("cluster replace").operand(&peer.name)
                 )));
             }
             if group_view.backup.is_some() {

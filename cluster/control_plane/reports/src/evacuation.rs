@@ -6,6 +6,7 @@ use proto::meridian::{
     evacuation::v1::{Evacuation, Move, MoveState},
     failover::v1::Exposure,
 };
+use replicator_types::command_line::CommandLine;
 use replicator_types::time::{Timestamp, duration};
 use serde::Serialize;
 
@@ -300,8 +301,8 @@ impl fmt::Display for Report<'_> {
         if !self.plan && !self.evacuation.evacuated_namespaces.is_empty() {
             writeln!(
                 f,
-                "To bring them back: meridian failback {}",
-                Text::from(crate::text::shell_word(self.cluster.as_str()))
+                "To bring them back: {}",
+                Text::from(CommandLine::new("failback").operand(self.cluster.as_str()).to_string())
             )?;
         }
         Ok(())

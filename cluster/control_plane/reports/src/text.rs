@@ -70,11 +70,6 @@ pub fn events_of_workflows(events: i64, workflows: i64) -> String {
     format!("{} of {}", plural(events, "event"), plural(workflows, "workflow"))
 }
 
-/// A name as one word of a command line that an operator may paste into a shell.
-pub fn shell_word(name: &str) -> String {
-    shlex::Quoter::new().allow_nul(true).quote(name).expect("only a forbidden NUL is an error").into_owned()
-}
-
 /// The first few of many names.
 pub fn some_names(names: &[String]) -> String {
     let listed =

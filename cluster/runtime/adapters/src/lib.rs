@@ -98,7 +98,7 @@ impl Ports {
             settings: Arc::new(BTreeMap::new),
             certificates: Arc::new(BTreeMap::new),
             host: host(),
-            memory: memory::available(&|path| std::fs::read_to_string(path).ok()),
+            memory: memory::available(memory::of_machine(), &|path| std::fs::read_to_string(path).ok()),
             access_control: AccessControl::default(),
             api_keys: ApiKeys::default(),
             gossip: None,

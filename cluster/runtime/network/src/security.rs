@@ -99,7 +99,7 @@ impl Security {
 
     /// Whether a certificate names a member that the witness's file has listed since the start.
     pub fn admits(&self, names: &Names) -> bool {
-        self.admitted.lock().unwrap_or_else(PoisonError::into_inner).iter().any(|member| names.matches_cluster(member))
+        self.admitted.lock().unwrap_or_else(PoisonError::into_inner).iter().any(|member| names.has(member))
     }
 
     /// Reads the configuration file again, and takes over its entries for other members.
@@ -307,7 +307,7 @@ impl<I: Interceptor> Interceptor for PeerCredentials<I> {
 }
 
 fn certificate(names: Names) -> metadata::Certificate {
-    metadata::Certificate::new(names.list(), move |cluster| names.matches_cluster(cluster))
+    metadata::Certificate::new(names.list(), move |name, address| names.are_of_member(name, address))
 }
 
 /// Mixed into the seed, so that this random sequence differs from all others.

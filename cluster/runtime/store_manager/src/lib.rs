@@ -127,6 +127,7 @@ pub(crate) async fn create_schema(location: &Location) -> Result<(), Failed> {
 fn address(database: &config::Database) -> Address {
     let tls = database.tls.as_ref().map(|tls| Tls {
         authorities: tls.authorities.clone(),
+        is_optional: tls.is_optional,
         is_verified: tls.verify_host || tls.authorities.is_some(),
         verify_host: tls.verify_host,
         client: tls.client.clone(),

@@ -500,7 +500,7 @@ pub(crate) fn guarded() -> Frontend {
         refresh: Duration::from_secs(60),
         permissions_claim: "permissions".into(),
         permissions_pattern: String::new(),
-        audience: String::new(),
+        audience: config::Audience::Unnamed,
         certificates: [("ops.example", "temporal-system:admin"), ("orders.example", "orders:write")]
             .map(|(name, permission)| (name.to_owned(), vec![permission.to_owned()]))
             .into(),

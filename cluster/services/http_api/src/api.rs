@@ -118,11 +118,15 @@ where
         let header = |name| head.headers.get(name).and_then(|value| value.to_str().ok());
         let host = head.uri.authority().map(|authority| authority.as_str()).or(header(HOST.as_str()));
         if !(self.policy.allows_host)(host.unwrap_or_default()) {
-            return Err(Status::permission_denied("Host not allowed"));
+            return Err(Status::permission_denied("Host not allowed: add the name to frontend.httpAllowedHosts"));
         }
-        // Browsers set this header themselves. Without this check, any page that a person opens could start workflows
-        // here.
-        let is_foreign = header("sec-fetch-site").is_some_and(|site| !["none", "same-origin"].contains(&site));
+        // Browsers set these headers themselves, the first only over HTTPS and to localhost. Without this check, any page that a
+        // person opens could start workflows here.
+        let is_foreign = match (header("sec-fetch-site"), header("origin")) {
+            (Some(site), _) => !["none", "same-origin"].contains(&site),
+            (None, Some(origin)) => origin.split_once("://").is_none_or(|(_, from)| Some(from) != host),
+            (None, None) => false,
+        };
         if is_foreign && !is_allowed_origin && head.method != Method::GET {
             return Err(Status::permission_denied("a page of another origin may not change anything"));
         }

@@ -196,7 +196,11 @@ async fn unknown_routes_and_rejected_callers() {
     let other = (StatusCode::NOT_IMPLEMENTED, refused(Code::Unimplemented, "Method Not Allowed"));
     assert_eq!(fixture.post("/system-info", "").await, other);
     let request = |header: &str, value: &str| Request::post("/namespaces/a/workflows/b").header(header, value);
-    for request in [request("host", "stranger"), request("sec-fetch-site", "cross-site")] {
+    for request in [
+        request("host", "stranger"),
+        request("sec-fetch-site", "cross-site"),
+        request("origin", "http://page.example").header("host", "server"),
+    ] {
         let (code, _) = json_of(fixture.api.handle(request.body(Full::<Bytes>::default()).unwrap()).await).await;
         assert_eq!(code, StatusCode::FORBIDDEN);
     }

@@ -10,12 +10,15 @@ use tonic::{Extensions, Status};
 pub struct Certificate {
     kind: &'static str,
     names: Arc<str>,
-    matches_cluster: Arc<dyn Fn(&str) -> bool + Send + Sync>,
+    matches_cluster: Arc<MatchesCluster>,
 }
 
+/// Takes the name of a cluster and its registered address.
+type MatchesCluster = dyn Fn(&str, &str) -> bool + Send + Sync;
+
 impl Certificate {
-    /// A certificate: its names, for display, and a test of whether they include a cluster's name.
-    pub fn new(names: String, matches_cluster: impl Fn(&str) -> bool + Send + Sync + 'static) -> Self {
+    /// A certificate: its names, for display, and a test of whether they are those of a cluster with a name and an address.
+    pub fn new(names: String, matches_cluster: impl Fn(&str, &str) -> bool + Send + Sync + 'static) -> Self {
         Self { kind: "certificate", names: names.into(), matches_cluster: Arc::new(matches_cluster) }
     }
 
@@ -23,7 +26,7 @@ impl Certificate {
     #[must_use]
     pub fn secret_of(cluster: &str) -> Self {
         let name = cluster.to_owned();
-        Self { kind: "secret", names: cluster.into(), matches_cluster: Arc::new(move |cluster| cluster == name) }
+        Self { kind: "secret", names: cluster.into(), matches_cluster: Arc::new(move |cluster, _| cluster == name) }
     }
 
     /// Checks that a caller may act for a cluster. A caller without a certificate may: to prevent that, the
@@ -32,9 +35,9 @@ impl Certificate {
     /// # Errors
     ///
     /// `PermissionDenied`, naming both.
-    pub(crate) fn check(extensions: &Extensions, cluster: &str) -> Result<(), Status> {
+    pub(crate) fn check(extensions: &Extensions, cluster: &str, address: &str) -> Result<(), Status> {
         let Some(Self { kind, names, matches_cluster }) = extensions.get() else { return Ok(()) };
-        if matches_cluster(cluster) {
+        if matches_cluster(cluster, address) {
             return Ok(());
         }
         tracing::warn!(cluster, %names, what = kind, "a caller claims to be a different cluster than it authenticated as");
@@ -57,15 +60,15 @@ mod tests {
     #[test]
     fn a_caller_is_who_its_certificate_says() {
         let mut extensions = Extensions::new();
-        assert!(Certificate::check(&extensions, "a").is_ok(), "none is shown");
-        extensions.insert(Certificate::new("b.example".into(), |cluster| cluster == "b"));
-        assert!(Certificate::check(&extensions, "b").is_ok());
-        let refusal = Certificate::check(&extensions, "a").unwrap_err();
+        assert!(Certificate::check(&extensions, "a", "").is_ok(), "none is shown");
+        extensions.insert(Certificate::new("b.example".into(), |cluster, _| cluster == "b"));
+        assert!(Certificate::check(&extensions, "b", "").is_ok());
+        let refusal = Certificate::check(&extensions, "a", "").unwrap_err();
         assert_eq!(refusal.code(), Code::PermissionDenied);
         assert_eq!(refusal.message(), "the certificate of the caller is for b.example, not for cluster a");
         extensions.insert(Certificate::secret_of("b"));
-        assert!(Certificate::check(&extensions, "b").is_ok());
-        let refusal = Certificate::check(&extensions, "a").unwrap_err();
+        assert!(Certificate::check(&extensions, "b", "").is_ok());
+        let refusal = Certificate::check(&extensions, "a", "").unwrap_err();
         assert_eq!(refusal.message(), "the secret of the caller is for b, not for cluster a");
     }
 }

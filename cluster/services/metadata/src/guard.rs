@@ -24,8 +24,11 @@ impl Guard {
 impl Interceptor for Guard {
     fn call(&mut self, request: Request<()>) -> Result<Request<()>, Status> {
         if let Some(caller) = Introduction::from_metadata(request.metadata())? {
-            Certificate::check(request.extensions(), caller.name.as_str())?;
             let view = self.0.view();
+            // The next check refuses a caller that is no peer.
+            if let Some(peer) = view.peers.get(&caller.name) {
+                Certificate::check(request.extensions(), peer.name.as_str(), &peer.address)?;
+            }
             caller.check(&view).inspect_err(|refusal| {
                 let (cluster, reason) = (&caller.name, refusal.message());
                 if view.peers.contains_key(cluster) {
@@ -46,7 +49,7 @@ impl Interceptor for Guard {
         // Streams name their reader by cluster id. Streams of Temporal clusters carry no other identity.
         let reader = request.metadata().get(READER).and_then(|id| id.to_str().ok()?.parse().ok());
         if let Some(peer) = reader.and_then(|id| self.0.view().peer(ClusterId(id)).cloned()) {
-            Certificate::check(request.extensions(), peer.name.as_str())?;
+            Certificate::check(request.extensions(), peer.name.as_str(), &peer.address)?;
         }
         Ok(request)
     }

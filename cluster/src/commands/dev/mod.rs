@@ -8,6 +8,7 @@ use std::{
     fmt, fs,
     fs::OpenOptions,
     net::{IpAddr, Ipv4Addr, SocketAddr},
+    os::unix::fs::OpenOptionsExt as _,
     path::{Path, PathBuf},
 };
 
@@ -18,6 +19,7 @@ use network::listen::Listeners;
 use observability::logs;
 use os::Failed;
 use proto::temporal::api::enums::v1::IndexedValueType;
+use replicator::command_line::CommandLine;
 use reports::{table::Table, text::Text};
 use serde::Serialize;
 use serde_json::{Value, json};
@@ -278,7 +280,7 @@ fn prepare(folder: Option<&Path>, clusters: &[Config]) -> Result<(), Failed> {
     folder.map_or(Ok(()), |folder| fs::create_dir_all(folder).map_err(|error| refused(folder, error)))?;
     for config in clusters {
         if let Location::File(file) = &config.persistence.location {
-            let opened = OpenOptions::new().append(true).create(true).open(file);
+            let opened = OpenOptions::new().append(true).create(true).mode(0o600).open(file);
             opened.map_err(|error| refused(file, error))?;
         }
     }
@@ -349,7 +351,8 @@ impl fmt::Display for Running {
         writeln!(f, "  temporal workflow list --address {first}")?;
         writeln!(f, "  meridian status --address {first}")?;
         if let Some(other) = clusters.get(1) {
-            writeln!(f, "  meridian failover {namespace} --to {} --address {first}", other.name)?;
+            let failover = CommandLine::new("failover").operand(namespace).option("--to", &other.name);
+            writeln!(f, "  {}", failover.option("--address", first))?;
         }
         if let (Some(address), Some(endpoint)) = (address, fault_endpoint) {
             writeln!(f, "\nThe address {address} follows failovers. To inject a fault:\n")?;

@@ -7,6 +7,7 @@
 
 mod json;
 mod layout;
+mod permissions;
 mod providers;
 
 mod histories;

@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use config::TlsClient;
+use config::{Filestore, TlsClient};
 use http_body_util::BodyExt as _;
 use object_store::{
     ClientOptions, Error, ObjectStore, ObjectStoreExt as _, PutMode, RetryConfig,
@@ -18,7 +18,7 @@ use object_store::{
 };
 use store::Unavailable;
 
-use crate::{json::archive_error, layout};
+use crate::{json::archive_error, layout, permissions::LocalFile};
 
 /// The providers of one archive.
 pub(crate) struct Providers {
@@ -31,6 +31,8 @@ pub(crate) struct Providers {
 pub(crate) struct Location {
     pub(crate) objects: Arc<dyn ObjectStore>,
     pub(crate) root: String,
+    /// `None` for a bucket.
+    pub(crate) filestore: Option<Filestore>,
 }
 
 impl Providers {
@@ -49,7 +51,8 @@ impl Providers {
             (self.open.lock().unwrap_or_else(PoisonError::into_inner), format!("{scheme}://{bucket}"));
         let objects = open.get(&key).cloned().map_or_else(|| self.connect(scheme, bucket), Ok)?;
         open.insert(key, objects.clone());
-        Ok(Location { objects, root: format!("{folder}/{}", layout::name(namespace)) })
+        let filestore = self.config.filestore.filter(|_| scheme == "file");
+        Ok(Location { objects, root: format!("{folder}/{}", layout::name(namespace)), filestore })
     }
 
     fn connect(&self, scheme: &str, bucket: &str) -> Result<Arc<dyn ObjectStore>, Unavailable> {
@@ -58,7 +61,7 @@ impl Providers {
         let web =
             || web::Client::new(&TlsClient::with_system_roots("archival")).map(HttpAdapter).map_err(archive_error);
         Ok(match (scheme, &self.config.s3, &self.config.gs) {
-            ("file", ..) if self.config.has_filestore && bucket.is_empty() => {
+            ("file", ..) if self.config.filestore.is_some() && bucket.is_empty() => {
                 Arc::new(LocalFileSystem::new().with_fsync(true))
             }
             ("s3", Some(s3), _) => {
@@ -109,8 +112,9 @@ impl Location {
 
     /// Writes an object unless it exists. Returns whether it was created.
     pub(crate) async fn put_if_absent(&self, name: &str, bytes: Vec<u8>) -> Result<bool, Unavailable> {
+        let file = self.filestore.map(|modes| LocalFile::prepare(&self.path(name), name, modes)).transpose()?;
         match self.objects.put_opts(&self.path(name), bytes.into(), PutMode::Create.into()).await {
-            Ok(_) => Ok(true),
+            Ok(_) => file.map_or(Ok(()), LocalFile::restrict).map(|()| true),
             // S3 returns the same error while another write is in flight, and that write may still fail.
             Err(Error::AlreadyExists { .. }) if self.exists(name).await? => Ok(false),
             Err(error) => Err(archive_error(error)),

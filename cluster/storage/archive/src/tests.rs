@@ -18,7 +18,7 @@ use crate::{
 };
 
 fn location() -> Location {
-    Location { objects: Arc::new(InMemory::new()), root: "a/shop".into() }
+    Location { objects: Arc::new(InMemory::new()), root: "a/shop".into(), filestore: None }
 }
 
 #[test]

@@ -447,7 +447,13 @@ async fn a_database_is_reached_by_tls() {
         })
     };
     let checked = |authorities: &Path, verify_host| {
-        Some(Tls { is_verified: true, verify_host, authorities: Some(authorities.to_owned()), client: None })
+        Some(Tls {
+            is_optional: false,
+            is_verified: true,
+            verify_host,
+            authorities: Some(authorities.to_owned()),
+            client: None,
+        })
     };
     let inspect = async |options: Options| schema::inspect(&options).await.map_err(|failed| failed.0);
     let empty = Ok(schema::SchemaState::Empty);

@@ -3,6 +3,9 @@
 
 use std::{
     fmt,
+    fs::File,
+    io::Write as _,
+    os::unix::fs::OpenOptionsExt as _,
     path::{Path, PathBuf},
 };
 
@@ -57,7 +60,8 @@ fn save_history(folder: &Path, expired: &wire::ExpiredBranch) -> Result<(), Fail
     let Some(name) = history_file(expired) else { return Ok(()) };
     let (path, partial) = (folder.join(&name), folder.join(format!(".{name}")));
     let saved = std::fs::create_dir_all(folder)
-        .and_then(|()| std::fs::write(&partial, &expired.history_json))
+        .and_then(|()| File::options().create(true).write(true).truncate(true).mode(0o600).open(&partial))
+        .and_then(|mut file| file.write_all(expired.history_json.as_ref()))
         .and_then(|()| std::fs::rename(&partial, &path));
     saved.map_err(|cause| Failed(format!("--save: cannot write {}: {cause}", path.display())))
 }

@@ -131,7 +131,9 @@ impl Console {
         let host =
             head.uri.authority().map(|host| host.as_str().to_owned()).or_else(|| text(&head.headers, HOST.as_str()));
         if !(self.allows_host)(host.as_deref().unwrap_or_default()) {
-            return refusal(&Status::permission_denied("this host name is not allowed by the server"));
+            return refusal(&Status::permission_denied(
+                "this host name is not allowed: add it to frontend.httpAllowedHosts",
+            ));
         }
         let path = head.uri.path();
         if path == "/" {

@@ -15,8 +15,9 @@ use std::{
 
 use futures_util::{StreamExt, stream};
 use os::Signals;
+use replicator_types::command_line::shell_word;
 use reports::{
-    text::{plural, shell_word},
+    text::plural,
     time::{format_duration, format_option},
 };
 use rustix::process::{Pid, Signal, kill_process};

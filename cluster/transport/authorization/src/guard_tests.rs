@@ -11,7 +11,7 @@ use crate::Role;
 
 #[test]
 fn a_signed_token_says_what_its_bearer_may_do() {
-    let (signer, guard) = (Signer::ed25519("one"), guard(""));
+    let (signer, guard) = (Signer::ed25519("one"), guard("any"));
     publish_keys(&guard, &[&signer], NOW);
     let claims = verify(&guard, &signer.sign(&body(&["orders:write"])), NOW).unwrap();
     assert_eq!(claims.subject, "somebody");
@@ -21,7 +21,7 @@ fn a_signed_token_says_what_its_bearer_may_do() {
 
 #[test]
 fn the_groups_of_a_token_add_their_roles() {
-    let (signer, guard) = (Signer::ed25519("one"), guard(""));
+    let (signer, guard) = (Signer::ed25519("one"), guard("any"));
     publish_keys(&guard, &[&signer], NOW);
     for (groups, is_admin) in
         [(json!(["sales", "finance"]), true), (json!("finance"), true), (json!(["sales", 1]), false)]
@@ -39,7 +39,7 @@ fn the_groups_of_a_token_add_their_roles() {
 #[test]
 fn each_kind_of_key_signs() {
     for signer in [Signer::ed25519("one"), Signer::p256("one")] {
-        let guard = guard("");
+        let guard = guard("any");
         publish_keys(&guard, &[&signer], NOW);
         assert!(verify(&guard, &signer.sign(&body(&[])), NOW).is_ok());
     }
@@ -47,7 +47,7 @@ fn each_kind_of_key_signs() {
 
 #[test]
 fn rsa_signs_too() {
-    let guard = guard("");
+    let guard = guard("any");
     let keys = json!({ "keys": [{ "kty": "RSA", "kid": "rsa", "e": "AQAB", "n": RSA_MODULUS }] });
     guard.on_fetched(0, Ok(keys.to_string().into_bytes()), NOW).unwrap();
     assert_eq!(verify(&guard, RSA_TOKEN, NOW).unwrap().subject, "somebody");
@@ -58,7 +58,7 @@ fn rsa_signs_too() {
 #[test]
 fn a_key_set_is_read_as_providers_publish_it() {
     let is_accepted = |keys: &[Value]| {
-        let guard = guard("");
+        let guard = guard("any");
         let _ = guard.on_fetched(0, Ok(json!({ "keys": keys }).to_string().into_bytes()), NOW);
         verify(&guard, RSA_TOKEN, NOW).is_ok()
     };
@@ -79,7 +79,7 @@ fn a_key_set_is_read_as_providers_publish_it() {
 
 #[test]
 fn an_empty_set_withdraws_every_key() {
-    let (signer, guard) = (Signer::ed25519("one"), guard(""));
+    let (signer, guard) = (Signer::ed25519("one"), guard("any"));
     publish_keys(&guard, &[&signer], NOW);
     assert!(guard.on_fetched(0, Ok(br#"{"keys": []}"#.into()), NOW).is_err());
     assert!(verify(&guard, &signer.sign(&body(&[])), NOW).is_err());
@@ -87,7 +87,7 @@ fn an_empty_set_withdraws_every_key() {
 
 #[test]
 fn a_token_of_another_issuer_is_rejected() {
-    let (signer, mut guard) = (Signer::ed25519("one"), guard(""));
+    let (signer, mut guard) = (Signer::ed25519("one"), guard("any"));
     Arc::make_mut(&mut guard.rules).issuer = "https://id.example/ours".into();
     publish_keys(&guard, &[&signer], NOW);
     let from = |issuer: Value| {
@@ -131,8 +131,18 @@ fn invalid_tokens_are_rejected() {
 }
 
 #[test]
-fn clocks_may_differ_a_little() {
+fn a_server_without_an_audience_refuses_the_tokens_of_other_services() {
     let (signer, guard) = (Signer::ed25519("one"), guard(""));
+    publish_keys(&guard, &[&signer], NOW);
+    let mut body = body(&["orders:write"]);
+    assert_eq!(verify(&guard, &signer.sign(&body), NOW).unwrap_err(), Refusal::NoOwnAudience);
+    body["aud"] = Value::Null;
+    assert!(verify(&guard, &signer.sign(&body), NOW).is_ok());
+}
+
+#[test]
+fn clocks_may_differ_a_little() {
+    let (signer, guard) = (Signer::ed25519("one"), guard("any"));
     publish_keys(&guard, &[&signer], NOW);
     let mut body = body(&[]);
     (body["exp"], body["nbf"]) = (json!(NOW + 100), json!(NOW + 9));
@@ -144,7 +154,7 @@ fn clocks_may_differ_a_little() {
 
 #[test]
 fn a_new_key_is_fetched_when_a_token_names_it() {
-    let (old, new, guard) = (Signer::ed25519("old"), Signer::ed25519("new"), guard(""));
+    let (old, new, guard) = (Signer::ed25519("old"), Signer::ed25519("new"), guard("any"));
     assert_eq!(guard.due_fetches(NOW).len(), 1, "at the start");
     publish_keys(&guard, &[&old], NOW);
     let token = new.sign(&body(&[]));
@@ -158,7 +168,7 @@ fn a_new_key_is_fetched_when_a_token_names_it() {
 
 #[test]
 fn withdrawing_a_key_invalidates_its_tokens() {
-    let (old, new, guard) = (Signer::ed25519("old"), Signer::ed25519("new"), guard(""));
+    let (old, new, guard) = (Signer::ed25519("old"), Signer::ed25519("new"), guard("any"));
     publish_keys(&guard, &[&old, &new], NOW);
     let token = old.sign(&body(&[]));
     assert!(verify(&guard, &token, NOW).is_ok());
@@ -168,7 +178,7 @@ fn withdrawing_a_key_invalidates_its_tokens() {
 
 #[test]
 fn a_token_is_not_cached_if_its_key_is_withdrawn_during_verification() {
-    let (old, new, guard) = (Signer::ed25519("old"), Signer::ed25519("new"), guard(""));
+    let (old, new, guard) = (Signer::ed25519("old"), Signer::ed25519("new"), guard("any"));
     publish_keys(&guard, &[&old], NOW);
     let token = old.sign(&body(&[]));
     let keys = guard.lock().keys.clone();
@@ -179,7 +189,7 @@ fn a_token_is_not_cached_if_its_key_is_withdrawn_during_verification() {
 
 #[test]
 fn keys_stay_valid_for_a_day_without_their_source() {
-    let (signer, guard) = (Signer::ed25519("one"), guard(""));
+    let (signer, guard) = (Signer::ed25519("one"), guard("any"));
     publish_keys(&guard, &[&signer], NOW);
     let day = 24 * 3600;
     let mut body = body(&[]);
@@ -193,7 +203,7 @@ fn keys_stay_valid_for_a_day_without_their_source() {
 
 #[test]
 fn a_certificate_and_a_token_add_up() {
-    let (guard, signer) = (guard(""), Signer::ed25519("one"));
+    let (guard, signer) = (guard("any"), Signer::ed25519("one"));
     publish_keys(&guard, &[&signer], NOW);
     let names = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect::<Vec<_>>();
     let (known, unknown) = (names(&["mail.example", "billing.example"]), names(&["other"]));
@@ -220,7 +230,7 @@ fn a_permission_of_a_certificate_that_cannot_be_read() {
         refresh: Duration::from_secs(60),
         permissions_claim: "permissions".into(),
         permissions_pattern: String::new(),
-        audience: String::new(),
+        audience: config::Audience::Unnamed,
         certificates: [("ops".to_owned(), vec!["orders:owner".to_owned()])].into(),
         groups_claim: "groups".into(),
         groups: Default::default(),
@@ -236,7 +246,7 @@ fn a_permission_of_a_certificate_that_cannot_be_read() {
 proptest! {
     #[test]
     fn no_text_makes_it_panic(text in "\\PC{0,200}", dots in "[A-Za-z0-9_-]{0,40}\\.[A-Za-z0-9_-]{0,40}\\.[A-Za-z0-9_-]{0,40}") {
-        let guard = guard("");
+        let guard = guard("any");
         prop_assert!(verify(&guard, &text, NOW).is_err());
         prop_assert!(verify(&guard, &dots, NOW).is_err());
         prop_assert!(guard.on_fetched(0, Ok(text.into_bytes()), NOW).is_err());
@@ -250,7 +260,11 @@ fn guard(audience: &str) -> Guard {
         refresh: Duration::from_secs(60),
         permissions_claim: "permissions".into(),
         permissions_pattern: String::new(),
-        audience: audience.into(),
+        audience: match audience {
+            "" => config::Audience::Unnamed,
+            "any" => config::Audience::Any,
+            name => config::Audience::Named(name.into()),
+        },
         certificates: [("billing.example".to_owned(), vec!["orders:write".to_owned()])].into(),
         groups_claim: "groups".into(),
         groups: [("finance".to_owned(), vec!["bills:admin".to_owned()])].into(),

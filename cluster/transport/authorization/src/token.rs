@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use config::Audience;
 use jsonwebtoken::{Validation, decode, decode_header};
 use serde::Deserialize;
 use serde_json::{Map, Number, Value};
@@ -41,6 +42,11 @@ pub enum Refusal {
     /// The token is for another service.
     #[error("the token is for another audience")]
     Audience,
+    /// The token is for some service, and this server does not know whether it is that service.
+    #[error(
+        "the token names an audience, and this server has none: set global.authorization.audience, or global.allowAnyAudience"
+    )]
+    NoOwnAudience,
     /// The token is from another issuer.
     #[error("the token is from another issuer")]
     Issuer,
@@ -52,8 +58,7 @@ pub enum Refusal {
 /// The requirements for a valid token.
 #[derive(Clone, Debug)]
 pub(crate) struct Rules {
-    /// The required audience; empty accepts any.
-    pub(crate) audience: String,
+    pub(crate) audience: Audience,
     /// The required issuer; empty accepts any holder of a signing key.
     pub(crate) issuer: String,
     /// The claim with the permissions.
@@ -123,13 +128,12 @@ impl Rules {
         if !self.issuer.is_empty() && body.iss.as_ref().and_then(Value::as_str) != Some(&self.issuer) {
             return Err(Refusal::Issuer);
         }
-        let is_for_us = |audience: &Value| audience.as_str() == Some(&self.audience);
-        let is_meant = match &body.aud {
-            _ if self.audience.is_empty() => true,
-            Some(Value::Array(all)) => all.iter().any(is_for_us),
-            one => one.as_ref().is_some_and(is_for_us),
-        };
-        if is_meant { Ok(until) } else { Err(Refusal::Audience) }
+        let named = body.aud.as_ref().map(one_or_many).unwrap_or_default();
+        match &self.audience {
+            Audience::Named(own) if !named.iter().any(|it| it.as_str() == Some(own)) => Err(Refusal::Audience),
+            Audience::Unnamed if !named.is_empty() => Err(Refusal::NoOwnAudience),
+            Audience::Named(_) | Audience::Unnamed | Audience::Any => Ok(until),
+        }
     }
 
     fn claims(&self, subject: String, rest: &Map<String, Value>) -> Claims {
@@ -141,14 +145,17 @@ impl Rules {
                 tracing::debug!(subject = claims.subject, %permission, "ignoring a permission that cannot be parsed");
             }
         }
-        // Some issuers write a single group without a list.
-        let groups =
-            rest.get(&self.groups_claim).map(|it| it.as_array().map_or(std::slice::from_ref(it), Vec::as_slice));
+        let groups = rest.get(&self.groups_claim).map(one_or_many);
         for group in groups.into_iter().flatten().filter_map(|group| self.groups.get(group.as_str()?)) {
             claims.extend(group);
         }
         claims
     }
+}
+
+/// The values of a claim. Issuers may write a single value without a list.
+fn one_or_many(claim: &Value) -> &[Value] {
+    claim.as_array().map_or(std::slice::from_ref(claim), Vec::as_slice)
 }
 
 /// Converts a token's timestamp to whole seconds.

@@ -33,14 +33,20 @@ impl Names {
         Self(names.into_iter().collect())
     }
 
-    /// Whether the certificate belongs to a cluster: one of its names is the cluster's name, or begins with it and a
-    /// dot.
+    /// Whether the certificate has exactly this name.
     #[must_use]
-    pub fn matches_cluster(&self, cluster: &str) -> bool {
-        self.0.iter().any(|name| match name.strip_prefix(cluster) {
-            Some(rest) => !cluster.is_empty() && (rest.is_empty() || rest.starts_with('.')),
-            None => false,
-        })
+    pub fn has(&self, name: &str) -> bool {
+        self.0.iter().any(|own| own == name)
+    }
+
+    /// Whether the certificate belongs to a cluster or a witness that is registered with this address: it has the member's name, or
+    /// the address's host. The host counts only if the member's name is its first label. Other hosts, such as `localhost` or that of a
+    /// load balancer, may be in the certificates of others too.
+    #[must_use]
+    pub fn are_of_member(&self, name: &str, address: &str) -> bool {
+        let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
+        let is_own_host = host.strip_prefix(name).is_some_and(|domain| domain.starts_with('.'));
+        self.has(name) || is_own_host && self.has(host)
     }
 
     /// All names.
@@ -74,17 +80,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn clusters_by_their_names() {
-        let check = |names: &[&str], cluster, expected| {
+    fn members_by_their_exact_names() {
+        let check = |names: &[&str], address, expected| {
             let names = Names::new(names.iter().map(|name| (*name).to_owned()));
-            assert_eq!(names.matches_cluster(cluster), expected, "{names:?} {cluster}");
+            assert_eq!(names.are_of_member("east", address), expected, "{names:?} {address}");
         };
-        check(&["a"], "a", true);
-        check(&["x", "a.example.com"], "a", true);
-        check(&["ab", "b.a", "A"], "a", false);
-        check(&["a"], "a.example.com", false);
-        check(&[".x"], "", false);
-        check(&[], "a", false);
+        check(&["x", "east"], "10.0.0.1:7233", true);
+        check(&["east.example"], "east.example:7233", true);
+        check(&["east.billing.example"], "east.example:7233", false);
+        check(&["east.example"], "10.0.0.1:7233", false);
+        check(&["localhost"], "localhost:7233", false);
+        check(&["eastern.example"], "eastern.example:7233", false);
+        check(&["eastern", "b.east", "EAST"], "east:7233", false);
+        check(&[], "", false);
     }
 
     #[test]

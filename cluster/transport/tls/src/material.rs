@@ -10,7 +10,7 @@ use rustls::{
     sign::CertifiedKey,
 };
 
-use crate::certificate::{is_issued_by, not_after};
+use crate::certificate::{Names, is_issued_by, not_after};
 
 /// The PEM texts that were read, by configuration key.
 #[derive(Debug, Default, Eq, PartialEq)]
@@ -90,6 +90,14 @@ impl PemTexts {
 
     fn get(&self, pem: &Pem) -> &[u8] {
         self.0.get(&pem.path).map(Vec::as_slice).unwrap_or_default()
+    }
+}
+
+impl Names {
+    /// The names of a configured certificate; `None` if it cannot be read.
+    #[must_use]
+    pub fn read(pem: &Pem) -> Option<Self> {
+        PemTexts::read([pem]).ok()?.certificates(pem).ok()?.first().map(Self::from_certificate)
     }
 }
 

@@ -42,7 +42,7 @@ fn guard() -> Guard {
         refresh: Duration::from_secs(60),
         permissions_claim: "permissions".into(),
         permissions_pattern: String::new(),
-        audience: String::new(),
+        audience: config::Audience::Any,
         certificates: Default::default(),
         groups_claim: "groups".into(),
         groups: Default::default(),

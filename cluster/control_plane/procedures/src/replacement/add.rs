@@ -12,7 +12,8 @@ use proto::{
         AddOrUpdateRemoteClusterRequest, operator_service_client::OperatorServiceClient,
     },
 };
-use reports::text::{Text, shell_word};
+use replicator_types::command_line::CommandLine;
+use reports::text::Text;
 use serde::Serialize;
 
 use crate::replacement::{
@@ -55,9 +56,9 @@ impl Add {
             if here.has_several_versions(namespace).await? {
                 return Err(Failed(format!(
                     "the workflow IDs of namespace {} have different failover versions: move them to one cluster, and run \
-                     `meridian placement {} --coalesce`",
+                     `{}`",
                     namespace.name,
-                    shell_word(&namespace.name)
+                    CommandLine::new("placement").operand(&namespace.name).flag("--coalesce")
                 )));
             }
         }

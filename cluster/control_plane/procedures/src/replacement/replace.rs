@@ -10,7 +10,8 @@ use os::Failed;
 use proto::temporal::api::operatorservice::v1::{
     RemoveRemoteClusterRequest, operator_service_client::OperatorServiceClient,
 };
-use reports::text::{Text, shell_word};
+use replicator_types::command_line::{CommandLine, shell_word};
+use reports::text::Text;
 use serde::Serialize;
 
 use crate::replacement::{
@@ -97,10 +98,8 @@ impl Replace {
     /// A new cluster would fill another empty one, which its peers still refuse.
     fn check_others(&self, others: &[Survey]) -> Result<(), Failed> {
         let Some(Survey { name, .. }) = others.iter().find(|other| others[0].knows_old(other)) else { return Ok(()) };
-        let names = Vec::from_iter(self.clusters.iter().chain([name]).map(|it| shell_word(it))).join(" ");
-        Err(Failed(format!(
-            "cluster {name} has another database too: start it on its own, or run `meridian cluster replace {names}`"
-        )))
+        let command = CommandLine::new("cluster replace").operands(self.clusters.iter().chain([name]));
+        Err(Failed(format!("cluster {name} has another database too: start it on its own, or run `{command}`")))
     }
 
     fn confirm(&self, lost: &[&Survey]) -> Result<(), Failed> {
@@ -182,7 +181,7 @@ fn check(others: &[Survey], new: &Survey) -> Result<(), Failed> {
     let without = |Failed(refusal)| Failed(format!("{refusal}, with --without {}", shell_word(name)));
     shared.values().try_for_each(|namespace| namespace.require_unsplit(name)).map_err(without)?;
     if let Some(active) = shared.values().find(|it| it.active == *name) {
-        let command = format!("meridian evacuate {} --force", shell_word(name));
+        let command = CommandLine::new("evacuate").operand(name).flag("--force");
         return Err(Failed(format!("namespace {} is active in {name}: run `{command}` first", active.name)));
     }
     match new.local_namespaces.iter().chain(new.namespaces.iter().map(|it| &it.name)).find(|it| shared.contains_key(it))
@@ -220,8 +219,8 @@ impl fmt::Display for Replaced {
         )?;
         writeln!(
             f,
-            "To bring back those that were active there: meridian failback {}",
-            Text::from(shell_word(self.cluster.as_str()))
+            "To bring back those that were active there: {}",
+            Text::from(CommandLine::new("failback").operand(self.cluster.as_str()).to_string())
         )
     }
 }

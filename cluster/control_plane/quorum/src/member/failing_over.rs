@@ -1,6 +1,7 @@
 //! How the leader gets from a request for a failover to its log entry: it fences the active cluster first.
 
 use proto::meridian::{placement::v1::Purpose, quorum::v1::packet::Body};
+use replicator_types::command_line::CommandLine;
 use replicator_types::{ids::NamespaceId, version::ClusterName};
 
 use super::{Member, PROPOSAL_TIMEOUT};
@@ -44,8 +45,9 @@ impl Member {
         let judged = Judged { namespace: *namespace, governed, share: &share };
         if !request.is_complete && decisions.is_leased(governed) && evaluator.is_stuck(judged) {
             return Err(format!(
-                "cluster {} has not taken a lease yet, and may still be serving: if it is down, run `meridian quorum pause -n {}` first",
-                share.cluster, governed.name
+                "cluster {} has not taken a lease yet, and may still be serving: if it is down, run `{}` first",
+                share.cluster,
+                CommandLine::new("quorum pause").option("-n", &governed.name)
             ));
         }
         // An operator may accept a loss, but not while a failover without one is possible.

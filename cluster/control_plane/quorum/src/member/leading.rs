@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use proto::meridian::quorum::{v1 as wire, v1::packet::Body};
 use protobuf::Message as _;
+use replicator_types::command_line::CommandLine;
 use replicator_types::{ids::NamespaceId, version::ClusterName};
 
 use super::{Member, PRIME};
@@ -99,9 +100,10 @@ impl Member {
         match removed.into_iter().find(is_working).filter(|_| kept.len() < 2) {
             None => Ok(()),
             Some(last) => Err(format!(
-                "namespace {0} takes no writes without a synchronous replica, and cluster {last} is the last that can be one: \
-                 run `meridian policy {0} --durability remote` first",
-                governed.name
+                "namespace {} takes no writes without a synchronous replica, and cluster {last} is the last that can be one: \
+                 run `{}` first",
+                governed.name,
+                CommandLine::new("policy").operand(&governed.name).option("--durability", "remote")
             )),
         }
     }

@@ -59,8 +59,9 @@ pub fn origins(clusters: Clusters) -> OriginResolver {
         Origin {
             address: Some(caller.address),
             certificate: names.map(|names| names.all().clone()).unwrap_or_default(),
-            is_peer: names
-                .is_some_and(|names| clusters.view().peers.keys().any(|peer| names.matches_cluster(peer.as_str()))),
+            is_peer: names.is_some_and(|names| {
+                clusters.view().peers.values().any(|peer| names.are_of_member(peer.name.as_str(), &peer.address))
+            }),
         }
     })
 }

@@ -71,9 +71,9 @@ impl Admin {
 
     /// Only a known cluster has a position in the queue, and it may only use its own.
     fn check_reader(&self, metadata: &MetadataMap, extensions: &Extensions, reader: &str) -> Result<(), Status> {
-        Certificate::check(extensions, reader)?;
         let view = self.metadata.clusters().view();
         let name = ClusterName::from(reader);
+        Certificate::check(extensions, reader, view.peers.get(&name).map_or("", |peer| &peer.address))?;
         if let Some(caller) = Introduction::from_metadata(metadata)?.filter(|caller| caller.name != name) {
             return Err(Status::failed_precondition(format!("cluster {} asks as cluster {name}", caller.name)));
         }

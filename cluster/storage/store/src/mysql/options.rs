@@ -58,6 +58,7 @@ impl Options {
         }
         let Some(tls) = &address.tls else { return Self::new(connect.ssl_mode(MySqlSslMode::Disabled)) };
         connect = connect.ssl_mode(match (tls.is_verified, tls.verify_host) {
+            _ if tls.is_optional => MySqlSslMode::Preferred,
             (false, _) => MySqlSslMode::Required,
             (true, false) => MySqlSslMode::VerifyCa,
             (true, true) => MySqlSslMode::VerifyIdentity,

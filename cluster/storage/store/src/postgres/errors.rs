@@ -120,6 +120,8 @@ fn is_foreign_session(error: &sqlx::Error) -> bool {
         "42P05" | "26000" => true,
         // A setting is unknown.
         "42704" => cause.message().contains(MARK),
+        // The setting is empty. No other statement casts text to a boolean.
+        "22P02" => cause.message().contains("boolean"),
         _ => false,
     })
 }

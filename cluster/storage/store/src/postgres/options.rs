@@ -29,8 +29,16 @@ impl Options {
             return Err(Failed("the URL of the store names no database".into()));
         }
         let file = authorities::parameter(url, &["sslrootcert", "ssl-root-cert", "ssl-ca"]).map(str::to_owned);
-        let has_file = file.or_else(|| std::env::var("PGSSLROOTCERT").ok()).is_some_and(|file| file != "system");
+        let file = file.or_else(|| std::env::var("PGSSLROOTCERT").ok());
+        let is_system = file.as_deref() == Some("system");
+        let has_file = file.is_some() && !is_system;
         Ok(Self::new(match connect.get_ssl_mode() {
+            // As in libpq. The system's CAs issue certificates to anybody, so only the name proves something.
+            PgSslMode::Allow | PgSslMode::Prefer | PgSslMode::Require | PgSslMode::VerifyCa
+                if is_system && connect.get_socket().is_none() =>
+            {
+                connect.ssl_mode(PgSslMode::VerifyFull).ssl_root_cert_from_pem(authorities::system_roots())
+            }
             PgSslMode::VerifyCa | PgSslMode::VerifyFull if !has_file => {
                 connect.ssl_root_cert_from_pem(authorities::system_roots())
             }
@@ -58,6 +66,7 @@ impl Options {
         }
         let Some(tls) = &address.tls else { return Self::new(connect.ssl_mode(PgSslMode::Disable)) };
         connect = connect.ssl_mode(match (tls.is_verified, tls.verify_host) {
+            _ if tls.is_optional => PgSslMode::Prefer,
             (false, _) => PgSslMode::Require,
             (true, false) => PgSslMode::VerifyCa,
             (true, true) => PgSslMode::VerifyFull,
@@ -124,6 +133,14 @@ mod tests {
             "postgres://db/m?sslmode=maybe",
             "the URL of the store is not of the form postgres://USER@HOST:PORT/DATABASE",
         );
+    }
+
+    #[test]
+    fn the_systems_authorities_imply_full_verification() {
+        for mode in ["", "&sslmode=require", "&sslmode=verify-ca", "&sslmode=verify-full"] {
+            let options = Options::from_url(&format!("postgres://u@db/d?sslrootcert=system{mode}")).unwrap();
+            assert!(matches!(options.connect.get_ssl_mode(), PgSslMode::VerifyFull), "{mode}");
+        }
     }
 
     #[test]

@@ -16,8 +16,8 @@ pub(crate) const TRANSACTION_MODE: &str = "a connection pooler must be in sessio
 pub(crate) const MARK: &str = "meridian.writer";
 
 /// An expression that fails in a session without [`MARK`]. A writer's commits, shard acquisitions and heartbeats have the
-/// expression, because a pooler's mode can change.
-pub(crate) const IN_OWN_SESSION: &str = "current_setting('meridian.writer')";
+/// expression, because a pooler's mode can change. In a session that a pooler has reset, the setting is empty, and the cast fails.
+pub(crate) const IN_OWN_SESSION: &str = "current_setting('meridian.writer')::boolean";
 
 /// Whether a connection shares a session with a second connection, or changes its session.
 pub(crate) async fn shares_sessions(own: &mut PgConnection, options: &PgConnectOptions) -> Result<bool, sqlx::Error> {

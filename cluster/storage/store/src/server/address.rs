@@ -22,6 +22,8 @@ pub struct Address {
 /// TLS to a database.
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct Tls {
+    /// Whether a server that offers no TLS is used without it.
+    pub is_optional: bool,
     /// Whether the server's certificate must be signed by a trusted CA. Otherwise it is not checked.
     pub is_verified: bool,
     /// Whether the certificate must also carry the server's name.

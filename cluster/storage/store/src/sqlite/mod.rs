@@ -25,6 +25,7 @@ use std::{
     fmt,
     fs::File,
     future::Future,
+    os::unix::fs::OpenOptionsExt as _,
     path::{Path, PathBuf},
     pin::Pin,
     sync::{
@@ -217,15 +218,18 @@ async fn connect(path: &Path, tuning: &Tuning) -> Result<(SqliteConnection, Sqli
         connection.close().await.map_err(failed)?;
         found
     } else {
+        // SQLite would let every user read the file. The WAL gets the file's permissions.
+        let created = File::options().create(true).append(true).mode(0o600).open(path);
+        created.map_err(|error| Failed(format!("{} cannot be opened: {error}", path.display())))?;
         schema::SchemaState::Empty
     };
-    let options = common_options(plain.create_if_missing(true))
+    let options = common_options(plain)
         .page_size(tuning.page_bytes)
         .journal_mode(SqliteJournalMode::Wal)
         .synchronous(SqliteSynchronous::Full);
     let mut connection = options.clone().connect().await.map_err(failed)?;
     schema::migrate(&mut connection, found, path).await?;
-    Ok((connection, options.create_if_missing(false)))
+    Ok((connection, options))
 }
 
 /// Start a new store incarnation after the file was restored from a backup. Returns its number.

@@ -10,6 +10,7 @@ use procedures::drills::{
     window::Window,
 };
 use proto::meridian::drill::v1::DrillPlan;
+use replicator_types::command_line::CommandLine;
 use replicator_types::time::proto_duration;
 use reports::{time, time::format_duration};
 use tokio::time::{Instant, sleep};
@@ -155,7 +156,11 @@ impl Run {
         }
         let drill = ActiveDrill::start(&sites, &plan, new_id(wall_clock()), user_name()).await;
         let drill = drill.map_err(|status| self.address.failed("start the drill", &status))?;
-        write_note(&format!("meridian: drill {} started; abort it with `meridian drill abort {0}`", drill.id));
+        write_note(&format!(
+            "meridian: drill {} started; abort it with `{}`",
+            drill.id,
+            CommandLine::new("drill abort").operand(&drill.id)
+        ));
         let (evidence, stored) = drill.run(signals.stop_requested()).await;
         if let Err(status) = stored {
             let why = status.message();

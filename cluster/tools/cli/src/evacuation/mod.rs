@@ -7,10 +7,11 @@ use proto::meridian::evacuation::v1::{
     AbortEvacuationRequest, Evacuation, EvacuationRequest, ListEvacuationsRequest, Selector,
     evacuation_service_client::EvacuationServiceClient,
 };
+use replicator_types::command_line::CommandLine;
 use replicator_types::time::proto_duration;
 use reports::{
     evacuation::{Progress, Report, is_running, label, total_loss},
-    text::{plural, shell_word},
+    text::plural,
 };
 use tokio::time::{Instant, sleep};
 
@@ -146,7 +147,7 @@ impl Options {
         }
     }
 
-    async fn run(&self, command: &str, request: EvacuationRequest, output: Output) -> Result<ExitCode, Failed> {
+    async fn run(&self, command: &'static str, request: EvacuationRequest, output: Output) -> Result<ExitCode, Failed> {
         let (mut client, cluster) = (Client::new(self.address.connect().await?), &self.cluster);
         let doing = format!("{} cluster {cluster}", if request.is_failback { "fail back to" } else { "evacuate" });
         let failed = |status| self.address.failed(&doing, &status);
@@ -170,9 +171,9 @@ impl Options {
         if self.yes {
             note(&total_loss(&started));
         }
-        let again = format!("meridian {command} {}", shell_word(cluster));
-        let going_on =
-            |why: &str| Failed(format!("{why}; the servers go on. Use `{again} --watch`, or `{again} --abort`"));
+        let again = CommandLine::new(command).operand(cluster);
+        let [watch, abort] = ["--watch", "--abort"].map(|flag| again.clone().flag(flag));
+        let going_on = |why: &str| Failed(format!("{why}; the servers go on. Use `{watch}`, or `{abort}`"));
         let mut signals = Signals::listen();
         let ended = tokio::select! {
             ended = self.follow(client, started) => ended.map_err(|failed| going_on(&failed.0))?,

@@ -10,11 +10,12 @@ use proto::{
     },
     temporal::api::workflowservice::v1::{ListBatchOperationsRequest, workflow_service_client::WorkflowServiceClient},
 };
+use replicator_types::command_line::CommandLine;
 use replicator_types::time::Timestamp;
 use reports::{
     moment::Moment,
     rewind::{Report, Stage},
-    text::{plural, shell_word},
+    text::plural,
     time::format_duration,
 };
 use tokio::time::{Instant, sleep};
@@ -226,9 +227,9 @@ impl Rewind {
     async fn watch(&self, session: &mut Session<'_>, job_id: &str, output: Output) -> Result<ExitCode, Failed> {
         // An unknown job is not one that goes on.
         let job = self.describe(session, job_id).await?;
-        let again = format!("meridian rewind {}", shell_word(&self.namespace));
-        let going_on =
-            |why: &str| Failed(format!("{why}; the servers go on. Use `{again} --watch`, or `{again} --stop`"));
+        let [watch, stop] =
+            ["--watch", "--stop"].map(|flag| CommandLine::new("rewind").operand(&self.namespace).flag(flag));
+        let going_on = |why: &str| Failed(format!("{why}; the servers go on. Use `{watch}`, or `{stop}`"));
         let mut signals = Signals::listen();
         let job = tokio::select! {
             biased;

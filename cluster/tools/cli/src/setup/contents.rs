@@ -8,6 +8,7 @@ use std::{
 
 use askama::Template;
 use os::Failed;
+use replicator_types::command_line::CommandLine;
 use serde::{Serialize, Serializer};
 use serde_json::Value;
 use serde_saphyr::{DoubleQuoted, FlowMap};
@@ -114,7 +115,7 @@ impl Record {
     pub(super) fn start_command(&self, name: &str) -> String {
         let (command, file) =
             if self.is_region(name) { ("server", "cluster.yaml") } else { ("witness", "witness.yaml") };
-        format!("meridian {command} --config {}", self.config_dir.join(file).display())
+        CommandLine::new(command).option("--config", self.config_dir.join(file).display()).into()
     }
 
     /// The certificate of a place or a client. Without a `key`, it gets a new one.

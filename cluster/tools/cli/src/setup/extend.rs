@@ -6,7 +6,7 @@ use std::path::PathBuf;
 
 use config::Config;
 use os::Failed;
-use reports::text::shell_word;
+use replicator_types::command_line::CommandLine;
 
 use super::{
     contents::NewRegion,
@@ -69,10 +69,12 @@ impl Extend {
 
         next.push("1. Copy the files of the running members. The members need no restart.".into());
         next.push(format!("2. Copy and start {}: {}", new.name, record.start_command(&new.name)));
-        let profile = shell_word(&deployment.root.join(OPERATOR).join("temporal.toml").to_string_lossy()).to_string();
-        let (first, address) = (&record.regions[0].name, new.address());
-        let join = if region.is_some() { "cluster add" } else { "quorum add --witness" };
-        next.push(format!("3. meridian {join} {} --config-file {profile} --profile {first}", shell_word(&address)));
+        let join = match region {
+            Some(_) => CommandLine::new("cluster add").operand(new.address()),
+            None => CommandLine::new("quorum add").option("--witness", new.address()),
+        };
+        let join = join.option("--config-file", deployment.root.join(OPERATOR).join("temporal.toml").display());
+        next.push(format!("3. {}", join.option("--profile", &record.regions[0].name)));
         if region.is_some() {
             next.push("4. Copy the files of the applications, and reload their proxies.".into());
         }

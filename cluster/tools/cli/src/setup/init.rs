@@ -1,6 +1,6 @@
 //! `meridian init`: a folder for each place of a new deployment.
 
-use std::{collections::BTreeSet, fmt, path::PathBuf, time::Duration};
+use std::{collections::BTreeSet, fmt, net::IpAddr, path::PathBuf, time::Duration};
 
 use clap::ValueEnum;
 use os::Failed;
@@ -34,7 +34,8 @@ pub struct Init {
     /// A witness at another site. Two regions need one to fail over automatically. Its metrics port is PORT + 20, if that is free.
     #[arg(long = "witness", value_name = "NAME=HOST:PORT", value_parser = Place::parse)]
     witnesses: Vec<Place>,
-    /// The database of a region: a postgres:// or mysql:// URL, or a SQLite file, relative to the working directory.
+    /// The database of a region: a postgres:// or mysql:// URL, which needs sslmode for another machine, or a SQLite file, relative
+    /// to the working directory.
     /// [default: meridian.db in its folder]
     #[arg(long = "store", value_name = "NAME=URL")]
     stores: Vec<String>,
@@ -59,10 +60,16 @@ pub struct Init {
     /// As for `meridian policy`.
     #[arg(long)]
     retry_activities: bool,
-    /// Give the application's certificate only the rights of an application, in these namespaces. Without this, every certificate
-    /// may do everything.
+    /// Give the application's certificate only the rights of an application, in these namespaces. This is the default.
     #[arg(long)]
     authorization: bool,
+    /// Let every certificate of the CA do everything.
+    #[arg(long, conflicts_with = "authorization")]
+    no_authorization: bool,
+    /// The address on which the servers serve their metrics, to anybody who reaches it: 0.0.0.0 for every interface. Metrics name
+    /// namespaces, task queues and workflow types. [default: loopback]
+    #[arg(long, value_name = "IP")]
+    metrics_ip: Option<IpAddr>,
     /// The number of shards of each cluster.
     #[arg(long, value_name = "N", default_value_t = 16)]
     shards: u32,
@@ -166,7 +173,8 @@ impl Init {
             policy: self.policy(),
             retention_seconds: self.retention.as_secs(),
             protect: self.protect || !self.no_protect,
-            authorization: self.authorization,
+            authorization: self.authorization || !self.no_authorization,
+            metrics_ip: self.metrics_ip,
             shards: self.shards,
             config_dir: self.config_dir.clone().unwrap_or_default().into(),
             proxy: self.proxy.clone(),

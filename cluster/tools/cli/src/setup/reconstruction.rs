@@ -1,6 +1,6 @@
 //! The record of a deployment that has none, from the files in its folders.
 
-use std::{fs, path::Path};
+use std::{fs, net::IpAddr, path::Path};
 
 use config::{Config, Durability, Mode, PemSource, Policy};
 use os::Failed;
@@ -53,6 +53,7 @@ pub(super) fn reconstruct(root: &Path) -> Result<Record, Failed> {
         retention_seconds: declared.retention.as_secs(),
         protect: declared.protects_namespaces,
         authorization: first.authorization.is_some(),
+        metrics_ip: first.metrics.map(|it| it.ip()).filter(IpAddr::is_unspecified),
         shards: first.persistence.num_history_shards,
         config_dir: certificate.parent().map(Path::to_owned).unwrap_or_default(),
         proxy: ProxyOptions { listen, resolve_once },

@@ -1,6 +1,11 @@
 //! What `meridian init` was given, and what later commands have added. It has no secret, and so not the URLs of the databases.
 
-use std::{collections::BTreeSet, net::SocketAddr, path::PathBuf, time::Duration};
+use std::{
+    collections::BTreeSet,
+    net::{IpAddr, Ipv4Addr, SocketAddr},
+    path::PathBuf,
+    time::Duration,
+};
 
 use serde::{Deserialize, Serialize};
 
@@ -23,6 +28,9 @@ pub(super) struct Record {
     pub(super) retention_seconds: u64,
     pub(super) protect: bool,
     pub(super) authorization: bool,
+    /// Where the servers serve their metrics; `None` for loopback.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) metrics_ip: Option<IpAddr>,
     pub(super) shards: u32,
     /// Where a server finds its certificates; empty for its working directory.
     pub(super) config_dir: PathBuf,
@@ -106,7 +114,8 @@ impl Record {
             .chain(earlier_witnesses.map(|it| (it, it.metrics_port)))
             .any(|(place, port)| port == own.metrics_port && place.shares_host_with(own))
             || (proxy.port() == own.metrics_port && own.ip() == Some(proxy.ip()));
-        (self.is_region(&own.name) || !is_taken).then(|| (own.bind_ip(), own.metrics_port).into())
+        let loopback = own.ip().filter(IpAddr::is_loopback).unwrap_or(Ipv4Addr::LOCALHOST.into());
+        (self.is_region(&own.name) || !is_taken).then(|| (self.metrics_ip.unwrap_or(loopback), own.metrics_port).into())
     }
 
     /// The ports that the places cannot do without.

@@ -4,7 +4,8 @@
 use std::{fs, mem, path::PathBuf};
 
 use os::Failed;
-use reports::{text::shell_word, time::format_timestamp};
+use replicator_types::command_line::CommandLine;
+use reports::time::format_timestamp;
 
 use super::{
     authority::Authority,
@@ -146,7 +147,7 @@ pub(super) fn due_command(deployment: &Deployment) -> String {
         Some(Rotation::Trusted { .. }) => "reissue",
         Some(Rotation::Reissued { .. }) => "finish",
     };
-    format!("meridian certificates rotate-ca {stage} {}", shell_word(&deployment.root.to_string_lossy()))
+    CommandLine::new("certificates rotate-ca").operand(stage).operand(deployment.root.display()).into()
 }
 
 fn out_of_order(deployment: &Deployment) -> Failed {

@@ -3,6 +3,7 @@
 use std::{fmt, time::Duration};
 
 use askama::Template;
+use replicator_types::command_line::shell_word;
 use reports::{
     table::Table,
     text::{line, plural, some_names},
@@ -96,7 +97,7 @@ impl SweepReport {
     }
 
     fn reproduction(&self, trial: &Trial) -> Option<String> {
-        let file = reports::text::shell_word(&trial.evidence.as_ref()?.scenario);
+        let file = shell_word(&trial.evidence.as_ref()?.scenario);
         Some(format!("meridian test {file} -- {}", self.command))
     }
 
