@@ -10,11 +10,11 @@ from manual import Name
 
 # These look like names of Meridian's, and belong to something else.
 FOREIGN = {
-    *("--concurrency", "--parts", "--sequential", "--workflows"),  # The benchmarks
+    *("--concurrency", "--sequential", "--workflows"),  # The benchmarks
     "--task-queue-type",  # The `temporal` CLI
     *("fsGroup", "honorLabels", "restartPolicy", "svc.cluster.local"),  # Kubernetes
     "serverNameOverride",  # The TypeScript SDK
-    *("history_file", "namespace_delete_delay", "spec.target.worker.namespace"),  # Fields of JSON
+    *("history_file", "namespace_delete_delay"),  # Fields of JSON
     *("b.example", "likeThis"),  # Examples
 }
 

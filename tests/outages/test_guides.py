@@ -239,6 +239,7 @@ class Guides(Guide):
         await self.deploy("--durability local")
         self.open("zero-rpo.md")
         await self.follow("Turn it on")
+        await self.until_protected()
 
         self.kill("b")
         await self.until_written()
@@ -271,6 +272,15 @@ class Guides(Guide):
             await self.follow_under_load("Canary failover", "a")
         self.expect_end_of_page()
 
+    async def restore_sqlite(self):
+        """The runbook's restore is for PostgreSQL and systemd, so `test_runbook` follows that section."""
+        self.steps = [step for step in self.steps if step.heading != "A restored database"]
+        self.kill("a")
+        await self.run_line("rm -f meridian.db-wal meridian.db-shm && cp backup.db meridian.db", "a")
+        await self.run_line("meridian schema restored --store meridian.db", "a")
+        self.start("a")
+        await self.until_printed("The clusters are consistent.", "meridian replication verify bank")
+
     async def test_disaster_recovery(self):
         await self.deploy(has_links=True)
         await self.register("bank", "billing")
@@ -296,10 +306,9 @@ class Guides(Guide):
             await self.output("temporal workflow signal -n bank -w one --name pay", at)
         self.links.heal()
         await self.follow("Split brain")
+        await self.until_printed("reapplied", "meridian replication report bank")
 
-        self.kill("a")
-        await self.follow("A restored database")
-
+        await self.restore_sqlite()
         await self.until_healthy()
         self.lose_disk("a")
         await self.output("meridian evacuate a --force --yes", "b")
