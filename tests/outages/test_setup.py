@@ -29,7 +29,9 @@ def settings_of(unit, key):
     return re.findall(rf"(?m)^{key}=-?(.*)", text)
 
 
-class Setup(Deployment):
+class Production(Deployment):
+    """The deployment of the page on the production set-up."""
+
     async def systemctl(self, name, units):
         """No systemd runs here, so this runs the commands of the units. The timer waits for the night."""
         folder = self.folder / f"machine-{name}/lib"
@@ -49,15 +51,28 @@ class Setup(Deployment):
             else:
                 await self.output(f"sh -c {shlex.quote(line)}", folder=self.folder / f"machine-{name}/copied")
 
-    async def test_the_page_leads_from_nothing_to_production(self):
-        require("postgresql", "haproxy")
-        script = on_one_machine((TESTS.parent / "docs/start/production.md").read_text())
-        for name, port in zip("ab", free_ports(self.cleanup, 2), strict=True):
+    def url(self, name, user="meridian", database="meridian"):
+        return f"postgres://{user}:secret@127.0.0.1:{self.database_ports[name]}/{database}"
+
+    def with_own_databases(self, script):
+        return re.sub(r"postgres://\S*db\.(\w)\.example[^\s']*", lambda found: self.url(found[1]), script)
+
+    async def start_databases(self):
+        """Each region gets an empty database, whose owner has no further rights."""
+        self.database_ports = dict(zip("ab", free_ports(self.cleanup, 2), strict=True))
+        for name, port in self.database_ports.items():
             (folder := self.folder / f"postgres-{name}").mkdir()
             postgres(self.cleanup, folder, port, "secret")
-            url = f"postgres://postgres:secret@127.0.0.1:{port}/postgres"
-            await self.eventually("PostgreSQL", lambda url=url: self.output(f"psql -c 'SELECT 1' {url}"))
-            script = re.sub(rf"postgres://\S*db.{name}.example[^\s']*", url, script)
+            psql = f"psql {self.url(name, 'postgres', 'postgres')}"
+            await self.eventually("PostgreSQL", lambda psql=psql: self.output(f"{psql} -c 'SELECT 1'"))
+            await self.output(f"{psql} -c \"CREATE USER meridian PASSWORD 'secret'\"")
+            await self.output(f"{psql} -c 'CREATE DATABASE meridian OWNER meridian'")
+
+    async def follow_the_page(self):
+        """Follows the page up to the first backup. Returns the operator's folder, and the commands for that backup."""
+        require("postgresql", "haproxy")
+        await self.start_databases()
+        script = self.with_own_databases(on_one_machine((TESTS.parent / "docs/start/production.md").read_text()))
         script = re.sub(r"(\w)=\1\.example:\d+", lambda found: self.place(found[1]), script).replace("\\\n", "")
         init, region, witness, clients, backup = re.findall(r"```sh\n(.*?)```", script, re.S)
 
@@ -71,6 +86,12 @@ class Setup(Deployment):
         self.spawn("application", proxy[0], self.folder / proxy[1].split()[1].rstrip(","))
         operator = self.folder / check[1].split()[1]
         await self.eventually("the set-up", lambda: self.output(f"{check[0]} --exit-code", folder=operator))
+        return operator, backup
+
+
+class Setup(Production):
+    async def test_the_page_leads_from_nothing_to_production(self):
+        operator, backup = await self.follow_the_page()
         refused = await self.command(
             "temporal operator namespace delete -n shop -y --config-file temporal.toml", "a", operator
         )
