@@ -4,7 +4,9 @@
 
 use std::{
     collections::BTreeMap,
+    error::Error as _,
     fmt,
+    iter::successors,
     sync::LazyLock,
     time::{Duration, Instant},
 };
@@ -194,7 +196,18 @@ impl Client {
         self.send(method, request).await.map(drop).map_err(|status| Refusal::of(&status))
     }
 
+    /// Like every gRPC client, it sends a call again that a closing connection has kept from the server.
     async fn send(&self, method: &MethodDescriptor, message: Bytes) -> Result<Bytes, Status> {
+        let started = Instant::now();
+        loop {
+            match self.send_once(method, message.clone()).await {
+                Err(status) if was_never_begun(&status) && started.elapsed() < self.deadline => {}
+                outcome => return outcome,
+            }
+        }
+    }
+
+    async fn send_once(&self, method: &MethodDescriptor, message: Bytes) -> Result<Bytes, Status> {
         let mut request = Request::new(message);
         request.set_timeout(self.deadline);
         for (&key, &value) in &self.metadata {
@@ -208,6 +221,14 @@ impl Client {
         let response = grpc.unary(request, path.parse().expect("a path"), Verbatim).await?;
         Ok(response.into_inner())
     }
+}
+
+/// Whether a call was still queued when its connection closed, or lay beyond the last stream of a graceful GOAWAY.
+fn was_never_begun(status: &Status) -> bool {
+    successors(status.source(), |&cause| cause.source()).any(|cause| {
+        let is_turned_away = |it: &h2::Error| it.is_go_away() && it.reason() == Some(h2::Reason::NO_ERROR);
+        cause.downcast_ref().is_some_and(hyper::Error::is_canceled) || cause.downcast_ref().is_some_and(is_turned_away)
+    })
 }
 
 /// Encodes a JSON value as a payload, as the SDKs do.

@@ -369,6 +369,21 @@ async fn limits_of_the_cluster_and_of_its_shards() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn no_call_fails_because_its_connection_has_aged() {
+    let (_limited, client) =
+        Limited::start("dynamic-ageing", "frontend.keepAliveMaxConnectionAge: [{value: 20ms}]").await;
+    let mut callers = tokio::task::JoinSet::new();
+    for client in std::iter::repeat_n(client, 8) {
+        callers.spawn(async move {
+            for _ in 0..300 {
+                client.call("GetSystemInfo", json!({})).await.expect("an answer");
+            }
+        });
+    }
+    callers.join_all().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn settings_for_load_balancers() {
     let text = "
 matching.longPollExpirationInterval: [{value: 1500ms}]
