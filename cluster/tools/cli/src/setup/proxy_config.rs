@@ -1,21 +1,27 @@
 //! `meridian proxy-config`: the proxy's configuration for a deployment as it is.
 
-use std::fmt;
+use std::{fmt, time::Duration};
 
 use config::Redirection;
 use os::Failed;
 use proto::meridian::{
-    doctor::v1::{DiagnoseRequest, doctor_service_client::DoctorServiceClient},
+    doctor::v1::{ClusterHealth, DiagnoseRequest, doctor_service_client::DoctorServiceClient},
     status::v1::{GetReplicationStatusRequest, status_service_client::StatusServiceClient},
 };
 use replicator_types::time::duration;
 use serde::Serialize;
+use tokio::time::{Instant, sleep};
+use tonic::Status;
 
 use super::{
     haproxy::ProxyOptions,
     place::{Place, host_and_port},
 };
-use crate::{CommandResult, Output, connection::Address, group, write_note};
+use crate::{
+    CommandResult, Output,
+    connection::{Address, Connection},
+    group, write_note,
+};
 
 /// Print the configuration of a HAProxy that gives applications one address for all clusters. The queried cluster comes
 /// first, and the others by their distance from it.
@@ -69,12 +75,9 @@ impl ProxyConfig {
         let status =
             StatusServiceClient::new(channel.clone()).get_replication_status(GetReplicationStatusRequest {}).await;
         let status = status.map_err(failed)?.into_inner();
-        let diagnosis = DoctorServiceClient::new(channel.clone())
-            .diagnose(DiagnoseRequest { is_brief: true, max_drill_age: None })
-            .await;
-        let mut clusters = diagnosis.map_err(failed)?.into_inner().clusters;
+        let is_temporal = |name: &str| status.peers.iter().any(|it| it.cluster_name == name && it.temporal.is_some());
+        let mut clusters = reported_clusters(&channel, |name| !is_temporal(name)).await.map_err(failed)?;
         clusters.sort_by_key(|it| (it.round_trip.is_none(), duration(it.round_trip.as_ref())));
-        clusters.retain(|it| status.peers.iter().all(|peer| peer.cluster_name != it.name || peer.temporal.is_none()));
 
         let mut is_found = self.namespace.is_none();
         let namespaces = group::namespaces(&channel).await.map_err(failed)?.into_iter();
@@ -112,6 +115,24 @@ impl ProxyConfig {
     }
 }
 
+/// The health of the wanted clusters. A cluster that has only just started or connected reports its settings with its next
+/// heartbeat, so this waits for that.
+async fn reported_clusters(
+    channel: &Connection,
+    is_wanted: impl Fn(&str) -> bool,
+) -> Result<Vec<ClusterHealth>, Status> {
+    let (mut doctor, deadline) = (DoctorServiceClient::new(channel.clone()), Instant::now() + REPORT_TIMEOUT);
+    loop {
+        let diagnosis = doctor.diagnose(DiagnoseRequest { is_brief: true, max_drill_age: None }).await?;
+        let clusters = Vec::from_iter(diagnosis.into_inner().clusters.into_iter().filter(|it| is_wanted(&it.name)));
+        let have_all_reported = clusters.iter().all(|it| !it.forwarding.is_empty());
+        if have_all_reported || deadline <= Instant::now() {
+            return Ok(clusters);
+        }
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
 /// The proxy sends all calls to the nearest cluster, wherever their namespace is active.
 fn check_forwarding(policy: &str) -> Result<(), String> {
     match (policy, Redirection::AllApis.as_str()) {
@@ -126,3 +147,7 @@ impl fmt::Display for Rendered {
         f.write_str(&self.haproxy)
     }
 }
+
+/// Longer than the pause before a heartbeat and its timeout together.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
