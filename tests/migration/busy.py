@@ -64,6 +64,8 @@ class Shop:
     async def draft(self, side, number):
         await side.start(f"draft-{number}", "nobody")
         await asyncio.sleep(1)
+        # As a standby, Temporal would delete only its own copy. It refuses a signal then, so the client moves on.
+        await side.signal(f"draft-{number}", "discard")
         await side.delete(f"draft-{number}")
         self.deleted.add(f"draft-{number}")
 

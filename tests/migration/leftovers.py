@@ -52,6 +52,7 @@ async def migrated(pair):
     attributes = {"indexed_fields": {name: text("x") for name in names}}
     await until("the attributes", lambda: old.start("tagged", search_attributes=attributes))
     await remove_attribute(old, "Before")
+    await old.start("cleaned-up")
     await old.start("slow", workflow_task_timeout={"seconds": 120})
     activity = {"activity_id": "a", "activity_type": {"name": "A"}, "start_to_close_timeout": {"seconds": 3600}}
     activity = command("schedule_activity_task", task_queue={"name": "nobody"}, **activity)
@@ -67,6 +68,7 @@ async def migrated(pair):
     await old.call("respond_activity_task_completed_by_id", workflow_id="slow", activity_id="a")
     await pair.migrate("switch")
     expect_equal(await new.status("deleted"), None, "the deleted run")
+    await delete_in_standby(pair, old, new)
     await until("the end", lambda: pair.migrate("finish", "--yes"))
 
     async def is_reapplied():
@@ -82,6 +84,17 @@ async def migrated(pair):
     await remove_attribute(new, "After")
     kinds = "upsert_workflow_search_attributes", "continue_as_new_workflow_execution"
     await new.complete(task, *(command(kind, search_attributes=given) for kind in kinds))
+
+
+async def delete_in_standby(pair, old, new):
+    """After the switch Temporal deletes only its own copy, and the comparison says so."""
+    await old.delete("cleaned-up")
+    await old.until_status("cleaned-up", None)
+    printed = await pair.meridian(*pair.migration("verify"), code=1)
+    expect("deletes only Temporal's copy" in printed, printed)
+    expect_equal(await new.status("cleaned-up"), "RUNNING", "the run that the standby has deleted")
+    await new.delete("cleaned-up")
+    await new.until_status("cleaned-up", None)
 
 
 async def remove_attribute(side, name):

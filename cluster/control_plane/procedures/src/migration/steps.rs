@@ -29,6 +29,17 @@ use crate::migration::{
     side::{Pace, Side, call},
 };
 
+/// What a comparison with Temporal repairs.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Repair {
+    /// It only reports.
+    Nothing,
+    /// It copies what differs, and removes what Temporal has deleted while it was active.
+    Differences,
+    /// It also removes what clients have deleted in Temporal during the switch.
+    AfterSwitch,
+}
+
 impl Clusters {
     /// Connects the clusters in both directions, at the addresses by which they reach each other, and waits for the streams.
     /// Temporal sends a new peer only what it writes after a stream has opened.
@@ -122,7 +133,7 @@ impl Clusters {
                 let (runs, token) = page.map_err(self.temporal.failed("read the visibility queues"))?;
                 let earliest = Instant::now() + pace.time_for(runs.len());
                 // One that cannot be copied must not block the others. It is named once it is listed.
-                self.copy_runs(name, &runs).await?;
+                self.copy_runs(name, &runs, Repair::Differences).await?;
                 sleep_until(earliest).await;
                 next = Some(token).filter(|token| !token.is_empty());
             }
@@ -132,10 +143,19 @@ impl Clusters {
     }
 
     /// Makes runs here what they are in Temporal. Returns those for which that fails.
-    async fn copy_runs(&self, name: &str, runs: &[WorkflowExecution]) -> Result<Vec<FailedRun>, Failed> {
+    async fn copy_runs(
+        &self,
+        name: &str,
+        runs: &[WorkflowExecution],
+        repair: Repair,
+    ) -> Result<Vec<FailedRun>, Failed> {
         let mut failed = Vec::new();
         for runs in runs.chunks(RUNS_PER_CALL) {
-            let request = CopyRunsRequest { namespace: name.into(), runs: runs.to_vec() };
+            let request = CopyRunsRequest {
+                namespace: name.into(),
+                runs: runs.to_vec(),
+                follows_switch: repair == Repair::AfterSwitch,
+            };
             failed.extend(
                 call!(self.meridian, migrations.copy_runs(request))
                     .map_err(self.meridian.failed("copy the runs"))?
@@ -168,13 +188,13 @@ impl Clusters {
         self.meridian.wait_for(PATIENCE, is_known).await.map(|()| is_new)
     }
 
-    /// Compares every run. With `repairs`, those that differ are first copied again. That is repeated while others
+    /// Compares every run. Unless `repair` forbids it, those that differ are first copied again. That is repeated while others
     /// turn up, as deleted ones do.
-    pub async fn verify(&self, name: &str, repairs: bool) -> Result<String, Failed> {
+    pub async fn verify(&self, name: &str, repair: Repair) -> Result<String, Failed> {
         let compare = || self.meridian.operator.compare(name, self.temporal_name());
         let mut verified = compare().await?;
         let (mut repaired, deadline) = (Vec::new(), Instant::now() + PATIENCE);
-        while repairs && verified.failure.is_some() && Instant::now() < deadline {
+        while repair != Repair::Nothing && verified.failure.is_some() && Instant::now() < deadline {
             let different = verified.different.clone();
             if different == repaired {
                 break;
@@ -183,7 +203,7 @@ impl Clusters {
                 "copying again, or removing, {}",
                 subject(different.len(), "run", ["that differs", "that differ"])
             ));
-            let failed = self.copy_runs(name, &different).await?;
+            let failed = self.copy_runs(name, &different, repair).await?;
             check_copied(&failed, failed.len() as i64)?;
             (repaired, verified) = (different, compare().await?);
         }
@@ -212,7 +232,7 @@ impl Clusters {
         settings::copy_all(&self.temporal, &self.meridian, name, &BTreeSet::new()).await?.check()?;
         let switched = self.fail_over(name, [self.temporal_name(), self.name()], limits).await?;
         // Temporal replicates nothing of a run while the run has buffered events. The comparison makes Temporal flush them.
-        match self.verify(name, true).await {
+        match self.verify(name, Repair::AfterSwitch).await {
             Ok(_) => Ok(switched),
             Err(failed) => Err(Failed(format!("{switched}, but {failed}; run `meridian migrate verify`"))),
         }
@@ -230,7 +250,7 @@ impl Clusters {
         settings::copy_definitions(&self.meridian, &self.temporal, name).await?.check()?;
         settings::return_endpoints(&self.meridian, &self.temporal).await?;
         // Temporal also acknowledges tasks that it has not applied.
-        self.verify(name, false).await?;
+        self.verify(name, Repair::Nothing).await?;
         self.fail_over(name, [namespace.active(), self.temporal_name()], limits).await
     }
 
@@ -249,7 +269,7 @@ impl Clusters {
             if !is_forced {
                 // The last chance for what Temporal has buffered, or has listed late.
                 let advice = "try again, or accept with --force the loss of what only Temporal has";
-                self.verify(name, true).await.map_err(|failed| Failed(format!("{failed}; {advice}")))?;
+                self.verify(name, Repair::Differences).await.map_err(|failed| Failed(format!("{failed}; {advice}")))?;
             }
             let others = namespace.clusters().into_iter().filter(|cluster| *cluster != self.temporal_name());
             self.meridian.set_clusters(name, others.collect()).await?;

@@ -16,6 +16,7 @@ use replicator::{
     io::{Load, Loaded},
     stream::temporal::{removal_task, task_for},
     time::duration,
+    version::FailoverVersion,
     workflow::MutableState,
 };
 use temporal_client::{OPEN_RUNS, runs_query};
@@ -106,11 +107,17 @@ impl Reconciler {
     }
 
     /// Removes a run that Temporal lacks, if that proves its removal. Before 1.32 Temporal replicates no deletion.
+    ///
+    /// As a standby, Temporal deletes only its own copy. An operator may clean up that way, so such a deletion counts only during the
+    /// switch. Temporal holds the calls of its clients then, and serves them as a standby.
     async fn follow_removal(&self, source: &Source, run: &RunKey) -> Result<(), Status> {
         let Some(state) = self.stored_state(run).await? else { return Ok(()) };
         let (view, active) =
             (self.metadata.clusters().view(), named_namespace(&self.metadata, &source.namespace.name)?.home().version);
-        if view.federation.topology.follows_removals_of_temporal(active, state.last_write_version()) {
+        let (topology, last) = (&view.federation.topology, state.last_write_version());
+        let is_deleted_during_switch =
+            source.follows_switch && (last == FailoverVersion::EMPTY || topology.is_of_temporal(last));
+        if topology.follows_removals_of_temporal(active, last) || is_deleted_during_switch {
             self.history.apply(&run.workflow, source.id, removal_task(&state)).await.map_err(not_applied)?;
         }
         Ok(())
@@ -171,7 +178,11 @@ impl Reconciler {
                 applied => applied.map(|()| CopyRunsResponse::default()),
             }
         };
-        let request = || CopyRunsRequest { namespace: source.namespace.name.clone(), runs: vec![run.clone()] };
+        let request = || CopyRunsRequest {
+            namespace: source.namespace.name.clone(),
+            runs: vec![run.clone()],
+            follows_switch: source.follows_switch,
+        };
         let copied = self.on_owner(&key.workflow, here, |mut host| async move { host.copy_runs(request()).await });
         Ok(copied.await?.failed)
     }

@@ -50,6 +50,8 @@ pub struct Source {
     pub id: ClusterId,
     /// The connection to it.
     pub peer: TemporalPeer,
+    /// Whether the namespace has just been handed over from it.
+    pub follows_switch: bool,
 }
 
 impl Reconciler {
@@ -60,7 +62,7 @@ impl Reconciler {
             let text = format!("no connected Temporal cluster has namespace {}", namespace.name);
             return Err(Status::failed_precondition(text));
         };
-        Ok(Source { id: peer.id, peer: temporal.clone(), namespace })
+        Ok(Source { id: peer.id, peer: temporal.clone(), namespace, follows_switch: false })
     }
 
     /// Serves a call about a workflow here, or on the host that owns it.
@@ -120,7 +122,8 @@ impl MigrationService for Reconciler {
         Box::pin(async move {
             let request = request.into_inner();
             check_count(&request.runs)?;
-            let failed = self.copy_all(&self.source(&request.namespace)?, request.runs).await?;
+            let source = Source { follows_switch: request.follows_switch, ..self.source(&request.namespace)? };
+            let failed = self.copy_all(&source, request.runs).await?;
             Ok(Response::new(wire::CopyRunsResponse { failed }))
         })
     }

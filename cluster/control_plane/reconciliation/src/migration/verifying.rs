@@ -196,7 +196,11 @@ impl Comparison {
         let quarantined = self.here.quarantine_cause(&self.source.namespace.name, &workflow_id, &run_id).await?;
         let here = self.here.metadata.clusters().own().name.clone();
         let unsent = pair.unsent.map(|what| format!("Temporal has not sent {what}"));
-        let cause = quarantined.map(|cause| format!("in quarantine in {here}: {cause}")).or(unsent).unwrap_or_default();
+        let is_only_in_active =
+            matches!(pair.sides, [Some(_), None]) && !moving && self.source.namespace.is_active_in(&here);
+        let deleted = is_only_in_active.then(|| DELETED_IN_STANDBY.to_owned());
+        let quarantined = quarantined.map(|cause| format!("in quarantine in {here}: {cause}"));
+        let cause = quarantined.or(unsent).or(deleted).unwrap_or_default();
         Ok(Difference { workflow_id, run_id, aspects, moving, cause })
     }
 }
@@ -263,6 +267,8 @@ fn close_time(state: &WorkflowMutableState) -> Option<Timestamp> {
     let is_closed = state.execution_state.as_ref()?.state() == WorkflowExecutionState::Completed;
     state.execution_info.as_ref()?.close_time.filter(|_| is_closed).map(Timestamp::from)
 }
+
+const DELETED_IN_STANDBY: &str = "a client that deletes a run in Temporal after the switch deletes only Temporal's copy; if one has, delete the run here too";
 
 /// The phases of a comparison.
 const OURS: u8 = 0;

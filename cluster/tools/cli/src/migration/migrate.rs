@@ -9,7 +9,7 @@ use procedures::migration::{
     report,
     report::{NamespaceReport, Report, recorded},
     side::Side,
-    steps::known_address,
+    steps::{Repair, known_address},
 };
 
 use super::connecting::{Source, connect_to_meridian};
@@ -137,7 +137,7 @@ impl Migrate {
         let limits = procedures::migration::operator::HandoverLimits { max_pause, catch_up };
         match step {
             Step::Copy => clusters.copy(name, &self.source.pace()).await,
-            Step::Verify => clusters.verify(name, true).await,
+            Step::Verify => clusters.verify(name, Repair::Differences).await,
             Step::Switch => clusters.switch(name, limits).await,
             Step::Back => clusters.back(name, limits).await,
             Step::Finish => clusters.finish(name, self.force).await,
