@@ -101,6 +101,7 @@ impl LeaseState {
         internal::RenewLeaseResponse {
             decisions: (!has_decisions).then(|| (&*self.decisions).into()),
             is_awaiting_readmission: self.is_awaiting_readmission,
+            may_have_missed_resume: self.may_have_missed_resume,
             incarnation: self.incarnation,
             lease: self.lease.map(|until| proto_duration(until.since(now))),
             stepped_down: self.stepped_down.iter().map(|(id, it)| it.to_wire(*id)).collect(),
@@ -136,6 +137,7 @@ impl LeaseState {
         Ok(Self {
             decisions: decisions.map_or_else(|| self.decisions.clone(), std::sync::Arc::new),
             is_awaiting_readmission: response.is_awaiting_readmission,
+            may_have_missed_resume: response.may_have_missed_resume,
             incarnation: response.incarnation,
             lease: response.lease.as_ref().map(|left| asked_at + duration(Some(left)).min(LEASE) - DRIFT),
             copy_expires_at: Some(asked_at + LEASE - DRIFT),

@@ -15,7 +15,7 @@ use replicator_types::{
 use crate::{
     decisions::Decisions,
     governed::Ownership,
-    policy::Durability,
+    policy::{Durability, Mode},
     timing::MonotonicTime,
     wire::{Malformed, ids_of, namespace_bytes, namespace_of},
 };
@@ -28,6 +28,9 @@ pub struct LeaseState {
     /// The store was restored from a backup, and the quorum has not readmitted the cluster yet. So decisions made since
     /// the backup are unknown.
     pub is_awaiting_readmission: bool,
+    /// The member has not caught up with a majority since it started. So a pause in its decisions may have ended while it was
+    /// down, after a failover.
+    pub may_have_missed_resume: bool,
     /// The incarnation under which the cluster holds its namespaces.
     pub incarnation: u64,
     /// When the lease that a majority has granted expires.
@@ -149,7 +152,8 @@ impl LeaseState {
         }
         has_moved(&governed.placement)?;
         if !self.decisions.is_leased(governed) {
-            return Ok(());
+            let is_paused = governed.policy.mode == Mode::Automatic;
+            return if is_paused && self.may_have_missed_resume { Err(Denied::CutOff) } else { Ok(()) };
         }
         let is_held = match share.ownership {
             Ownership::Held(incarnation) => incarnation == self.incarnation,

@@ -93,6 +93,8 @@ pub struct Member {
     is_restored: bool,
     /// See [`Self::has_lost_entries`].
     has_lost_entries: bool,
+    /// Whether it has had all the decisions of a majority at some time since it started.
+    has_caught_up: bool,
     group: Group,
     /// The decisions in the backup from which the store was restored, until the member belongs to a group again.
     backup: Option<Arc<Decisions>>,
@@ -197,6 +199,7 @@ impl Member {
             started: now,
             ticked: now,
             renewed: None,
+            has_caught_up: false,
             grants: LeaseGrants::new(alone_at),
             lease: Lease::new(process),
             blocked_takeovers: BTreeMap::new(),
@@ -282,6 +285,7 @@ impl Member {
             decisions: self.outbox.decided.clone(),
             // The first thing that a new member applies is a snapshot taken after it joined.
             is_awaiting_readmission: self.is_restored && self.outbox.decided.index == 0,
+            may_have_missed_resume: !self.has_caught_up,
             incarnation: self.incarnation,
             lease: self.lease.until(self.voters()).filter(|_| self.group.id != 0),
             copy_expires_at: None,
@@ -322,6 +326,7 @@ impl Member {
         }
         let log = self.node.store();
         self.observed.update(&log.decisions, |name| self.reports.is_lease_expired(name, &log.members.voters, now), now);
+        self.has_caught_up = self.has_caught_up || self.is_level_with_majority();
         self.request_upgrade();
         self.accept();
         self.note_unlogged_failovers();

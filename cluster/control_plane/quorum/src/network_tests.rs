@@ -132,6 +132,21 @@ impl Network {
 }
 
 #[test]
+fn a_member_that_restarts_trusts_its_stored_pause_only_after_it_has_heard_a_majority() {
+    let mut network = Network::of(3);
+    let is_in_doubt = |network: &Network| network.members[A].lease_state().may_have_missed_resume;
+    network.link = |_| false;
+    network.run(A_WHILE);
+    assert!(!is_in_doubt(&network), "a pause lets a running cluster serve alone");
+    network.members[A] = start(A, Some(&network.stored[A]), network.now);
+    network.run(A_WHILE);
+    assert!(is_in_doubt(&network));
+    network.link = |_| true;
+    network.run(A_WHILE);
+    assert!(!is_in_doubt(&network));
+}
+
+#[test]
 fn a_new_quorum_needs_no_upgrade() {
     let network = Network::of(2);
     assert_eq!(network.rules(), [Rules::NEWEST; 2]);

@@ -54,6 +54,12 @@ impl Member {
             || is_store_down && reports().any(|it| self.outbox.decided.index < it.applied)
     }
 
+    /// Whether this member hears a majority, and has stored all that any member which it hears has applied.
+    pub(super) fn is_level_with_majority(&self) -> bool {
+        let mut reports = self.voters().iter().filter_map(|id| self.reports.fresh(MemberId(*id), self.now));
+        !self.may_be_outdated() && reports.all(|it| it.applied <= self.outbox.decided.index)
+    }
+
     /// The failovers of namespaces with automatic failover that have bypassed the log.
     #[must_use]
     pub fn unlogged_failovers(&self) -> Vec<Unlogged> {
