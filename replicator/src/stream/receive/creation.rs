@@ -40,7 +40,14 @@ pub(super) fn create_successor(
 ) -> Result<bool, String> {
     let Some(new) = new else { return Ok(false) };
     let had_current_run = draft.current.is_some();
-    create_run(draft, new.run, &new.clone().into())?;
+    let mut history = IncomingHistory::from(new.clone());
+    let lacks_record = draft.topology.is_of_temporal(new.batch.version()) && history.chain == Default::default();
+    if lacks_record
+        && let Some(derived) = draft.runs.get(&predecessor).and_then(|it| it.state.inputs_for_successor(new.run))
+    {
+        history.chain = derived;
+    }
+    create_run(draft, new.run, &history)?;
     if !had_current_run {
         draft.carry_over_reapplied(Some(predecessor), new.run, false);
     }

@@ -4,7 +4,7 @@ use alloc::vec::Vec;
 
 use super::record::{ChainRecord, Contribution, InputId, StartClock};
 use crate::{
-    ids::{EventId, TaskId},
+    ids::{EventId, RunId, TaskId},
     time::Timestamp,
     version::FailoverVersion,
     workflow::MutableState,
@@ -105,6 +105,12 @@ impl MutableState {
         let mut record = self.chain.extended(&run, now);
         record.set_replaced(self.replaced_runs());
         record
+    }
+
+    /// What can be derived of the record of `successor`, if this run has continued as that run: the consumed inputs.
+    pub(crate) fn inputs_for_successor(&self, successor: RunId) -> Option<ChainRecord> {
+        let close = self.execution.close().filter(|close| close.next_run == Some(successor))?;
+        Some(self.record_for_successor(close.time).only_inputs())
     }
 
     /// The events that created the runs whose history this run has: its first event, and its resets.

@@ -1,7 +1,8 @@
 //! The chain record: what a run inherits from the earlier runs of its chain, and no event records.
 //!
 //! The cluster that starts a run computes its record, and replicates it with the first event. It never changes, so every
-//! cluster gives the same answer to whether the chain has consumed an input, and to whether a run is an ancestor.
+//! cluster gives the same answer to whether the chain has consumed an input, and to whether a run is an ancestor. Temporal has no
+//! such record. So a cluster that receives a run from Temporal together with the close before it derives the consumed inputs itself.
 
 use alloc::{
     collections::{BTreeMap, BTreeSet},
@@ -151,6 +152,12 @@ impl ChainRecord {
         self.set_replaced(received.replaced());
     }
 
+    /// A record that knows only which inputs this one has consumed.
+    pub(in crate::workflow) fn only_inputs(&self) -> Self {
+        let inputs = self.0.as_ref().map(|record| record.inputs.clone()).filter(|inputs| !inputs.is_empty());
+        Self(inputs.map(|inputs| Arc::new(wire::ChainRecord { inputs, ..wire::ChainRecord::default() })))
+    }
+
     /// The record, unless it knows no earlier run.
     fn of_earlier_runs(&self) -> Option<&wire::ChainRecord> {
         self.0.as_deref().filter(|record| !record.ancestors.is_empty())
@@ -160,6 +167,7 @@ impl ChainRecord {
     pub(in crate::workflow) fn extended(&self, run: &Contribution, now: Timestamp) -> Self {
         let mut record = self.of_earlier_runs().cloned().unwrap_or_else(|| wire::ChainRecord {
             reopen_time: self.reopen_time().map(|time| time.0),
+            inputs: self.0.as_ref().map(|record| record.inputs.clone()).unwrap_or_default(),
             known_since: run.starts.first().filter(|_| !run.is_first).copied().map(run_start),
             ..wire::ChainRecord::default()
         });
