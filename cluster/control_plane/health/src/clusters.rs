@@ -1,6 +1,6 @@
 //! The findings about clusters that are not up, each with a command that works in that state.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use proto::meridian::doctor::v1::{ClusterState, Finding, Remedy};
 use replicator_types::command_line::CommandLine;
@@ -21,7 +21,38 @@ pub(crate) fn check(seen: &Observations) -> Vec<Finding> {
         ClusterState::Faulty => Some(faulty(seen, cluster)),
         ClusterState::OtherDatabase => Some(other_database(seen, cluster)),
     });
-    lost_majority(seen).or_else(|| no_majority(seen)).into_iter().chain(findings).collect()
+    lost_majority(seen)
+        .or_else(|| no_majority(seen))
+        .into_iter()
+        .chain(findings)
+        .chain(unfinished_replacements(seen))
+        .collect()
+}
+
+/// Between its two halves, `cluster replace` has taken the old cluster out of its namespaces, so no other finding misses that cluster.
+fn unfinished_replacements(seen: &Observations) -> Vec<Finding> {
+    let mut awaited = BTreeMap::<&str, Vec<String>>::new();
+    for namespace in seen.namespaces.iter().chain(&seen.unreplicated) {
+        let entries = namespace.data.iter().filter(|(_, address)| !address.is_empty());
+        for cluster in entries.filter_map(|(key, _)| key.strip_prefix(Namespace::REPLACING_PREFIX)) {
+            awaited.entry(cluster).or_default().push(namespace.name.clone());
+        }
+    }
+    // The command goes to another cluster. While the old cluster is in a namespace, the finding about its database has the command.
+    let is_reported = |cluster: &str| !seen.shared_by(&[cluster]).is_empty() && seen.state(cluster) != ClusterState::Up;
+    awaited.retain(|cluster, _| *cluster != seen.here && !is_reported(cluster));
+    let finding = |(cluster, namespaces): (&str, Vec<String>)| {
+        let text = format!(
+            "The replacement of cluster {cluster} has not finished in {}.",
+            plural(namespaces.len(), "namespace")
+        );
+        let advice = "If the command is no longer running, run it again.";
+        Finding {
+            command: CommandLine::new("cluster replace").operand(cluster).into(),
+            ..warning("database", cluster, namespaces, text, advice)
+        }
+    };
+    awaited.into_iter().map(finding).collect()
 }
 
 /// The majority cannot come back by itself, because too many voters answer with other stores.

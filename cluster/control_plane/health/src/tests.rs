@@ -262,6 +262,19 @@ fn an_evacuation_is_followed_until_the_failback() {
 }
 
 #[test]
+fn a_replacement_is_advised_until_it_has_finished() {
+    let with_address = |address: &str| {
+        findings(|seen| {
+            Arc::make_mut(&mut seen.namespaces[0])
+                .data
+                .insert(format!("{}c", Namespace::REPLACING_PREFIX), address.into());
+        })
+    };
+    assert_eq!(with_address("c:7233"), ["Warning database bank [meridian cluster replace c]"]);
+    assert_eq!(with_address(""), [""; 0]);
+}
+
+#[test]
 fn a_split_group_follows_its_first_member() {
     let split = findings(|seen| {
         for (namespace, place) in seen.namespaces.iter_mut().zip(["pay/2", "pay/1"]) {

@@ -79,6 +79,13 @@ impl Evaluator<'_> {
         if self.is_silent(judged, replica) {
             return found(&format!("the synchronous replica {replica} does not respond"), must_wait, None);
         }
+        if !governed.policy.order.contains(replica) {
+            return found(
+                &format!("the synchronous replica {replica} has left the policy's order, and cannot take over"),
+                false,
+                None,
+            );
+        }
         if !share.unconfirmed.is_empty() {
             let moved = &share.unconfirmed;
             return found(

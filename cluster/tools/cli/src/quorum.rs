@@ -3,6 +3,9 @@
 use std::{fmt, time::Duration};
 
 use os::Failed;
+use proto::meridian::doctor::v1::{
+    ClusterHealth, ClusterState, DiagnoseRequest, doctor_service_client::DoctorServiceClient,
+};
 use proto::meridian::quorum::v1::{
     AddMemberRequest, GetQuorumRequest, GetQuorumResponse, RemoveMemberRequest, SetPausedRequest,
     quorum_service_client::QuorumServiceClient,
@@ -95,6 +98,7 @@ impl QuorumCommand {
                 let (cluster, address) =
                     (add.cluster.clone().unwrap_or_default(), add.witness.clone().unwrap_or_default());
                 let request = AddMemberRequest { cluster, address };
+                refuse_lost_database(&add.address).await?;
                 let added = client(&add.address).await?.add_member(request).await;
                 let added = added.map_err(|status| add.address.failed(doing, &status))?.into_inner();
                 let name = Text::from(added.member.unwrap_or_default().name);
@@ -127,6 +131,20 @@ impl Pause {
 
 async fn client(address: &Address) -> Result<QuorumServiceClient<Connection>, Failed> {
     Ok(QuorumServiceClient::new(address.connect().await?))
+}
+
+/// A cluster that has lost its database knows no quorum, and would found a second one beside that of its peers.
+async fn refuse_lost_database(address: &Address) -> Result<(), Failed> {
+    let request = DiagnoseRequest { is_brief: true, max_drill_age: None };
+    // A witness makes no diagnosis, and founds no quorum either.
+    let diagnosis = DoctorServiceClient::new(address.connect().await?).diagnose(request).await;
+    let called = diagnosis.ok().and_then(|it| it.into_inner().clusters.into_iter().next());
+    match called.filter(|it| it.state() == ClusterState::OtherDatabase) {
+        Some(ClusterHealth { name, .. }) => Err(Failed(format!(
+            "cannot add the member: cluster {name} has another database than the one that its peers know; send the command to one of them"
+        ))),
+        None => Ok(()),
+    }
 }
 
 /// Fetch the quorum's state from a cluster.

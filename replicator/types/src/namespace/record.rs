@@ -155,6 +155,10 @@ impl Namespace {
     /// The entry of the data that shows callers the shares of a split namespace. It is computed, and never stored.
     pub const SHARES_KEY: &str = "meridian.shares";
 
+    /// With a cluster's name appended, the entry of the data that says that the cluster is being replaced, and belongs to the namespace.
+    /// Its value is the cluster's address, and is empty once the replacement has finished.
+    pub const REPLACING_PREFIX: &str = "meridian.replacing.";
+
     /// The entry of the data that, if it is `false`, keeps the tasks of each share from the workers of other clusters.
     pub const BORROW_WORKERS_KEY: &str = "meridian.borrow-workers";
 

@@ -6,13 +6,18 @@
 use std::{collections::BTreeMap, fmt, time::Duration};
 
 use crate::policies::data_update;
+use futures_util::future::join_all;
 use os::Failed;
 use proto::temporal::api::operatorservice::v1::{
     RemoveRemoteClusterRequest, operator_service_client::OperatorServiceClient,
 };
-use replicator_types::command_line::{CommandLine, shell_word};
+use replicator_types::{
+    command_line::{CommandLine, shell_word},
+    namespace::Namespace,
+};
 use reports::text::Text;
 use serde::Serialize;
+use tokio::time::timeout;
 
 use crate::replacement::{
     add::{connect, what_is_missing},
@@ -116,10 +121,10 @@ impl Replace {
 
     async fn remove_old(&self, others: &[Survey], new: &Survey) -> Result<(), Failed> {
         let name = &new.name;
+        self.mark_namespaces(new).await?;
         for (active, namespace) in owned(others).filter(|(_, it)| it.is_on(name)) {
-            let mark = data_update(&namespace.name, &key(name), new.address.address.clone());
             let rest = namespace.clusters.iter().filter(|it| *it != name).cloned().collect();
-            active.set_clusters_with(namespace, rest, mark).await?;
+            active.set_clusters(namespace, rest).await?;
         }
         for other in others.iter().filter(|it| it.knows_old(new)) {
             self.address.wait_for(self.patience, async || other.still_shared_with(name).await).await?;
@@ -130,6 +135,25 @@ impl Replace {
             })?;
         }
         Ok(())
+    }
+
+    /// Stores the marks before any list of clusters changes. One call cannot do both: the quorum may decide the new list after that call has
+    /// failed, and then nothing would say that the cluster belongs there.
+    async fn mark_namespaces(&self, new: &Survey) -> Result<(), Failed> {
+        let name = &new.name;
+        let is_unmarked = |namespace: &GlobalNamespace| namespace.is_on(name) && mark(namespace, name).is_none();
+        let store_marks = async || {
+            let others = self.others(&self.clusters).await?;
+            let unmarked = Vec::from_iter(owned(&others).filter(|(_, it)| is_unmarked(it)));
+            let updates = unmarked
+                .iter()
+                .map(|(active, it)| active.update(it, data_update(&it.name, &key(name), new.address.address.clone())));
+            // The answer waits for a replica, which may be the lost cluster. The next survey shows whether the marks are stored.
+            let _unconfirmed = timeout(MARK_TIMEOUT, join_all(updates)).await;
+            Ok((!unmarked.is_empty())
+                .then(|| format!("{} namespaces do not say yet that {name} is being replaced", unmarked.len())))
+        };
+        self.address.wait_for(self.patience, store_marks).await
     }
 
     async fn add_new(&self, new: &Survey) -> Result<(), Failed> {
@@ -199,7 +223,7 @@ fn mark<'a>(namespace: &'a GlobalNamespace, cluster: &str) -> Option<&'a String>
 }
 
 fn key(cluster: &str) -> String {
-    format!("meridian.replacing.{cluster}")
+    format!("{}{cluster}", Namespace::REPLACING_PREFIX)
 }
 
 /// Each namespace, with the survey of its active cluster.
@@ -224,3 +248,6 @@ impl fmt::Display for Replaced {
         )
     }
 }
+
+/// Long enough for an active cluster to store an update.
+const MARK_TIMEOUT: Duration = Duration::from_secs(1);

@@ -250,22 +250,13 @@ impl Survey {
 
     /// Sets the clusters of a namespace, in its active cluster.
     pub(crate) async fn set_clusters(&self, namespace: &GlobalNamespace, clusters: Vec<String>) -> Result<(), Failed> {
-        self.set_clusters_with(namespace, clusters, UpdateNamespaceRequest::default()).await
-    }
-
-    /// Like `set_clusters`, in one call with other changes. Alone, those would wait for a replica that may be lost.
-    pub(crate) async fn set_clusters_with(
-        &self,
-        namespace: &GlobalNamespace,
-        clusters: Vec<String>,
-        others: UpdateNamespaceRequest,
-    ) -> Result<(), Failed> {
         let name = &namespace.name;
         self.address.note(&format!("namespace {name} gets the clusters {}", clusters.join(", ")));
         let clusters =
             clusters.into_iter().map(|cluster_name| ClusterReplicationConfig { cluster_name, ..Default::default() });
         let config = NamespaceReplicationConfig { clusters: clusters.collect(), ..Default::default() };
-        let request = UpdateNamespaceRequest { namespace: name.clone(), replication_config: Some(config), ..others };
+        let request =
+            UpdateNamespaceRequest { namespace: name.clone(), replication_config: Some(config), ..Default::default() };
         self.update(namespace, request).await
     }
 

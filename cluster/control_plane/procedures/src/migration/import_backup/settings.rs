@@ -113,5 +113,5 @@ const PASSING: [&str; 7] = [
     GroupMembership::KEY,
     "meridian.placement.",
     "meridian.excluded-workers.",
-    "meridian.replacing.",
+    Namespace::REPLACING_PREFIX,
 ];
