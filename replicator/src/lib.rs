@@ -18,7 +18,7 @@ extern crate std;
 
 pub use replicator_types::{
     activity, batch, command_line, defects, divergence, durations, entropy, history, identity, ids, io, namespace,
-    nexus, placement, routing, schedule, seal, search, task, time, version,
+    nexus, placement, probes, routing, schedule, seal, search, task, time, version,
 };
 
 pub mod tables;

@@ -225,7 +225,11 @@ exemptions! {
         "A removed run may still be stored at the end if another cluster has continued it under a higher version.";
     EarlyRemovalWithClockFault = "early-removal-with-clock-fault",
         Inherent("a clock may jump back"),
-        "Any closed run may be removed before its retention expires in a world where a clock jumps or drifts.";
+        "A closed run may be removed up to five minutes before its retention expires in a world where a clock jumps or \
+         drifts.";
+    ErasureOfRestoredRun = "erasure-of-restored-run",
+        KnownLimit(Restores),
+        "A run that existed before a restore may be erased while another cluster has it open.";
     RemovalFollowsOtherCluster = "removal-follows-other-cluster",
         Inherent("removals are replicated"),
         "A run that is neither deleted nor expired may be removed if some cluster has removed it before.";

@@ -1,6 +1,8 @@
 //! A cluster's store, as a plain synchronous struct. `world/storage.rs` decides when it is called, what is lost on the
 //! way, and which outcomes are unknown.
 
+mod tables;
+
 use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
@@ -15,6 +17,7 @@ use replicator::{
     workflow::MutableState,
 };
 
+pub use self::tables::Table;
 use crate::{
     damage::{DamagedRows, is_repair},
     program,
@@ -189,11 +192,9 @@ impl Store {
 
     /// Removes the branches of a deleted run, except for the parts that branches of other runs share.
     fn remove_branches(&mut self, workflow: &WorkflowKey, gone: &[Branch]) {
-        let first = RunKey { workflow: workflow.clone(), run: RunId::from_bytes([0; 16]) };
-        let others = self.runs.range(first..).map(|(run, _)| run).take_while(|run| run.workflow == *workflow);
         let mut read: BTreeMap<BranchId, EventId> = BTreeMap::new();
         // A row that does not decode as a run has no branches: the contract tests store arbitrary bytes.
-        for state in others.filter_map(|run| MutableState::decode(self.run(run)?).ok()) {
+        for state in self.runs_of(workflow).filter_map(|run| MutableState::decode(self.run(run)?).ok()) {
             for range in
                 state.histories.all().iter().flat_map(|history| history.branch.ranges(EventId::FIRST, MAX_EVENT_ID))
             {
@@ -321,6 +322,12 @@ impl Store {
     /// Every run that is stored.
     pub fn runs(&self) -> impl Iterator<Item = &RunKey> {
         self.runs.keys()
+    }
+
+    /// The runs of a workflow.
+    pub fn runs_of<'a>(&'a self, workflow: &'a WorkflowKey) -> impl Iterator<Item = &'a RunKey> {
+        let first = RunKey { workflow: workflow.clone(), run: RunId::from_bytes([0; 16]) };
+        self.runs.range(first..).map(|(run, _)| run).take_while(move |run| run.workflow == *workflow)
     }
 
     /// The current run of a workflow.

@@ -14,7 +14,6 @@ SEEDS = 2_000
 SPLIT_SEEDS = 500
 QUORUM_SPLIT_SEEDS = 200
 DAMAGED_SEEDS = 500
-FIRST_UNDO_SEED = 5_000_000_000_000_000
 OPEN_FAILURES = Path("simulations/open-failures")
 # An open failure counts as skipped, and the default set skips nothing.
 OPEN_FAILURES_SET = TestSet.INTEGRATION
@@ -36,7 +35,7 @@ def fixed() -> Iterator[Step]:
     if plans := sorted(file.stem for file in (ROOT / OPEN_FAILURES).glob("*.json")):
         step = worlds("open failures", f"--corpus={OPEN_FAILURES}", "--seeds=0", "--keep-going", "--format=json")
         yield replace(step, read=partial(read_open_failures, plans), test_set=OPEN_FAILURES_SET)
-    yield from runbook()
+    yield from whole_servers()
     yield planted_defects()
 
 
@@ -45,28 +44,22 @@ def planted_defects() -> Step:
     return Step("planted defects", command, subject=SIMULATE.package, test_set=TestSet.INTEGRATION)
 
 
-def runbook() -> Iterator[Step]:
-    """The plans in which an operator runs the procedures on whole servers."""
+def whole_servers() -> Iterator[Step]:
+    """The scenarios that once failed, and those that still do."""
     servers: list[Word] = [SIMULATE, "servers"]
-    corpus = ["--runbook", "--corpus=simulations/corpus/runbook", "--seeds=0", "--keep-going", "--coverage"]
-    yield Step("runbook", [*servers, *corpus], subject=SIMULATE.package)
-    for file in sorted((ROOT / OPEN_FAILURES / "runbook").glob("*.json")):
-        plan = file.relative_to(ROOT)
-        command = [*servers, "--told-as-json", "--plan", plan]
-        step = Step(f"open failure {plan.stem}", command, partial(read_open_runbook_failure, plan), SIMULATE.package)
+    corpus = ["--corpus=simulations/corpus/servers", "--seeds=0", "--keep-going", "--coverage"]
+    yield Step("corpus of servers", [*servers, *corpus], subject=SIMULATE.package)
+    for file in sorted((ROOT / OPEN_FAILURES / "servers").glob("*.yaml")):
+        scenario = file.relative_to(ROOT)
+        command = [*servers, "--told-as-json", "--scenario", scenario]
+        step = Step(f"open failure {scenario.stem}", command, partial(read_open_scenario, scenario), SIMULATE.package)
         yield replace(step, test_set=OPEN_FAILURES_SET)
 
 
 def search(property_tests: Iterable[Step]) -> Iterator[Step]:
     """The seeds come from the clock, so these steps can fail on code that has passed before."""
     yield Step("search of worlds", [SIMULATE, "run", "--for=5m", "--keep-going"], read, is_alone=True)
-    yield Step("search of servers", [SIMULATE, "servers", "--seeds=100"], read, is_alone=True)
-    undo: list[Word] = [SIMULATE, "servers", f"--from={FIRST_UNDO_SEED + int(time.time())}", "--seeds=100"]
-    yield Step("search of undos", undo, read, is_alone=True)
-    yield Step("search of quorums", [SIMULATE, "servers", "--quorum", "--for=5m"], read, is_alone=True)
-    yield Step(
-        "search of runbooks", [SIMULATE, "servers", "--runbook", "--for=5m", "--keep-going"], read, is_alone=True
-    )
+    yield Step("search of servers", [SIMULATE, "servers", "--for=15m", "--keep-going"], read, is_alone=True)
     seed = str(int(time.time()))
     for step in property_tests:
         name = f"search of {step.name} with PROPTEST_RNG_SEED={seed}"
@@ -93,14 +86,14 @@ def read_open_failures(plans: list[str], finished: Finished) -> Outcome:
     return Outcome(len(notices), skipped=list(failing.items()), notices=notices)
 
 
-def read_open_runbook_failure(plan: Path, finished: Finished) -> Outcome:
+def read_open_scenario(scenario: Path, finished: Finished) -> Outcome:
     try:
-        violation = json.loads(finished.output)["broken"]
+        failures = json.loads(finished.output)["findings"]["outcome"]["failures"]
     except ValueError:
         return by_exit_code(replace(finished, code=finished.code or 1))
-    if violation is None:
-        return Outcome(passed=1, notices=[passes_now(plan)])
-    return Outcome(skipped=[("", f'violates "{violation["promise"]}"')])
+    if not failures:
+        return Outcome(passed=1, notices=[passes_now(scenario)])
+    return Outcome(skipped=[("", f'violates "{failures[0]["subject"]}"')])
 
 
 def passes_now(plan: Path) -> str:

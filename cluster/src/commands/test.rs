@@ -93,9 +93,9 @@ impl Test {
         if self.sweep.is_wanted {
             sweep::check_base(&scenario).map_err(|why| format!("{}: {why}", file.display()))?;
         }
-        for step in &scenario.steps {
-            local_testbed::check_supported(&step.action)
-                .map_err(|why| format!("{}:{}: {why}", file.display(), step.line))?;
+        if let Some((line, what)) = scenario.needs_simulation() {
+            let line = line.map(|line| format!(":{line}")).unwrap_or_default();
+            return Err(format!("{}{line}: {what} {}", file.display(), scenario_runner::NEEDS_SIMULATION));
         }
         for cluster in scenario.deployment.clusters.iter_mut().filter(|it| 1 < it.processes) {
             write_note(&format!("meridian: {} runs as one process here, not as {}", cluster.name, cluster.processes));

@@ -106,6 +106,14 @@ defects! {
     OutOfSyncReplicaIsPromoted,
     /// A store that has gone back in time stays in the in-sync set.
     RolledBackStoreStaysInSync,
+
+    // Operations that do less than they say
+    /// A rewind resets no workflow, and reports that it has.
+    RewindDoesNothing,
+    /// The completion of a workflow is acknowledged to its worker, and not recorded.
+    CompletionIsDropped,
+    /// Some of a peer's tasks are confirmed without being stored.
+    TaskIsConfirmedUnstored,
 }
 
 /// Whether a defect is planted.

@@ -17,6 +17,7 @@ pub mod command_line;
 pub mod defects;
 pub mod durations;
 mod fingerprint;
+pub mod probes;
 pub mod time;
 
 pub mod search;

@@ -194,26 +194,30 @@ pub(crate) struct Servers {
     /// Run fresh seeds for this long: 90s, 10m, 8h.
     #[arg(long = "for", value_name = "TIME", value_parser = durations::parse_flag, conflicts_with = "seeds")]
     pub(crate) time: Option<Duration>,
-    /// Run worlds with a quorum, restores from backups, and members that join and leave.
-    #[arg(long)]
-    pub(crate) quorum: bool,
-    /// Run worlds in which an operator carries out procedures, each with a fault, and the active region is finally lost.
-    #[arg(long, conflicts_with = "quorum")]
-    pub(crate) runbook: bool,
+    /// Give every world these features and faults: Rewind,Crash.
+    #[arg(long, value_name = "COINS", value_delimiter = ',')]
+    pub(crate) with: Vec<servers::generator::Coin>,
+    /// Give no world these features and faults.
+    #[arg(long, value_name = "COINS", value_delimiter = ',')]
+    pub(crate) without: Vec<servers::generator::Coin>,
+    /// Try the loss of the active region at up to this many moments of each world. Default: 12 for a seed, none for a file.
+    #[arg(long, value_name = "N")]
+    pub(crate) forks: Option<u64>,
     /// Run only this seed, in this process.
     #[arg(long, value_name = "SEED", group = "one", conflicts_with_all = MANY_WORLDS)]
     pub(crate) seed: Option<u64>,
-    /// Run only this plan of a runbook world, in this process.
-    #[arg(long, value_name = "FILE", group = "one", conflicts_with = "quorum", conflicts_with_all = MANY_WORLDS)]
-    pub(crate) plan: Option<PathBuf>,
-    /// Write the plan of the seed to this file, and do not run it.
-    #[arg(long, value_name = "FILE", requires_all = ["runbook", "seed"])]
+    /// Run only the first seed of this scenario file, in this process.
+    #[arg(long, value_name = "FILE", group = "one", conflicts_with_all = MANY_WORLDS)]
+    pub(crate) scenario: Option<PathBuf>,
+    /// Write the world to this scenario file. If a fork has failed, the file ends with that loss of the region.
+    #[arg(long, value_name = "FILE", requires = "one")]
     pub(crate) keep: Option<PathBuf>,
-    /// Run the plans in this folder before the seeds.
-    #[arg(long, value_name = "FOLDER", requires = "runbook")]
+    /// Run the scenario files in this folder before the seeds.
+    #[arg(long, value_name = "FOLDER")]
     pub(crate) corpus: Option<PathBuf>,
-    /// Fail if a method that changes a deployment is called in none of the worlds.
-    #[arg(long, requires = "runbook")]
+    /// Fail if no world calls some method that changes a deployment. With --for: if no world reaches some probe, or has some two
+    /// coins together.
+    #[arg(long)]
     pub(crate) coverage: bool,
     /// The first seed, instead of one derived from the clock.
     #[arg(long, value_name = "SEED")]

@@ -27,14 +27,14 @@ pub(crate) fn read(path: &Path) -> anyhow::Result<Vec<Case>> {
     if !path.is_dir() {
         return seeds(&text(path)?);
     }
-    plan_files(path)?.iter().map(|file| plan(file, &text(file)?)).collect()
+    files(path, "json")?.iter().map(|file| plan(file, &text(file)?)).collect()
 }
 
-/// The JSON files in a folder, by name.
-pub(crate) fn plan_files(folder: &Path) -> anyhow::Result<Vec<PathBuf>> {
+/// The files in a folder that have an extension, by name.
+pub(crate) fn files(folder: &Path, extension: &str) -> anyhow::Result<Vec<PathBuf>> {
     let files = fs::read_dir(folder).and_then(|entries| entries.map(|entry| Ok(entry?.path())).collect());
     let mut files: Vec<_> = files.with_context(|| unreadable(folder))?;
-    files.retain(|file| file.extension().is_some_and(|end| end == "json"));
+    files.retain(|file| file.extension().is_some_and(|end| end == extension));
     files.sort();
     Ok(files)
 }

@@ -9,7 +9,11 @@
 //! connection. The speed of the machine would thus decide who calls first on the next connection. Linux only: elsewhere
 //! a seed has no effect.
 
+mod fork;
+
 use std::cell::Cell;
+
+pub use fork::{Child, Side, fork};
 
 thread_local! {
     /// The state of this thread's generator. `None`: the system's randomness is used.

@@ -10,18 +10,10 @@ use cluster::adapters::{HttpClient, HttpError};
 use config::{Destinations, Dynamic};
 use http::{Request, Response};
 
-/// Accepts every request, and shows it to an observer.
-#[derive(Clone)]
-pub(crate) struct Callbacks(Arc<dyn Fn(Request<Bytes>) + Send + Sync>);
+/// Accepts every request.
+pub(crate) struct Callbacks;
 
 impl Callbacks {
-    /// An address, because a name would be resolved outside the simulation.
-    pub(crate) const URL: &str = "http://127.0.0.1";
-
-    pub(crate) fn new(observer: impl Fn(Request<Bytes>) + Send + Sync + 'static) -> Self {
-        Self(Arc::new(observer))
-    }
-
     /// What the servers' dynamic configuration allows.
     pub(crate) fn allowed() -> Arc<Destinations> {
         static ALLOWED: LazyLock<Arc<Destinations>> =
@@ -32,8 +24,7 @@ impl Callbacks {
 
 #[tonic::async_trait]
 impl HttpClient for Callbacks {
-    async fn send(&self, request: Request<Bytes>, _: &[SocketAddr], _: usize) -> Result<Response<Bytes>, HttpError> {
-        self.0(request);
+    async fn send(&self, _: Request<Bytes>, _: &[SocketAddr], _: usize) -> Result<Response<Bytes>, HttpError> {
         Ok(Response::default())
     }
 }

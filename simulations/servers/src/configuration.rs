@@ -13,7 +13,7 @@ pub(crate) fn address(name: &str) -> String {
 }
 
 /// The configuration of the process `number` of a cluster that has `hosts` of them. `cluster` is its index, from 0.
-pub(crate) fn process(name: &str, cluster: usize, shards: u32, (number, hosts): (usize, usize)) -> Config {
+pub(crate) fn process(name: &str, cluster: usize, (number, hosts): (usize, usize)) -> Config {
     let ip = Ipv4Addr::new(10, 0, cluster as u8, number as u8 + 1);
     let socket = |port| SocketAddr::from((ip, port));
     let host = (hosts > 1).then(|| config::Host {
@@ -26,18 +26,18 @@ pub(crate) fn process(name: &str, cluster: usize, shards: u32, (number, hosts): 
         max_join: None,
         failure_detection: None,
     });
-    Config { host, ..single_process(name, cluster, shards, socket(7233)) }
+    Config { host, ..single_process(name, cluster, socket(7233)) }
 }
 
 /// The configuration of a single-process cluster. `number` is its index, from 0.
-fn single_process(name: &str, number: usize, shards: u32, grpc: SocketAddr) -> Config {
+fn single_process(name: &str, number: usize, grpc: SocketAddr) -> Config {
     Config {
         log: Log { level: Level::Error, format: Format::Text, stdout: false },
         archival: config::Archival::default(),
         persistence: Persistence {
             visibility_stores: Vec::new(),
             location: Location::Memory,
-            num_history_shards: shards,
+            num_history_shards: 1,
             backlog: ReplicationBacklog::default(),
         },
         frontend: Frontend { grpc, http: None, http_headers: Vec::new(), http_origins: Vec::new(), web_ui: None },

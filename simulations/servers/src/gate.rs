@@ -20,6 +20,10 @@ impl Gate {
         }
     }
 
+    pub(crate) fn is_closed(&self) -> bool {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).is_some()
+    }
+
     pub(crate) fn poll_open(&self, context: &Context<'_>) -> Poll<()> {
         let Some(waiting) = &mut *self.0.lock().unwrap_or_else(PoisonError::into_inner) else { return Poll::Ready(()) };
         waiting.push(context.waker().clone());

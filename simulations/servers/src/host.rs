@@ -8,7 +8,7 @@ use std::{
     pin::{Pin, pin},
     sync::{
         Arc, Mutex, MutexGuard, OnceLock, PoisonError,
-        atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
     task::ready,
     time::Duration,
@@ -19,7 +19,7 @@ use cluster::{
     adapters::{CONNECTION_WINDOW_BYTES, Connector, MAX_HEADER_BYTES, Restart, STREAM_WINDOW_BYTES},
     witness,
 };
-use config::Config;
+use config::{Config, Setting};
 use futures_util::FutureExt;
 use hyper::{body::Incoming, server::conn::http2};
 use hyper_util::{
@@ -27,19 +27,19 @@ use hyper_util::{
     service::TowerToHyperService,
 };
 use membership::Socket;
-use replicator::time::Timestamp;
 use simulations::random::Random;
 use store::release::Release;
 use tokio::{
     sync::Notify,
     task::AbortHandle,
-    time::{Instant, sleep, sleep_until},
+    time::{sleep, timeout},
 };
 use tonic::service::Routes;
 use tower::ServiceExt;
 
 use crate::{
     callbacks::Callbacks,
+    clock::Clock,
     datagrams::Datagrams,
     gate::Gate,
     ledger::Ledger,
@@ -53,27 +53,21 @@ use crate::{
 pub(crate) struct Background {
     tasks: Arc<Mutex<Vec<AbortHandle>>>,
     ledger: Ledger,
-    /// Until when no task runs.
-    frozen_until: Arc<Mutex<Option<Instant>>>,
-    /// Nor does any while this is closed.
+    /// No task runs while this is closed.
     gate: Gate,
 }
 
 impl Background {
     pub(crate) fn new(ledger: &Ledger) -> Self {
-        Self { tasks: Arc::default(), ledger: ledger.clone(), frozen_until: Arc::default(), gate: Gate::default() }
+        Self { tasks: Arc::default(), ledger: ledger.clone(), gate: Gate::default() }
     }
 
     /// Spawns a task. A panic in it violates an invariant.
     pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
-        let (ledger, frozen_until, gate) = (self.ledger.clone(), self.frozen_until.clone(), self.gate.clone());
+        let (ledger, gate) = (self.ledger.clone(), self.gate.clone());
         let task = tokio::spawn(async move {
-            let (mut task, mut thaw) = (pin!(task), None);
+            let mut task = pin!(task);
             let task = poll_fn(|context| {
-                let until = *frozen_until.lock().unwrap_or_else(PoisonError::into_inner);
-                if let Some(until) = until.filter(|until| Instant::now() < *until) {
-                    ready!(thaw.insert(Box::pin(sleep_until(until))).as_mut().poll(context));
-                }
                 ready!(gate.poll_open(context));
                 ledger.count_wake_up();
                 task.as_mut().poll(context)
@@ -116,18 +110,42 @@ pub(crate) struct Host {
     storage: Arc<Storage>,
     /// What the next process starts with.
     installed: Mutex<(Config, &'static Release)>,
-    /// Whether the host runs a witness, with the name and the address of the configuration's cluster.
-    is_witness: bool,
+    role: Role,
     network: Network,
     ledger: Ledger,
     clock: Arc<Clock>,
+    limits: Limits,
     seed: u64,
     /// The running process, if any.
     process: Mutex<Option<Process>>,
     starts: AtomicU64,
     /// Notified by a process that asks to be restarted.
     restart: Arc<Notify>,
-    callbacks: Callbacks,
+}
+
+/// What a host runs.
+#[derive(Clone, Copy, Eq, PartialEq)]
+pub(crate) enum Role {
+    Cluster,
+    /// A witness, with the name and the address of the configuration's cluster.
+    Witness,
+    /// A cluster on a spare machine. It calls the other members, but its address leads to the real cluster.
+    SecondCopy,
+}
+
+/// What all hosts of a world have in common.
+pub(crate) struct Surroundings<'a> {
+    pub(crate) network: &'a Network,
+    pub(crate) ledger: &'a Ledger,
+    pub(crate) limits: Limits,
+    pub(crate) seed: u64,
+}
+
+/// What a scenario sets of the dynamic configuration.
+#[derive(Clone, Copy)]
+pub(crate) struct Limits {
+    pub(crate) min_retention: Option<Duration>,
+    pub(crate) max_events: Option<u64>,
 }
 
 /// A process.
@@ -138,6 +156,8 @@ struct Process {
     cluster: Arc<OnceLock<Arc<Cluster>>>,
     /// Signals connections to close once their requests in flight are complete.
     closing: Arc<Closing>,
+    /// Set when it is asked to shut down.
+    is_stopping: Arc<AtomicBool>,
     /// Set when it has ended by itself.
     has_exited: Arc<AtomicBool>,
 }
@@ -163,73 +183,30 @@ impl Closing {
     }
 }
 
-/// A skewed clock.
-pub(crate) struct Clock {
-    begin: Instant,
-    /// The skew, in nanoseconds.
-    offset: AtomicI64,
-    /// A further skew that the monotonic clock does not have.
-    wall_skew: AtomicI64,
-}
-
-impl Clock {
-    pub(crate) fn new(offset: i64) -> Self {
-        Self { begin: Instant::now(), offset: AtomicI64::new(offset), wall_skew: AtomicI64::new(0) }
-    }
-
-    pub(crate) fn now(&self) -> Timestamp {
-        let passed = i64::try_from(self.begin.elapsed().as_nanos()).unwrap_or(i64::MAX);
-        Timestamp(BEGIN + passed + self.offset.load(Ordering::Relaxed))
-    }
-
-    pub(crate) fn set_wall_skew(&self, skew: i64) {
-        self.wall_skew.store(skew, Ordering::Relaxed);
-    }
-
-    /// Adds to the skew.
-    pub(crate) fn jump(&self, by: i64) {
-        self.offset.fetch_add(by, Ordering::Relaxed);
-    }
-}
-
-/// The initial time of all clocks: a day in 2026.
-const BEGIN: i64 = 1_780_000_000 * 1_000_000_000;
-
 impl Host {
+    /// `site`: the index of the member, and the host's number in it.
     pub(crate) fn new(
         site: (usize, usize),
+        role: Role,
         config: Config,
         storage: Arc<Storage>,
-        network: &Network,
-        ledger: &Ledger,
-        clock: Clock,
-        seed: u64,
+        world: &Surroundings<'_>,
     ) -> Self {
         Self {
             site: Site::Host(site.0, site.1),
             name: format!("{}-{}", config.cluster.name, site.1),
             storage,
             installed: Mutex::new((config, Release::current())),
-            is_witness: false,
-            network: network.clone(),
-            ledger: ledger.clone(),
-            clock: Arc::new(clock),
-            seed,
+            role,
+            network: world.network.clone(),
+            ledger: world.ledger.clone(),
+            clock: Arc::new(Clock::new()),
+            limits: world.limits,
+            seed: world.seed,
             process: Mutex::default(),
             starts: AtomicU64::new(0),
             restart: Arc::default(),
-            callbacks: Callbacks::new(|_| {}),
         }
-    }
-
-    /// The same machine with a witness on it.
-    pub(crate) fn into_witness(self) -> Self {
-        Self { is_witness: true, ..self }
-    }
-
-    /// The same machine, whose callbacks reach this receiver.
-    pub(crate) fn with_callbacks(self, callbacks: Callbacks) -> Self {
-        Self { callbacks, ..self }
     }
 
     /// Waits until a process asks to be restarted, and restarts it.
@@ -244,23 +221,14 @@ impl Host {
         &self.clock
     }
 
-    pub(crate) fn is_up(&self) -> bool {
-        self.process().is_some()
-    }
-
-    /// Whether a process has started successfully, and has not ended.
-    pub(crate) fn is_serving(&self) -> bool {
-        self.process().as_ref().is_some_and(|process| process.cluster.get().is_some())
+    /// Whether a process runs, and has not been asked to shut down.
+    pub(crate) fn is_running(&self) -> bool {
+        self.process().as_ref().is_some_and(|process| !process.is_stopping.load(Ordering::Relaxed))
     }
 
     /// Sets the release of the next process.
     pub(crate) fn install(&self, release: &'static Release) {
         self.installed().1 = release;
-    }
-
-    /// Changes the configuration of the next process.
-    pub(crate) fn configure(&self, change: impl FnOnce(&mut Config)) {
-        change(&mut self.installed().0);
     }
 
     /// Sets the number of shards in the configuration of the next process.
@@ -288,6 +256,7 @@ impl Host {
             background: background.clone(),
             cluster: Arc::default(),
             closing: Arc::default(),
+            is_stopping: Arc::default(),
             has_exited: Arc::default(),
         };
         background.spawn(self.run(started.clone(), Random::of(self.seed, &self.name, number)));
@@ -303,15 +272,7 @@ impl Host {
         }
     }
 
-    /// Suspends the process, as SIGSTOP does. Its clocks go on, and its connections stay open.
-    pub(crate) fn freeze(&self, time: Duration) {
-        if let Some(process) = &*self.process() {
-            *process.background.frozen_until.lock().unwrap_or_else(PoisonError::into_inner) =
-                Some(Instant::now() + time);
-        }
-    }
-
-    /// Suspends the process until further notice, or resumes it.
+    /// Suspends the process as SIGSTOP does, or resumes it. Its clocks go on, and its connections stay open.
     pub(crate) fn set_frozen(&self, is_frozen: bool) {
         self.process().iter().for_each(|process| process.background.gate.set_closed(is_frozen));
     }
@@ -329,15 +290,20 @@ impl Host {
         answer.await.ok()
     }
 
-    /// Shuts the process down gracefully, as the real server does.
+    /// Asks the process to shut down, and kills it if that takes too long, as a supervisor does.
     pub(crate) async fn stop(&self) {
         let process = self.process().clone();
-        let Some(process) = process else { return };
-        if let Some(cluster) = process.cluster.get() {
-            cluster.drain().await;
-            process.closing.signal();
-            sleep(GRACE).await;
-            cluster.stop().await;
+        let Some(process) = process.filter(|it| !it.is_stopping.swap(true, Ordering::Relaxed)) else { return };
+        if let Some(cluster) = process.cluster.get().cloned() {
+            let (closing, (done, is_done)) = (process.closing.clone(), tokio::sync::oneshot::channel());
+            process.background.spawn(async move {
+                cluster.drain().await;
+                closing.signal();
+                sleep(GRACE).await;
+                cluster.stop().await;
+                _ = done.send(());
+            });
+            _ = timeout(SHUTDOWN_TIMEOUT, is_done).await;
         }
         // The process may have crashed and restarted meanwhile.
         let is_same = self.process().as_ref().is_some_and(|now| Arc::ptr_eq(&now.cluster, &process.cluster));
@@ -357,30 +323,37 @@ impl Host {
         let (network, site, name) = (self.network.clone(), self.site, self.name.clone());
         let ((config, release), own_address) = (self.installed().clone(), self.own_address());
         let (storage, clock, ledger) = (self.storage.clone(), self.clock.clone(), self.ledger.clone());
-        let (is_witness, callbacks, requested) = (self.is_witness, self.callbacks.clone(), self.restart.clone());
+        let (role, limits, requested) = (self.role, self.limits, self.restart.clone());
         let restart: Restart = Arc::new(move || requested.notify_one());
         async move {
             let (cluster, address) = (&config.cluster, config.cluster.rpc_address.clone());
+            let mut last_failure = String::new();
+            let mut note_failure = |error: &_| {
+                let failure = format!("{name} cannot start: {error}");
+                if std::mem::replace(&mut last_failure, failure.clone()) != failure {
+                    ledger.note(failure);
+                }
+            };
             let sockets = loop {
                 let gossip = config.host.map(|host| host.gossip_address());
                 let ports = Ports {
                     host: name.clone(),
                     release,
-                    http: Arc::new(callbacks.clone()),
                     restart: restart.clone(),
                     gossip: gossip.map(|address| -> Arc<dyn Socket> {
                         Arc::new(Datagrams::open(&network, site, address, &process.background))
                     }),
-                    ..ports(&network, site, &clock, &process.background, random.number())
+                    ..ports(&network, site, &clock, &process.background, limits, random.number())
                 };
                 let disk = Arc::new(Disk::open(storage.clone()).observed(check_format(release, &name, &ledger)));
-                if is_witness {
+                if role == Role::Witness {
                     if let Ok(routes) =
                         witness::start_on(disk, &cluster.name, &address, Default::default(), Vec::new(), &ports).await
                     {
                         break [Some((address, routes)), None, None];
                     }
-                } else if let Ok(cluster) = Cluster::start_on(disk, &config, ports).await {
+                } else if let Ok(cluster) = Cluster::start_on(disk, &config, ports).await.inspect_err(&mut note_failure)
+                {
                     let inside = config.host.map(|host| (host.address(), cluster.internal_routes()));
                     let sockets = [Some((address, cluster.routes())), Some((own_address, cluster.routes())), inside];
                     let _ = process.cluster.set(Arc::new(cluster));
@@ -389,7 +362,8 @@ impl Host {
                 // A supervisor would restart it.
                 sleep(RESTART_DELAY).await;
             };
-            for (address, routes) in sockets.into_iter().flatten() {
+            let is_reachable = role != Role::SecondCopy;
+            for (address, routes) in sockets.into_iter().flatten().filter(|_| is_reachable) {
                 let for_connections = process.clone();
                 let accept = move |stream| {
                     let Process { background, closing, .. } = for_connections.clone();
@@ -417,23 +391,35 @@ fn check_format(release: &'static Release, name: &str, ledger: &Ledger) -> impl 
     }
 }
 
-fn ports(network: &Network, site: Site, clock: &Arc<Clock>, background: &Background, seed: u64) -> Ports {
+fn ports(
+    network: &Network,
+    site: Site,
+    clock: &Arc<Clock>,
+    background: &Background,
+    limits: Limits,
+    seed: u64,
+) -> Ports {
     let (clock, spawner, network, background) =
         (clock.clone(), background.clone(), network.clone(), background.clone());
     let connect: Connector = Arc::new(move |address| network.channel(site, address, background.clone()));
     let steady = clock.clone();
+    let min_retention = limits.min_retention.and_then(|it| u32::try_from(it.as_millis()).ok());
+    let mut run_limits = replicator::workflow::transaction::limits::Limits::default();
+    if let Some(max_events) = limits.max_events {
+        run_limits.defaults.history_count.max = max_events.cast_signed();
+    }
     Ports {
-        now: Arc::new(move || Timestamp(clock.now().0 + clock.wall_skew.load(Ordering::Relaxed))),
-        monotonic: Arc::new(move || steady.now().since(Timestamp::ZERO)),
+        now: Arc::new(move || clock.now()),
+        monotonic: Arc::new(move || steady.monotonic()),
         seed,
         spawn: Arc::new(move |task: Pin<Box<dyn Future<Output = ()> + Send>>| spawner.spawn(task)),
         connect_internal: connect.clone(),
         connect,
-        limits: Arc::new(|_, _| None),
-        run_limits: Default::default(),
+        limits: Arc::new(move |setting, _| min_retention.filter(|_| setting == Setting::MinGlobalRetention)),
+        run_limits,
         allowed: Arc::new(Callbacks::allowed),
         is_protected: Arc::new(|_| false),
-        http: Arc::new(Callbacks::new(|_| {})),
+        http: Arc::new(Callbacks),
         restart: Arc::new(|| {}),
         settings: Arc::new(Default::default),
         certificates: Arc::new(Default::default),
@@ -474,6 +460,9 @@ const KEEP_ALIVE: Duration = Duration::from_secs(30);
 
 /// The grace period for requests in flight when a process is asked to stop.
 const GRACE: Duration = Duration::from_millis(500);
+
+/// A supervisor kills a process that takes longer to shut down.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The delay after a failed start.
 const RESTART_DELAY: Duration = Duration::from_secs(1);

@@ -3,7 +3,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc, Mutex,
         atomic::{AtomicU64, Ordering::Relaxed},
     },
     time::Duration,
@@ -13,14 +13,17 @@ use replicator::{
     io::{RunChange, Transaction},
     workflow::MutableState,
 };
-use simulations::checkers::{Checkers, Fact, Finding, Observation, QuiescentWorld, Violation};
+use simulations::{
+    checkers::{Checkers, Finding, Observation, QuiescentWorld, Violation},
+    store::Store,
+};
 use tokio::{sync::Notify, time::Instant};
 
-use crate::store::Tables;
+use crate::{lock, store::Tables};
 
 /// The observations of one world. Clones share state.
 #[derive(Clone)]
-pub struct Ledger(Arc<Inner>);
+pub(crate) struct Ledger(Arc<Inner>);
 
 struct Inner {
     begin: Instant,
@@ -34,12 +37,11 @@ struct Inner {
 }
 
 impl Ledger {
-    /// An empty ledger. Which invariants apply depends on whether both sides of a failover may write.
-    #[must_use]
-    pub fn new(may_conflict: bool) -> Self {
+    /// An empty ledger.
+    pub(crate) fn new() -> Self {
         Self(Arc::new(Inner {
             begin: Instant::now(),
-            checkers: Mutex::new(Checkers::of_stores(may_conflict)),
+            checkers: Mutex::new(Checkers::of_stores(true)),
             violation: Mutex::default(),
             violated: Notify::new(),
             counts: Mutex::default(),
@@ -50,40 +52,38 @@ impl Ledger {
     }
 
     /// Simulated time since the start.
-    #[must_use]
-    pub fn elapsed(&self) -> Duration {
+    pub(crate) fn elapsed(&self) -> Duration {
         self.0.begin.elapsed()
     }
 
     /// Counts that a task of a process was polled.
-    pub fn count_wake_up(&self) {
+    pub(crate) fn count_wake_up(&self) {
         self.0.wake_ups.fetch_add(1, Relaxed);
     }
 
     /// How often the tasks of all processes were polled.
-    #[must_use]
-    pub fn wake_ups(&self) -> u64 {
+    #[cfg(test)]
+    pub(crate) fn wake_ups(&self) -> u64 {
         self.0.wake_ups.load(Relaxed)
     }
 
     /// Reports a violation. Only the first one is kept.
-    pub fn report_violation(&self, invariant: &'static str, text: impl Into<String>) {
+    pub(crate) fn report_violation(&self, invariant: &'static str, text: impl Into<String>) {
         self.record_finding(invariant, Finding::global(text.into()));
     }
 
     /// Returns when an invariant is violated.
-    pub async fn until_violation(&self) {
+    pub(crate) async fn until_violation(&self) {
         self.0.violated.notified().await;
     }
 
     /// The first violation, if any.
-    #[must_use]
-    pub fn violation(&self) -> Option<Violation> {
+    pub(crate) fn violation(&self) -> Option<Violation> {
         lock(&self.0.violation).clone()
     }
 
     /// Checks a transaction that has become durable in a cluster.
-    pub fn committed(&self, cluster: usize, transaction: &Transaction, tables: &Tables) {
+    pub(crate) fn committed(&self, cluster: usize, transaction: &Transaction, tables: &Tables) {
         let mut runs = Vec::new();
         for write in transaction.runs.iter().filter(|write| matches!(write.change, RunChange::Put { .. })) {
             match tables.rows.run(&write.run).map(MutableState::decode) {
@@ -100,33 +100,26 @@ impl Ledger {
     }
 
     /// Records that a cluster continues on a store with another number of shards.
-    pub fn resharded(&self, cluster: usize, tables: &Tables) {
-        self.observe(&Observation::Resharded { cluster, store: &tables.rows });
+    pub(crate) fn resharded(&self, cluster: usize, store: &Store) {
+        self.observe(&Observation::Resharded { cluster, store });
     }
 
     /// Records that a cluster continues on a backup. No workflow is excused from a check for that.
-    pub fn restored(&self, cluster: usize, tables: &Tables) {
-        let store = &tables.rows;
+    pub(crate) fn restored(&self, cluster: usize, store: &Store) {
         let runs =
             Vec::from_iter(store.runs().filter_map(|run| MutableState::decode(store.run(run)?).ok()).map(Arc::new));
         self.observe(&Observation::Restored { cluster, runs: &runs, store, lost: &Default::default() });
     }
 
     /// How often the checkers have used each exemption.
-    #[must_use]
-    pub fn exemptions(&self) -> BTreeMap<String, u64> {
+    pub(crate) fn exemptions(&self) -> BTreeMap<String, u64> {
         let checkers = lock(&self.0.checkers);
         checkers.exemptions().used().map(|it| (it.name().into(), checkers.exemptions().of(it))).collect()
     }
 
-    /// Records a fact that was acknowledged to a caller.
-    pub fn acknowledged(&self, fact: &Fact) {
-        self.observe(&Observation::Acknowledged { fact });
-    }
-
     /// Runs the final checks once the world is quiescent.
-    pub fn check_quiescent(&self, tables: &[&Tables]) {
-        let world = QuiescentWorld { stores: tables.iter().map(|tables| &tables.rows).collect(), records: Vec::new() };
+    pub(crate) fn check_quiescent(&self, stores: &[Store]) {
+        let world = QuiescentWorld { stores: stores.iter().collect(), records: Vec::new() };
         let result = lock(&self.0.checkers).check_quiescent(&world);
         if let Err((invariant, finding)) = result {
             self.record_finding(invariant, finding);
@@ -134,18 +127,17 @@ impl Ledger {
     }
 
     /// Counts something that was exercised.
-    pub fn count(&self, what: &'static str) {
+    pub(crate) fn count(&self, what: &'static str) {
         *lock(&self.0.counts).entry(what).or_default() += 1;
     }
 
     /// What was exercised, and how often.
-    #[must_use]
-    pub fn counts(&self) -> BTreeMap<&'static str, u64> {
+    pub(crate) fn counts(&self) -> BTreeMap<&'static str, u64> {
         lock(&self.0.counts).clone()
     }
 
     /// Records that a server was called at this path.
-    pub fn called(&self, path: &str) {
+    pub(crate) fn called(&self, path: &str) {
         let mut methods = lock(&self.0.methods);
         if !methods.contains(path) {
             methods.insert(path.into());
@@ -153,20 +145,18 @@ impl Ledger {
     }
 
     /// The paths of the gRPC methods that were called.
-    #[must_use]
-    pub fn methods(&self) -> BTreeSet<String> {
+    pub(crate) fn methods(&self) -> BTreeSet<String> {
         lock(&self.0.methods).clone()
     }
 
     /// Adds an entry to the event log.
-    pub fn note(&self, text: String) {
+    pub(crate) fn note(&self, text: String) {
         let at = self.elapsed();
         lock(&self.0.log).push((at, text));
     }
 
     /// The event log so far.
-    #[must_use]
-    pub fn log(&self) -> Vec<(Duration, String)> {
+    pub(crate) fn log(&self) -> Vec<(Duration, String)> {
         lock(&self.0.log).clone()
     }
 
@@ -182,8 +172,4 @@ impl Ledger {
         lock(&self.0.violation).get_or_insert(Violation { at, invariant, finding });
         self.0.violated.notify_one();
     }
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -59,11 +59,12 @@ const OF_OPERATORS: [&str; 6] = [
 const EXCEPTIONS: &[(&str, &str)] = &[
     ("MigrationService/", "a migration needs a Temporal server; tests/migration has real ones"),
     ("VisibilityService/RebuildVisibility", "simulated clusters have no separate visibility store"),
+    ("DrillService/AbortDrill", "it needs the ID of a drill, which no scenario can know"),
     ("QuarantineService/", NO_DAMAGE),
     ("ShardService/RetryKept", NO_DAMAGE),
     ("ShardService/SkipKept", NO_DAMAGE),
     ("VerificationService/CopyBranch", NO_DAMAGE),
-    ("VerificationService/RepairRun", "the worlds with damaged rows call it, and those have no runbook"),
+    ("VerificationService/RepairRun", "only the advice of `status` leads to it, in the searches with damaged runs"),
     (
         "MemberHostService/ReportRemoval",
         "it follows the restore of a cluster of several processes that is no voter any more",

@@ -31,7 +31,7 @@ use crate::{
 
 /// A network endpoint.
 #[derive(Clone, Copy, Debug, Eq, Ord, PartialEq, PartialOrd)]
-pub enum Site {
+pub(crate) enum Site {
     /// A host of a cluster.
     Host(usize, usize),
     /// Clients, workers and operators near a cluster.
@@ -40,7 +40,7 @@ pub enum Site {
 
 /// The network. Clones share state.
 #[derive(Clone)]
-pub struct Network(Arc<Mutex<State>>);
+pub(crate) struct Network(Arc<Mutex<State>>);
 
 /// Accepts incoming connections.
 type Accept = Arc<dyn Fn(Stream) + Send + Sync>;
@@ -51,17 +51,12 @@ pub(crate) type Inbox = Arc<dyn Fn(Bytes) + Send + Sync>;
 struct State {
     random: Random,
     begin: Instant,
-    /// The latency within a region, and between regions.
-    near: Range,
-    far: Range,
     /// The listeners at each address. With several hosts, each dial reaches one of them.
     listening: BTreeMap<(String, Site), Accept>,
     inboxes: BTreeMap<SocketAddr, (Site, Inbox)>,
-    /// Until when the link from one site to another is cut.
-    cut: BTreeMap<(Site, Site), Instant>,
     gates: BTreeMap<(Site, Site), Gate>,
-    /// Until when the link between two sites is slow, and its extra latency.
-    slow: BTreeMap<(Site, Site), (Instant, Duration)>,
+    /// The latency from one site to another, without the jitter.
+    latencies: BTreeMap<(Site, Site), Duration>,
     /// The sites that cannot dial another cluster, because they have started without a name server.
     without_addresses: BTreeSet<Site>,
     /// Connections that are not known to be closed.
@@ -78,41 +73,35 @@ struct Connection {
 
 /// What went over the network.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
-pub struct Trace {
+pub(crate) struct Trace {
     /// A hash of every byte, with its time and route, in order.
-    pub hash: u64,
+    pub(crate) hash: u64,
     /// Bytes.
-    pub bytes: u64,
+    pub(crate) bytes: u64,
     /// Connections that were opened.
-    pub connections: u64,
+    pub(crate) connections: u64,
 }
 
 impl Network {
     /// An empty network.
-    #[must_use]
-    pub fn new(random: Random, near: Range, far: Range) -> Self {
-        let (listening, inboxes, cut, gates, slow, open) = Default::default();
-        let trace = Trace { hash: OFFSET, ..Trace::default() };
-        let begin = Instant::now();
+    pub(crate) fn new(random: Random) -> Self {
+        let (listening, inboxes, gates, latencies, without_addresses, open) = Default::default();
+        let (begin, trace) = (Instant::now(), Trace { hash: OFFSET, ..Trace::default() });
         Self(Arc::new(Mutex::new(State {
             random,
             begin,
-            near,
-            far,
             listening,
             inboxes,
-            cut,
             gates,
-            slow,
-            without_addresses: BTreeSet::new(),
+            latencies,
+            without_addresses,
             open,
             trace,
         })))
     }
 
     /// The traffic so far.
-    #[must_use]
-    pub fn trace(&self) -> Trace {
+    pub(crate) fn trace(&self) -> Trace {
         self.lock().trace
     }
 
@@ -132,7 +121,7 @@ impl Network {
         let (site, inbox) = state.inboxes.get(&to).cloned()?;
         let begin = state.begin;
         state.trace.record(begin.elapsed(), from, site, 0, datagram);
-        let is_cut = state.cut.get(&(from, site)).is_some_and(|end| Instant::now() < *end);
+        let is_cut = state.gates.get(&(from, site)).is_some_and(Gate::is_closed);
         if is_cut || state.random.chance(LOST_DATAGRAMS) {
             return None;
         }
@@ -152,13 +141,7 @@ impl Network {
         gone.iter().for_each(Connection::cut);
     }
 
-    /// Cuts the link from one site to another for `time`.
-    pub fn cut(&self, from: Site, to: Site, time: Duration) {
-        let end = Instant::now() + time;
-        self.lock().cut.insert((from, to), end);
-    }
-
-    /// Cuts the connections from one site to another while it is closed.
+    /// Cuts the link from one site to another while it is closed.
     pub(crate) fn gate(&self, from: Site, to: Site) -> Gate {
         self.lock().gates.entry((from, to)).or_default().clone()
     }
@@ -171,25 +154,17 @@ impl Network {
         }
     }
 
-    /// Adds latency to the link from one site to another for `time`.
-    pub fn slow(&self, from: Site, to: Site, time: Duration, by: Duration) {
-        let end = Instant::now() + time;
-        self.lock().slow.insert((from, to), (end, by));
+    /// Sets the latency from one site to another.
+    pub(crate) fn set_latency(&self, from: Site, to: Site, latency: Duration) {
+        self.lock().latencies.insert((from, to), latency);
     }
 
     /// Resets the connections between two sites.
-    pub fn reset(&self, one: Site, other: Site) {
+    pub(crate) fn reset(&self, one: Site, other: Site) {
         let is_between =
             |open: &Connection| (open.from, open.to) == (one, other) || (open.from, open.to) == (other, one);
         let gone: Vec<Connection> = self.lock().open.extract_if(.., |open| is_between(open)).collect();
         gone.iter().for_each(Connection::cut);
-    }
-
-    /// Repairs all links. Bytes in flight keep their arrival times.
-    pub fn heal(&self) {
-        let mut state = self.lock();
-        state.cut.clear();
-        state.slow.clear();
     }
 
     /// A channel to an address, as the servers dial their peers.
@@ -279,14 +254,7 @@ impl State {
 
     /// The arrival time of bytes that are sent now.
     fn arrival(&mut self, from: Site, to: Site) -> Instant {
-        let now = Instant::now();
-        let region = |site| match site {
-            Site::Host(cluster, _) | Site::Callers(cluster) => cluster,
-        };
-        let range = if region(from) == region(to) { self.near } else { self.far };
-        let mut latency = self.random.duration(range);
-        latency += self.slow.get(&(from, to)).filter(|(end, _)| now < *end).map_or(Duration::ZERO, |(_, by)| *by);
-        self.cut.get(&(from, to)).map_or(now, |end| now.max(*end)) + latency
+        Instant::now() + self.random.duration(JITTER) + self.latencies.get(&(from, to)).copied().unwrap_or_default()
     }
 }
 
@@ -316,6 +284,9 @@ impl Trace {
         self.hash = bytes.iter().fold(self.hash, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(PRIME));
     }
 }
+
+/// Added to the latency of every message.
+const JITTER: Range = Range::millis(0, 2);
 
 /// Datagrams lost per million.
 const LOST_DATAGRAMS: u32 = 10_000;

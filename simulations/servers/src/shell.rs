@@ -11,14 +11,14 @@ use replicator::time::Timestamp;
 use tonic::transport::{Channel, Endpoint, Error};
 
 use crate::{
-    host::{Background, Clock},
+    clock::Clock,
+    host::Background,
     ledger::Ledger,
     network::{Network, Site},
 };
 
 /// Connects commands to the simulated network and clock, and answers their questions with yes.
 pub(crate) struct Shell {
-    network: Network,
     ledger: Ledger,
     clock: Arc<Clock>,
 }
@@ -30,37 +30,36 @@ struct Process {
     connections: Background,
     clock: Arc<Clock>,
     output: Mutex<String>,
-    /// Where its notes go, if they are of interest.
-    log: Option<Ledger>,
+    /// Where its notes go.
+    log: Ledger,
 }
 
 /// Closes the connections of a command when it ends or is killed.
 struct CloseOnDrop(Background);
 
 impl Shell {
-    pub(crate) fn new(network: &Network, ledger: &Ledger) -> Self {
-        Self { network: network.clone(), ledger: ledger.clone(), clock: Arc::new(Clock::new(0)) }
+    pub(crate) fn new(ledger: &Ledger) -> Self {
+        Self { ledger: ledger.clone(), clock: Arc::new(Clock::new()) }
     }
 
     /// Starts a command in the region of the member with this index, unless the words are no command. It ends with its exit code
-    /// and its standard output, or with its error. Its notes go to `log`.
+    /// and its standard output, or with its error.
     pub(crate) fn start(
         &self,
-        interpreter: &mut Interpreter,
+        network: &Network,
         region: usize,
         words: &[&str],
-        log: Option<Ledger>,
     ) -> Result<impl Future<Output = Result<(ExitCode, String), String>> + use<>, String> {
         let connections = CloseOnDrop(Background::new(&self.ledger));
         let process = Arc::new(Process {
             site: Site::Callers(region),
-            network: self.network.clone(),
+            network: network.clone(),
             connections: connections.0.clone(),
             clock: self.clock.clone(),
             output: Mutex::default(),
-            log,
+            log: self.ledger.clone(),
         });
-        let command = interpreter.start(words, process.clone())?;
+        let command = Interpreter::default().start(words, process.clone())?;
         Ok(async move {
             let _connections = connections;
             let code = command.await?;
@@ -87,7 +86,7 @@ impl Terminal for Process {
     }
 
     fn note(&self, line: &str) {
-        self.log.iter().for_each(|log| log.note(format!("  {line}")));
+        self.log.note(format!("  {line}"));
     }
 
     fn confirm(&self, _: &str) -> bool {

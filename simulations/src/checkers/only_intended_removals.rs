@@ -74,6 +74,8 @@ impl Checker for OnlyIntendedRemovals {
                 self.versions.entry(state.run.run).or_insert(state.last_write_version());
                 let ended = state.execution.close().zip(self.retention);
                 let is_due = ended.is_some_and(|(close, retention)| retention <= now.since(close.time));
+                let is_nearly_due =
+                    ended.is_some_and(|(close, retention)| retention <= now.since(close.time) + CLOCK_TOLERANCE);
                 let is_recent = ended.is_some_and(|(close, _)| now.since(close.time) < Duration::from_secs(60));
                 let is_removed = self.namespaces.contains(&state.run.workflow.namespace);
                 let is_unsettled = state.local.pending_reapplications.has_pending(&state.histories);
@@ -87,7 +89,7 @@ impl Checker for OnlyIntendedRemovals {
                 // Only the first removal is checked: other clusters may follow it.
                 let exemption = first_applicable([
                     (!is_first, Exemption::RemovalFollowsOtherCluster),
-                    (!self.is_steady && ended.is_some(), Exemption::EarlyRemovalWithClockFault),
+                    (!self.is_steady && is_nearly_due, Exemption::EarlyRemovalWithClockFault),
                 ]);
                 let finding = || Finding::of(&state.run, "it is removed, but is neither deleted nor expired".into());
                 exemptions.hit(exemption.ok_or_else(finding)?);
@@ -116,3 +118,6 @@ impl Checker for OnlyIntendedRemovals {
         Ok(())
     }
 }
+
+/// A cluster erases nothing while its clock is off by more than this.
+const CLOCK_TOLERANCE: Duration = Duration::from_secs(300);

@@ -53,7 +53,7 @@ impl Takeover {
 
     /// Returns how long writes were paused, and why Temporal's workflow has failed.
     async fn hand_over(&self) -> Result<(Duration, Option<String>), Status> {
-        let (Source { namespace, peer, id }, here) = (&self.source, self.here());
+        let (Source { namespace, peer, id, .. }, here) = (&self.source, self.here());
         self.waiting("checking that every open run is here".into());
         if let Some(failed) = self.failovers.reconciler.reconcile_open_runs(&self.source).await?.pop() {
             let run = failed.run.unwrap_or_default();

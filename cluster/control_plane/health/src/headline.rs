@@ -83,29 +83,64 @@ fn only_in_lost_clusters(seen: &Observations) -> impl Iterator<Item = String> {
     })
 }
 
-/// The failovers that an outage has caused, while it lasts and a little longer. "Nothing lost" speaks for the whole deployment, so it
-/// is said only if `is_all_served`.
-fn failovers(seen: &Observations, is_all_served: bool) -> Option<String> {
-    let age = |it: &FailoverEntry| seen.now.since(it.time.unwrap_or_default().into());
+/// The failovers that an outage has caused, while it lasts and a little longer.
+fn news(seen: &Observations) -> Vec<&FailoverEntry> {
     let current = BTreeSet::from_iter(seen.namespaces.iter().map(|it| (&it.name, it.home().cluster.as_str())));
     let is_news = |it: &&FailoverEntry| {
         let source = seen.cluster_names().find(|name| *name == it.from_cluster);
         is_unplanned(it)
             && current.contains(&(&it.namespace, it.to_cluster.as_str()))
             && (source.is_some_and(|name| seen.state(name) != ClusterState::Up)
-                || (it.is_automatic || it.outage.is_some()) && age(it) < NEWS_AGE)
+                || (it.is_automatic || it.outage.is_some()) && age(seen, it) < NEWS_AGE)
     };
-    let moves = Vec::from_iter(latest(seen.failovers.entries.iter()).filter(is_news));
-    let ago = match moves.iter().map(|it| age(it)).min()? {
+    latest(seen.failovers.entries.iter()).filter(is_news).collect()
+}
+
+fn age(seen: &Observations, failover: &FailoverEntry) -> Duration {
+    seen.now.since(failover.time.unwrap_or_default().into())
+}
+
+/// What some failovers have cost.
+enum Loss<'a> {
+    /// This cluster has not been heard since, so its last writes are unknown.
+    Unsettled(&'a str),
+    /// So many writes have arrived after their failover.
+    Late(usize),
+    Nothing,
+}
+
+impl<'a> Loss<'a> {
+    fn of(moves: &[&'a FailoverEntry]) -> Self {
+        let lossy = || moves.iter().filter(|it| !it.is_lossless && it.writes_paused.is_none());
+        match (lossy().find(|it| !it.is_settled), lossy().map(|it| it.late_tasks).sum::<i64>()) {
+            (Some(open), _) => Self::Unsettled(&open.from_cluster),
+            (None, 0) => Self::Nothing,
+            (None, late) => Self::Late(late.try_into().unwrap_or(0)),
+        }
+    }
+}
+
+/// The failovers of which the headline says that they have lost nothing.
+pub(crate) fn lossless_failovers(seen: &Observations) -> Vec<FailoverEntry> {
+    let moves = news(seen);
+    match Loss::of(&moves) {
+        Loss::Nothing => moves.into_iter().cloned().collect(),
+        Loss::Unsettled(_) | Loss::Late(_) => Vec::new(),
+    }
+}
+
+/// "Nothing lost" speaks for the whole deployment, so it is said only if `is_all_served`.
+fn failovers(seen: &Observations, is_all_served: bool) -> Option<String> {
+    let moves = news(seen);
+    let ago = match moves.iter().map(|it| age(seen, it)).min()? {
         age if age.as_secs() < 120 => format!("{} s", age.as_secs()),
         age => format_duration(age),
     };
-    let lossy = || moves.iter().filter(|it| !it.is_lossless && it.writes_paused.is_none());
-    let loss = match (lossy().find(|it| !it.is_settled), lossy().map(|it| it.late_tasks).sum::<i64>()) {
-        (Some(open), _) => format!("what {} had not replicated is missing", open.from_cluster),
-        (None, 0) if is_all_served => "nothing lost".into(),
-        (None, 0) => "what moved is complete".into(),
-        (None, late) => format!("{} arrived late", plural(late.try_into().unwrap_or(0), "write")),
+    let loss = match Loss::of(&moves) {
+        Loss::Unsettled(source) => format!("what {source} had not replicated is missing"),
+        Loss::Nothing if is_all_served => "nothing lost".into(),
+        Loss::Nothing => "what moved is complete".into(),
+        Loss::Late(writes) => format!("{} arrived late", plural(writes, "write")),
     };
     let targets = Vec::from_iter(BTreeSet::from_iter(moves.iter().map(|it| it.to_cluster.as_str()))).join(" and ");
     Some(format!("{} moved to {targets} {ago} ago; {loss}", few(&Vec::from_iter(moves.iter().map(|it| &it.namespace)))))

@@ -71,6 +71,7 @@ pub fn diagnose(seen: &Observations) -> Diagnosis {
     namespaces.iter_mut().for_each(|it| it.verify_time = verified.get(&*it.name).map(|time| (*time).into()));
     Diagnosis {
         headline: headline::of(seen, &namespaces, &findings),
+        lossless_failovers: headline::lossless_failovers(seen),
         replicated_namespaces: seen.names(|_| true),
         clusters: seen.cluster_names().map(|name| seen.cluster_health(name)).collect(),
         backups: backups::list(seen),

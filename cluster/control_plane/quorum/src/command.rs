@@ -15,7 +15,7 @@ use crate::{
 };
 
 /// The requester of automatic decisions.
-pub(crate) const QUORUM: &str = "the quorum";
+pub const QUORUM: &str = "the quorum";
 
 /// A command in the log. Every member applies it with the same result ([`crate::Decisions`]).
 #[derive(Clone, Debug, Eq, PartialEq)]

@@ -89,7 +89,7 @@ pub use crate::{
     protection::Unprotected,
     rebuilding::{Founder, Remains},
     reports::{ClusterFault, NamespaceStatus, Report},
-    stored::belonged_to_group,
+    stored::{StoredLog, belonged_to_group},
     timing::MonotonicTime,
     wire::Malformed,
 };

@@ -7,6 +7,7 @@ use proto::meridian::quorum::v1 as wire;
 use replicator_types::{ids::NamespaceId, version::FailoverVersion};
 
 use crate::{
+    decisions::Decisions,
     entry::{decisions, entries_out, entry_in, members, snapshot, snapshot_in, snapshot_out},
     lease_state::StepDown,
     log::Log,
@@ -78,6 +79,34 @@ impl Stored {
 #[must_use]
 pub fn belonged_to_group(stored: &[u8]) -> bool {
     Stored::read(stored).is_ok_and(|stored| stored.group.id != 0)
+}
+
+/// What a member's stored state says about the log.
+#[derive(Clone, Debug)]
+pub struct StoredLog {
+    /// The member.
+    pub member: MemberId,
+    /// Its group.
+    pub group: Group,
+    /// The index of its last entry, which may not be committed.
+    pub last_index: u64,
+    /// The voters, according to the applied entries.
+    pub voters: Vec<MemberId>,
+    /// The result of the applied entries.
+    pub decisions: Arc<Decisions>,
+}
+
+impl StoredLog {
+    /// Reads a member's stored state.
+    ///
+    /// # Errors
+    ///
+    /// If the state is malformed.
+    pub fn read(stored: &[u8]) -> Result<Self, Malformed> {
+        let Stored { id: member, group, log, .. } = Stored::read(stored)?;
+        let voters = log.members.voters.iter().copied().map(MemberId).collect();
+        Ok(Self { member, group, last_index: log.last(), voters, decisions: log.decisions })
+    }
 }
 
 /// The message form of what every member stores.

@@ -7,6 +7,7 @@ use proto::meridian::placement::v1::Purpose;
 use replicator_types::{
     ids::NamespaceId,
     placement::{Assignment, IdSet, Placement},
+    probes::{Probe, reach, reach_if},
     version::{
         ClusterName, FailoverVersion,
         failover::{next_version, version_after_restore},
@@ -145,6 +146,7 @@ impl Decisions {
         for share in self.namespaces.values_mut().flat_map(|governed| governed.shares.values_mut()) {
             share.old_sides.remove(&id);
             if share.in_sync.remove(&id) && share.sync_replica.as_ref() == Some(&gone.name) {
+                reach(Probe::ReplicaLeavesQuorum);
                 share.drop_replica();
                 share.revision = self.index;
             }
@@ -257,9 +259,11 @@ impl Decisions {
             share.drop_protection();
         }
         if is_restored {
+            reach(Probe::ShareIsAcceptedAsLost);
             share.lost = share.ids.union(&raised);
         }
         if !sources.is_empty() {
+            reach(Probe::LogFollowsFailover);
             share.since = command.at;
             share.drop_protection();
         }
@@ -279,6 +283,7 @@ impl Decisions {
     fn fail_over(&mut self, command: &Command, request: &Failover) -> Result<(), Refusal> {
         let Failover { namespace, ids, from, to, version, is_forced_takeover, is_complete, .. } = request;
         if *is_forced_takeover {
+            reach(Probe::ForcedTakeover);
             self.last_takeover.insert(from.clone(), self.index);
         }
         let target = self.cluster(to).and_then(|peer| Some((peer.id, peer.versions?)));
@@ -291,11 +296,13 @@ impl Decisions {
         let mut command = command.clone();
         if is_synchronous && (old_side.is_none() && !self.is_in_sync(&source, to) || self.has_lost_share(&governed, to))
         {
+            reach(Probe::FailoverOutOfSync);
             let separator = if command.reason.is_empty() { "" } else { "; " };
             command.reason += &format!("{separator}{to} was not in sync, so acknowledged writes may be lost");
         }
         let mut share = self.receiving_share(&governed, &source, (to, target), old_side);
         if let Some(member) = old_side.filter(|it| self.has_planned_changes() && !share.in_sync.contains(it)) {
+            reach(Probe::OldSideProtectsMovedIds);
             let handed_over = share.old_sides.entry(member).or_default();
             *handed_over = handed_over.union(ids);
         }
@@ -400,6 +407,11 @@ impl Decisions {
             share.old_sides.clear();
         }
         if share.sync_replica != *sync_replica || confirms_moved_ids {
+            let ends_replica = share.sync_replica.is_some() && share.sync_replica != *sync_replica;
+            reach_if(
+                ends_replica,
+                if sync_replica.is_some() { Probe::ReplicaIsReplaced } else { Probe::ReplicaIsDropped },
+            );
             (share.sync_replica, share.unconfirmed) = (sync_replica.clone(), IdSet::NONE);
         }
         if let Some(kind) = entry {

@@ -16,6 +16,7 @@ use quorum::{Accept, Action, Governed, LeaseState, Mode, Ownership};
 use replicator::{
     namespace::Namespace,
     placement::{IdSet, VersionMap},
+    probes::{Probe, reach},
     version::ClusterName,
 };
 use tonic::Code;
@@ -141,6 +142,7 @@ impl Restore {
         if let Some(other) = others.find(|it| it.ownership != Ownership::Unleased) {
             return Err(format!("according to the quorum, it is active in cluster {}", other.cluster));
         }
+        reach(Probe::RestoredClusterTakesNewVersion);
         let (view, highest) = (self.metadata.clusters().view(), namespace.placement.highest().version);
         let version = view.federation.topology.version_after_restore(here, highest).expect("a cluster knows itself");
         let (versions, revision) = (VersionMap::uniform(version).only(&ids), governed.revision_of(here, &ids));

@@ -20,6 +20,6 @@ pub mod sweep;
 
 pub use crate::{
     faulty_store::FaultyStore,
-    local::{Layout, Local, check_supported},
+    local::{Layout, Local},
     sockets::{Sockets, dialled, listen},
 };

@@ -14,8 +14,8 @@ use std::{
 
 use futures_util::future::{BoxFuture, LocalBoxFuture};
 use http::Method;
-use scenario::{Action, CommandLine, Deployment, Fault, Faults, Target};
-use scenario_runner::{Balancer, Endpoint, Health, Replacement, Testbed, until_ready};
+use scenario::{Action, CommandLine, Deployment, Faults};
+use scenario_runner::{Balancer, Endpoint, Health, NEEDS_SIMULATION, Replacement, Testbed, until_ready};
 use tokio::{
     io::AsyncWriteExt,
     net::TcpSocket,
@@ -62,18 +62,11 @@ pub struct Local {
 
 pub(crate) struct TemporaryFolder(pub(crate) PathBuf);
 
-/// Refuses what local clusters cannot do.
-///
-/// # Errors
-///
-/// A sentence that names the action.
-pub fn check_supported(action: &Action) -> Result<(), String> {
-    match action {
-        Action::Fault(
-            Fault::Kill(Target { process: Some(_), .. }) | Fault::Freeze(Target { process: Some(_), .. }),
-            _,
-        ) => Err(format!("{{{action}}} needs `meridian simulate`: a local cluster is a single process")),
-        _ => Ok(()),
+/// Refuses what local clusters cannot do, with a sentence that names the action.
+pub(crate) fn check_supported(action: &Action) -> Result<(), String> {
+    match action.needs_simulation() {
+        true => Err(format!("{{{action}}} {NEEDS_SIMULATION}")),
+        false => Ok(()),
     }
 }
 
@@ -269,7 +262,7 @@ impl Testbed for Local {
     fn run_command<'a>(&'a self, via: &'a str, line: &'a CommandLine) -> LocalBoxFuture<'a, Result<String, String>> {
         let address = |member: &str| dialled(self.sockets[member].grpc);
         let words =
-            [line.words(address), vec!["--disable-config-file".into(), "--address".into(), address(via)]].concat();
+            [line.words(address), vec!["--disable-config-file".into()], line.destination(address(via))].concat();
         Box::pin(async move { meridian(&Vec::from_iter(words.iter().map(OsStr::new))).await })
     }
 

@@ -22,6 +22,10 @@ pub struct Deployment {
     pub links: BTreeMap<[String; 2], Duration>,
     /// Each is replicated to all clusters but the spare ones.
     pub namespaces: Vec<Policy>,
+    /// How long the namespaces retain closed runs, if that is short enough to end during a scenario.
+    pub retention: Option<Duration>,
+    /// The most events that a run may have, if that is not the default.
+    pub max_events: Option<u64>,
 }
 
 /// A cluster.
@@ -87,6 +91,12 @@ impl Deployment {
     /// The default of `rtt`.
     pub const RTT: Duration = Duration::from_millis(20);
 
+    /// How long the namespaces retain closed runs.
+    #[must_use]
+    pub fn retention(&self) -> Duration {
+        self.retention.unwrap_or(Duration::from_secs(3 * 86_400))
+    }
+
     /// The names of the clusters.
     pub fn cluster_names(&self) -> impl Iterator<Item = &str> {
         self.clusters.iter().map(|it| it.name.as_str())
@@ -148,7 +158,7 @@ impl Deployment {
             policies: self.namespaces.clone(),
             policy_file: None,
             written_defaults: None,
-            retention: Duration::from_secs(3 * 86_400),
+            retention: self.retention(),
             protects_namespaces: false,
             creates_schema: false,
         });
@@ -172,6 +182,8 @@ impl Deployment {
             fields.has("links");
         }
         deployment.namespaces = deployment.read_namespaces(fields, folder);
+        deployment.retention = fields.duration("retention").map(|it| it.max(Duration::from_secs(1)));
+        deployment.max_events = fields.number("maxEvents", 10..=50_000);
         deployment
     }
 
@@ -307,6 +319,8 @@ impl fmt::Display for Deployment {
         for (ends, rtt) in &self.links {
             writeln!(f, "  {}: {{rtt: {}}}", text(&ends.join("-")), time(*rtt))?;
         }
+        self.retention.iter().try_for_each(|it| writeln!(f, "retention: {}", time(*it)))?;
+        self.max_events.iter().try_for_each(|it| writeln!(f, "maxEvents: {it}"))?;
         if !self.namespaces.is_empty() {
             writeln!(f, "namespaces:")?;
         }

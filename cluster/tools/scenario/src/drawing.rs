@@ -33,7 +33,9 @@ impl Scenario {
                 (step.at, step.when, step.after) = (None, None, Some(random.moment(&(Duration::ZERO..=latest))));
             }
         }
-        Self { steps, seeds: 1, first_seed: seed, ..self.clone() }
+        let finally =
+            self.finally.iter().map(|it| Step { after: it.after.as_ref().map(|it| random.moment(it)), ..it.clone() });
+        Self { finally: finally.collect(), steps, seeds: 1, first_seed: seed, ..self.clone() }
     }
 
     /// The steps that a seed puts in the place of each `anyFault`.
@@ -68,6 +70,7 @@ impl Scenario {
                 }
             });
         }
+        (0..self.finally.len()).rev().for_each(|index| add(&|it| drop(it.finally.remove(index))));
         add(&|it| it.duration = Duration::from_secs(it.duration.as_secs() / 2).max(MIN_DURATION).min(it.duration));
         for (index, load) in self.load.iter().enumerate() {
             add(&|it| drop(it.load.remove(index)));

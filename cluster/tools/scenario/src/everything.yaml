@@ -7,11 +7,13 @@ witnesses: [w]
 rtt: 0.5ms
 links:
   us-east-b: {rtt: 80ms}
+retention: 10m
+maxEvents: 100
 namespaces:
   shop: {mode: automatic, order: [b, us-east], detection: fast, durability: remote, minimumStay: 90s, returns: true, allowDataLoss: true, replicaTimeout: 1.5s, maxLag: 1m, retryActivities: true}
 workers: [b]
 load:
-  - {namespace: shop, rate: 0.5/s, steps: [activity, activity pay, activity ship 2s, sleep 1s, signal, update, child, continueAsNew], via: b}
+  - {namespace: shop, rate: 0.5/s, steps: [activity, activity pay, activity ship 2s, sleep 1s, signal, update, child, child 2s, nexus, nexus 2s, continueAsNew, cancel], via: b, interval: 2s}
   - {namespace: shop, rate: 5/s, steps: [activity]}
 duration: 2m
 steps:
@@ -42,6 +44,19 @@ steps:
   - {missingVolume: b, for: 5s}
   - {failWorkers: b, for: 5s}
   - {cutNameServer: b, for: 5s}
+  - {stop: us-east/1, for: 5s}
+  - {isolate: us-east/3}
+  - {breakLink: [b, w]}
+  - {flakyDatabase: b}
+  - {driftClock: w, by: -5ms}
+  - {secondCopy: b}
+  - {upgrade: us-east/1}
+  - {downgrade: b}
+  - {reshard: b, shards: 8}
+  - {damageTable: b, table: shards, how: rollBack}
+  - {activeCluster: b, namespace: shop}
+  - {changeSettings: Scratch, namespace: shop}
+  - {rewind: 5s, matching: "WorkflowId = 'one'", namespace: shop}
   - {meridian: cluster add @c, killAfter: 500ms, via: b}
   - {meridian: [quorum, pause, "--reason", a new rack], result: paused}
   - {followAdvice: b}
@@ -62,6 +77,8 @@ steps:
   - {describe: one, namespace: shop}
   - {await: one, namespace: shop}
   - {versions: one, namespace: shop, result: b@2}
-expect: {lost: 0, doubled: 0, reapplied: 1.., discarded: 0..5, repeatedActivities: 0, conflicts: 1, zombies: 0, nondeterminism: 0, open: 0, failovers: 2, rpo: 0s, rto: 10s, active: {shop: b}, converged: true}
+finally:
+  - {after: 1s, meridian: quorum resume, mayFail: true}
+expect: {lost: 0, doubled: 0, reapplied: 1.., discarded: 0..5, repeatedActivities: 0, conflicts: 1, zombies: 0, nondeterminism: 0, open: 0, failovers: 2, rpo: 0s, rto: 10s, active: {shop: b}, converged: true, inOrder: true, truthful: true}
 seeds: 7
 firstSeed: 3

@@ -30,6 +30,10 @@ pub enum Check {
     Active(Vec<(String, String)>),
     /// The clusters agree once all faults are repaired; optionally within this time.
     Converged(Option<Duration>),
+    /// Once all faults are repaired, the advice of `status` leads to a deployment that is served and protected.
+    InOrder,
+    /// What the clusters report agrees with their databases, and with what happens when a region is lost.
+    Truthful,
 }
 
 /// What is counted. An *input* is a start, a signal or an update.
@@ -101,6 +105,8 @@ impl Expectation {
             fields.duration("rto").map(Check::Rto),
             read_active(fields, deployment).map(Check::Active),
             fields.parsed("converged", converged).map(Check::Converged),
+            fields.flag("inOrder").then_some(Check::InOrder),
+            fields.flag("truthful").then_some(Check::Truthful),
         ]);
         checks.into_iter().flatten().map(|check| Self { line: fields.line(check.key()), check }).collect()
     }
@@ -137,6 +143,8 @@ impl Check {
             Self::Rto(_) => "rto",
             Self::Active(_) => "active",
             Self::Converged(_) => "converged",
+            Self::InOrder => "inOrder",
+            Self::Truthful => "truthful",
         }
     }
 }
@@ -150,7 +158,7 @@ impl fmt::Display for Check {
                 (least, most) => format!("{least}..{most}"),
             },
             Self::Rpo(limit) | Self::Rto(limit) | Self::Converged(Some(limit)) => time(*limit),
-            Self::Converged(None) => "true".into(),
+            Self::Converged(None) | Self::InOrder | Self::Truthful => "true".into(),
             Self::Active(all) => {
                 let entries = Vec::from_iter(
                     all.iter().map(|(namespace, cluster)| format!("{}: {}", text(namespace), text(cluster))),

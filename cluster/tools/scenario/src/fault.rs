@@ -36,6 +36,18 @@ pub enum Fault {
     /// A member gets no answer from its name server. A running process remembers the addresses of the other members. One that starts
     /// meanwhile cannot call them.
     CutNameServer(String),
+    /// As by SIGTERM, and by SIGKILL if the shutdown takes too long.
+    Stop(Target),
+    /// The process with this index reaches none of its cluster's other processes. It still reaches the database and other members.
+    IsolateProcess(String, usize),
+    /// The connections between two members break twice a second.
+    BreakLink([String; 2]),
+    /// A cluster's database refuses some calls, and leaves the outcome of some commits unknown.
+    FlakyDatabase(String),
+    /// A member's clocks gain this many nanoseconds in a second, or lose them.
+    DriftClock(String, i64),
+    /// A copy of a cluster's database runs on a spare machine, with the cluster's configuration.
+    SecondCopy(String),
 }
 
 /// A member, or one of its processes: `a`, `a/2`.
@@ -67,24 +79,38 @@ impl Fault {
         "cutNameServer",
     ];
 
+    /// The keys of the faults that only a simulation has.
+    pub(crate) const SIMULATED_KEYS: [&str; 5] = ["stop", "breakLink", "flakyDatabase", "driftClock", "secondCopy"];
+
+    /// Whether it changes only a clock.
+    #[must_use]
+    pub fn is_of_clock(&self) -> bool {
+        matches!(self, Self::SkewClock(..) | Self::DriftClock(..))
+    }
+
     /// The members that it names.
     #[must_use]
     pub fn members(&self) -> &[String] {
         match self {
             Self::Kill(Target { member, .. })
             | Self::Freeze(Target { member, .. })
+            | Self::Stop(Target { member, .. })
             | Self::Isolate(member)
+            | Self::IsolateProcess(member, _)
+            | Self::FlakyDatabase(member)
+            | Self::DriftClock(member, _)
+            | Self::SecondCopy(member)
             | Self::SlowDatabase(member, _)
             | Self::FullDatabase(member)
             | Self::MissingVolume(member)
             | Self::FailWorkers(member)
             | Self::CutNameServer(member)
             | Self::SkewClock(member, _) => std::slice::from_ref(member),
-            Self::Cut(ends) | Self::CutOneWay(ends) | Self::SlowLink(ends, _) => ends,
+            Self::Cut(ends) | Self::CutOneWay(ends) | Self::SlowLink(ends, _) | Self::BreakLink(ends) => ends,
         }
     }
 
-    /// `key` is one of [`Self::KEYS`].
+    /// `key` is one of [`Self::KEYS`] or [`Self::SIMULATED_KEYS`].
     pub(crate) fn read(key: &'static str, fields: &mut Fields<'_, '_>, deployment: &Deployment) -> Option<Self> {
         let member = |name: &str| choose(name, deployment.members());
         let ends = |fields: &mut Fields<'_, '_>| {
@@ -94,7 +120,17 @@ impl Fault {
         Some(match key {
             "kill" => Self::Kill(fields.parsed(key, |text| Target::parse(text, deployment))?),
             "freeze" => Self::Freeze(fields.parsed(key, |text| Target::parse(text, deployment))?),
-            "isolate" => Self::Isolate(fields.parsed(key, member)?),
+            "stop" => Self::Stop(fields.parsed(key, |text| Target::parse(text, deployment))?),
+            "isolate" => match fields.parsed(key, |text| Target::parse(text, deployment))? {
+                Target { member, process: None } => Self::Isolate(member),
+                Target { member, process: Some(index) } => Self::IsolateProcess(member, index),
+            },
+            "breakLink" => Self::BreakLink(ends(fields)?),
+            "flakyDatabase" => Self::FlakyDatabase(deployment.cluster(fields, key)?),
+            "driftClock" => {
+                Self::DriftClock(fields.require("by", "5ms").parsed(key, member)?, fields.parsed("by", drift)?)
+            }
+            "secondCopy" => Self::SecondCopy(deployment.cluster(fields, key)?),
             "cut" if fields.flag("oneWay") => Self::CutOneWay(ends(fields)?),
             "cut" => Self::Cut(ends(fields)?),
             "slowLink" => Self::SlowLink(ends(fields.require("by", "200ms"))?, fields.parsed("by", delay)?),
@@ -122,6 +158,17 @@ fn skew(text: &str) -> Result<i64, String> {
     Ok(sign * duration(amount)?.as_nanos() as i64)
 }
 
+/// The leases allow for no more.
+fn drift(text: &str) -> Result<i64, String> {
+    Some(skew(text)?)
+        .filter(|nanos| nanos.abs() <= 10_000_000)
+        .ok_or_else(|| "a drift is at most 10ms in a second".into())
+}
+
+fn signed(nanos: i64) -> String {
+    format!("{}{}", if nanos < 0 { "-" } else { "" }, time(Duration::from_nanos(nanos.unsigned_abs())))
+}
+
 impl Target {
     /// All processes of a member.
     #[must_use]
@@ -129,7 +176,7 @@ impl Target {
         Self { member: member.into(), process: None }
     }
 
-    fn parse(text: &str, deployment: &Deployment) -> Result<Self, String> {
+    pub(crate) fn parse(text: &str, deployment: &Deployment) -> Result<Self, String> {
         let (member, number) = text.split_once('/').map_or((text, None), |(member, number)| (member, Some(number)));
         let (member, count) = (choose(member, deployment.members())?, deployment.processes(member));
         let index = |number: &str| {
@@ -140,7 +187,9 @@ impl Target {
         Ok(Self { process: number.map(index).transpose()?, member })
     }
 
-    fn includes(&self, member: &str, process: usize) -> bool {
+    /// Whether it includes the process with this index.
+    #[must_use]
+    pub fn includes(&self, member: &str, process: usize) -> bool {
         self.member == member && self.process.is_none_or(|it| it == process)
     }
 }
@@ -150,6 +199,22 @@ impl Faults {
     #[must_use]
     pub fn is_killed(&self, member: &str, process: usize) -> bool {
         self.0.iter().any(|it| matches!(it, Fault::Kill(target) if target.includes(member, process)))
+    }
+
+    /// Whether a process is shutting down, or has shut down.
+    #[must_use]
+    pub fn is_stopped(&self, member: &str, process: usize) -> bool {
+        self.0.iter().any(|it| matches!(it, Fault::Stop(target) if target.includes(member, process)))
+    }
+
+    /// How many nanoseconds a member's clocks gain in a second.
+    #[must_use]
+    pub fn drift(&self, member: &str) -> i64 {
+        let drift = |it: &Fault| match it {
+            Fault::DriftClock(name, by) if name == member => *by,
+            _ => 0,
+        };
+        self.0.iter().map(drift).sum()
     }
 
     /// Whether a process is suspended.
@@ -241,10 +306,15 @@ impl fmt::Display for Fault {
             Self::MissingVolume(member) => write!(f, "missingVolume: {}", text(member)),
             Self::FailWorkers(cluster) => write!(f, "failWorkers: {}", text(cluster)),
             Self::CutNameServer(member) => write!(f, "cutNameServer: {}", text(member)),
-            Self::SkewClock(member, by) => {
-                let sign = if *by < 0 { "-" } else { "" };
-                write!(f, "skewClock: {}, by: {sign}{}", text(member), time(Duration::from_nanos(by.unsigned_abs())))
+            Self::SkewClock(member, by) => write!(f, "skewClock: {}, by: {}", text(member), signed(*by)),
+            Self::Stop(target) => write!(f, "stop: {target}"),
+            Self::IsolateProcess(member, index) => {
+                write!(f, "isolate: {}", Target { member: member.clone(), process: Some(*index) })
             }
+            Self::BreakLink(ends) => write!(f, "breakLink: {}", list(ends)),
+            Self::FlakyDatabase(cluster) => write!(f, "flakyDatabase: {}", text(cluster)),
+            Self::DriftClock(member, by) => write!(f, "driftClock: {}, by: {}", text(member), signed(*by)),
+            Self::SecondCopy(cluster) => write!(f, "secondCopy: {}", text(cluster)),
         }
     }
 }

@@ -127,3 +127,14 @@ pub(crate) fn choose<'a>(name: &str, known: impl IntoIterator<Item = &'a str>) -
         _ => Err(format!("allowed are: {}", known.join(", "))),
     }
 }
+
+/// The value that has a name in a table of names.
+pub(crate) fn named<T: Copy>(text: &str, names: &[(&str, T)]) -> Result<T, String> {
+    let name = choose(text, names.iter().map(|(name, _)| *name))?;
+    Ok(names.iter().find(|(known, _)| *known == name).expect("it was chosen from them").1)
+}
+
+/// The name of a value in a table of names.
+pub(crate) fn name_of<T: Copy + PartialEq>(value: T, names: &[(&'static str, T)]) -> &'static str {
+    names.iter().find(|(_, known)| *known == value).expect("each has a name").0
+}

@@ -5,6 +5,7 @@ use std::{fmt, path::Path, time::Duration};
 use config::{LoadError, Problem};
 
 use crate::{
+    alteration::{Alteration, Table, TableHarm},
     command_line::CommandLine,
     deployment::Deployment,
     expectation::{Check, Expectation},
@@ -31,6 +32,8 @@ pub struct Scenario {
     pub duration: Duration,
     /// What happens.
     pub steps: Vec<Step>,
+    /// The operations with which the operator finishes, once all faults are repaired.
+    pub finally: Vec<Step>,
     /// What must be true at the end.
     pub expect: Vec<Expectation>,
     /// How many seeds a simulation runs.
@@ -72,16 +75,62 @@ impl Scenario {
         .map_err(|problems| problems.into_iter().map(|problem| explain_no_break_space(problem, text)).collect())
     }
 
+    /// The steps, and then those of `finally`.
+    pub fn all_steps(&self) -> impl Iterator<Item = &Step> {
+        self.steps.iter().chain(&self.finally)
+    }
+
+    /// What its operations ask for.
+    pub fn requests(&self) -> impl Iterator<Item = &Request> {
+        self.all_steps().filter_map(|step| match &step.action {
+            Action::Operation(operation) => Some(&operation.request),
+            _ => None,
+        })
+    }
+
+    /// Whether `expect` has this.
+    #[must_use]
+    pub fn expects(&self, check: &Check) -> bool {
+        self.expect.iter().any(|it| it.check == *check)
+    }
+
+    /// The first part that local clusters cannot do, and its line if it has one.
+    #[must_use]
+    pub fn needs_simulation(&self) -> Option<(Option<u32>, String)> {
+        let step = self.steps.iter().find(|step| step.action.needs_simulation());
+        let truthful = self.expect.iter().find(|it| it.check == Check::Truthful);
+        let key = self.deployment.retention.map(|_| "retention").or(self.deployment.max_events.map(|_| "maxEvents"));
+        step.map(|step| (Some(step.line), format!("{{{}}}", step.action)))
+            .or_else(|| truthful.map(|it| (Some(it.line), format!("{{{}}}", it.check))))
+            .or_else(|| key.map(|key| (None, key.into())))
+    }
+
+    /// Whether a step changes a clock.
+    #[must_use]
+    pub fn has_clock_fault(&self) -> bool {
+        self.steps.iter().any(|step| matches!(&step.action, Action::Fault(fault, _) if fault.is_of_clock()))
+    }
+
+    /// Whether a step damages a run or a table.
+    #[must_use]
+    pub fn has_damage(&self) -> bool {
+        let damages =
+            |action: &Action| matches!(action, Action::Damage(_) | Action::Alteration(Alteration::DamageTable(..)));
+        self.steps.iter().any(|step| damages(&step.action))
+    }
+
     /// Whether a step restores a database, which may lose writes under any policy.
     #[must_use]
     pub fn has_restore(&self) -> bool {
-        self.steps.iter().any(|step| matches!(step.action, Action::Restore(_)))
+        self.steps.iter().any(|step| {
+            matches!(step.action, Action::Restore(_) | Action::Alteration(Alteration::DamageTable(_, Table::All, _)))
+        })
     }
 
     /// Whether a step takes a database away, or gives its cluster up. Only an operator can then put the deployment in order.
     #[must_use]
     pub fn loses_database(&self) -> bool {
-        self.steps.iter().any(|step| match &step.action {
+        self.all_steps().any(|step| match &step.action {
             Action::LoseDatabase(_) | Action::Fault(Fault::MissingVolume(_), _) => true,
             Action::Operation(Operation { request: Request::Command { line, .. }, .. }) => line.gives_up_cluster(),
             _ => false,
@@ -90,7 +139,7 @@ impl Scenario {
 
     /// The commands of `meridian` that it runs, each with its line in the file.
     pub fn commands(&self) -> impl Iterator<Item = (u32, &CommandLine)> {
-        self.steps.iter().filter_map(|step| match &step.action {
+        self.all_steps().filter_map(|step| match &step.action {
             Action::Operation(Operation { request: Request::Command { line, .. }, .. }) => Some((step.line, line)),
             _ => None,
         })
@@ -98,7 +147,7 @@ impl Scenario {
 
     /// The built-in workflows that it starts: the namespace and the steps of each kind.
     pub fn workflows(&self) -> impl Iterator<Item = (&str, &[Instruction])> {
-        let single = self.steps.iter().filter_map(|step| match &step.action {
+        let single = self.all_steps().filter_map(|step| match &step.action {
             Action::Operation(Operation {
                 request: Request::Workflow { namespace, call: Call::Start(steps), .. },
                 ..
@@ -121,7 +170,19 @@ impl Scenario {
                 Action::Backup(backup) => backed_up.push(backup.clone()),
                 Action::Restore(wanted) if !backed_up.iter().any(|taken| wanted.is_met_by(taken)) => fields
                     .problem("restore", format!("needs an earlier step with `{}`", Action::Backup(wanted.clone()))),
+                Action::Alteration(Alteration::DamageTable(cluster, _, TableHarm::RollBack))
+                    if backed_up.iter().all(|taken| taken.cluster != *cluster) =>
+                {
+                    fields.problem("how", format!("needs an earlier step with `backup: {cluster}`"));
+                }
                 _ => {}
+            }
+            Some(step)
+        });
+        let finally = fields.maps("finally", |fields| {
+            let step = Step::read(fields, &deployment)?;
+            if step.at.is_some() || step.when.is_some() || !matches!(step.action, Action::Operation(_)) {
+                fields.problem("", "must be an operation without `at` and `when`; put anything else into `steps`");
             }
             Some(step)
         });
@@ -142,6 +203,7 @@ impl Scenario {
             load,
             duration,
             steps,
+            finally,
             expect,
         }
     }
@@ -157,6 +219,7 @@ impl fmt::Display for Scenario {
         write_maps(f, "load", &self.load)?;
         writeln!(f, "duration: {}", time(self.duration))?;
         write_maps(f, "steps", &self.steps)?;
+        write_maps(f, "finally", &self.finally)?;
         if !self.expect.is_empty() {
             writeln!(
                 f,

@@ -2,6 +2,7 @@
 //!
 //! Every part prints as the YAML from which it is read. `schema.json` describes the same format for editors.
 
+mod alteration;
 mod command_line;
 mod deployment;
 mod drawing;
@@ -17,6 +18,7 @@ mod tests;
 mod workload;
 
 pub use crate::{
+    alteration::{Alteration, Table, TableHarm},
     command_line::CommandLine,
     deployment::{Cluster, Deployment, manual_policy},
     expectation::{Check, Counter, Expectation},

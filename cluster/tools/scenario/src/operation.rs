@@ -43,6 +43,12 @@ pub enum Request {
     FollowAdvice { cluster: String },
     /// Sets a namespace's list of clusters, as `temporal operator namespace update` does.
     ReplicateTo { namespace: String, clusters: Vec<String> },
+    /// Sets a namespace's active cluster, as `temporal operator namespace update` does.
+    ActiveCluster { namespace: String, cluster: String },
+    /// Creates, changes and deletes a namespace, a search attribute and a Nexus endpoint with this name.
+    ChangeSettings { namespace: String, name: String },
+    /// `meridian rewind` to this long ago, of the workflows that match a visibility query.
+    Rewind { namespace: String, ago: Duration, query: Option<String> },
     /// Runs a batch job on the workflows that match a visibility query.
     Batch { namespace: String, action: BatchAction, query: String },
     /// A call about one workflow.
@@ -155,7 +161,13 @@ impl Request {
             Self::Command { line, .. } => line.is_forced(),
             // The runner knows which advice it has followed.
             Self::FollowAdvice { .. } => false,
-            Self::ReplicateTo { .. } | Self::Batch { .. } | Self::Workflow { .. } => false,
+            // It forces if the active cluster is down.
+            Self::ActiveCluster { .. } => true,
+            Self::ReplicateTo { .. }
+            | Self::ChangeSettings { .. }
+            | Self::Rewind { .. }
+            | Self::Batch { .. }
+            | Self::Workflow { .. } => false,
         }
     }
 
@@ -200,6 +212,18 @@ impl Request {
                 }
                 Self::ReplicateTo { namespace, clusters }
             }
+            "activeCluster" => Self::ActiveCluster {
+                namespace: deployment.namespace(fields),
+                cluster: deployment.cluster(fields, key)?,
+            },
+            "changeSettings" => {
+                Self::ChangeSettings { namespace: deployment.namespace(fields), name: fields.text(key)? }
+            }
+            "rewind" => Self::Rewind {
+                namespace: deployment.namespace(fields),
+                query: fields.text("matching"),
+                ago: fields.duration(key)?,
+            },
             "batch" => {
                 let namespace = deployment.namespace(fields);
                 let query = fields.require("matching", "\"WorkflowId STARTS_WITH 'order'\"").text("matching");
@@ -221,7 +245,10 @@ impl Request {
 impl Operation {
     pub(crate) fn keys() -> impl Iterator<Item = &'static str> {
         let procedures = ["failover", "evacuate", "failback", "meridian", "followAdvice", "replicateTo", "batch"];
-        procedures.into_iter().chain(Call::ALL.map(|call| call.key()))
+        procedures
+            .into_iter()
+            .chain(["activeCluster", "changeSettings", "rewind"])
+            .chain(Call::ALL.map(|call| call.key()))
     }
 
     pub(crate) fn read(key: &'static str, fields: &mut Fields<'_, '_>, deployment: &Deployment) -> Option<Self> {
@@ -262,6 +289,16 @@ impl fmt::Display for Operation {
             Request::FollowAdvice { cluster } => write!(f, "followAdvice: {}", text(cluster))?,
             Request::ReplicateTo { namespace, clusters } => {
                 write!(f, "replicateTo: {}, namespace: {}", list(clusters), text(namespace))?
+            }
+            Request::ActiveCluster { namespace, cluster } => {
+                write!(f, "activeCluster: {}, namespace: {}", text(cluster), text(namespace))?
+            }
+            Request::ChangeSettings { namespace, name } => {
+                write!(f, "changeSettings: {}, namespace: {}", text(name), text(namespace))?
+            }
+            Request::Rewind { namespace, ago, query } => {
+                let query = option("matching", query.as_deref().map(text));
+                write!(f, "rewind: {}{query}, namespace: {}", time(*ago), text(namespace))?
             }
             Request::Batch { namespace, action, query } => {
                 let action = if *action == BatchAction::Cancel { "cancel" } else { "terminate" };

@@ -5,9 +5,10 @@ use std::{fmt, mem::discriminant, ops::RangeInclusive, time::Duration};
 use config::Problem;
 
 use crate::{
+    alteration::Alteration,
     deployment::Deployment,
     fault::Fault,
-    fields::{Fields, choose, duration},
+    fields::{Fields, choose, duration, name_of, named},
     notation::{flag, option, text, time},
     operation::Operation,
 };
@@ -46,6 +47,8 @@ pub enum Action {
     LoseDatabase(String),
     /// Kills a cluster, damages one of its runs, and starts it again.
     Damage(Damage),
+    /// Changes machines or tables.
+    Alteration(Alteration),
     /// Calls a cluster.
     Operation(Operation),
 }
@@ -79,7 +82,8 @@ pub enum Harm {
 }
 
 impl Harm {
-    const NAMES: [(&str, Self); 6] = [
+    /// Each harm with its name in a file.
+    pub const NAMES: [(&str, Self); 6] = [
         ("changeRecord", Self::ChangeRecord),
         ("changeItem", Self::ChangeItem),
         ("changeEvents", Self::ChangeEvents),
@@ -87,15 +91,6 @@ impl Harm {
         ("dropTask", Self::DropTask),
         ("rollBack", Self::RollBack),
     ];
-
-    fn parse(text: &str) -> Result<Self, String> {
-        let name = choose(text, Self::NAMES.map(|(name, _)| name))?;
-        Ok(Self::NAMES.into_iter().find(|(known, _)| *known == name).expect("it was chosen from them").1)
-    }
-
-    fn name(self) -> &'static str {
-        Self::NAMES.into_iter().find(|(_, harm)| *harm == self).expect("each has a name").0
-    }
 }
 
 /// A backup of a cluster.
@@ -247,8 +242,34 @@ fn times(text: &str) -> Result<RangeInclusive<Duration>, String> {
 }
 
 impl Action {
+    /// Whether local clusters cannot do it: each is a single process of this release, on SQLite.
+    #[must_use]
+    pub fn needs_simulation(&self) -> bool {
+        match self {
+            Self::Fault(Fault::Kill(target) | Fault::Freeze(target), _) => target.process.is_some(),
+            Self::Fault(fault, _) => matches!(
+                fault,
+                Fault::Stop(_)
+                    | Fault::IsolateProcess(..)
+                    | Fault::BreakLink(_)
+                    | Fault::FlakyDatabase(_)
+                    | Fault::DriftClock(..)
+                    | Fault::SecondCopy(_)
+            ),
+            Self::Alteration(_) => true,
+            _ => false,
+        }
+    }
+
     pub(crate) fn keys() -> Vec<&'static str> {
-        Fault::KEYS.into_iter().chain(["anyFault"]).chain(MAINTENANCE).chain(Operation::keys()).collect()
+        Fault::KEYS
+            .into_iter()
+            .chain(Fault::SIMULATED_KEYS)
+            .chain(["anyFault"])
+            .chain(MAINTENANCE)
+            .chain(Alteration::KEYS)
+            .chain(Operation::keys())
+            .collect()
     }
 
     fn read(keys: &[&'static str], fields: &mut Fields<'_, '_>, deployment: &Deployment) -> Option<Self> {
@@ -267,14 +288,15 @@ impl Action {
             "loseDatabase" => Self::LoseDatabase(fields.parsed(key, |name| choose(name, deployment.members()))?),
             "damage" => Self::Damage(Damage {
                 workflow: fields.text("workflow"),
-                how: fields.require("how", "changeEvents").parsed("how", Harm::parse)?,
+                how: fields.require("how", "changeEvents").parsed("how", |text| named(text, &Harm::NAMES))?,
                 cluster: deployment.cluster(fields, key)?,
             }),
             "anyFault" => Self::AnyFault(fields.number(key, 1..=2).unwrap_or_default(), fields.duration("for")),
-            _ if Fault::KEYS.contains(&key) => {
+            _ if Fault::KEYS.contains(&key) || Fault::SIMULATED_KEYS.contains(&key) => {
                 let lasts = fields.duration("for");
                 Self::Fault(Fault::read(key, fields, deployment)?, lasts)
             }
+            _ if Alteration::KEYS.contains(&key) => Self::Alteration(Alteration::read(key, fields, deployment)?),
             _ => Self::Operation(Operation::read(key, fields, deployment)?),
         })
     }
@@ -328,10 +350,11 @@ impl fmt::Display for Action {
                     f,
                     "damage: {}, how: {}{}",
                     text(cluster),
-                    how.name(),
+                    name_of(*how, &Harm::NAMES),
                     option("workflow", workflow.as_deref().map(text))
                 )
             }
+            Self::Alteration(alteration) => alteration.fmt(f),
             Self::Operation(operation) => operation.fmt(f),
         }
     }
@@ -353,7 +376,7 @@ impl fmt::Display for Condition {
 const MAINTENANCE: [&str; 5] = ["repair", "backup", "restore", "loseDatabase", "damage"];
 
 /// The keys that some actions take besides their own.
-pub(crate) const OPTIONS: [&str; 20] = [
+pub(crate) const OPTIONS: [&str; 22] = [
     "for",
     "by",
     "oneWay",
@@ -374,4 +397,6 @@ pub(crate) const OPTIONS: [&str; 20] = [
     "matching",
     "how",
     "workflow",
+    "table",
+    "shards",
 ];

@@ -8,7 +8,7 @@ use crate::{
     notation::{list, option, text, time},
 };
 
-/// Workflows that start at a steady rate. Their client also sends the signals and updates that they wait for.
+/// Workflows that start at a steady rate. Their client also sends the signals, updates and cancellations that they wait for.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Load {
     /// Where they run.
@@ -19,6 +19,8 @@ pub struct Load {
     pub steps: Vec<Instruction>,
     /// The cluster that the client calls; `None` for the load balancer.
     pub via: Option<String>,
+    /// How long a workflow's client waits before each further call.
+    pub interval: Duration,
 }
 
 /// A step of a built-in workflow.
@@ -32,8 +34,12 @@ pub enum Instruction {
     Signal,
     /// Waits for an update.
     Update,
-    /// Runs a child workflow with one activity.
-    Child,
+    /// Waits for a request to cancel the workflow.
+    Cancel,
+    /// Runs a child workflow with one activity, which takes this long.
+    Child(Duration),
+    /// Runs a Nexus operation, whose handler is a workflow with one activity, which takes this long.
+    Nexus(Duration),
     /// Leaves the remaining steps to a new run.
     ContinueAsNew,
 }
@@ -50,6 +56,7 @@ impl Load {
             rate: rate.unwrap_or_default(),
             steps: Instruction::read_all(fields),
             via: deployment.cluster(fields, "via"),
+            interval: fields.duration("interval").unwrap_or(INTERVAL),
         }
     }
 }
@@ -76,7 +83,10 @@ impl FromStr for Instruction {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let words = Vec::from_iter(text.split_whitespace());
-        choose(words.first().unwrap_or(&""), ["activity", "sleep", "signal", "update", "child", "continueAsNew"])?;
+        choose(
+            words.first().unwrap_or(&""),
+            ["activity", "sleep", "signal", "update", "cancel", "child", "nexus", "continueAsNew"],
+        )?;
         Ok(match words[..] {
             ["activity"] => Self::default(),
             ["activity", name] if duration(name).is_err() => Self::Activity(name.into(), Duration::ZERO),
@@ -86,7 +96,12 @@ impl FromStr for Instruction {
             ["sleep", ..] => return Err("write it as `sleep 5s`".into()),
             ["signal"] => Self::Signal,
             ["update"] => Self::Update,
-            ["child"] => Self::Child,
+            ["cancel"] => Self::Cancel,
+            ["child"] => Self::Child(Duration::ZERO),
+            ["child", takes] => Self::Child(duration(takes)?),
+            ["nexus"] => Self::Nexus(Duration::ZERO),
+            ["nexus", takes] => Self::Nexus(duration(takes)?),
+            ["child" | "nexus", ..] => return Err("this step takes at most a duration, such as `2s`".into()),
             ["continueAsNew"] => Self::ContinueAsNew,
             _ => return Err("this step is a single word".into()),
         })
@@ -102,7 +117,11 @@ impl fmt::Display for Instruction {
             Self::Sleep(length) => write!(f, "sleep {}", time(*length)),
             Self::Signal => f.write_str("signal"),
             Self::Update => f.write_str("update"),
-            Self::Child => f.write_str("child"),
+            Self::Cancel => f.write_str("cancel"),
+            Self::Child(Duration::ZERO) => f.write_str("child"),
+            Self::Child(takes) => write!(f, "child {}", time(*takes)),
+            Self::Nexus(Duration::ZERO) => f.write_str("nexus"),
+            Self::Nexus(takes) => write!(f, "nexus {}", time(*takes)),
             Self::ContinueAsNew => f.write_str("continueAsNew"),
         }
     }
@@ -111,8 +130,16 @@ impl fmt::Display for Instruction {
 impl fmt::Display for Load {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let via = option("via", self.via.as_deref().map(text));
-        write!(f, "namespace: {}, rate: {}/s, steps: {}{via}", text(&self.namespace), self.rate, list(&self.steps))
+        let interval = option("interval", (self.interval != INTERVAL).then(|| time(self.interval)));
+        write!(
+            f,
+            "namespace: {}, rate: {}/s, steps: {}{via}{interval}",
+            text(&self.namespace),
+            self.rate,
+            list(&self.steps)
+        )
     }
 }
 
 const MAX_INSTRUCTIONS: usize = 100;
+const INTERVAL: Duration = Duration::from_millis(500);

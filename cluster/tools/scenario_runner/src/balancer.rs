@@ -28,7 +28,7 @@ use crate::{
 /// Sends each call to the first of the healthiest endpoints. Clones share all state.
 #[derive(Clone)]
 pub struct Balancer {
-    testbed: Arc<dyn Testbed>,
+    pub(crate) testbed: Arc<dyn Testbed>,
     endpoints: Arc<[Endpoint]>,
     pub(crate) health: watch::Sender<Vec<Health>>,
     /// The clusters that get only the calls which name them. An operator would not list a spare or a retired cluster.

@@ -14,8 +14,9 @@ use crate::{
     balancer::Balancer,
     events::Events,
     shared::Shared,
+    testbed::Acknowledged,
     timeline::Timeline,
-    traffic::{Timing, Traffic},
+    traffic::{Timing, Traffic, WorkflowKey},
     triggers::Triggers,
 };
 
@@ -86,6 +87,11 @@ impl Gateway {
 
     fn record(&self, method: &str, request: Bytes, response: Bytes, timing: Timing) {
         self.traffic.lock().on_response(method, request.clone(), response.clone(), timing);
+        let writes = std::mem::take(&mut self.traffic.lock().writes);
+        for (WorkflowKey { namespace, id: workflow_id }, write) in writes {
+            let took = timing.acknowledged - timing.last_sent;
+            self.balancer.testbed.on_acknowledged(&Acknowledged { namespace, workflow_id, write, took });
+        }
         self.announce(|events| events.on_response(method, request, response));
     }
 

@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use scenario::{Action, Backup, Fault, Faults, Target};
+use scenario::{Action, Alteration, Backup, Fault, Faults, Target};
 use tokio::{
     sync::{Mutex, watch},
     time::sleep,
@@ -58,7 +58,7 @@ impl Injector {
         Faults(self.faults.borrow().values().map(|(fault, _)| fault.clone()).collect())
     }
 
-    /// Carries out a fault, a repair, a backup, a restore, damage or the loss of a database. It is in effect when this returns.
+    /// Carries out any action but an operation. It is in effect when this returns.
     ///
     /// # Errors
     ///
@@ -113,6 +113,13 @@ impl Injector {
                 }
                 self.while_down(cluster, async { self.testbed.damage(damage, backup).await }).await
             }
+            Action::Alteration(alteration) => match alteration {
+                Alteration::Upgrade(_) | Alteration::Downgrade(_) => self.testbed.alter(alteration, None).await,
+                Alteration::Reshard(cluster, _) | Alteration::DamageTable(cluster, ..) => {
+                    let backup = state.latest_backups.get(cluster).copied();
+                    self.while_down(cluster, async { self.testbed.alter(alteration, backup).await }).await
+                }
+            },
             Action::AnyFault(..) | Action::Operation(_) => Err(format!("{{{action}}} is not a single fault")),
         }
     }

@@ -26,7 +26,9 @@ mod pictures;
 mod procedures;
 mod readiness;
 pub mod report;
+mod rewind;
 mod run;
+mod settings;
 mod shared;
 mod steps;
 pub mod sweep;
@@ -35,13 +37,15 @@ mod timeline;
 mod traffic;
 mod triggers;
 mod verdict;
+mod way_back;
 
 pub use crate::{
+    application::workflow::NAME as APPLICATION,
     balancer::Balancer,
     gateway::Gateway,
     injector::Injector,
     outcome::{Failure, FailureKind, Outcome},
     readiness::until_ready,
     run::Run,
-    testbed::{Endpoint, Health, Replacement, Testbed},
+    testbed::{Acknowledged, Endpoint, Health, NEEDS_SIMULATION, Replacement, Testbed, Write},
 };

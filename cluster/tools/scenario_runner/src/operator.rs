@@ -19,9 +19,10 @@ use crate::{
     application::calls,
     client::{Client, is_retryable},
     context::Context,
-    procedures,
+    procedures, settings,
     shared::{RETRY_INTERVAL, ensure, eventually},
     traffic::WorkflowKey,
+    way_back,
 };
 
 /// Returns what the operation got: as an error, if that is not what it expects.
@@ -51,7 +52,7 @@ pub(crate) async fn perform(context: &Context, operation: &Operation, request_id
                 ..Default::default()
             };
             let via = via.or(to.as_deref()).unwrap_or_else(|| balancer.preferred(Some(cluster)));
-            operate(context, via, |channel| evacuate(channel, request)).await
+            operate(context, via, |channel| context.request(*is_forced, evacuate(channel, request))).await
         }
         Request::Failback { cluster, is_forced } => {
             let request = EvacuationRequest {
@@ -60,16 +61,31 @@ pub(crate) async fn perform(context: &Context, operation: &Operation, request_id
                 is_forced: *is_forced,
                 ..Default::default()
             };
-            operate(context, via.unwrap_or(cluster), |channel| evacuate(channel, request)).await
+            operate(context, via.unwrap_or(cluster), |channel| context.request(*is_forced, evacuate(channel, request)))
+                .await
         }
         Request::Command { line, kill_after } => {
             procedures::run_command(context, via.unwrap_or_else(|| balancer.preferred(None)), line, *kill_after).await
         }
-        Request::FollowAdvice { cluster } => procedures::follow_advice(context, &[cluster]).await,
+        Request::FollowAdvice { cluster } => way_back::follow_advice(context, &[cluster]).await,
         Request::ReplicateTo { namespace, clusters } => {
             let active = context.namespaces.placement(namespace).home().cluster.to_string();
             operate(context, via.unwrap_or(&active), |channel| procedures::replicate_to(channel, namespace, clusters))
                 .await
+        }
+        Request::ActiveCluster { namespace, cluster } => {
+            operate(context, via.unwrap_or(cluster), |channel| {
+                context.request(true, procedures::set_active_cluster(channel, namespace, cluster))
+            })
+            .await
+        }
+        Request::ChangeSettings { namespace, name } => {
+            let via = via.unwrap_or_else(|| balancer.preferred(None));
+            operate(context, via, |_| Box::pin(settings::change(context, via, namespace, name))).await
+        }
+        Request::Rewind { namespace, ago, query } => {
+            let via = via.unwrap_or_else(|| balancer.preferred(None));
+            procedures::rewind(context, via, (namespace, query.as_deref()), *ago).await
         }
         Request::Batch { namespace, action, query } => {
             let client = Client::application(&context.gateway, via);
@@ -169,9 +185,9 @@ async fn fail_over(
     let client = FailoverClient::new(channel);
     let wanted = Move::new(namespace, ids, to);
     match kind {
-        Failover::WithoutQuorum => client.take_over_without_quorum(namespace).await.map(drop),
+        Failover::WithoutQuorum => context.request(true, client.take_over_without_quorum(namespace)).await.map(drop),
         // A scenario that sends the command to another cluster than its target has chosen that.
-        Failover::Forced => client.force_to_unheard_target(&wanted).await.map(drop),
+        Failover::Forced => context.request(true, client.force_to_unheard_target(&wanted)).await.map(drop),
         Failover::Graceful => {
             let parts = wanted.by_source(&context.namespaces.placement(namespace));
             // The known placement may be stale, so it only divides a move that needs several handovers.

@@ -5,7 +5,10 @@ use std::{collections::BTreeMap, fmt};
 use scenario::Counter;
 use serde::{Deserialize, Serialize};
 
-use crate::{events::FirstEvent, timeline::Entry};
+use crate::{
+    events::FirstEvent,
+    timeline::{Entry, Kind},
+};
 
 /// The outcome of one run. What could not be measured is absent, never zero.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
@@ -20,7 +23,12 @@ pub struct Outcome {
     /// Calls of the load that still waited at the end.
     pub(crate) unanswered: u64,
     pub(crate) converged_seconds: Option<f64>,
+    /// Why the advice has not put the deployment in order, if that was expected.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) disorder: Option<String>,
     pub(crate) active: BTreeMap<String, String>,
+    /// The namespaces of which the application has used no workflow. Their counts prove nothing.
+    pub(crate) namespaces_without_load: Vec<String>,
     /// By the keys of `expect`.
     pub(crate) counts: BTreeMap<String, u64>,
     /// Why the active clusters could not be read at the end.
@@ -113,6 +121,16 @@ impl Outcome {
             [has(Counter::Failovers), 0 < it.missing_after_failover, has(Counter::Conflicts)]
         };
         causes(self).into_iter().zip(causes(original)).all(|(is_here, is_needed)| is_here || !is_needed)
+    }
+
+    /// What happened, with the seconds since the scenario began.
+    pub fn log(&self) -> impl Iterator<Item = (f64, String)> {
+        self.timeline.iter().map(|entry| match entry.kind {
+            Kind::Fault | Kind::Step => (entry.seconds, format!("{{{}}}", entry.text)),
+            Kind::Repair => (entry.seconds, format!("{{{}}} ends", entry.text)),
+            Kind::Active => (entry.seconds, format!("{} is active in {}", entry.text, entry.members.join(" and "))),
+            Kind::Note => (entry.seconds, entry.text.clone()),
+        })
     }
 
     /// For the end of a failure's message: the faults that were drawn, if any.

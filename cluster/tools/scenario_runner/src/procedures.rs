@@ -1,7 +1,8 @@
 //! The procedures that a scenario leaves to the code of the command line, and those for which operators use `temporal`.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
 
+use proto::meridian::doctor::v1::{Availability, DiagnoseRequest, doctor_service_client::DoctorServiceClient};
 use proto::temporal::api::{
     batch::v1::{BatchOperationCancellation, BatchOperationTermination},
     enums::v1::BatchOperationState,
@@ -13,13 +14,15 @@ use proto::temporal::api::{
     },
 };
 use scenario::{BatchAction, CommandLine};
-use serde::Deserialize;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::timeout;
 use tonic::{Code, Status, transport::Channel};
 
 use crate::{
-    client::Client,
+    application::workflow::NAME,
+    client::{CALL_TIMEOUT, Client},
     context::Context,
+    outcome::Failure,
+    rewind::{Rewind, Selection},
     shared::{ensure, eventually},
 };
 
@@ -31,7 +34,8 @@ pub(crate) async fn run_command(
     kill_after: Option<Duration>,
 ) -> Result<String, Status> {
     let patience = kill_after.unwrap_or(context.scenario.duration + PATIENCE);
-    let outcome = timeout(patience, context.testbed.run_command(via, line)).await;
+    let accepts_loss = line.is_forced() || line.accepts_loss() || line.gives_up_cluster();
+    let outcome = context.request(accepts_loss, timeout(patience, context.testbed.run_command(via, line))).await;
     // The next step may move a namespace again before the periodic refresh.
     _ = context.namespaces.refresh(&context.gateway, via).await;
     match outcome {
@@ -41,83 +45,56 @@ pub(crate) async fn run_command(
     }
 }
 
-/// Runs the commands that `status` advises in these clusters, until none of them has a critical finding or advises a change.
-pub(crate) async fn follow_advice(context: &Context, clusters: &[&str]) -> Result<String, Status> {
-    let (mut commands, mut last_command) = (0, Instant::now());
-    let mut advised_since = BTreeMap::new();
-    loop {
-        let findings = open_findings(context, clusters).await;
-        let Some((_, first)) = findings.first() else { return Ok(String::new()) };
-        if commands == MAX_COMMANDS || PATIENCE < last_command.elapsed() {
-            return Err(Status::failed_precondition(format!("after {commands} commands: {}", first.text)));
-        }
-        let advice = Vec::from_iter(findings.iter().filter_map(|(via, it)| Some((*via, it.change()?))));
-        advised_since.retain(|known: &String, _| advice.iter().any(|(_, line)| line.to_string() == *known));
-        let mut is_due = |line: &CommandLine| {
-            hesitation(line) <= advised_since.entry(line.to_string()).or_insert_with(Instant::now).elapsed()
-        };
-        let due = Vec::from_iter(advice.iter().filter(|(_, line)| is_due(line)));
-        let Some((via, line)) = due.first() else {
-            sleep(STATUS_INTERVAL).await;
-            continue;
-        };
-        context.timeline.note(format!("{via} advises {{meridian: {line}}}"));
-        *context.has_accepted_loss.lock() |= line.is_forced();
-        // A command that fails is advised again.
-        if let Err(status) = run_command(context, via, line, None).await {
-            context.timeline.note(format!("the advised command has failed: {}", status.message()));
-        }
-        advised_since.remove(&line.to_string());
-        (commands, last_command) = (commands + 1, Instant::now());
+/// Runs `meridian rewind`, and notes it for the audit.
+pub(crate) async fn rewind(
+    context: &Context,
+    via: &str,
+    (namespace, query): (&str, Option<&str>),
+    ago: Duration,
+) -> Result<String, Status> {
+    let line = CommandLine::split(&format!("rewind --yes --to {}ms", ago.as_millis())).with(namespace);
+    let line = query.into_iter().fold(line, |line, query| line.with("--query").with(query));
+    let (scenario, began) = (&context.scenario, context.timeline.now());
+    let selection = if query.is_some() { Selection::ByQuery } else { Selection::All };
+    let rewind = Rewind {
+        namespace: namespace.into(),
+        to: began.saturating_sub(ago),
+        began,
+        selection,
+        must_have_effect: false,
+    };
+    let number = context.rewinds.lock().len();
+    context.rewinds.lock().push(rewind);
+    let outcome = run_command(context, via, &line, None).await;
+    let keeps_databases = !scenario.has_restore() && !scenario.loses_database();
+    context.rewinds.lock()[number].must_have_effect = outcome.is_ok() && keeps_databases && !scenario.has_damage();
+    // A namespace that has lost a database, or is soft-deleted, may wait for an operator, and its rewind with it.
+    let is_waiting = outcome.as_ref().is_err_and(|status| status.code() == Code::DeadlineExceeded);
+    if is_waiting
+        && keeps_databases
+        && context.testbed.faults().0.is_empty()
+        && takes_calls(context, via, namespace).await
+    {
+        context
+            .fail(Failure::invariant("a rewind ends", format!("that of {namespace} has been running since {began:?}")));
     }
+    outcome
 }
 
-/// An operator does not act on a finding that passes by itself, least of all by force.
-fn hesitation(line: &CommandLine) -> Duration {
-    Duration::from_secs(if line.is_forced() { 12 } else { 1 })
+async fn takes_calls(context: &Context, via: &str, namespace: &str) -> bool {
+    let mut doctor = DoctorServiceClient::new(context.gateway.balancer.channel(via));
+    let diagnosis =
+        timeout(CALL_TIMEOUT, doctor.diagnose(DiagnoseRequest { is_brief: true, max_drill_age: None })).await;
+    let namespaces = diagnosis.into_iter().flatten().flat_map(|it| it.into_inner().namespaces);
+    namespaces.into_iter().any(|it| it.name == namespace && it.availability() == Availability::Served)
 }
 
-/// The part of the JSON output of `status` that tells what to do.
-#[derive(Deserialize)]
-struct StatusReport {
-    findings: Vec<Finding>,
-}
-
-#[derive(Deserialize)]
-struct Finding {
-    severity: String,
-    text: String,
-    command: Option<String>,
-}
-
-impl Finding {
-    fn change(&self) -> Option<CommandLine> {
-        Some(CommandLine::split(self.command.as_deref()?.strip_prefix("meridian ")?)).filter(|it| !it.only_shows())
-    }
-}
-
-/// The findings that are critical or advise a change, each with its cluster. That `status` fails is a critical finding.
-async fn open_findings<'a>(context: &Context, clusters: &[&'a str]) -> Vec<(&'a str, Finding)> {
-    let mut open = Vec::new();
-    for cluster in clusters {
-        let printed = run_command(context, cluster, &CommandLine::split("status -o json"), None).await;
-        let report = printed.map_err(|status| status.message().to_owned()).and_then(|printed| {
-            serde_json::from_str::<StatusReport>(&printed).map_err(|error| format!("its output is no JSON: {error}"))
-        });
-        let findings = report.map_or_else(
-            |why| {
-                vec![Finding {
-                    severity: CRITICAL.into(),
-                    text: format!("`status` fails in {cluster}: {why}"),
-                    command: None,
-                }]
-            },
-            |report| report.findings,
-        );
-        let is_open = |finding: &Finding| finding.severity == CRITICAL || finding.change().is_some();
-        open.extend(findings.into_iter().filter(is_open).map(|finding| (*cluster, finding)));
-    }
-    open
+/// Temporal's own failover call.
+pub(crate) async fn set_active_cluster(channel: Channel, namespace: &str, cluster: &str) -> Result<(), Status> {
+    let replication_config =
+        Some(NamespaceReplicationConfig { active_cluster_name: cluster.into(), ..Default::default() });
+    let request = UpdateNamespaceRequest { namespace: namespace.into(), replication_config, ..Default::default() };
+    WorkflowServiceClient::new(channel).update_namespace(request).await.map(drop)
 }
 
 pub(crate) async fn replicate_to(channel: Channel, namespace: &str, clusters: &[String]) -> Result<(), Status> {
@@ -137,7 +114,9 @@ pub(crate) async fn run_batch(
 ) -> Result<String, Status> {
     let operation = match action {
         BatchAction::Cancel => Operation::CancellationOperation(BatchOperationCancellation::default()),
-        BatchAction::Terminate => Operation::TerminationOperation(BatchOperationTermination::default()),
+        BatchAction::Terminate => {
+            Operation::TerminationOperation(BatchOperationTermination { identity: NAME.into(), ..Default::default() })
+        }
     };
     let (namespace, job_id) = (namespace.to_owned(), job_id.to_owned());
     let start = StartBatchOperationRequest {
@@ -170,12 +149,5 @@ pub(crate) async fn run_batch(
     Ok(String::new())
 }
 
-const CRITICAL: &str = "critical";
-
 /// How long a procedure may make no progress.
-const PATIENCE: Duration = Duration::from_secs(120);
-
-/// The most commands that `followAdvice` runs.
-const MAX_COMMANDS: usize = 10;
-
-const STATUS_INTERVAL: Duration = Duration::from_millis(1_500);
+pub(crate) const PATIENCE: Duration = Duration::from_secs(120);

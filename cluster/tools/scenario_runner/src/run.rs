@@ -1,12 +1,12 @@
 //! One run of a scenario: the steps and the load, then the measurements, and last the invariants without any fault.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use futures_util::{
     FutureExt,
     future::{LocalBoxFuture, join},
 };
-use scenario::{Action, Counter, Fault, Scenario, Step};
+use scenario::{Action, Check, Counter, Fault, Scenario, Step};
 use tokio::{
     select,
     time::{Instant, sleep, sleep_until},
@@ -14,10 +14,11 @@ use tokio::{
 use tonic::Status;
 
 use crate::{
-    application::{load::Clients, worker, workflow},
+    application::{load::Clients, nexus, worker, workflow},
     audit::{
         convergence,
         failovers::{self, Failovers},
+        rewinds::{self, Clocks},
         snapshot::Snapshot,
         tally,
     },
@@ -28,13 +29,12 @@ use crate::{
     namespaces::active_clusters,
     operator,
     outcome::{Failure, FailureKind, Outcome},
-    procedures,
     readiness::until_ready,
     shared::{Shared, ensure, eventually},
     steps,
     testbed::Testbed,
     timeline::{Kind, Timeline, seconds},
-    verdict,
+    verdict, way_back,
 };
 
 /// A scenario that has begun.
@@ -60,9 +60,10 @@ impl Run {
         Box::pin(async move {
             let balancer = Balancer::start(&testbed);
             until_ready(&balancer, &scenario.deployment).await?;
+            nexus::create_endpoints(scenario, &balancer).await.map_err(|status| status.message().to_owned())?;
             let timeline = Timeline::start();
             let injector = Injector::new(testbed.clone()).with_timeline(timeline.clone());
-            let (namespaces, failures, has_accepted_loss, ended, finished) = Default::default();
+            let (namespaces, failures, has_accepted_loss, rewinds, ended, finished) = Default::default();
             let context = Context {
                 scenario: Arc::new(scenario.draw(seed)),
                 gateway: Gateway::new(balancer, timeline.clone()),
@@ -71,6 +72,7 @@ impl Run {
                 namespaces,
                 failures,
                 has_accepted_loss,
+                rewinds,
                 ended,
                 finished,
             };
@@ -98,6 +100,12 @@ impl Run {
     #[must_use]
     pub fn gateway(&self) -> Gateway {
         self.context.gateway.clone()
+    }
+
+    /// When the scenario's clock has started.
+    #[must_use]
+    pub fn began(&self) -> Instant {
+        self.context.timeline.begin
     }
 
     /// Carries the scenario out. It lasts as long as `command`, or else for its `duration`. `abort` ends the run at any time.
@@ -141,8 +149,11 @@ impl Run {
             context.timeline.note("measured; the remaining faults are repaired to check the invariants");
             self.injector.perform(&Action::Repair(None)).await?;
         }
-        if context.scenario.loses_database() {
-            self.find_way_back().await;
+        steps::finish(context).await;
+        if context.scenario.expects(&Check::InOrder) {
+            outcome.disorder = way_back::find(context).await.err().map(|status| status.message().into());
+        } else if context.scenario.loses_database() {
+            self.follow_advice().await;
         }
         let repaired = Instant::now();
         let (mut converged, mut snapshot) = self.recover().await;
@@ -176,12 +187,9 @@ impl Run {
     }
 
     /// No cluster replaces a lost database by itself. If the advice does not lead back, the checks that follow fail.
-    async fn find_way_back(&self) {
-        let (context, deployment) = (&self.context, &self.context.scenario.deployment);
-        let outsiders = context.namespaces.outsiders(deployment);
-        let clusters = Vec::from_iter(deployment.cluster_names().filter(|it| !outsiders.contains(*it)));
-        if let Err(status) = procedures::follow_advice(context, &clusters).await {
-            context
+    async fn follow_advice(&self) {
+        if let Err(status) = way_back::follow_all_advice(&self.context).await {
+            self.context
                 .timeline
                 .note(format!("the advised commands have not put the deployment in order {}", status.message()));
         }
@@ -193,7 +201,7 @@ impl Run {
             eventually(RECOVERY_TIMEOUT, || convergence::check(&self.context)).await.map(|()| Instant::now());
         // A timer that was set by a clock that was ahead is late by that much.
         let skew = |step: &Step| match step.action {
-            Action::Fault(Fault::SkewClock(_, by), _) => Duration::from_nanos(by.unsigned_abs()),
+            Action::Fault(Fault::SkewClock(_, by), _) => Duration::from_nanos(by.max(0).unsigned_abs()),
             _ => Duration::ZERO,
         };
         (converged, self.settle(RECOVERY_TIMEOUT + self.context.scenario.steps.iter().map(skew).sum()).await)
@@ -235,13 +243,12 @@ impl Run {
     }
 
     fn check_invariants(&self, snapshot: &Snapshot, outcome: &mut Outcome) {
-        let (has_restore, loses_database) =
-            (self.context.scenario.has_restore(), self.context.scenario.loses_database());
-        outcome.exemptions.extend(has_restore.then(|| ("restore-may-lose-writes".into(), 1)));
-        outcome.exemptions.extend(loses_database.then(|| ("lost-database-may-lose-writes".into(), 1)));
-        tally::violations(snapshot, has_restore || loses_database)
-            .into_iter()
-            .for_each(|failure| self.context.fail(failure));
+        let context = &self.context;
+        let destroyed = Some(snapshot.destroyed_count()).filter(|count| 0 < *count);
+        outcome.exemptions.extend(destroyed.map(|count| ("every-copy-may-be-lost".into(), count)));
+        let clocks = if context.scenario.has_clock_fault() { Clocks::Faulty } else { Clocks::Steady };
+        let of_rewinds = rewinds::violations(snapshot, &context.rewinds.lock(), clocks);
+        tally::violations(snapshot).into_iter().chain(of_rewinds).for_each(|failure| context.fail(failure));
         if !self.clients.are_done() {
             self.context.fail(Failure::invariant("calls are served when the faults end", "the load still waits"));
         }
@@ -260,6 +267,9 @@ impl Run {
         (outcome.seed, outcome.timeline, outcome.failures) =
             (context.scenario.first_seed, context.timeline.entries(), context.failures.lock().clone());
         let deployment = &context.scenario.deployment;
+        let used = BTreeSet::from_iter(context.gateway.traffic.lock().workflows.keys().map(|it| it.namespace.clone()));
+        outcome.namespaces_without_load =
+            deployment.namespace_names().filter(|it| !used.contains(*it)).map(String::from).collect();
         let has_all = |cluster: &&str| {
             deployment.namespace_names().all(|it| context.namespaces.clusters(it).iter().any(|it| it == cluster))
         };

@@ -25,6 +25,26 @@ pub(crate) async fn fire_all(context: &Context, injector: &Injector) {
     join_all(sequences.enumerate().map(|(number, steps)| fire_sequence(context, injector, number, steps))).await;
 }
 
+/// Carries out the operations of `finally`, one after the other.
+pub(crate) async fn finish(context: &Context) {
+    for (index, step) in context.scenario.finally.iter().enumerate() {
+        let Action::Operation(operation) = &step.action else { unreachable!("the parser accepts only operations") };
+        sleep(step.after.as_ref().map_or(Duration::ZERO, |after| *after.start())).await;
+        context.timeline.record(Kind::Step, &[], operation.to_string());
+        match operator::perform(context, operation, &format!("finally-{index}")).await {
+            Ok(got) => context.timeline.note(format!("{{{operation}}} {got}")),
+            Err(found) => {
+                context.fail(Failure {
+                    kind: FailureKind::Step,
+                    subject: operation.to_string(),
+                    line: Some(step.line),
+                    found,
+                });
+            }
+        }
+    }
+}
+
 async fn fire_sequence(context: &Context, injector: &Injector, number: usize, steps: &[Step]) {
     let mut pause = None;
     for (index, step) in steps.iter().enumerate() {
@@ -51,7 +71,13 @@ async fn fire_sequence(context: &Context, injector: &Injector, number: usize, st
             }
             action => injector.perform(action).await,
         };
-        done.unwrap_or_else(|found| fail(FailureKind::Step, found));
+        match done {
+            // The cluster may have no run that can be damaged that way, or a database that cannot be changed that way.
+            Err(found) if step.is_optional && matches!(step.action, Action::Damage(_) | Action::Alteration(_)) => {
+                context.timeline.note(found)
+            }
+            done => done.unwrap_or_else(|found| fail(FailureKind::Step, found)),
+        }
     }
 }
 

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use prost::Message;
 use proto::temporal::api::{
     common::v1::{WorkflowExecution, WorkflowType},
-    enums::v1::UpdateWorkflowExecutionLifecycleStage as Stage,
+    enums::v1::{CommandType, EventType, UpdateWorkflowExecutionLifecycleStage as Stage},
     update::v1::outcome::Value,
     workflowservice::v1::{
         self as api, execute_multi_operation_request::operation::Operation,
@@ -16,14 +16,20 @@ use proto::temporal::api::{
 };
 use scenario::Event;
 
+use crate::testbed::Write;
+
 #[derive(Default)]
 pub(crate) struct Traffic {
     pub(crate) workflows: BTreeMap<WorkflowKey, Seen>,
     pub(crate) attempts: crate::attempts::Attempts,
     /// For the token of each activity task that has not ended: its index in [`Seen::executions`].
     running: BTreeMap<Bytes, (WorkflowKey, usize)>,
+    /// For the token of each workflow task that has not been completed: its run and its started event.
+    deciding: BTreeMap<Bytes, (WorkflowKey, String, i64)>,
     /// The events that the gateway has not taken yet.
     pub(crate) events: Vec<(Event, WorkflowKey)>,
+    /// Likewise the acknowledged writes.
+    pub(crate) writes: Vec<(WorkflowKey, Write)>,
 }
 
 #[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
@@ -42,6 +48,10 @@ pub(crate) struct Seen {
     pub(crate) executions: Vec<Execution>,
     /// The acknowledged results of activities.
     pub(crate) results: Vec<(Input, Timing)>,
+    /// When a request to cancel it was first acknowledged.
+    pub(crate) cancelled_at: Option<Duration>,
+    /// Whether a caller has asked for its reset, whatever the answer was.
+    pub(crate) may_be_reset: bool,
     /// The longest that a start, a signal or an activity's completion has taken, with its retries.
     pub(crate) longest_call: Duration,
 }
@@ -76,6 +86,17 @@ pub(crate) struct Execution {
     pub(crate) has_failed: bool,
 }
 
+impl From<Input> for Write {
+    fn from(input: Input) -> Self {
+        match input {
+            Input::Start(run) => Self::Start { run },
+            Input::Signal(request_id) => Self::Signal { request_id },
+            Input::Update(update_id) => Self::Update { update_id },
+            Input::ActivityResult(run, activity_id) => Self::ActivityResult { run, activity_id },
+        }
+    }
+}
+
 impl WorkflowKey {
     pub(crate) fn execution(&self, run: &str) -> Option<WorkflowExecution> {
         Some(WorkflowExecution { workflow_id: self.id.clone(), run_id: run.into() })
@@ -92,6 +113,21 @@ impl Traffic {
                 let it: api::RespondActivityTaskFailedByIdRequest = decode(request)?;
                 let seen = self.workflows.get_mut(&WorkflowKey { namespace: it.namespace, id: it.workflow_id })?;
                 seen.executions.iter_mut().rfind(|known| known.activity_id == it.activity_id)?.has_failed = true;
+                return Some(());
+            }
+            // The deletion may take effect although its answer is lost.
+            "DeleteWorkflowExecution" => {
+                let it: api::DeleteWorkflowExecutionRequest = decode(request)?;
+                let key = WorkflowKey { namespace: it.namespace, id: it.workflow_execution?.workflow_id };
+                let seen = self.workflows.get_mut(&key)?;
+                seen.inputs.clear();
+                seen.results.clear();
+                return Some(());
+            }
+            "ResetWorkflowExecution" => {
+                let it: api::ResetWorkflowExecutionRequest = decode(request)?;
+                let key = WorkflowKey { namespace: it.namespace, id: it.workflow_execution?.workflow_id };
+                self.workflows.get_mut(&key)?.may_be_reset = true;
                 return Some(());
             }
             _ => return None,
@@ -138,17 +174,19 @@ impl Traffic {
                 let it: api::DeleteWorkflowExecutionRequest = decode(request)?;
                 self.workflows.remove(&WorkflowKey { namespace: it.namespace, id: it.workflow_execution?.workflow_id });
             }
-            "PollWorkflowTaskQueue" => {
-                let namespace = decode::<api::PollWorkflowTaskQueueRequest>(request)?.namespace;
-                let task: api::PollWorkflowTaskQueueResponse = decode(response)?;
-                let WorkflowExecution { workflow_id: id, run_id } = task.workflow_execution?;
-                self.on_run(WorkflowKey { namespace, id }, task.workflow_type?, run_id);
+            "RequestCancelWorkflowExecution" => {
+                let it: api::RequestCancelWorkflowExecutionRequest = decode(request)?;
+                let key = WorkflowKey { namespace: it.namespace, id: it.workflow_execution?.workflow_id };
+                self.workflows.get_mut(&key)?.cancelled_at.get_or_insert(timing.acknowledged);
             }
+            "PollWorkflowTaskQueue" => self
+                .on_workflow_task(decode::<api::PollWorkflowTaskQueueRequest>(request)?.namespace, decode(response)?)?,
             "PollActivityTaskQueue" => self.on_activity(decode(response)?)?,
             "RespondWorkflowTaskCompleted" => {
                 for eager in decode::<api::RespondWorkflowTaskCompletedResponse>(response)?.activity_tasks {
                     self.on_activity(eager);
                 }
+                self.on_completion(&decode(request)?)?;
             }
             "RespondActivityTaskCompleted" => {
                 let (key, index) =
@@ -156,10 +194,39 @@ impl Traffic {
                 let seen = self.workflows.get_mut(&key)?;
                 seen.longest_call = seen.longest_call.max(timing.acknowledged - timing.first_sent);
                 let Execution { run, activity_id, activity_type, .. } = seen.executions.get(index)?.clone();
-                seen.results.push((Input::ActivityResult(run, activity_id), timing));
+                seen.results.push((Input::ActivityResult(run.clone(), activity_id.clone()), timing));
+                self.writes.push((key.clone(), Write::ActivityResult { run, activity_id }));
                 self.events.push((Event::ActivityCompletes(activity_type), key));
             }
             _ => return None,
+        }
+        Some(())
+    }
+
+    fn on_workflow_task(&mut self, namespace: String, task: api::PollWorkflowTaskQueueResponse) -> Option<()> {
+        let WorkflowExecution { workflow_id: id, run_id: run } = task.workflow_execution?;
+        let key = WorkflowKey { namespace, id };
+        self.on_run(key.clone(), task.workflow_type?, run.clone());
+        if task.query.is_some() {
+            return Some(());
+        }
+        self.deciding
+            .insert(Bytes::copy_from_slice(&task.task_token), (key.clone(), run.clone(), task.started_event_id));
+        // The events of the task itself need not be written yet.
+        let is_of_task = |kind| matches!(kind, EventType::WorkflowTaskScheduled | EventType::WorkflowTaskStarted);
+        let last = task.history?.events.into_iter().rfind(|event| !is_of_task(event.event_type()))?;
+        self.writes.push((key, Write::Event { run, event_id: last.event_id, version: last.version }));
+        Some(())
+    }
+
+    fn on_completion(&mut self, request: &api::RespondWorkflowTaskCompletedRequest) -> Option<()> {
+        let (key, run, started_event_id) = self.deciding.remove(&request.task_token)?;
+        if request.commands.iter().any(|it| it.command_type() == CommandType::CompleteWorkflowExecution) {
+            self.writes.push((key.clone(), Write::WorkflowCompletion { run: run.clone() }));
+        }
+        // A task that has only rejected updates leaves no event.
+        if !request.commands.is_empty() {
+            self.writes.push((key, Write::TaskCompletion { run, started_event_id }));
         }
         Some(())
     }
@@ -180,14 +247,15 @@ impl Traffic {
     }
 
     fn on_input(&mut self, key: WorkflowKey, input: Input, timing: Timing) {
-        let seen = self.workflows.entry(key).or_default();
+        let seen = self.workflows.entry(key.clone()).or_default();
         // An update also waits for its handler.
         if !matches!(input, Input::Update(_)) {
             seen.longest_call = seen.longest_call.max(timing.acknowledged - timing.first_sent);
         }
         // Without a request ID, a signal cannot be told from others.
         if input != Input::Signal(String::new()) {
-            seen.inputs.entry(input).or_insert(timing);
+            seen.inputs.entry(input.clone()).or_insert(timing);
+            self.writes.push((key, input.into()));
         }
     }
 
@@ -238,12 +306,13 @@ impl Traffic {
         let executions = &mut self.on_run(key.clone(), task.workflow_type?, run.clone()).executions;
         let index = executions.len();
         executions.push(Execution {
-            run,
-            activity_id: task.activity_id,
+            run: run.clone(),
+            activity_id: task.activity_id.clone(),
             activity_type: activity_type.clone(),
             has_failed: false,
         });
         self.running.insert(Bytes::copy_from_slice(&task.task_token), (key.clone(), index));
+        self.writes.push((key.clone(), Write::Activity { run, activity_id: task.activity_id }));
         self.events.push((Event::ActivityStarts(activity_type), key));
         Some(())
     }

@@ -26,6 +26,9 @@ pub(crate) fn judge(Expectation { line, check }: &Expectation, outcome: &Outcome
             format!("{UNKNOWN}: {} calls still waited at the end", outcome.unanswered),
         ),
         Check::Converged(limit) => exceeds(outcome.converged_seconds, limit.unwrap_or(Duration::MAX), "false".into()),
+        Check::InOrder => outcome.disorder.clone().map(|why| format!("false: {why}")),
+        // The testbed reports what is untrue as a violated invariant.
+        Check::Truthful => None,
         Check::Active(expected) => {
             expected.iter().find_map(|(namespace, cluster)| match outcome.active.get(namespace) {
                 Some(active) => (active != cluster).then(|| format!("{active} for {namespace}")),

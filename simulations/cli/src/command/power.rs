@@ -27,8 +27,10 @@ enum World {
     Seed(u64),
     /// The plan in a file.
     Plan(PathBuf),
-    /// The world of whole servers with a quorum that a seed draws.
+    /// The world of whole servers that a seed draws.
     Servers(u64),
+    /// The world of whole servers in a scenario file.
+    Scenario(PathBuf),
 }
 
 /// How a defect was found.
@@ -96,8 +98,12 @@ fn read_recorded_worlds(file: &Path) -> anyhow::Result<BTreeMap<String, World>> 
         let (defect, world) = match Vec::from_iter(line.split_whitespace())[..] {
             [defect, "seed", seed] => (defect, World::Seed(seed.parse().with_context(bad_seed)?)),
             [defect, "servers", seed] => (defect, World::Servers(seed.parse().with_context(bad_seed)?)),
+            [defect, "scenario", file] => (defect, World::Scenario(file.into())),
             [defect, "plan", plan] => (defect, World::Plan(plan.into())),
-            _ => bail!("{}: `{line}` is not a defect, then `seed N`, `servers N` or `plan FILE`", file.display()),
+            _ => bail!(
+                "{}: `{line}` is not a defect, then `seed N`, `plan FILE`, `servers N` or `scenario FILE`",
+                file.display()
+            ),
         };
         worlds.insert(defect.to_owned(), world);
     }
@@ -160,7 +166,7 @@ impl World {
         let case = match self {
             Self::Seed(seed) => Case::World(*seed),
             Self::Plan(file) => super::replay::case_of_plan(file)?,
-            Self::Servers(seed) => return invariant_violated_by_servers(*seed, defect),
+            Self::Servers(_) | Self::Scenario(_) => return invariant_violated_by_servers(self, defect),
         };
         defects::plant(defect);
         Ok(case.run(false).violation.map(|violation| violation.invariant.to_owned()))
@@ -168,16 +174,21 @@ impl World {
 }
 
 #[cfg(feature = "servers")]
-fn invariant_violated_by_servers(seed: u64, defect: Option<Defect>) -> anyhow::Result<Option<String>> {
-    use super::servers::result::{self, WorldResult};
+fn invariant_violated_by_servers(world: &World, defect: Option<Defect>) -> anyhow::Result<Option<String>> {
+    use super::servers::result::{self, Options, WorldResult};
 
-    let options = defect.map(|defect| format!("--defect {defect:?}")).unwrap_or_default();
-    let world = result::World::Seed(servers::run::Kind::Quorum, seed);
-    Ok(WorldResult::run_in_child(&world, &options)?.broken.map(|violation| violation.promise))
+    let planted = defect.map(|defect| format!("--defect {defect:?}")).unwrap_or_default();
+    let world = match world {
+        World::Servers(seed) => result::World::Seed(*seed),
+        World::Scenario(file) => result::World::File(file.clone()),
+        World::Seed(_) | World::Plan(_) => unreachable!("{world} is a world of the core"),
+    };
+    let result = WorldResult::run_in_child(&world, &Options { planted, ..Options::default() })?;
+    Ok(result.failures().first().map(|failure| failure.subject.clone()))
 }
 
 #[cfg(not(feature = "servers"))]
-fn invariant_violated_by_servers(_: u64, _: Option<Defect>) -> anyhow::Result<Option<String>> {
+fn invariant_violated_by_servers(_: &World, _: Option<Defect>) -> anyhow::Result<Option<String>> {
     bail!("this defect is found in worlds of whole servers: build with the feature `servers`")
 }
 
@@ -187,10 +198,17 @@ impl fmt::Display for World {
             Self::Seed(seed) => write!(f, "seed {seed}"),
             Self::Plan(file) => write!(f, "plan {}", file.display()),
             Self::Servers(seed) => write!(f, "servers {seed}"),
+            Self::Scenario(file) => write!(f, "scenario {}", file.display()),
         }
     }
 }
 
 /// The defects that the checkers of whole servers must find.
-const OF_SERVERS: [Defect; 3] =
-    [Defect::OutOfSyncReplicaIsPromoted, Defect::ReadPrecedesSyncReplica, Defect::RolledBackStoreStaysInSync];
+const OF_SERVERS: [Defect; 6] = [
+    Defect::RewindDoesNothing,
+    Defect::CompletionIsDropped,
+    Defect::TaskIsConfirmedUnstored,
+    Defect::OutOfSyncReplicaIsPromoted,
+    Defect::ReadPrecedesSyncReplica,
+    Defect::RolledBackStoreStaysInSync,
+];

@@ -3,7 +3,7 @@
 use std::{
     collections::BTreeMap,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc, Mutex, MutexGuard,
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,
@@ -26,6 +26,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 use uuid::Uuid;
 
 use super::{tables::Tables, trees::PageBudget};
+use crate::lock;
 
 /// The latencies and fault rates of a disk.
 #[derive(Clone, Copy, Debug)]
@@ -53,14 +54,25 @@ impl DiskProfile {
     };
 }
 
-/// Called with every durable transaction, and the stored state after it.
-pub type CommitObserver = Box<dyn FnMut(&Transaction, &Tables) + Send>;
+/// A write that has become durable.
+#[derive(Clone, Copy)]
+pub enum Change<'a> {
+    /// A transaction of a shard.
+    Transaction(&'a Transaction),
+    /// A write of namespaces.
+    Namespaces,
+    /// A write of the document with this name.
+    Document(&'a str),
+}
+
+/// Called with every change, and the stored state after it.
+type Observer = Box<dyn Fn(Change<'_>, &Tables) + Send + Sync>;
 
 /// The storage that outlives a process.
 pub struct Storage {
     tables: Mutex<Tables>,
     state: Mutex<State>,
-    observer: Mutex<CommitObserver>,
+    observer: Observer,
 }
 
 struct State {
@@ -69,7 +81,7 @@ struct State {
     /// The start and end of the sync that writes may still join.
     begins: Instant,
     ends: Instant,
-    full_until: Instant,
+    is_full: bool,
     write_delay: Duration,
     reads: u64,
     writes: u64,
@@ -87,19 +99,19 @@ struct Operation {
 impl Storage {
     /// Empty storage.
     #[must_use]
-    pub fn new(random: Random, observer: CommitObserver) -> Self {
+    pub fn new(random: Random, observer: Observer) -> Self {
         let now = Instant::now();
         let state = State {
             profile: DiskProfile::IDEAL,
             random,
             begins: now,
             ends: now,
-            full_until: now,
+            is_full: false,
             write_delay: Duration::ZERO,
             reads: 0,
             writes: 0,
         };
-        Self { tables: Mutex::default(), state: Mutex::new(state), observer: Mutex::new(observer) }
+        Self { tables: Mutex::default(), state: Mutex::new(state), observer }
     }
 
     /// Sets the latencies and fault rates.
@@ -107,21 +119,14 @@ impl Storage {
         lock(&self.state).profile = profile;
     }
 
-    /// Stalls writes for this time.
-    pub fn stall(&self, time: Duration) {
-        let mut state = lock(&self.state);
-        let end = Instant::now() + time;
-        state.ends = state.ends.max(end);
-    }
-
     /// Makes each write take this much longer.
     pub fn delay_writes(&self, by: Duration) {
         lock(&self.state).write_delay = by;
     }
 
-    /// Refuses writes for this time.
-    pub fn fill(&self, time: Duration) {
-        lock(&self.state).full_until = Instant::now() + time;
+    /// Sets whether writes are refused.
+    pub fn set_full(&self, is_full: bool) {
+        lock(&self.state).is_full = is_full;
     }
 
     /// Replaces the durable state with a backup, and marks it as `meridian schema restored` does. No process may have
@@ -163,12 +168,7 @@ impl State {
             self.ends = self.begins + self.random.duration(self.profile.write);
         }
         let (is_unknown, any) = (self.random.chance(self.profile.unknown_outcome), self.any());
-        Operation {
-            at: self.ends + self.write_delay,
-            is_unknown,
-            is_refused: any.is_refused || now < self.full_until,
-            ..any
-        }
+        Operation { at: self.ends + self.write_delay, is_unknown, is_refused: any.is_refused || self.is_full, ..any }
     }
 
     fn read(&mut self) -> Operation {
@@ -256,7 +256,7 @@ impl Store for Disk {
                 let mut tables = self.storage.tables();
                 let outcome = tables.commit(&transaction);
                 if outcome == CommitOutcome::Committed {
-                    lock(&self.storage.observer)(&transaction, &tables);
+                    (self.storage.observer)(Change::Transaction(&transaction), &tables);
                     (self.on_commit)(&tables);
                 }
                 outcome
@@ -371,7 +371,11 @@ impl Store for Disk {
         writes: Vec<NamespaceWrite>,
         publish: Vec<Bytes>,
     ) -> StoreFuture<'_, Result<NamespacesWritten, Unavailable>> {
-        Box::pin(self.write(move |tables| tables.shared.write_namespaces(expected, writes, publish)))
+        Box::pin(self.write(move |tables| {
+            let written = tables.shared.write_namespaces(expected, writes, publish);
+            (self.storage.observer)(Change::Namespaces, tables);
+            written
+        }))
     }
 
     fn publish(&self, messages: Vec<Bytes>) -> StoreFuture<'_, Result<i64, Unavailable>> {
@@ -421,8 +425,11 @@ impl Store for Disk {
         expected: Option<i64>,
         record: Bytes,
     ) -> StoreFuture<'a, Result<Option<i64>, Unavailable>> {
-        let name = name.to_owned();
-        Box::pin(self.write(move |tables| tables.shared.put_document(&name, expected, record.clone())))
+        Box::pin(self.write(move |tables| {
+            let version = tables.shared.put_document(name, expected, record);
+            (self.storage.observer)(Change::Document(name), tables);
+            version
+        }))
     }
 
     fn delete_cluster<'a>(&'a self, name: &'a str) -> StoreFuture<'a, Result<bool, Unavailable>> {
@@ -491,9 +498,4 @@ async fn pass(time: Duration) {
     if !time.is_zero() {
         sleep(time).await;
     }
-}
-
-/// A poisoned lock is safe to use: nothing is written partially.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

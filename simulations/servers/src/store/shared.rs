@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use replicator::ids::NamespaceId;
+use scenario::Table;
 use store::{
     ClusterRecord, Identity, MemberRecord, NamespaceRecord, NamespaceTable, NamespaceWrite, NamespacesWritten,
     copy::{Counters, Inventory},
@@ -138,6 +139,30 @@ impl Shared {
 
     pub(super) fn remove_members(&mut self, ids: &[Uuid]) {
         ids.iter().for_each(|id| drop(self.members.remove(id)));
+    }
+
+    /// Replaces one of these tables by that of `source`. The counters are in a table of their own, and stay.
+    pub(super) fn replace_table(&mut self, table: Table, source: &Self) {
+        match table {
+            Table::Namespaces => self.namespaces.clone_from(&source.namespaces),
+            Table::NamespaceMessages => self.messages.clone_from(&source.messages),
+            Table::Clusters => self.clusters.clone_from(&source.clusters),
+            Table::Documents => self.documents.clone_from(&source.documents),
+            Table::Members => self.members.clone_from(&source.members),
+            other => unreachable!("{other:?} is a table of shards"),
+        }
+    }
+
+    /// Takes the last byte off each row of one of these tables.
+    pub(super) fn truncate_rows(&mut self, table: Table) {
+        let rows: Vec<&mut Bytes> = match table {
+            Table::Namespaces => self.namespaces.values_mut().map(|it| &mut it.record).collect(),
+            Table::NamespaceMessages => self.messages.values_mut().collect(),
+            Table::Clusters => self.clusters.values_mut().map(|(_, record)| record).collect(),
+            Table::Documents => self.documents.values_mut().map(|(_, record)| record).collect(),
+            other => unreachable!("the parser refuses to cut the rows of {other:?} short"),
+        };
+        rows.into_iter().for_each(|row| row.truncate(row.len().saturating_sub(1)));
     }
 
     /// What a copy has to know of these tables.

@@ -42,11 +42,10 @@ impl Tables {
         self.shared.document(name).map(|(_, bytes)| bytes)
     }
 
-    /// The stored record of a namespace.
+    /// The namespaces whose records can be read.
     #[must_use]
-    pub fn namespace(&self, name: &str) -> Option<Namespace> {
-        let records = self.shared.namespaces().namespaces.into_iter();
-        records.filter_map(|it| stored::decode(&it.record).ok()).find(|it| it.name == name)
+    pub fn namespaces(&self) -> Vec<Namespace> {
+        self.shared.namespaces().namespaces.iter().filter_map(|it| stored::decode(&it.record).ok()).collect()
     }
 
     /// A page of a branch as a reader gets it, if the branch's first batch is damaged.

@@ -9,6 +9,7 @@ use replicator::{
     defects::{Defect, planted},
     entropy::Entropy,
     ids::StoreIncarnation,
+    probes::{Probe, reach},
 };
 use store::{Store, Unavailable};
 use tokio::{
@@ -127,6 +128,7 @@ impl Writer {
         if planted(Defect::RolledBackStoreStaysInSync) {
             return;
         }
+        reach(Probe::RollbackIsDetected);
         error!(evidence, "the database has gone back in time; restarting to recover it like a restored backup");
         while let Err(cause) = self.begin_incarnation().await {
             warn!(%cause, "cannot mark the database as restored; retrying");

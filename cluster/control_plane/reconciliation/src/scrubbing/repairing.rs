@@ -22,6 +22,7 @@ use replicator::{
     ids::{RunKey, ShardId},
     io::Failure,
     namespace::Namespace,
+    probes::{Probe, reach},
     task::{Category, TaskKey},
     time::Timestamp,
     workflow::{
@@ -93,7 +94,10 @@ impl Case<'_> {
             // After a write, the next round checks its result. A lost record may have left items behind, which only then show.
             outcome = match Box::pin(self.plan(seen)).await? {
                 Plan::Nothing => Some((repaired.clone(), String::new(), false)),
-                Plan::Refuse(fault, obstacle) => Some((Some(fault), obstacle, false)),
+                Plan::Refuse(fault, obstacle) => {
+                    reach(Probe::RepairIsRefused);
+                    Some((Some(fault), obstacle, false))
+                }
                 Plan::Over(fault) => Some((Some(fault), OVER.into(), true)),
                 Plan::Write(fault, _) if !may_write => Some((Some(fault), REPAIR_IS_OFF.into(), false)),
                 Plan::Write(fault, repair) => match self.here.history.repair(*repair).await {
@@ -179,6 +183,7 @@ impl Case<'_> {
             theirs.has_all_events_of(&outline) && !outline.has_all_events_of(&theirs)
         };
         if let Some((copy, state)) = peers.states().find(|(_, state)| may_be_rolled_back && is_ahead(state)) {
+            reach(Probe::RolledBackRunIsFound);
             found.tasks = [self.stored_tasks().await?, own.outstanding().collect()].concat();
             found.branches = own.local.replaced_branches;
             return self.take_copy(fault, found, copy, state, peers).await;
@@ -199,6 +204,7 @@ impl Case<'_> {
             found.tasks = self.stored_tasks().await?;
         }
         let becomes_current = self.becomes_current(&found, &own, is_peers_current).await?;
+        reach(Probe::RepairFromOwnState);
         Ok(self.write(fault, found, Some(Content { state: own, source: Source::Own, events, becomes_current })))
     }
 
@@ -264,6 +270,7 @@ impl Case<'_> {
             Err(obstacle) => return Ok(Plan::Refuse(fault, obstacle)),
         };
         let becomes_current = self.becomes_current(&found, state, copy.is_current).await?;
+        reach(Probe::RepairFromPeer);
         Ok(self.write(
             fault,
             found,

@@ -7,6 +7,7 @@ use proto::temporal::api::{
     },
 };
 use replicator::{
+    defects::{Defect, planted},
     ids::{RunId, RunKey, WorkflowKey},
     io::{self, Response, TaskClaim},
 };
@@ -37,6 +38,11 @@ pub(crate) async fn completed(
     let mut names = request.commands.iter().filter_map(target_namespace).map(|(_, namespace)| namespace);
     if let Some(unknown) = names.find(|name| frontend.namespaces.by_name(name).is_none()) {
         return Err(Error::NamespaceNotFound(unknown.to_owned()));
+    }
+    if planted(Defect::CompletionIsDropped) {
+        request
+            .commands
+            .retain(|it| !matches!(it.attributes, Some(Attributes::CompleteWorkflowExecutionCommandAttributes(_))));
     }
     drop_refused_requests_for_tasks(frontend, call, &mut request);
     let call = io::Call::CompleteWorkflowTask(claim, Box::new(request));

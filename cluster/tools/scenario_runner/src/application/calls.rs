@@ -63,8 +63,12 @@ pub(crate) async fn attempt(
             client.execute(&request).await?;
         }
         Call::Terminate => {
-            let request =
-                api::TerminateWorkflowExecutionRequest { namespace, workflow_execution, ..Default::default() };
+            let request = api::TerminateWorkflowExecutionRequest {
+                namespace,
+                workflow_execution,
+                identity: NAME.into(),
+                ..Default::default()
+            };
             client.execute(&request).await?;
         }
         Call::Reset => {

@@ -84,9 +84,10 @@ impl Clients {
             let call = match step {
                 Instruction::Signal => Call::Signal,
                 Instruction::Update => Call::Update,
+                Instruction::Cancel => Call::Cancel,
                 _ => continue,
             };
-            sleep(INPUT_INTERVAL).await;
+            sleep(stream.load.interval).await;
             self.send(&stream, &key, &call, &format!("{}-{index}", key.id)).await;
         }
     }
@@ -100,6 +101,10 @@ impl Clients {
         {
             // A failover has lost the workflow, or an earlier attempt has got through.
             if matches!(status.code(), Code::NotFound | Code::AlreadyExists) {
+                break;
+            }
+            // The call has taken the run past the scenario's own limit, and the server has terminated the run.
+            if status.code() == Code::InvalidArgument && self.context.scenario.deployment.max_events.is_some() {
                 break;
             }
             if !is_retryable(&status) && !is_soft_deletion(&status) {
@@ -123,5 +128,4 @@ fn is_soft_deletion(status: &Status) -> bool {
     status.code() == Code::FailedPrecondition && status.message().contains("invalid state: SoftDeleted")
 }
 
-const INPUT_INTERVAL: Duration = Duration::from_millis(500);
 const MAX_BACKOFF: Duration = Duration::from_secs(10);

@@ -2,5 +2,6 @@
 
 pub(crate) mod calls;
 pub(crate) mod load;
+pub(crate) mod nexus;
 pub(crate) mod worker;
 pub(crate) mod workflow;

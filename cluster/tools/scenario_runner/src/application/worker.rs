@@ -17,7 +17,10 @@ use proto::temporal::api::{
 use scenario::Instruction;
 use tokio::time::sleep;
 
-use super::workflow::{self, NAME, Progress};
+use super::{
+    nexus,
+    workflow::{self, NAME, Progress},
+};
 use crate::{
     client::{Client, is_retryable},
     context::Context,
@@ -57,6 +60,9 @@ pub(crate) fn start(context: &Context) {
                 namespace: namespace.into(),
             };
             context.spawn(worker.clone().poll_workflow_tasks().boxed());
+            if nexus::is_used(scenario, namespace) {
+                context.spawn(worker.clone().poll_nexus_tasks().boxed());
+            }
             context.spawn(worker.poll_activities().boxed());
         }
     }
@@ -93,6 +99,36 @@ impl Worker {
         }
     }
 
+    async fn poll_nexus_tasks(self) {
+        let request = api::PollNexusTaskQueueRequest {
+            namespace: self.namespace.clone(),
+            task_queue: workflow::task_queue(),
+            identity: NAME.into(),
+            ..Default::default()
+        };
+        loop {
+            match self.client.call::<_, api::PollNexusTaskQueueResponse>(&request).await {
+                Ok(task) if !task.task_token.is_empty() => self.context.spawn(self.clone().handle(task).boxed()),
+                _ => sleep(RETRY_INTERVAL).await,
+            }
+        }
+    }
+
+    async fn handle(self, task: api::PollNexusTaskQueueResponse) {
+        let Some(response) = nexus::handle(&self.client, &self.namespace, task.request.unwrap_or_default()).await
+        else {
+            return;
+        };
+        self.respond(&api::RespondNexusTaskCompletedRequest {
+            namespace: self.namespace.clone(),
+            task_token: task.task_token,
+            response: Some(response),
+            identity: NAME.into(),
+            ..Default::default()
+        })
+        .await;
+    }
+
     async fn decide(self, task: api::PollWorkflowTaskQueueResponse) {
         let (execution, mut events) =
             (task.workflow_execution.unwrap_or_default(), task.history.unwrap_or_default().events);
@@ -116,7 +152,7 @@ impl Worker {
                 .await;
         }
         let updates = new_updates(&events, task.messages);
-        let progress = workflow::replay(&key.id, &events, updates.len());
+        let progress = workflow::replay(&key, &events, updates.len());
         let messages =
             Vec::from_iter(updates.into_iter().flat_map(|(id, acceptance)| accept_and_complete(&id, &acceptance)));
         let refer = |it: &Message| {

@@ -1,6 +1,6 @@
 //! The built-in workflow. Its input is a list of steps, which it takes one after the other.
 
-use std::time::Duration;
+use std::{mem::discriminant, time::Duration};
 
 use proto::temporal::api::{
     command::v1::{self as command, Command, command::Attributes as Of},
@@ -12,18 +12,24 @@ use proto::temporal::api::{
 use replicator_types::time::proto_duration;
 use scenario::Instruction;
 
+use crate::traffic::WorkflowKey;
+
 /// Where a run stands.
 #[derive(Debug, PartialEq)]
 pub(crate) enum Progress {
     Next(Box<Command>),
-    /// It waits for an activity, a timer or a child.
+    /// It waits for an activity, a timer, a child or a Nexus operation.
     Pending,
-    /// It waits for a signal or an update.
+    /// It waits for a signal, an update or a cancellation.
     NeedsInput,
 }
 
 /// Replays a history. `accepted`: how many updates the current workflow task accepts.
-pub(crate) fn replay(id: &str, events: &[HistoryEvent], accepted: usize) -> Progress {
+pub(crate) fn replay(
+    WorkflowKey { namespace, id }: &WorkflowKey,
+    events: &[HistoryEvent],
+    accepted: usize,
+) -> Progress {
     let count = |kinds: &[E]| events.iter().filter(|event| kinds.contains(&event.event_type())).count();
     let next = |kind, attributes| Progress::Next(Box::new(new_command(kind, attributes)));
     if 0 < count(&[E::WorkflowExecutionCancelRequested]) {
@@ -39,6 +45,7 @@ pub(crate) fn replay(id: &str, events: &[HistoryEvent], accepted: usize) -> Prog
         let left = match step {
             Instruction::Signal => &mut signals,
             Instruction::Update => &mut updates,
+            Instruction::Cancel => return false,
             _ => &mut ended,
         };
         std::mem::replace(left, left.saturating_sub(1)) != 0
@@ -46,9 +53,11 @@ pub(crate) fn replay(id: &str, events: &[HistoryEvent], accepted: usize) -> Prog
     // Inputs that came early count too, so a new run does not wait for them again.
     let left = Vec::from_iter(steps(events).into_iter().filter(|step| !is_done(step)));
     let number = count(&BEGINNINGS).to_string();
+    let left_like = |step: &Instruction| left.iter().filter(|it| discriminant(*it) == discriminant(step)).count();
+    let work = |takes: &Duration| input(&[Instruction::Activity("work".into(), *takes)]);
     match left.first() {
         _ if is_pending => Progress::Pending,
-        Some(Instruction::Signal | Instruction::Update) => Progress::NeedsInput,
+        Some(Instruction::Signal | Instruction::Update | Instruction::Cancel) => Progress::NeedsInput,
         Some(step @ Instruction::Activity(name, takes)) => next(
             CommandType::ScheduleActivityTask,
             Of::ScheduleActivityTaskCommandAttributes(command::ScheduleActivityTaskCommandAttributes {
@@ -67,13 +76,24 @@ pub(crate) fn replay(id: &str, events: &[HistoryEvent], accepted: usize) -> Prog
                 start_to_fire_timeout: Some(proto_duration(*time)),
             }),
         ),
-        Some(Instruction::Child) => next(
+        Some(step @ Instruction::Child(takes)) => next(
             CommandType::StartChildWorkflowExecution,
             Of::StartChildWorkflowExecutionCommandAttributes(command::StartChildWorkflowExecutionCommandAttributes {
-                workflow_id: format!("{id}-child-{}", left.iter().filter(|it| **it == Instruction::Child).count()),
+                workflow_id: format!("{id}-child-{}", left_like(step)),
                 workflow_type: workflow_type(),
                 task_queue: task_queue(),
-                input: input(&[Instruction::default()]),
+                input: work(takes),
+                ..Default::default()
+            }),
+        ),
+        Some(step @ Instruction::Nexus(takes)) => next(
+            CommandType::ScheduleNexusOperation,
+            Of::ScheduleNexusOperationCommandAttributes(command::ScheduleNexusOperationCommandAttributes {
+                endpoint: endpoint(namespace),
+                service: NAME.into(),
+                // The handler starts the workflow with this ID.
+                operation: format!("{id}-nexus-{}", left_like(step)),
+                input: work(takes).and_then(|it| it.payloads.into_iter().next()),
                 ..Default::default()
             }),
         ),
@@ -105,6 +125,7 @@ pub(crate) fn answer(events: &[HistoryEvent]) -> Option<Payloads> {
 pub(crate) fn length(steps: &[Instruction]) -> Duration {
     let length = |step: &Instruction| match step {
         Instruction::Activity(_, time) | Instruction::Sleep(time) => *time + Duration::from_secs(1),
+        Instruction::Child(time) | Instruction::Nexus(time) => *time + Duration::from_secs(2),
         _ => Duration::from_secs(2),
     };
     steps.iter().map(length).sum()
@@ -140,18 +161,28 @@ pub(crate) fn workflow_type() -> Option<WorkflowType> {
     Some(WorkflowType { name: NAME.into() })
 }
 
+/// The name of the endpoint whose handlers run in a namespace. An endpoint's name has only letters, digits and hyphens.
+pub(crate) fn endpoint(namespace: &str) -> String {
+    let plain = |it: char| if it.is_ascii_alphanumeric() { it.to_string() } else { format!("-{:x}-", u32::from(it)) };
+    format!("meridian-{}-scenario", String::from_iter(namespace.chars().map(plain)))
+}
+
 pub(crate) fn task_queue() -> Option<TaskQueue> {
     Some(TaskQueue { name: NAME.into(), ..Default::default() })
 }
 
 /// The workflow type, the task queue and the identity of the built-in application.
-pub(crate) const NAME: &str = "meridian-scenario";
+pub const NAME: &str = "meridian-scenario";
 
 /// What an activity attempt gets beyond the time that it takes. A workflow task has the same by default.
 const TASK_TIMEOUT: Duration = Duration::from_secs(10);
 
-const BEGINNINGS: [E; 3] = [E::ActivityTaskScheduled, E::TimerStarted, E::StartChildWorkflowExecutionInitiated];
-const ENDS: [E; 6] = [
+const BEGINNINGS: [E; 4] =
+    [E::ActivityTaskScheduled, E::TimerStarted, E::StartChildWorkflowExecutionInitiated, E::NexusOperationScheduled];
+const ENDS: [E; 9] = [
+    E::NexusOperationCompleted,
+    E::NexusOperationFailed,
+    E::NexusOperationCanceled,
     E::ActivityTaskCompleted,
     E::TimerFired,
     E::StartChildWorkflowExecutionFailed,

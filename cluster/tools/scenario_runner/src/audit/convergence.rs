@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use proto::meridian::verification::v1::{
-    VerifyNamespaceRequest, verification_service_client::VerificationServiceClient, verify_namespace_response::Found,
+    Difference, Kind, VerifyNamespaceRequest, verification_service_client::VerificationServiceClient,
+    verify_namespace_response::Found,
 };
 use replicator_types::time::proto_duration;
 use tonic::Status;
@@ -43,9 +44,14 @@ async fn compare(context: &Context, namespace: &str, here: &str, there: &str) ->
         .into_inner();
     while let Some(finding) = findings.message().await? {
         match finding.found {
-            Some(Found::Difference(it)) => {
-                ensure(it.moving, || format!("{} differs between {here} and {there}", it.workflow_id))?
-            }
+            Some(Found::Difference(it)) => ensure(it.moving || may_have_expired(context, &it), || {
+                let aspects = it.aspects.iter().map(|it| format!("{:?}: {:?} and {:?}", it.kind(), it.here, it.there));
+                format!(
+                    "{} differs between {here} and {there} ({})",
+                    it.workflow_id,
+                    Vec::from_iter(aspects).join("; ")
+                )
+            })?,
             Some(Found::Summary(it)) => {
                 return ensure(it.caught_up, || format!("{here} and {there} have not caught up with each other"));
             }
@@ -53,6 +59,12 @@ async fn compare(context: &Context, namespace: &str, here: &str, there: &str) ->
         }
     }
     Err(Status::unavailable("the comparison was interrupted"))
+}
+
+/// A standby keeps a closed run for some minutes if the run may have to call another workflow. A scenario's retention can be shorter.
+fn may_have_expired(context: &Context, difference: &Difference) -> bool {
+    let is_missing = difference.aspects.iter().all(|it| it.kind() == Kind::Missing);
+    is_missing && context.scenario.deployment.retention() < context.timeline.now()
 }
 
 const PATIENCE: Duration = Duration::from_secs(5);

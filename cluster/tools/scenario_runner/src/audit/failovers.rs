@@ -9,7 +9,7 @@ use config::Durability;
 use futures_util::FutureExt;
 use replicator_types::placement::Placement;
 use reports::text::plural;
-use scenario::{Action, Scenario, Step};
+use scenario::{Request, Scenario};
 use tokio::time::sleep;
 
 use super::surviving;
@@ -100,6 +100,7 @@ async fn find_missing(context: &Context, mut suspects: BTreeMap<WorkflowKey, See
         suspects.retain(|key, _| latest.contains_key(key));
         for (key, found) in surviving::read_all(context, &suspects).await.unwrap_or_default() {
             let Some(mut seen) = suspects.remove(&key) else { continue };
+            context.forget_expired(&mut seen);
             seen.inputs.retain(|input, _| !found.has(input, &latest[&key]));
             let before = started_tasks.insert(key.clone(), found.started_task);
             let is_final = before.is_some_and(|before| before.is_none() || before != found.started_task);
@@ -115,11 +116,11 @@ async fn find_missing(context: &Context, mut suspects: BTreeMap<WorkflowKey, See
 }
 
 fn promises_zero_rpo(scenario: &Scenario, namespace: &str) -> bool {
-    let is_forced = |step: &Step| matches!(&step.action, Action::Operation(it) if it.request.is_forced());
     let mut policies = scenario.deployment.namespaces.iter();
     policies.any(|it| it.namespace == namespace && it.durability != Durability::Local && !it.allows_data_loss)
         && !scenario.has_restore()
-        && !scenario.steps.iter().any(is_forced)
+        && !scenario.requests().any(Request::is_forced)
+        && !scenario.commands().any(|(_, line)| line.accepts_loss())
 }
 
 /// Longer than a promoted cluster waits for the writes that are on their way.

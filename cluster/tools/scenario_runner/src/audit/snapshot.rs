@@ -1,6 +1,9 @@
 //! Reads all workflows and conflicts at the end, once they have settled.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use proto::meridian::divergence::v1::{
     CaveatKind, Conflict, ListDivergencesRequest, divergence_service_client::DivergenceServiceClient,
@@ -24,6 +27,8 @@ pub(crate) struct Snapshot {
     pub(super) seen: BTreeMap<WorkflowKey, Seen>,
     pub(super) surviving: BTreeMap<WorkflowKey, Surviving>,
     pub(super) conflicts: BTreeMap<WorkflowKey, Vec<Conflict>>,
+    /// The workflows of which faults may have destroyed the last copy of a write.
+    pub(super) destroyed: BTreeSet<WorkflowKey>,
 }
 
 impl Snapshot {
@@ -37,6 +42,11 @@ impl Snapshot {
             }
             sleep(READ_INTERVAL).await;
         }
+    }
+
+    /// How many workflows are excused from the check for lost inputs.
+    pub(crate) fn destroyed_count(&self) -> u64 {
+        self.destroyed.len() as u64
     }
 
     /// What should still change without another call of the application.
@@ -78,6 +88,8 @@ impl Snapshot {
             .map(|(key, seen)| (key.clone(), seen.clone()))
             .collect();
         self.surviving.extend(surviving::read_all(context, &stale).await?);
+        seen.values_mut().for_each(|seen| context.forget_expired(seen));
+        self.destroyed = seen.keys().filter(|key| context.may_have_lost_every_copy(key)).cloned().collect();
         (self.active, self.seen, self.conflicts) = (active, seen, conflicts);
         Ok(())
     }

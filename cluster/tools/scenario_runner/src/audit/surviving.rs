@@ -42,6 +42,8 @@ pub(crate) struct Surviving {
     pub(super) started_task: Option<i64>,
     pub(super) is_nondeterministic: bool,
     pub(super) longest_pause: Duration,
+    /// In a scenario with a `rewind`: the events of each chain, oldest first. The chain of the current run comes first.
+    pub(super) chains: Vec<Vec<HistoryEvent>>,
 }
 
 /// Reads workflows from their active clusters.
@@ -63,6 +65,7 @@ async fn read(context: &Context, key: &WorkflowKey, seen_runs: &[String]) -> Res
     let described = if_found(client.describe(key).await)?;
     surviving.is_open = described.as_ref().is_some_and(|it| it.close_time.is_none());
     let current = described.and_then(|it| it.execution).map(|it| it.run_id);
+    let has_rewind = context.scenario.requests().any(|it| matches!(it, scenario::Request::Rewind { .. }));
     for head in current.iter().chain(seen_runs.iter().rev()) {
         if surviving.inputs.contains_key(&Input::Start(head.clone())) {
             continue;
@@ -73,14 +76,18 @@ async fn read(context: &Context, key: &WorkflowKey, seen_runs: &[String]) -> Res
             surviving.inputs.extend(lost.is_duplicate.then(|| (Input::Start(head.clone()), 1)));
             continue;
         }
-        let (mut chain, mut next) = (BTreeMap::new(), Some(head.clone()));
+        let (mut chain, mut chain_events, mut next) = (BTreeMap::new(), Vec::new(), Some(head.clone()));
         while let Some(run) = next
             && let Some(events) = if_found(client.history(key, &run, Bytes::new()).await)?
         {
             if current.as_ref() == Some(&run) && surviving.is_open {
-                surviving.add_open_run(&key.id, &events);
+                surviving.add_open_run(key, &events);
             }
             next = surviving.add_run(&run, &events, &mut chain);
+            chain_events.splice(..0, events);
+        }
+        if has_rewind && current.is_some() {
+            surviving.chains.push(chain_events);
         }
         for (input, count) in chain {
             surviving.inputs.entry(input).and_modify(|most| *most = count.max(*most)).or_insert(count);
@@ -115,12 +122,12 @@ impl Surviving {
         self.inputs.contains_key(write) || self.results.get(write).is_some_and(|events| acknowledged <= events.len())
     }
 
-    fn add_open_run(&mut self, id: &str, events: &[HistoryEvent]) {
+    fn add_open_run(&mut self, key: &WorkflowKey, events: &[HistoryEvent]) {
         let Some((first, last)) = events.first().zip(events.last()) else { return };
         let is_built_in = matches!(&first.attributes, Some(Attributes::WorkflowExecutionStartedEventAttributes(it)) if it.workflow_type == workflow::workflow_type());
         let is_idle =
             matches!(last.event_type(), EventType::WorkflowTaskCompleted | EventType::WorkflowExecutionUpdateCompleted);
-        self.is_busy = is_built_in && !(is_idle && workflow::replay(id, events, 0) == Progress::NeedsInput);
+        self.is_busy = is_built_in && !(is_idle && workflow::replay(key, events, 0) == Progress::NeedsInput);
         self.started_task = (last.event_type() == EventType::WorkflowTaskStarted).then_some(last.event_id);
     }
 

@@ -36,21 +36,22 @@ pub(crate) fn add(snapshot: &Snapshot, outcome: &mut Outcome) {
 }
 
 /// Checks a snapshot of clusters that have converged. A restore loses the writes that no peer has, without a report.
-pub(crate) fn violations(snapshot: &Snapshot, may_lose_writes: bool) -> Vec<Failure> {
+pub(crate) fn violations(snapshot: &Snapshot) -> Vec<Failure> {
     let mut violations =
         Vec::from_iter(snapshot.unsettled().map(|found| Failure::invariant("no workflow is stranded", found)));
     for (key, seen) in &snapshot.seen {
-        let [lost, doubled, discarded, zombies] =
-            [Counter::Lost, Counter::Doubled, Counter::Discarded, Counter::Zombies].map(|it| count(snapshot, key, it));
-        if discarded + zombies < lost && !may_lose_writes {
+        let [lost, discarded, zombies] =
+            [Counter::Lost, Counter::Discarded, Counter::Zombies].map(|it| count(snapshot, key, it));
+        if discarded + zombies < lost && !snapshot.destroyed.contains(key) {
             violations.push(Failure::invariant(
                 "an acknowledged input survives, or the conflict report has it",
                 format!("{} lacks {lost}", key.id),
             ));
         }
         // An application may use one update ID in several runs on purpose.
-        if 0 < doubled && seen.workflow_type == workflow::NAME {
-            violations.push(Failure::invariant("no input is applied twice", format!("{} has {doubled} twice", key.id)));
+        let doubled = snapshot.surviving[key].inputs.iter().find(|(_, count)| 1 < **count);
+        if let Some((input, _)) = doubled.filter(|_| seen.workflow_type == workflow::NAME) {
+            violations.push(Failure::invariant("no input is applied twice", format!("{} has {input:?} twice", key.id)));
         }
     }
     violations
@@ -144,12 +145,12 @@ mod tests {
                 Surviving { inputs: Some(input).zip(times).into_iter().collect(), is_busy, ..Surviving::default() },
             );
             snapshot.conflicts.insert(key, vec![Conflict { discarded_inputs, ..Conflict::default() }]);
-            Vec::from_iter(violations(&snapshot, false).into_iter().map(|it| it.found)).concat()
+            Vec::from_iter(violations(&snapshot).into_iter().map(|it| it.found)).concat()
         };
         assert_eq!(violated(Some(1), false, 0), "");
         assert_eq!(violated(None, false, 1), "");
         assert_eq!(violated(None, false, 0), "one lacks 1");
-        assert_eq!(violated(Some(2), false, 0), "one has 1 twice");
+        assert_eq!(violated(Some(2), false, 0), "one has Signal(\"pay\") twice");
         assert_eq!(violated(Some(1), true, 0), "one does not go on");
     }
 }

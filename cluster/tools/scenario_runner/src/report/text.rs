@@ -49,6 +49,9 @@ impl fmt::Display for Report {
             format!("repeated activities {repeated}, conflicts {conflicts}, zombies {zombies}, left open {open}"),
         )?;
         row("Failovers", format!("{failovers}{}", self.active()))?;
+        if !worst.namespaces_without_load.is_empty() {
+            row("No load", some_names(&worst.namespaces_without_load))?;
+        }
         if self.simulated && 1 < self.runs.len() {
             row("Worst seed", format!("{0}; run it alone with --seed {0}", worst.seed))?;
         }

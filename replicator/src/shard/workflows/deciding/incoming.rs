@@ -4,6 +4,7 @@ use alloc::{boxed::Box, collections::BTreeMap};
 
 use super::Turn;
 use crate::{
+    defects::{Defect, planted},
     ids::{RunId, RunKey, TaskId},
     io::Report,
     ndc::RunClock,
@@ -77,6 +78,7 @@ impl Turn {
         let facts = AdmissionFacts {
             was_skipped: context.quarantine.was_removed(&inbound.origin),
             is_redelivered: context.receiver.is_redelivered(&inbound)
+                || planted(Defect::TaskIsConfirmedUnstored) && task.0 % 16 == 0
                 || is_covered(draft, &inbound.incoming, context.vector, context.receiver.backup_of(inbound.stream)),
             is_loaded: draft.runs.contains_key(&inbound.incoming.run.run),
             own_version,

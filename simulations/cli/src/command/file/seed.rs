@@ -54,12 +54,17 @@ pub(crate) fn serve(out: &mut impl Write) -> anyhow::Result<()> {
     // The thread is not joined, so that a world that hangs can be abandoned.
     thread::Builder::new()
         .stack_size(STACK_SIZE)
-        .spawn(move || drop(sender.send(servers::run::run_scenario(&scenario, job.seed))))?;
+        .spawn(move || drop(sender.send(servers::run::run(&scenario, job.seed, 0).outcome)))?;
     Ok(serde_json::to_writer(out, &outcome.recv_timeout(HANG_TIMEOUT).context("the seed has not come to an end")?)?)
 }
 
 fn lines(scenario: &mut Scenario) -> impl Iterator<Item = &mut u32> {
-    scenario.steps.iter_mut().map(|it| &mut it.line).chain(scenario.expect.iter_mut().map(|it| &mut it.line))
+    scenario
+        .steps
+        .iter_mut()
+        .chain(&mut scenario.finally)
+        .map(|it| &mut it.line)
+        .chain(scenario.expect.iter_mut().map(|it| &mut it.line))
 }
 
 /// In real time.

@@ -33,7 +33,10 @@ pub(super) fn shrink(
             && other.failures.iter().all(|it| outcome.failures.iter().any(|known| known.is_like(it)))
     };
     let (mut smallest, mut its_outcome) = (scenario.clone(), None);
-    smallest.expect.retain(|it| it.check.to_string() == target.subject);
+    // Two expectations add checks of their own, and the violation may be one of those.
+    smallest
+        .expect
+        .retain(|it| it.check.to_string() == target.subject || matches!(it.check, Check::InOrder | Check::Truthful));
     let (mut progress, mut next, mut rejected) = (Progress::new(Goal::Worlds(MAX_CANDIDATES)), 0, 0);
     for _ in 0..MAX_CANDIDATES {
         let candidates = smallest.simplifications();
@@ -58,7 +61,7 @@ pub(super) fn shrink(
 fn is_limit(check: &Check) -> bool {
     match check {
         Check::Count(_, range) => *range.start() == 0,
-        Check::Rpo(_) | Check::Rto(_) | Check::Converged(_) => true,
+        Check::Rpo(_) | Check::Rto(_) | Check::Converged(_) | Check::InOrder | Check::Truthful => true,
         Check::Active(_) => false,
     }
 }

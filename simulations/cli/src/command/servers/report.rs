@@ -2,13 +2,15 @@
 
 use std::{
     collections::BTreeMap,
-    ffi::OsStr,
+    hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher},
     io::{self, Write},
     time::Duration,
 };
 
-use super::result::WorldResult;
-use crate::report::{planted, text::number};
+use scenario_runner::Failure;
+
+use super::result::{Options, WorldResult};
+use crate::report::text::number;
 
 /// Prints which seeds will run.
 pub(super) fn announce(first: u64, count: Option<u64>, out: &mut impl Write) -> io::Result<()> {
@@ -23,27 +25,27 @@ pub(super) fn announce(first: u64, count: Option<u64>, out: &mut impl Write) -> 
 }
 
 /// Prints the throughput, and what was exercised.
-pub(super) fn summary(result: &[WorldResult], took: Duration, out: &mut impl Write) -> io::Result<()> {
-    let broken = result.iter().filter(|result| result.broken.is_some()).count() as u64;
-    let verdict = match broken {
+pub(super) fn summary(results: &[WorldResult], out: &mut impl Write) -> io::Result<()> {
+    let verdict = match results.iter().filter(|it| !it.has_passed()).count() {
         0 => "no invariant violated".to_owned(),
-        broken => format!("{} violated an invariant", number(broken)),
+        failed => format!("{} failed", number(failed as u64)),
     };
-    let (count, seconds) = (result.len() as u64, took.as_secs_f64().max(0.001));
-    writeln!(out, "{} worlds in {seconds:.1} s, {verdict}", number(count))?;
-    let simulated: Duration = result.iter().map(|result| result.elapsed).sum();
+    let minutes = minutes(results.iter().map(|it| it.took).sum());
+    writeln!(out, "{} worlds in {minutes:.1} CPU minutes, {verdict}", number(results.len() as u64))?;
+    let all = || results.iter().map(|it| &it.findings);
+    let losses: u64 = all().map(|it| it.losses).sum();
     writeln!(
         out,
-        "{} seeds/min; {} simulated s, {} a second; {} bytes on the wire, trace {:016x}",
-        number((count as f64 / seconds * 60.0) as u64),
-        number(simulated.as_secs()),
-        number((simulated.as_secs_f64() / seconds) as u64),
-        number(result.iter().map(|result| result.bytes).sum()),
-        trace(result),
+        "{} region losses, {} a CPU minute; {} simulated s; {} bytes on the wire; trace {:016x}",
+        number(losses),
+        number((losses as f64 / minutes) as u64),
+        number(all().map(|it| it.elapsed).sum::<Duration>().as_secs()),
+        number(all().map(|it| it.bytes).sum()),
+        BuildHasherDefault::<DefaultHasher>::default().hash_one(Vec::from_iter(all().map(|it| &it.outcome.trace))),
     )?;
     writeln!(out, "\nexercised{:>44}{:>12}", "times", "in worlds")?;
-    let mut counts: BTreeMap<&str, (u64, u64)> = BTreeMap::new();
-    for (what, count) in result.iter().flat_map(|result| &result.counts) {
+    let mut counts: BTreeMap<String, (u64, u64)> = BTreeMap::new();
+    for (what, count) in results.iter().flat_map(exercised).filter(|(_, count)| 0 < *count) {
         let (times, worlds) = counts.entry(what).or_default();
         *times += count;
         *worlds += 1;
@@ -54,85 +56,95 @@ pub(super) fn summary(result: &[WorldResult], took: Duration, out: &mut impl Wri
     writeln!(out)
 }
 
-/// Prints a one-line result of a world.
-pub(super) fn one(result: &WorldResult, out: &mut impl Write) -> io::Result<()> {
-    let verdict = if result.broken.is_none() { "violated no invariant" } else { "violated an invariant" };
-    let WorldResult { world, trace, bytes, elapsed, .. } = result;
-    let (seconds, bytes) = (elapsed.as_secs_f64(), number(*bytes));
-    writeln!(out, "{world} {verdict}: {seconds:.3} simulated s, {bytes} bytes on the wire, trace {trace:016x}")
-}
-
-/// Prints a violation. The seed or the plan is both the first and the last word.
-pub(super) fn violation(result: &WorldResult, out: &mut impl Write) -> io::Result<()> {
-    let Some(broken) = &result.broken else { return Ok(()) };
-    writeln!(out, "{} violated an invariant after {:.3} s", result.world, broken.at.as_secs_f64())?;
-    writeln!(out, "  invariant: {}", broken.promise)?;
-    writeln!(out, "  found:     {}", broken.text)?;
-    if let Some(subject) = &broken.subject {
-        writeln!(out, "  about:     {subject}")?;
+/// Prints each kind of failure once, with the CPU time until its first world. `results` are in the order of their worlds.
+pub(super) fn failures(results: &[WorldResult], options: &Options, out: &mut impl Write) -> io::Result<()> {
+    let (mut kinds, mut spent) = (Vec::<(&Failure, Duration, Vec<&WorldResult>)>::new(), Duration::ZERO);
+    for result in results {
+        spent += result.took;
+        for failure in result.failures() {
+            match kinds.iter_mut().find(|(first, ..)| first.is_like(failure)) {
+                Some((.., worlds)) => worlds.push(result),
+                None => kinds.push((failure, spent, vec![result])),
+            }
+        }
     }
-    let options = result.world.options().join(OsStr::new(" "));
-    writeln!(out, "\nReplay it: simulate servers{} --log {}\n", planted(), options.display())
-}
-
-/// Prints the event log and the counts.
-pub(super) fn event_log(result: &WorldResult, out: &mut impl Write) -> io::Result<()> {
-    for (at, what) in &result.story {
-        writeln!(out, "{:>11.6} {what}", at.as_secs_f64())?;
-    }
-    for (what, count) in &result.counts {
-        writeln!(out, "{what:<40} {count:>10}")?;
+    for (failure, spent, worlds) in kinds {
+        let names = Vec::from_iter(worlds.iter().take(MAX_NAMED).map(|it| it.world.to_string())).join(", ");
+        let more =
+            if MAX_NAMED < worlds.len() { format!(" and {} more", worlds.len() - MAX_NAMED) } else { String::new() };
+        writeln!(out, "{failure}\n  first after {:.1} CPU minutes; in {names}{more}", minutes(spent))?;
+        writeln!(out, "  Replay it: simulate servers --log {}\n", worlds[0].world.arguments(options).join(" "))?;
     }
     Ok(())
 }
 
-/// A combined hash of the traces of all worlds.
-fn trace(result: &[WorldResult]) -> u64 {
-    result.iter().fold(0, |all, result| (all ^ result.trace).rotate_left(7).wrapping_mul(0x0100_0000_01b3))
+/// Prints the result of one world.
+pub(super) fn one(result: &WorldResult, out: &mut impl Write) -> io::Result<()> {
+    let (verdict, findings) = (if result.has_passed() { "violated no invariant" } else { "failed" }, &result.findings);
+    let (seconds, bytes, trace) =
+        (findings.elapsed.as_secs_f64(), number(findings.bytes), findings.outcome.trace.as_deref());
+    writeln!(
+        out,
+        "{} {verdict}: {seconds:.3} simulated s, {bytes} bytes on the wire, trace {}",
+        result.world,
+        trace.unwrap_or("unknown")
+    )?;
+    if let Some(loss) = &findings.fatal_loss {
+        writeln!(out, "  in a fork that lost {} at {:.3} s", loss.cluster, loss.at.as_secs_f64())?;
+    }
+    result.failures().iter().try_for_each(|failure| writeln!(out, "  {failure}"))
 }
+
+/// Prints the event log and the counts.
+pub(super) fn event_log(result: &WorldResult, out: &mut impl Write) -> io::Result<()> {
+    for (at, what) in &result.findings.log {
+        writeln!(out, "{at:>9.3} {what}")?;
+    }
+    exercised(result).try_for_each(|(what, count)| writeln!(out, "{what:<40} {count:>10}"))
+}
+
+fn exercised(WorldResult { findings, .. }: &WorldResult) -> impl Iterator<Item = (String, u64)> {
+    let exemptions = findings.outcome.exemptions.iter().map(|(name, count)| (format!("exempt: {name}"), *count));
+    let probes = findings.probes.iter().map(|name| (format!("probe: {name}"), 1));
+    findings.counts.clone().into_iter().chain(exemptions).chain(probes)
+}
+
+fn minutes(time: Duration) -> f64 {
+    time.as_secs_f64().max(0.001) / 60.0
+}
+
+/// How many worlds are named for a kind of failure.
+const MAX_NAMED: usize = 20;
 
 #[cfg(test)]
 mod tests {
-    use servers::run::Kind;
+    use scenario_runner::Outcome;
+    use servers::{generator::Coin, run::Findings};
 
-    use super::{
-        super::result::{ReportedViolation, World},
-        *,
-    };
+    use super::{super::result::World, *};
 
     #[test]
-    fn a_violation_is_reported_with_its_replay_command() {
-        let broken = ReportedViolation {
-            at: Duration::from_millis(12_500),
-            promise: "histories are the same everywhere".into(),
-            text: "they differ".into(),
-            subject: Some("order-3".into()),
+    fn a_kind_of_failure_is_reported_once_with_its_time_and_its_replay_command() {
+        let result = |seed, failures| {
+            let mut outcome = Outcome::default();
+            outcome.failures = failures;
+            let findings = Findings { outcome, losses: 3, ..Findings::default() };
+            WorldResult { world: World::Seed(seed), coins: Default::default(), findings, took: Duration::from_secs(30) }
         };
-        let (elapsed, story) = (Duration::from_secs(20), Vec::new());
-        let counts = [("fault: crash".to_owned(), 2)].into();
-        let result = WorldResult {
-            world: World::Seed(Kind::Workflows, 7),
-            broken: Some(broken),
-            trace: 1,
-            bytes: 2_000,
-            elapsed,
-            counts,
-            methods: Default::default(),
-            story,
-        };
-        let mut output = Vec::new();
-        super::violation(&result, &mut output).unwrap();
-        summary(&[result], Duration::from_secs(1), &mut output).unwrap();
+        let failure = |found| vec![Failure::invariant("no input is applied twice", found)];
+        let results =
+            [result(6, Vec::new()), result(7, failure("one has it twice")), result(8, failure("two has it twice"))];
+        let (mut options, mut output) = (Options::default(), Vec::new());
+        options.aim.with.push(Coin::Rewind);
+        summary(&results, &mut output).unwrap();
+        failures(&results, &options, &mut output).unwrap();
         let output = String::from_utf8(output).unwrap();
-        for part in [
-            "7 violated an invariant after 12.500 s\n",
-            "invariant: histories are the same everywhere\n",
-            "about:     order-3\n",
-            " --log --seed 7\n",
-            "1 worlds in 1.0 s, 1 violated an invariant\n\
-             60 seeds/min; 20 simulated s, 20 a second; 2,000 bytes on the wire",
-        ] {
-            assert!(output.contains(part), "{part}: {output}");
-        }
+        assert!(
+            output.starts_with("3 worlds in 1.5 CPU minutes, 2 failed\n9 region losses, 6 a CPU minute;"),
+            "{output}"
+        );
+        let end = "\"no input is applied twice\": one has it twice\n  first after 1.0 CPU minutes; in 7, 8\n  \
+                   Replay it: simulate servers --log --with=Rewind --seed 7\n\n";
+        assert!(output.ends_with(end), "{output}");
     }
 }

@@ -1,51 +1,61 @@
 //! Runs a world of whole servers, in this process or in a child process.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
-    env,
-    ffi::OsString,
-    fmt, fs,
+    collections::BTreeSet,
+    env, fmt,
     path::PathBuf,
     process::{Command, Stdio},
     sync::mpsc::{self, RecvTimeoutError},
     thread,
-    time::Duration,
+    time::{Duration, Instant},
 };
 
-use anyhow::{Context, bail};
+use anyhow::{Context, Error, bail};
+use scenario::Scenario;
+use scenario_runner::{Failure, Outcome};
 use serde::{Deserialize, Serialize};
-use servers::run::{Kind, Outcome};
-
-use crate::corpus::unreadable;
+use servers::{
+    generator::{self, Aim, Coin},
+    run::Findings,
+};
 
 /// What decides a world.
 #[derive(Clone, Debug, Deserialize, Eq, Ord, PartialEq, PartialOrd, Serialize)]
 pub(crate) enum World {
-    /// The file with the plan of a runbook world.
-    Plan(PathBuf),
-    Seed(Kind, u64),
+    /// The first seed of a scenario file.
+    File(PathBuf),
+    /// The scenario that the generator draws from a seed.
+    Seed(u64),
+}
+
+/// What a command changes in all its worlds.
+#[derive(Default)]
+pub(crate) struct Options {
+    pub(crate) aim: Aim,
+    pub(crate) forks: Option<u64>,
+    /// The argument that plants a defect, if any.
+    pub(crate) planted: String,
 }
 
 impl World {
-    /// The options of `simulate servers` that run it. The seed or the file is the last.
-    pub(crate) fn options(&self) -> Vec<OsString> {
-        let (kind, seed) = match self {
-            Self::Plan(file) => return vec!["--plan".into(), file.into()],
-            Self::Seed(Kind::Workflows, seed) => (None, seed),
-            Self::Seed(Kind::Quorum, seed) => (Some("--quorum"), seed),
-            Self::Seed(Kind::Runbook, seed) => (Some("--runbook"), seed),
-        };
-        kind.into_iter().chain(["--seed", &seed.to_string()]).map(OsString::from).collect()
+    /// The arguments of `simulate servers` that run it. The seed or the file is the last.
+    pub(crate) fn arguments(&self, options: &Options) -> Vec<String> {
+        let mut arguments = Vec::from_iter(options.planted.split_whitespace().map(String::from));
+        for (name, coins) in [("with", &options.aim.with), ("without", &options.aim.without)] {
+            if !coins.is_empty() {
+                arguments.push(format!("--{name}={}", Vec::from_iter(coins.iter().map(Coin::to_string)).join(",")));
+            }
+        }
+        arguments.extend(options.forks.map(|forks| format!("--forks={forks}")));
+        arguments
+            .extend([if matches!(self, Self::Seed(_)) { "--seed" } else { "--scenario" }.into(), self.to_string()]);
+        arguments
     }
 
-    fn prepare(&self) -> anyhow::Result<Box<dyn FnOnce() -> Outcome + Send>> {
+    pub(super) fn scenario(&self, aim: &Aim) -> anyhow::Result<(Scenario, BTreeSet<Coin>)> {
         match self {
-            &Self::Seed(kind, seed) => Ok(Box::new(move || servers::run::run(seed, kind))),
-            Self::Plan(file) => {
-                let text = fs::read_to_string(file).with_context(|| unreadable(file))?;
-                let plan = serde_json::from_str(&text).with_context(|| format!("{self} is not a valid plan"))?;
-                Ok(Box::new(move || servers::run::run_plan(plan)))
-            }
+            Self::Seed(seed) => Ok(generator::generate(*seed, aim)),
+            Self::File(file) => Ok((servers::load_scenario(file).map_err(Error::msg)?, BTreeSet::new())),
         }
     }
 }
@@ -53,8 +63,8 @@ impl World {
 impl fmt::Display for World {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Plan(file) => write!(f, "{}", file.display()),
-            Self::Seed(_, seed) => write!(f, "{seed}"),
+            Self::File(file) => write!(f, "{}", file.display()),
+            Self::Seed(seed) => write!(f, "{seed}"),
         }
     }
 }
@@ -63,98 +73,63 @@ impl fmt::Display for World {
 #[derive(Debug, Deserialize, Serialize)]
 pub(crate) struct WorldResult {
     pub(crate) world: World,
-    pub(crate) broken: Option<ReportedViolation>,
-    /// A hash of every byte that went over the network, and of its time.
-    pub(crate) trace: u64,
-    pub(crate) bytes: u64,
-    /// Simulated time.
-    pub(crate) elapsed: Duration,
-    pub(crate) counts: BTreeMap<String, u64>,
-    /// The paths of the gRPC methods that were called.
-    pub(crate) methods: BTreeSet<String>,
-    pub(crate) story: Vec<(Duration, String)>,
-}
-
-/// An invariant violation.
-#[derive(Debug, Deserialize, Serialize)]
-pub(crate) struct ReportedViolation {
-    pub(crate) at: Duration,
-    pub(crate) promise: String,
-    pub(crate) text: String,
-    pub(crate) subject: Option<String>,
+    pub(crate) coins: BTreeSet<Coin>,
+    pub(crate) findings: Findings,
+    /// Real time. A world and its forks use one core.
+    pub(crate) took: Duration,
 }
 
 impl WorldResult {
-    /// Runs the world in this process. A process runs only one world, once.
-    pub(crate) fn run_in_process(world: &World) -> anyhow::Result<Self> {
-        let (run, (done, outcome)) = (world.prepare()?, mpsc::channel());
-        let thread = thread::Builder::new().stack_size(STACK_SIZE);
-        // The thread is not joined, so that a world that hangs can be abandoned.
-        drop(thread.spawn(move || drop(done.send(run()))).context("cannot start a thread")?);
-        let outcome = match outcome.recv_timeout(WORLD_TIMEOUT) {
-            Ok(outcome) => outcome,
-            Err(RecvTimeoutError::Timeout) => {
-                return Ok(Self::aborted(world, "a world ends", format!("not within {WORLD_TIMEOUT:?}")));
-            }
-            Err(RecvTimeoutError::Disconnected) => {
-                return Ok(Self::aborted(world, "nothing panics", "the simulator itself panicked".to_owned()));
-            }
-        };
-        let broken = outcome.violation.map(|violation| ReportedViolation {
-            at: violation.at,
-            promise: violation.invariant.to_owned(),
-            text: violation.finding.text,
-            subject: violation.finding.subject.map(|subject| subject.to_string()),
-        });
-        Ok(Self {
-            world: world.clone(),
-            broken,
-            trace: outcome.trace.hash,
-            bytes: outcome.trace.bytes,
-            elapsed: outcome.elapsed,
-            counts: outcome.counts.into_iter().map(|(what, count)| (what.to_owned(), count)).collect(),
-            methods: outcome.methods,
-            story: outcome.log,
-        })
+    pub(crate) fn failures(&self) -> &[Failure] {
+        &self.findings.outcome.failures
     }
 
-    /// Runs the world in a child process, which gets these options too.
-    pub(crate) fn run_in_child(world: &World, options: &str) -> anyhow::Result<Self> {
+    pub(crate) fn has_passed(&self) -> bool {
+        self.failures().is_empty()
+    }
+
+    /// Runs the world in this process. A process runs only one world, once.
+    pub(crate) fn run_in_process(world: &World, options: &Options) -> anyhow::Result<Self> {
+        let ((scenario, coins), began) = (world.scenario(&options.aim)?, Instant::now());
+        let forks = options.forks.unwrap_or(if matches!(world, World::Seed(_)) { FORKS } else { 0 });
+        let ((done, is_done), thread) = (mpsc::channel(), thread::Builder::new().stack_size(STACK_SIZE));
+        // The thread is not joined, so that a world that hangs can be abandoned.
+        let run = move || drop(done.send(servers::run::run(&scenario, scenario.first_seed, forks)));
+        drop(thread.spawn(run).context("cannot start a thread")?);
+        let findings = is_done.recv_timeout(WORLD_TIMEOUT).unwrap_or_else(|error| match error {
+            RecvTimeoutError::Timeout => aborted(format!("it has not ended within {WORLD_TIMEOUT:?}")),
+            RecvTimeoutError::Disconnected => aborted("the simulator itself has panicked".into()),
+        });
+        Ok(Self { world: world.clone(), coins, findings, took: began.elapsed() })
+    }
+
+    /// Runs the world in a child process.
+    pub(crate) fn run_in_child(world: &World, options: &Options) -> anyhow::Result<Self> {
         // A bad file is an error of the command, and no violation.
-        drop(world.prepare()?);
-        let this = env::current_exe().context("cannot find this binary")?;
-        let mut command = Command::new(this);
-        command.args(["servers", "--told-as-json"]).args(world.options());
-        command.args(options.split_whitespace());
-        let output = command.stdin(Stdio::null()).output().context("cannot start a process for a seed")?;
+        let ((_, coins), began) = (world.scenario(&options.aim)?, Instant::now());
+        let mut command = Command::new(env::current_exe().context("cannot find this binary")?);
+        command.args(["servers", "--told-as-json"]).args(world.arguments(options));
+        let output = command.stdin(Stdio::null()).output().context("cannot start a process for a world")?;
         match serde_json::from_slice(&output.stdout) {
             Ok(result) => Ok(result),
             Err(_) if !output.status.success() => {
-                let text = format!("its process ended with {}", output.status);
-                Ok(Self::aborted(world, "nothing panics", text))
+                let findings = aborted(format!("its process has ended with {}", output.status));
+                Ok(Self { world: world.clone(), coins, findings, took: began.elapsed() })
             }
             Err(error) => bail!("cannot parse the output of world {world}: {error}"),
         }
     }
-
-    fn aborted(world: &World, promise: &str, text: String) -> Self {
-        let broken = ReportedViolation { at: Duration::ZERO, promise: promise.to_owned(), text, subject: None };
-        let (trace, bytes, elapsed) = Default::default();
-        Self {
-            world: world.clone(),
-            broken: Some(broken),
-            trace,
-            bytes,
-            elapsed,
-            counts: BTreeMap::new(),
-            methods: BTreeSet::new(),
-            story: Vec::new(),
-        }
-    }
 }
+
+fn aborted(reason: String) -> Findings {
+    Findings { outcome: Outcome::of_failure(0, Failure::aborted(reason)), ..Findings::default() }
+}
+
+/// How many copies of a seed's world lose their active region, at most.
+const FORKS: u64 = 12;
 
 /// The futures of whole servers are large in unoptimised builds.
 pub(crate) const STACK_SIZE: usize = 64 << 20;
 
 /// A world that takes longer than this in real time is considered hung.
-const WORLD_TIMEOUT: Duration = Duration::from_secs(300);
+const WORLD_TIMEOUT: Duration = Duration::from_secs(600);

@@ -3,7 +3,10 @@
 //! Children go back with their parent. A parent goes back with its child if it no longer waits for that child.
 
 use proto::meridian::rewind::v1::{Effects, Failure, LateStarts};
-use replicator::time::Timestamp;
+use replicator::{
+    probes::{Probe, reach},
+    time::Timestamp,
+};
 
 use super::{
     chain::Chain,
@@ -106,6 +109,7 @@ pub(super) fn obstacle(nodes: &[Node], actions: &[Action]) -> Option<Failure> {
             }
             (None, None) => return None,
         };
+        reach(Probe::RewindIsRefused);
         Some(Failure { workflow_id: chain.workflow_id.clone(), reason })
     })
 }

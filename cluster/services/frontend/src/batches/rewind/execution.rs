@@ -2,6 +2,10 @@
 
 use futures_util::FutureExt;
 use proto::meridian::rewind::v1::{Effects, Failure, Tree};
+use replicator::{
+    defects::{Defect, planted},
+    probes::{Probe, reach_if},
+};
 
 use super::{
     actions::{self, Action},
@@ -23,11 +27,12 @@ impl Rewinder<'_> {
     pub(super) async fn rewind_tree(&self, tree: &Tree, author: Author<'_>) -> Result<Outcome, Error> {
         let root = ChainId { workflow_id: tree.workflow_id.clone(), first_run_id: tree.first_run_id.clone() };
         let mut outcome = Outcome::default();
-        for _ in 0..MAX_ROUNDS {
+        for round in 0..MAX_ROUNDS {
             let nodes = Box::pin(self.tree(self.root(&root).await?)).await?;
             let mut selected = if nodes.len() == 1 { vec![false] } else { self.select(&nodes).await?.selected };
             selected[0] |= tree.is_selected;
             let actions = actions::decide(&nodes, &selected, self.rewind.late_starts(), self.until);
+            reach_if(round == 0 && actions.contains(&Action::Settled), Probe::RewindIsRepeated);
             let mut remaining = Vec::from_iter(nodes.iter().zip(&actions).filter(|(node, it)| it.changes(&node.chain)));
             let planned = remaining.len();
             let failure = match actions::obstacle(&nodes, &actions) {
@@ -79,7 +84,10 @@ impl Rewinder<'_> {
 
     async fn step(&self, node: &Node, action: Action, author: Author<'_>) -> Result<Option<Failure>, Error> {
         let chain = &node.chain;
+        reach_if(action == Action::Reset, Probe::RewindResets);
+        reach_if(action == Action::Discard, Probe::RewindDiscardsChild);
         let outcome = match chain.point.as_ref().filter(|_| action == Action::Reset) {
+            Some(_) if planted(Defect::RewindDoesNothing) => Ok(()),
             Some(point) => self.reset(&chain.workflow_id, point, author).await,
             None => self.terminate(&chain.workflow_id, &chain.first_run_id, author).await,
         };
