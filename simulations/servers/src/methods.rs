@@ -77,7 +77,7 @@ const EXCEPTIONS: &[(&str, &str)] = &[
     ("RoutingService/TellRoutings", "it replicates worker deployments, which these worlds' workers do not have"),
 ];
 
-const NO_DAMAGE: &str = "it makes up for a lost task, and the worlds with damaged rows get theirs back without it";
+const NO_DAMAGE: &str = "it makes up for a lost task, and the scenarios of the corpus lose none";
 const OF_APPLICATIONS: &str = "it carries an application's call between servers, and changes no deployment";
 
 #[cfg(test)]

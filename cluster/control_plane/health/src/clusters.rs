@@ -29,7 +29,8 @@ pub(crate) fn check(seen: &Observations) -> Vec<Finding> {
         .collect()
 }
 
-/// Between its two halves, `cluster replace` has taken the old cluster out of its namespaces, so no other finding misses that cluster.
+/// `cluster replace` takes the old cluster out of its namespaces before it adds the new one. If the command dies in between, only the
+/// marks in the namespaces show that a cluster is missing.
 fn unfinished_replacements(seen: &Observations) -> Vec<Finding> {
     let mut awaited = BTreeMap::<&str, Vec<String>>::new();
     for namespace in seen.namespaces.iter().chain(&seen.unreplicated) {
@@ -38,7 +39,7 @@ fn unfinished_replacements(seen: &Observations) -> Vec<Finding> {
             awaited.entry(cluster).or_default().push(namespace.name.clone());
         }
     }
-    // The command goes to another cluster. While the old cluster is in a namespace, the finding about its database has the command.
+    // A cluster cannot replace itself. And a cluster that is still in a namespace, and is not up, has a finding of its own.
     let is_reported = |cluster: &str| !seen.shared_by(&[cluster]).is_empty() && seen.state(cluster) != ClusterState::Up;
     awaited.retain(|cluster, _| *cluster != seen.here && !is_reported(cluster));
     let finding = |(cluster, namespaces): (&str, Vec<String>)| {

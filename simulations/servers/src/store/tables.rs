@@ -59,12 +59,6 @@ impl Tables {
         Ok(page)
     }
 
-    /// The clusters for which the namespace replication queue is retained.
-    #[must_use]
-    pub fn namespace_queue_readers(&self) -> Vec<String> {
-        self.shared.published_acks().into_keys().collect()
-    }
-
     /// Write a transaction if its conditions hold.
     pub(super) fn commit(&mut self, transaction: &Transaction) -> CommitOutcome {
         let outcome = self.rows.check(transaction);
