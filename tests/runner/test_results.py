@@ -10,7 +10,7 @@ from unittest import mock
 
 from . import libtest, simulation, suites
 from .results import Report, allowed_skips
-from .steps import Finished, Outcome, Step
+from .steps import ROOT, Finished, Outcome, Step
 
 PRINTED = """
 running 4 tests
@@ -105,6 +105,12 @@ class Summary(unittest.TestCase):
     def test_an_allowed_skip_needs_a_reason(self):
         with self.assertRaisesRegex(SystemExit, "allowed-skips.txt:2: say why"):
             allowed_skips("\nstep: one\n")
+
+    def test_ci_allows_exactly_the_open_failures_that_exist(self):
+        allowed = allowed_skips((ROOT / "tests/allowed-skips.txt").read_text())
+        steps = [step.name for step in simulation.whole_servers() if step.name.startswith("open failure ")]
+        plans = [f"open failures: {plan.stem}" for plan in (ROOT / simulation.OPEN_FAILURES).glob("*.json")]
+        self.assertEqual({name for name in allowed if name.startswith("open failure")}, {*steps, *plans})
 
     def test_the_default_set_finds_no_optional_tool_even_if_it_is_installed(self):
         folder = Path(self.enterContext(tempfile.TemporaryDirectory()))
