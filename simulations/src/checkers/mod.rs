@@ -64,6 +64,7 @@ use replicator::{
     io::{Dispatch, Report, Transaction},
     namespace::Namespace,
     time::Timestamp,
+    version::FailoverVersion,
     workflow::MutableState,
 };
 
@@ -245,6 +246,13 @@ pub enum Observation<'a> {
     },
     /// Faults ended a while ago, and replication has caught up.
     CaughtUp,
+    /// An operator has forced a failover without regard for the active cluster.
+    Forced {
+        /// The namespace.
+        namespace: NamespaceId,
+        /// The failover version of the new side.
+        version: FailoverVersion,
+    },
     /// Conflicts have become possible: a cluster took back a namespace that it had handed over, because the new side
     /// did not confirm, or a promoted cluster stopped waiting for a resync.
     ConflictsPossible {
@@ -458,7 +466,7 @@ impl Checkers {
             Box::new(watermark_is_durable::WatermarkIsDurable::new(plan)),
             Box::new(only_pending_dispatched::OnlyPendingDispatched),
             Box::new(one_worker_per_attempt::OneWorkerPerAttempt::default()),
-            Box::new(no_conflict_when_connected::NoConflictWhenConnected::new(plan)),
+            Box::new(no_conflict_when_connected::NoConflictWhenConnected::default()),
             Box::new(clusters_converge::ClustersConverge::new(temporal)),
             Box::new(namespaces_converge::NamespacesConverge),
             Box::new(latest_setting_wins::LatestSettingWins::default()),

@@ -316,6 +316,9 @@ impl World {
             None,
             format_args!("of namespace {number} from {} to {} under {version}", name(from), name(to)),
         );
+        if kind == FailoverKind::Forced {
+            self.observe(&Observation::Forced { namespace: id, version });
+        }
         self.announce(decides, id);
         self.coverage.hit(match kind {
             FailoverKind::ForcedConnected => "path: failover, forced while connected",

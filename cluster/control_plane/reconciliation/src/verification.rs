@@ -405,7 +405,9 @@ impl Comparison {
             aspect.first_event_id = self.first_difference(&name, &aspect.here).await.unwrap_or(0);
         }
         let cause = self.cause(&name).await?;
-        let difference = Difference { workflow_id: name.workflow_id, run_id: name.run_id, aspects, moving, cause };
+        let is_closed = here.iter().chain(&there).all(|run| run.close_time.is_some());
+        let (workflow_id, run_id) = (name.workflow_id, name.run_id);
+        let difference = Difference { workflow_id, run_id, aspects, moving, cause, is_closed };
         let _gone = found.send(Ok(VerifyNamespaceResponse { found: Some(Found::Difference(difference)) })).await;
         Ok(())
     }

@@ -321,6 +321,7 @@ mod tests {
             aspects: vec![aspect(Kind::Status, "running", "zombie", 0), aspect(Kind::Events, "3@1", "3@1", 2)],
             moving: false,
             cause: "in quarantine in b: events are missing".into(),
+            is_closed: false,
         };
         let mut verified = Verified { differences: vec![difference.into()], ..Verified::default() };
         let summary = wire::Summary { runs_here: 9, runs_there: 8, shards: 4, different: 1, ..Default::default() };

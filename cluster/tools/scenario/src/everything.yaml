@@ -13,7 +13,7 @@ namespaces:
   shop: {mode: automatic, order: [b, us-east], detection: fast, durability: remote, minimumStay: 90s, returns: true, allowDataLoss: true, replicaTimeout: 1.5s, maxLag: 1m, retryActivities: true}
 workers: [b]
 load:
-  - {namespace: shop, rate: 0.5/s, steps: [activity, activity pay, activity ship 2s, sleep 1s, signal, update, child, child 2s, nexus, nexus 2s, continueAsNew, cancel], via: b, interval: 2s}
+  - {namespace: shop, rate: 0.5/s, steps: [activity, activity pay, activity ship 2s, sleep 1s, signal, update, child, child 2s, nexus, nexus 2s, continueAsNew, slowTasks 1s, cancel], via: b, interval: 2s}
   - {namespace: shop, rate: 5/s, steps: [activity]}
 duration: 2m
 steps:

@@ -42,6 +42,8 @@ pub enum Instruction {
     Nexus(Duration),
     /// Leaves the remaining steps to a new run.
     ContinueAsNew,
+    /// Makes each workflow task of the run take this long, as a local activity does.
+    SlowTasks(Duration),
 }
 
 impl Load {
@@ -85,7 +87,7 @@ impl FromStr for Instruction {
         let words = Vec::from_iter(text.split_whitespace());
         choose(
             words.first().unwrap_or(&""),
-            ["activity", "sleep", "signal", "update", "cancel", "child", "nexus", "continueAsNew"],
+            ["activity", "sleep", "signal", "update", "cancel", "child", "nexus", "continueAsNew", "slowTasks"],
         )?;
         Ok(match words[..] {
             ["activity"] => Self::default(),
@@ -103,6 +105,8 @@ impl FromStr for Instruction {
             ["nexus", takes] => Self::Nexus(duration(takes)?),
             ["child" | "nexus", ..] => return Err("this step takes at most a duration, such as `2s`".into()),
             ["continueAsNew"] => Self::ContinueAsNew,
+            ["slowTasks", takes] => Self::SlowTasks(duration(takes)?),
+            ["slowTasks", ..] => return Err("write it as `slowTasks 2s`".into()),
             _ => return Err("this step is a single word".into()),
         })
     }
@@ -123,6 +127,7 @@ impl fmt::Display for Instruction {
             Self::Nexus(Duration::ZERO) => f.write_str("nexus"),
             Self::Nexus(takes) => write!(f, "nexus {}", time(*takes)),
             Self::ContinueAsNew => f.write_str("continueAsNew"),
+            Self::SlowTasks(takes) => write!(f, "slowTasks {}", time(*takes)),
         }
     }
 }

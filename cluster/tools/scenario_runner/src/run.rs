@@ -63,7 +63,7 @@ impl Run {
             nexus::create_endpoints(scenario, &balancer).await.map_err(|status| status.message().to_owned())?;
             let timeline = Timeline::start();
             let injector = Injector::new(testbed.clone()).with_timeline(timeline.clone());
-            let (namespaces, failures, has_accepted_loss, rewinds, ended, finished) = Default::default();
+            let (namespaces, failures, has_accepted_loss, discarded, rewinds, ended, finished) = Default::default();
             let context = Context {
                 scenario: Arc::new(scenario.draw(seed)),
                 gateway: Gateway::new(balancer, timeline.clone()),
@@ -72,6 +72,7 @@ impl Run {
                 namespaces,
                 failures,
                 has_accepted_loss,
+                discarded,
                 rewinds,
                 ended,
                 finished,

@@ -52,6 +52,8 @@ pub(crate) struct Seen {
     pub(crate) cancelled_at: Option<Duration>,
     /// Whether a caller has asked for its reset, whatever the answer was.
     pub(crate) may_be_reset: bool,
+    /// Likewise for its deletion.
+    pub(crate) may_be_deleted: bool,
     /// The longest that a start, a signal or an activity's completion has taken, with its retries.
     pub(crate) longest_call: Duration,
 }
@@ -119,9 +121,7 @@ impl Traffic {
             "DeleteWorkflowExecution" => {
                 let it: api::DeleteWorkflowExecutionRequest = decode(request)?;
                 let key = WorkflowKey { namespace: it.namespace, id: it.workflow_execution?.workflow_id };
-                let seen = self.workflows.get_mut(&key)?;
-                seen.inputs.clear();
-                seen.results.clear();
+                self.workflows.get_mut(&key)?.may_be_deleted = true;
                 return Some(());
             }
             "ResetWorkflowExecution" => {

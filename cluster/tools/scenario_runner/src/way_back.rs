@@ -139,6 +139,10 @@ pub(crate) async fn follow_advice(context: &Context, clusters: &[&str]) -> Resul
         if let Err(status) = run_command(context, via, &with_remedy(context, line, is_repeated), None).await {
             context.timeline.note(format!("the advised command has failed: {}", status.message()));
         }
+        // The operator does not fail back while the reports still have the failures of those workers.
+        if findings.iter().any(|(_, it)| it.check == "failing-workers" && it.change().as_ref() == Some(line)) {
+            sleep(WORKER_REPORT_TIME).await;
+        }
         advised_since.remove(&line.to_string());
         (commands, last_command) = (commands + 1, Instant::now());
     }
@@ -147,7 +151,9 @@ pub(crate) async fn follow_advice(context: &Context, clusters: &[&str]) -> Resul
 /// If the repair of a run has not helped, the operator adds the remedy that the guide to damaged data names.
 fn with_remedy(context: &Context, line: &CommandLine, is_repeated: bool) -> CommandLine {
     let Some((namespace, id)) = line.repaired_workflow() else { return line.clone() };
-    if context.may_have_lost_every_copy(&WorkflowKey { namespace: namespace.into(), id: id.into() }) {
+    let key = WorkflowKey { namespace: namespace.into(), id: id.into() };
+    if context.may_have_lost_every_copy(&key) {
+        context.discarded.lock().insert(key);
         line.clone().with("--discard")
     } else if is_repeated {
         line.clone().with("--accept")
@@ -176,6 +182,7 @@ struct StatusReport {
 
 #[derive(Deserialize)]
 struct Finding {
+    check: String,
     severity: String,
     text: String,
     advice: String,
@@ -199,6 +206,7 @@ async fn open_findings<'a>(context: &Context, clusters: &[&'a str]) -> Vec<(&'a 
         let findings = report.map_or_else(
             |why| {
                 vec![Finding {
+                    check: String::new(),
                     severity: CRITICAL.into(),
                     text: format!("`status` fails in {cluster}: {why}"),
                     advice: String::new(),
@@ -222,3 +230,6 @@ const MAX_COMMANDS: usize = 10;
 const MAX_ROUNDS: u32 = 8;
 
 const STATUS_INTERVAL: Duration = Duration::from_millis(1_500);
+
+/// For how long the check `failing-workers` remembers a failure.
+const WORKER_REPORT_TIME: Duration = Duration::from_secs(60);

@@ -81,6 +81,8 @@ coins! {
         NexusOperations,
         /// Continue-as-new.
         ContinueAsNew,
+        /// Workers hold workflow tasks, so that inputs are buffered.
+        SlowTasks,
     }
     Procedure {
         /// A graceful failover, by either command line.
@@ -226,6 +228,7 @@ impl Coin {
             (Self::ThreeClusters, _) => 350_000,
             // Each of these has dozens of variants.
             (Self::DamagedRuns | Self::DamagedTable | Self::Rewind, _) => 200_000,
+            (Self::SlowTasks, _) => 300_000,
             (_, Kind::Deployment) => 150_000,
             (_, Kind::Workload) => 500_000,
             (_, Kind::Procedure | Kind::Fault) => density,

@@ -96,6 +96,9 @@ impl Script<'_> {
         if self.has(Coin::Cancellations) && self.one_in(2) {
             steps.push("cancel".into());
         }
+        if self.has(Coin::SlowTasks) && !self.one_in(4) {
+            steps.insert(0, format!("slowTasks {}ms", self.one_of(&[300, 1_500, 3_000])));
+        }
         steps
     }
 }

@@ -139,7 +139,14 @@ impl Script<'_> {
         }
         let (cluster, taken) = (self.one_of(&self.clusters.clone()), self.within(0..at));
         self.sequence(taken, [format!("backup: {cluster}")]);
-        self.make_copies_differ(at, cluster);
+        if let [writer, one, other] = self.clusters[..]
+            && cluster != writer
+            && self.one_in(2)
+        {
+            self.leave_only_a_lagging_copy(at, writer, (cluster, if cluster == one { other } else { one }));
+        } else {
+            self.make_copies_differ(at, cluster);
+        }
         let steps = Vec::from_iter(
             (0..self.within(1..6)).map(|_| format!("damage: {cluster}, how: {}", self.one_of(&Harm::NAMES).0)),
         );
@@ -176,6 +183,14 @@ impl Script<'_> {
         }
         self.make_copies_differ(at, cluster);
         self.sequence(at, [format!("damageTable: {cluster}, table: {table}, how: {harm}")]);
+    }
+
+    /// At the time, `damaged` has just lost its link to `writer`, and can ask only a cluster that has been without one for seconds.
+    fn leave_only_a_lagging_copy(&mut self, at: u64, writer: &str, (damaged, lagging): (&str, &str)) {
+        for (cluster, lead) in [(lagging, self.within(3_000..9_000)), (damaged, self.within(1..300))] {
+            let (begin, overrun) = (at.saturating_sub(lead).max(self.calm_until), self.within(2_000..8_000));
+            self.sequence(begin, [format!("cut: [{writer}, {cluster}], for: {}ms", at - begin + overrun)]);
+        }
     }
 
     /// Cuts some links between clusters before a time, so that one of them lags, or `damaged` cannot ask the one that is ahead.

@@ -4,7 +4,7 @@
 use super::{
     Coin,
     deployment::{NAMESPACE, SPARE},
-    script::{FIRST_STEP, Script, after},
+    script::{FIRST_STEP, LAST_STEP, Script, after},
 };
 
 impl Script<'_> {
@@ -205,6 +205,12 @@ impl Script<'_> {
 
     fn add_restore(&mut self, at: u64) {
         let restored = if self.one_in(5) { self.clusters.clone() } else { vec![self.cluster()] };
+        // A split needs time before it, and a cluster time to go on without its replica.
+        let at = if self.has(Coin::Split) { at.max(LAST_STEP - 2_000) } else { at };
+        if self.one_in(2) {
+            let (other, begin) = (self.cluster_but(restored[0]), at.saturating_sub(5_000).max(self.calm_until));
+            self.sequence(begin, [format!("cut: [{}, {other}], for: {}ms", restored[0], at - begin + 500)]);
+        }
         for cluster in &restored {
             let taken = self.within(0..at);
             self.sequence(taken, [format!("backup: {cluster}")]);

@@ -123,5 +123,5 @@ pub(super) fn after(millis: u64, step: &str) -> String {
 }
 
 pub(super) const FIRST_STEP: u64 = 3_000;
-const LAST_STEP: u64 = 22_000;
+pub(super) const LAST_STEP: u64 = 22_000;
 pub(super) const DURATION: u64 = 32_000;

@@ -1,5 +1,7 @@
 //! Damages the tables of a cluster that is down.
 
+use std::cmp::Reverse;
+
 use replicator::{ids::RunKey, workflow::MutableState};
 use scenario::{Harm, Table, TableHarm};
 use simulations::{damage::Damage, store::Table as Rows};
@@ -7,15 +9,16 @@ use simulations::{damage::Damage, store::Table as Rows};
 use super::Tables;
 
 impl Tables {
-    /// Damages one run, and an open one if possible. The cluster may build on a rollback when it starts, so the rows themselves
+    /// Damages one run: if possible the longest open one, whose copies are the most likely to differ. The cluster may build on a rollback when it starts, so the rows themselves
     /// go back.
     pub(crate) fn damage_run(&mut self, wanted: &scenario::Damage, backup: Option<&Self>) -> Option<RunKey> {
         let rows = &mut self.rows;
         let is_wanted = |run: &&RunKey| wanted.workflow.as_ref().is_none_or(|id| run.workflow.workflow.as_str() == id);
         let intact = rows.runs().filter(is_wanted).filter(|run| !rows.is_damaged(run));
         let mut candidates = Vec::from_iter(intact.filter_map(|run| rows.run(run)));
-        candidates
-            .sort_by_cached_key(|stored| !MutableState::decode(stored.clone()).is_ok_and(|state| state.is_open()));
+        candidates.sort_by_cached_key(|stored| {
+            Reverse(MutableState::decode(stored.clone()).ok().map(|state| (state.is_open(), state.next_event_id())))
+        });
         let damage = match wanted.how {
             Harm::ChangeRecord => Damage::ChangeRecord,
             Harm::ChangeItem => Damage::ChangeItem,

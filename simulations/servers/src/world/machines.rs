@@ -276,9 +276,11 @@ impl World {
     async fn reshard(&self, index: usize, shards: u32) -> Result<(), String> {
         let (member, [from, to]) = (&self.members[index], [(); 2].map(|()| unobserved(Random::new(0))));
         *from.tables() = member.back_up().tables;
-        cluster::copy_store(&Disk::open(from), &Disk::open(to.clone()), Some(shards), |_| {})
+        cluster::copy_store(&Disk::open(from.clone()), &Disk::open(to.clone()), Some(shards), |_| {})
             .await
             .map_err(|refusal| refusal.0)?;
+        // The copy has the damaged bytes.
+        to.tables().rows.damage.ever.clone_from(&from.tables().rows.damage.ever);
         member.storage.tables().clone_from(&to.tables());
         member.configure_shards(shards);
         self.ledger.resharded(index, &lock(&self.checks).untainted(&member.storage.tables().rows));

@@ -234,8 +234,10 @@ impl World {
             let is_protected = quorum.unprotected.iter().all(|it| it.namespace != governed.name);
             let is_declared = self.scenario.deployment.namespace_names().any(|it| it == governed.name);
             // The quorum does not fail over to a cluster that is evacuated, and `status` says so.
+            // The finding names no namespace if the cluster had none when it was evacuated.
+            let mut evacuations = findings.iter().filter(|it| it.check == "evacuation");
             let has_evacuated_cluster =
-                findings.iter().any(|it| it.check == "evacuation" && it.namespaces.contains(&governed.name));
+                evacuations.any(|it| it.namespaces.is_empty() || it.namespaces.contains(&governed.name));
             is_declared
                 && !has_evacuated_cluster
                 && decisions.is_leased(governed)

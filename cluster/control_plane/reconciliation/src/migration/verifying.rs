@@ -201,7 +201,7 @@ impl Comparison {
         let deleted = is_only_in_active.then(|| DELETED_IN_STANDBY.to_owned());
         let quarantined = quarantined.map(|cause| format!("in quarantine in {here}: {cause}"));
         let cause = quarantined.or(unsent).or(deleted).unwrap_or_default();
-        Ok(Difference { workflow_id, run_id, aspects, moving, cause })
+        Ok(Difference { workflow_id, run_id, aspects, moving, cause, ..Difference::default() })
     }
 }
 

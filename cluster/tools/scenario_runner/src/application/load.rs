@@ -107,7 +107,7 @@ impl Clients {
             if status.code() == Code::InvalidArgument && self.context.scenario.deployment.max_events.is_some() {
                 break;
             }
-            if !is_retryable(&status) && !is_soft_deletion(&status) {
+            if !is_retryable(&status) && !is_soft_deletion(&status) && !is_update_of_failed_task(call, &status) {
                 let found = format!("a call about {} got {:?}: {}", key.id, status.code(), status.message());
                 self.context.fail(Failure::invariant("a fault causes only errors that SDKs retry", found));
                 break;
@@ -126,6 +126,14 @@ impl Clients {
 /// No SDK retries this refusal, but a step has asked for it. The load waits for the restore, as its users would.
 fn is_soft_deletion(status: &Status) -> bool {
     status.code() == Code::FailedPrecondition && status.message().contains("invalid state: SoftDeleted")
+}
+
+/// As in Temporal, an update fails with the workflow task that carries it, for example if a signal has arrived before the task's command
+/// to close the run. No fault is needed for that, and the update has had no effect.
+fn is_update_of_failed_task(call: &Call, status: &Status) -> bool {
+    *call == Call::Update
+        && status.code() == Code::FailedPrecondition
+        && status.message().contains("workflow task failure")
 }
 
 const MAX_BACKOFF: Duration = Duration::from_secs(10);

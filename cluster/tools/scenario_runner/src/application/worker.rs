@@ -151,6 +151,9 @@ impl Worker {
                 })
                 .await;
         }
+        if let Some(takes) = workflow::task_time(&events) {
+            sleep(takes).await;
+        }
         let updates = new_updates(&events, task.messages);
         let progress = workflow::replay(&key, &events, updates.len());
         let messages =

@@ -46,6 +46,7 @@ pub(crate) fn replay(
             Instruction::Signal => &mut signals,
             Instruction::Update => &mut updates,
             Instruction::Cancel => return false,
+            Instruction::SlowTasks(_) => return true,
             _ => &mut ended,
         };
         std::mem::replace(left, left.saturating_sub(1)) != 0
@@ -106,11 +107,21 @@ pub(crate) fn replay(
                 },
             ),
         ),
+        Some(Instruction::SlowTasks(_)) => unreachable!("the step is always done"),
         None => next(
             CommandType::CompleteWorkflowExecution,
             Of::CompleteWorkflowExecutionCommandAttributes(Default::default()),
         ),
     }
+}
+
+/// How long a worker holds each workflow task of a run.
+pub(crate) fn task_time(events: &[HistoryEvent]) -> Option<Duration> {
+    slow_tasks(&steps(events))
+}
+
+fn slow_tasks(steps: &[Instruction]) -> Option<Duration> {
+    steps.iter().find_map(|step| if let Instruction::SlowTasks(takes) = step { Some(*takes) } else { None })
 }
 
 /// The answer to a query: how many signals and updates the run has received.
@@ -128,7 +139,8 @@ pub(crate) fn length(steps: &[Instruction]) -> Duration {
         Instruction::Child(time) | Instruction::Nexus(time) => *time + Duration::from_secs(2),
         _ => Duration::from_secs(2),
     };
-    steps.iter().map(length).sum()
+    let task_time = slow_tasks(steps).unwrap_or_default();
+    steps.iter().map(|step| length(step) + 2 * task_time).sum()
 }
 
 fn steps(events: &[HistoryEvent]) -> Vec<Instruction> {

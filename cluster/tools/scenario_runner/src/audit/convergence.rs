@@ -64,7 +64,7 @@ async fn compare(context: &Context, namespace: &str, here: &str, there: &str) ->
 /// A standby keeps a closed run for some minutes if the run may have to call another workflow. A scenario's retention can be shorter.
 fn may_have_expired(context: &Context, difference: &Difference) -> bool {
     let is_missing = difference.aspects.iter().all(|it| it.kind() == Kind::Missing);
-    is_missing && context.scenario.deployment.retention() < context.timeline.now()
+    is_missing && difference.is_closed && context.scenario.deployment.retention() < context.timeline.now()
 }
 
 const PATIENCE: Duration = Duration::from_secs(5);

@@ -96,8 +96,8 @@ async fn find_missing(context: &Context, mut suspects: BTreeMap<WorkflowKey, See
     let (mut missing, mut started_tasks) = (BTreeMap::new(), BTreeMap::new());
     loop {
         let latest = context.gateway.traffic.lock().workflows.clone();
-        // The application may have deleted some.
-        suspects.retain(|key, _| latest.contains_key(key));
+        // The application may have deleted some. One that could not be read may have been discarded.
+        suspects.retain(|key, _| latest.contains_key(key) && !context.discarded.lock().contains(key));
         for (key, found) in surviving::read_all(context, &suspects).await.unwrap_or_default() {
             let Some(mut seen) = suspects.remove(&key) else { continue };
             context.forget_expired(&mut seen);

@@ -35,6 +35,7 @@ pub(crate) struct Surviving {
     pub(super) activities: BTreeSet<(String, String)>,
     /// For each result of an activity, its events. A run may use an activity ID again.
     pub(super) results: BTreeMap<Input, BTreeSet<i64>>,
+    pub(super) has_current_run: bool,
     pub(super) is_open: bool,
     /// Whether it is a built-in workflow that can go on without another input.
     pub(super) is_busy: bool,
@@ -65,6 +66,7 @@ async fn read(context: &Context, key: &WorkflowKey, seen_runs: &[String]) -> Res
     let described = if_found(client.describe(key).await)?;
     surviving.is_open = described.as_ref().is_some_and(|it| it.close_time.is_none());
     let current = described.and_then(|it| it.execution).map(|it| it.run_id);
+    surviving.has_current_run = current.is_some();
     let has_rewind = context.scenario.requests().any(|it| matches!(it, scenario::Request::Rewind { .. }));
     for head in current.iter().chain(seen_runs.iter().rev()) {
         if surviving.inputs.contains_key(&Input::Start(head.clone())) {
@@ -113,13 +115,20 @@ async fn lost_run(context: &Context, cluster: &str, key: &WorkflowKey, run: &str
 impl Surviving {
     /// The acknowledged inputs that it lacks.
     pub(super) fn missing(&self, seen: &Seen) -> u64 {
-        seen.inputs.keys().filter(|input| !self.inputs.contains_key(input)).count() as u64
+        let is_missing = |input: &&Input| !self.inputs.contains_key(input) && !self.is_deleted(seen);
+        seen.inputs.keys().filter(is_missing).count() as u64
+    }
+
+    /// A deletion explains no gap in a workflow that still has a current run.
+    fn is_deleted(&self, seen: &Seen) -> bool {
+        seen.may_be_deleted && !self.has_current_run
     }
 
     /// Whether it has an acknowledged write. One result does not stand for two: the first was lost, and the activity repeated.
     pub(super) fn has(&self, write: &Input, seen: &Seen) -> bool {
         let acknowledged = seen.results.iter().filter(|(result, _)| result == write).count();
-        self.inputs.contains_key(write) || self.results.get(write).is_some_and(|events| acknowledged <= events.len())
+        let has_result = self.results.get(write).is_some_and(|events| acknowledged <= events.len());
+        self.inputs.contains_key(write) || has_result || self.is_deleted(seen)
     }
 
     fn add_open_run(&mut self, key: &WorkflowKey, events: &[HistoryEvent]) {
