@@ -161,7 +161,7 @@ exemptions! {
     // Conflicts.
     ConflictAfterForcedFailover = "conflict-after-forced-failover",
         Inherent("two clusters were active"),
-        "Any run may have a conflict in a world whose failovers are forced.";
+        "A run may have a conflict if a failover of its namespace was forced between the versions of the two branches.";
     ConflictAfterInterruptedFailover = "conflict-after-interrupted-failover",
         Inherent("two clusters were active"),
         "The runs of a namespace may have conflicts once its handover is taken back, or its new cluster stops waiting \
@@ -340,8 +340,8 @@ exemptions! {
         "Namespaces are not checked for being served once the quorum has lost its majority; each skip counts.";
     QuorumNamespaceMayWait = "quorum-namespace-may-wait",
         Inherent("its policy or ownership forbids a failover"),
-        "A namespace is not checked for being served if it waits for its synchronous replica, its owner has no \
-         lease, its only current copy was lost, or only an evacuated cluster could take it; each skip counts.";
+        "A namespace is not checked for being served if `remote-or-wait` has no second cluster, its owner has no \
+         lease, its only current copy was restored or was lost after its replica had slept too long, or only an evacuated cluster could take it; each skip counts.";
 }
 
 /// A count for each exemption.

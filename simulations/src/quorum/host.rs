@@ -43,6 +43,8 @@ pub(super) struct Host {
     pub(super) is_permanently_down: bool,
     /// Whether its store has failed permanently while its process keeps running.
     pub(super) has_lost_store: bool,
+    /// For how long the member sleeps before another one's store dies.
+    pub(super) final_sleep: Duration,
     pub(super) buffered: Vec<proto::meridian::quorum::v1::Packet>,
     /// The members that its packets do not reach.
     pub(super) cut: BTreeSet<usize>,
@@ -81,6 +83,7 @@ impl Host {
             is_asleep: false,
             is_permanently_down: false,
             has_lost_store: false,
+            final_sleep: Duration::ZERO,
             buffered: Vec::new(),
             cut: BTreeSet::new(),
             lag: Duration::ZERO,

@@ -1,6 +1,8 @@
 //! Checks that the quorum's namespaces are served after the last fault.
 
-use quorum::{Durability, Ownership};
+use std::time::Duration;
+
+use quorum::{Durability, Governed, Ownership, Share};
 
 use super::{
     BEGIN, Event, HEALTHY_PERIOD, LIVENESS_CHECKS, LIVENESS_INTERVAL, QuorumWorld,
@@ -43,6 +45,7 @@ impl QuorumWorld {
             // The same if the final sleep has taken the replica out of the in-sync set before the store died.
             let death = BEGIN + self.plan.duration + HEALTHY_PERIOD;
             let died_unprotected = governed.policy.is_lossless()
+                && self.has_replica_overslept(governed, share)
                 && share
                     .unprotected_since
                     .zip(self.plan.store_dies)
@@ -53,7 +56,9 @@ impl QuorumWorld {
                     .hosts
                     .iter()
                     .any(|it| it.can_write() && is_in_sync(it) && governed.policy.order.contains(&it.name));
-            let may_wait = governed.policy.durability == Durability::RemoteOrWait
+            let possible_copies =
+                self.hosts.iter().filter(|it| it.can_write() && governed.policy.order.contains(&it.name));
+            let may_wait = governed.policy.durability == Durability::RemoteOrWait && possible_copies.count() < 2
                 || self.needs_evacuated(&decisions, (governed, share), has_lost_writes)
                 || is_lost;
             if !decisions.is_leased(governed) || share.ownership == Ownership::Unleased || may_wait {
@@ -93,7 +98,25 @@ impl QuorumWorld {
         }
         self.events.put(self.now + LIVENESS_INTERVAL, Event::CheckLiveness(silent));
     }
+
+    /// Whether the final sleep has given the active cluster a reason to drop its replica: a standby has slept for about the replica's
+    /// timeout while a majority was awake.
+    fn has_replica_overslept(&self, governed: &Governed, share: &Share) -> bool {
+        let mut sleeps = Vec::from_iter(self.hosts.iter().map(|host| host.final_sleep));
+        sleeps.sort_unstable();
+        let majority_wakes = sleeps[sleeps.len() / 2];
+        // A majority that is silent for less than that cannot be told from one that is awake.
+        let blameless = if majority_wakes <= UNNOTICED_SILENCE { Duration::ZERO } else { majority_wakes };
+        let mut standbys =
+            self.hosts.iter().filter(|it| it.name != share.cluster && governed.policy.order.contains(&it.name));
+        standbys.any(|host| blameless + governed.policy.replica_timeout() <= host.final_sleep + CONFIRMATION_TIME)
+    }
 }
+
+/// The quorum's timeout of a link.
+const UNNOTICED_SILENCE: Duration = Duration::from_millis(1_200);
+/// From a replica's waking until the active cluster has seen its confirmation, and from a write until the replica's sleep.
+const CONFIRMATION_TIME: Duration = Duration::from_millis(1_000);
 
 const IS_SERVED: &str = "a namespace with automatic failover is served while a majority of the members is up";
 const REPLICA_IS_IN_ORDER: &str = "a cluster that leaves a policy stops being its synchronous replica";

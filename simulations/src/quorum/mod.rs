@@ -694,6 +694,7 @@ impl QuorumWorld {
         let stalls = self.now + HEALTHY_PERIOD.saturating_sub(later);
         for other in (0..self.hosts.len()).filter(|other| *other != victim) {
             let lasts = self.random.duration(Range::millis(100, 2_500));
+            self.hosts[other].final_sleep = lasts;
             self.events.put(stalls, Event::Fault(Fault::Sleep(other, lasts)));
         }
         self.events.put(self.now + HEALTHY_PERIOD, Event::StoreDies(victim));

@@ -13,7 +13,13 @@ impl QuorumWorld {
                 // A cluster that still has a share of the namespace takes the share of a restored cluster, evacuated or not.
                 let has_share =
                     before.namespaces.values().any(|it| it.name == entry.subject && it.shares.contains_key(to));
-                if !(has_share && entry.reason.ends_with("was restored from a backup")) {
+                // So does a replica that a third cluster could have succeeded.
+                let was_last_replica = before.namespaces.values().filter(|it| it.name == entry.subject).any(|it| {
+                    let mut sources = it.shares.values().filter(|share| share.ids.overlaps(&entry.ids));
+                    let is_replica = sources.any(|share| before.is_in_sync(&share.only(&entry.ids), to));
+                    it.policy.is_lossless() && 3 <= it.policy.order.len() && is_replica
+                });
+                if !(was_last_replica || has_share && entry.reason.ends_with("was restored from a backup")) {
                     self.check_target(to);
                 }
                 if entry.reason.starts_with("its group") {
@@ -44,7 +50,12 @@ impl QuorumWorld {
             .order
             .iter()
             .filter(|it| *it != evacuated && is_up(it) && decisions.may_promote(governed, share, it));
-        (has_lost_writes || !is_up(&share.cluster)) && targets.all(|it| *it == share.cluster)
+        let mut successors = governed.policy.order.iter().filter(|it| **it != share.cluster && *it != evacuated);
+        let takes_over = governed.policy.is_lossless()
+            && is_up(evacuated)
+            && decisions.is_in_sync(share, evacuated)
+            && successors.any(|it| is_up(it) && !decisions.has_lost_share(governed, it));
+        !takes_over && (has_lost_writes || !is_up(&share.cluster)) && targets.all(|it| *it == share.cluster)
     }
 
     /// Whether a namespace is in another cluster than its group, although nothing keeps it from there.

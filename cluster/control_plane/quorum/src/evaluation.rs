@@ -148,7 +148,10 @@ impl Evaluator<'_> {
                 }
                 true if self.is_stuck(first) => Err("It has not taken a lease yet, and may still be serving".into()),
                 // The members may have different synchronous replicas. They gather again once they are served.
-                true if is_down => self.successor(members).or_else(|_| self.successor(&members[..1])),
+                true if is_down => self
+                    .successor(members)
+                    .or_else(|_| self.successor(&members[..1]))
+                    .or_else(|obstacles| self.evacuated_replica(first).cloned().ok_or(obstacles)),
                 true => self.successor(members),
                 false => Err(format!("it became active in cluster {} only {} s ago", share.cluster, stay.as_secs())),
             };
@@ -272,6 +275,17 @@ impl Evaluator<'_> {
         best.map(|(_, cluster)| cluster.clone()).ok_or_else(|| obstacles.join("; "))
     }
 
+    /// An evacuated cluster that alone is in sync, although another cluster is fit to succeed it as the replica. The active cluster
+    /// was lost before that change. Only through the evacuated cluster can the other one get the share without a loss.
+    fn evacuated_replica<'a>(&self, judged: Judged<'a>) -> Option<&'a ClusterName> {
+        let Judged { governed, share, .. } = judged;
+        let standbys = Vec::from_iter(self.order(judged).into_iter().filter(|it| **it != share.cluster));
+        let is_fit = |cluster: &ClusterName| self.unfitness(judged, cluster).is_none();
+        let has_successor = standbys.iter().any(|it| is_fit(it) && !self.is_evacuated(judged, it));
+        let replica = standbys.into_iter().find(|it| is_fit(it) && self.decisions.is_in_sync(share, it))?;
+        (governed.policy.is_lossless() && has_successor).then_some(replica)
+    }
+
     /// Why a cluster cannot become active at all. A cluster that does not know that the quorum governs the namespace
     /// would serve it without a lease.
     pub(crate) fn ineligibility(&self, governed: &Governed, cluster: &ClusterName) -> Option<String> {
@@ -300,7 +314,7 @@ impl Evaluator<'_> {
 
     /// Why the quorum does not move a namespace to a cluster, not even gracefully. An evacuated cluster may not know that it is.
     fn unsuitability(&self, member: Judged<'_>, cluster: &ClusterName) -> Option<String> {
-        let Judged { namespace, governed, .. } = member;
+        let governed = member.governed;
         // The evacuation of a share waits for a restored cluster until the restored cluster's own share has left it. If that
         // share waited for the end of the evacuation in turn, neither would ever move.
         let ends_deadlock = self.restore_fault(member).is_some()
@@ -309,6 +323,12 @@ impl Evaluator<'_> {
         if !ends_deadlock && self.is_evacuated(member, cluster) {
             return Some("it is evacuated".into());
         }
+        self.unfitness(member, cluster)
+    }
+
+    /// The same, apart from evacuations.
+    fn unfitness(&self, member: Judged<'_>, cluster: &ClusterName) -> Option<String> {
+        let Judged { namespace, governed, .. } = member;
         if !governed.policy.order.contains(cluster) {
             return Some("it is not in the policy's order".into());
         }

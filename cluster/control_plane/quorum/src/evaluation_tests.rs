@@ -101,6 +101,23 @@ fn an_evacuated_cluster_gets_nothing_even_if_it_does_not_know() {
 }
 
 #[test]
+fn an_evacuated_replica_takes_over_if_only_the_loss_has_kept_another_cluster_from_succeeding_it() {
+    let a_is_evacuated = |_, _| NamespaceStatus { evacuated: vec!["a".into()], ..Default::default() };
+    let a_is_the_replica = |decisions: &mut Decisions, _: &mut Reports| {
+        let governed = decisions.namespaces.values_mut().next().unwrap();
+        governed.policy.durability = crate::Durability::Remote;
+        let share = governed.shares.values_mut().next().unwrap();
+        (share.sync_replica, share.in_sync) = (Some("a".into()), [MemberId(1), MemberId(2)].into());
+        NOW
+    };
+    assert_eq!(findings_after("b", "b", a_is_evacuated, a_is_the_replica), ["n0 by force to a"]);
+    assert_eq!(
+        findings_after("b", "bc", a_is_evacuated, a_is_the_replica),
+        ["n0 stays: a: it is evacuated; c: it may lack acknowledged writes"]
+    );
+}
+
+#[test]
 fn a_group_moves_in_order_to_a_cluster_that_suits_all_members() {
     let b_lags_for_the_last = |cluster, number| grouped(number, (cluster, number) == ('b', 2));
     assert_eq!(findings("aaa", "a", b_lags_for_the_last), ["n0 by force to c"]);

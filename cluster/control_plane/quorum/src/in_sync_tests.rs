@@ -3,7 +3,8 @@
 //! The model assumes what leases and Raft guarantee: one cluster serves at a time, and there is one log. Everything else
 //! happens in any order: the active cluster wants any replica, its proposals commit late or never, the leader proposes any
 //! takeover, and two stores are restored. In a second search no store is restored. Instead the third cluster leaves and rejoins the
-//! namespace, in the log and in the record independently, and any cluster rebuilds the quorum.
+//! namespace, in the log and in the record independently, and any cluster rebuilds the quorum. In a third, a store forgets what it has
+//! acknowledged and keeps its identity, and a copy of a store runs under its cluster's name.
 
 use std::collections::{BTreeMap, BTreeSet};
 

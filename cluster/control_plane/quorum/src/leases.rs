@@ -9,6 +9,7 @@ use replicator_types::{
 };
 
 use crate::{
+    blame::Answered,
     peer::MemberId,
     timing::{DRIFT, LEASE, MonotonicTime},
 };
@@ -54,13 +55,15 @@ pub(crate) struct Lease {
     next: u64,
     /// For each member, the send time of the latest request that it granted.
     granted: BTreeMap<MemberId, MonotonicTime>,
+    /// For each member, when its latest grant arrived.
+    heard: BTreeMap<MemberId, MonotonicTime>,
 }
 
 impl Lease {
     /// The state of a starting process. `first` must differ from the request numbers of other processes, because
     /// responses to those may still arrive.
     pub(crate) fn new(first: u64) -> Self {
-        Self { requests: VecDeque::new(), next: first, granted: BTreeMap::new() }
+        Self { requests: VecDeque::new(), next: first, granted: BTreeMap::new(), heard: BTreeMap::new() }
     }
 
     /// Starts a new lease request and returns its number.
@@ -78,18 +81,27 @@ impl Lease {
         let since = if planted(Defect::LeaseOutlastsGrant) { now } else { *asked };
         let known = self.granted.entry(from).or_default();
         *known = since.max(*known);
+        self.heard.insert(from, now);
+    }
+
+    /// The latest grants of a majority of the voters.
+    pub(crate) fn answered(&self, voters: &[u64]) -> Option<Answered> {
+        Some(Answered { asked_at: of_majority(&self.granted, voters)?, heard_at: of_majority(&self.heard, voters)? })
     }
 
     /// When the lease that a majority of the voters has granted expires.
     pub(crate) fn until(&self, voters: &[u64]) -> Option<MonotonicTime> {
-        let mut since: Vec<MonotonicTime> =
-            voters.iter().filter_map(|voter| self.granted.get(&MemberId(*voter)).copied()).collect();
-        since.sort_unstable_by(|one, other| other.cmp(one));
-        let length = LEASE - DRIFT;
-        // Of two voters, each is in every majority, so one grant blocks a takeover.
-        let needed = if voters.len() == 2 { 1 } else { voters.len() / 2 + 1 };
-        since.get(needed - 1).map(|since| *since + length)
+        of_majority(&self.granted, voters).map(|since| since + (LEASE - DRIFT))
     }
+}
+
+/// The latest time that enough voters for a lease have reached.
+fn of_majority(times: &BTreeMap<MemberId, MonotonicTime>, voters: &[u64]) -> Option<MonotonicTime> {
+    let mut times = Vec::from_iter(voters.iter().filter_map(|voter| times.get(&MemberId(*voter)).copied()));
+    times.sort_unstable_by(|one, other| other.cmp(one));
+    // Of two voters, each is in every majority, so one grant blocks a takeover.
+    let needed = if voters.len() == 2 { 1 } else { voters.len() / 2 + 1 };
+    times.get(needed - 1).copied()
 }
 
 /// How many requests may still be granted: more than are sent within one lease duration.

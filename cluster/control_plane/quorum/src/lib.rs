@@ -30,6 +30,7 @@ pub mod timing;
 
 pub mod policy;
 
+mod blame;
 pub mod command;
 pub mod decisions;
 #[cfg(test)]

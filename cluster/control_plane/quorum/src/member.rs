@@ -37,6 +37,7 @@ use replicator_types::{
 use self::outbox::Outbox;
 pub use self::{delegating::Confirmation, evidence::Unlogged};
 use crate::{
+    blame::Contact,
     command::{Action, Command, Failover},
     decisions::Decisions,
     delegation::Delegations,
@@ -119,6 +120,8 @@ pub struct Member {
     renewed: Option<MonotonicTime>,
     grants: LeaseGrants,
     lease: Lease,
+    /// Since when a majority has granted the lease without a break.
+    contact: Option<Contact>,
     /// Forced takeovers that a lease grant blocks, by cluster: their log index, and when they were last received.
     blocked_takeovers: BTreeMap<ClusterName, (u64, MonotonicTime)>,
     /// The member that added this one, until the log contains that member.
@@ -202,6 +205,7 @@ impl Member {
             has_caught_up: false,
             grants: LeaseGrants::new(alone_at),
             lease: Lease::new(process),
+            contact: None,
             blocked_takeovers: BTreeMap::new(),
             inviter: None,
             reports: Reports::default(),
@@ -327,6 +331,7 @@ impl Member {
         let log = self.node.store();
         self.observed.update(&log.decisions, |name| self.reports.is_lease_expired(name, &log.members.voters, now), now);
         self.has_caught_up = self.has_caught_up || self.is_level_with_majority();
+        self.contact = Contact::at(now, self.contact, self.lease.answered(self.voters()));
         self.request_upgrade();
         self.accept();
         self.note_unlogged_failovers();
@@ -716,6 +721,10 @@ pub(crate) struct SyncReplicaState {
     /// An entry of this process has taken effect since it last proposed a replica. At the start, a proposal of the
     /// previous process may be in flight.
     is_fenced: bool,
+    /// This process has proposed to go on without the replica, and no entry of its own has taken effect since.
+    is_leaving: bool,
+    /// Since when every check of the shards has found the replica late.
+    late_since: Option<MonotonicTime>,
     /// Since when IDs that have moved here wait for a replica.
     arriving_since: Option<MonotonicTime>,
 }

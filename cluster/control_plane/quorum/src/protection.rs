@@ -76,6 +76,9 @@ impl Evaluator<'_> {
         let Some(replica) = &share.sync_replica else {
             return found("there is no synchronous replica", must_wait, None);
         };
+        if self.status_in(namespace, &share.cluster).is_some_and(|it| it.is_replica_leaving) {
+            return found(&format!("the synchronous replica {replica} is leaving the in-sync set"), false, None);
+        }
         if self.is_silent(judged, replica) {
             return found(&format!("the synchronous replica {replica} does not respond"), must_wait, None);
         }

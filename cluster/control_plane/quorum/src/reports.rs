@@ -70,6 +70,8 @@ pub struct NamespaceStatus {
     pub lags: BTreeMap<ClusterName, Duration>,
     /// If the cluster is active: whether a write has waited for longer than the policy's replica timeout.
     pub is_replica_late: bool,
+    /// If the cluster is active: whether its proposal to go on without the replica may still commit. The member sets this.
+    pub is_replica_leaving: bool,
     /// The replicas that every shard waits for, or would wait for if it were active. Not sent to other members.
     pub enforced: Enforced,
     /// Whether the newest of them has every write of this cluster that was acknowledged. Not sent to other members.
@@ -95,6 +97,7 @@ impl From<&Report> for wire::Report {
             complete_version_map: status.complete_versions.to_wire(),
             lags: status.lags.iter().map(|(name, lag)| (name.to_string(), proto_duration(*lag))).collect(),
             is_replica_late: status.is_replica_late,
+            is_replica_leaving: status.is_replica_leaving,
         };
         Self {
             applied: report.applied,
@@ -131,6 +134,7 @@ impl TryFrom<&wire::Report> for Report {
                     complete_versions: VersionMap::from_wire(status.complete_version, &status.complete_version_map),
                     lags: status.lags.iter().map(|(name, lag)| (name.as_str().into(), duration(Some(lag)))).collect(),
                     is_replica_late: status.is_replica_late,
+                    is_replica_leaving: status.is_replica_leaving,
                     ..NamespaceStatus::default()
                 },
             );

@@ -29,6 +29,7 @@ impl Member {
             let governed = self.outbox.decided.namespaces.get(id);
             let active = governed.map(|it| it.placement.versions().only(&it.placement.share_of(&self.me.name)));
             status.active_versions = active.unwrap_or_default();
+            status.is_replica_leaving = self.sync_replica_states.get(id).is_some_and(|state| state.is_leaving);
         }
         let reports = self.may_report || self.decisions().namespaces.is_empty();
         if reports {

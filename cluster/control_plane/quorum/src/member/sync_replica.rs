@@ -6,6 +6,7 @@ use replicator_types::{ids::NamespaceId, version::ClusterName};
 
 use super::Member;
 use crate::{
+    blame::{Blame, blame},
     command::{Accept, Action, Command, MovedIds, SetSyncReplica},
     evaluation::Judged,
     governed::{Governed, Ownership, Share},
@@ -24,9 +25,14 @@ impl Member {
 
     /// Counts another check of the shards.
     pub(super) fn count_shard_check(&mut self) {
-        for namespace in self.own_report.statuses.keys() {
+        for (namespace, status) in &self.own_report.statuses {
             let state = self.sync_replica_states.entry(*namespace).or_default();
             state.checks = state.checks.saturating_add(1);
+            if status.is_replica_late && state.late_since.is_none() {
+                // The answer to this renewal shows whose fault that is.
+                self.renewed = None;
+            }
+            state.late_since = status.is_replica_late.then(|| state.late_since.unwrap_or(self.now));
         }
     }
 
@@ -35,8 +41,16 @@ impl Member {
         if let Action::Accept(Accept { namespace, .. }) | Action::SetSyncReplica(SetSyncReplica { namespace, .. }) =
             action
         {
-            self.sync_replica_states.entry(*namespace).or_default().is_fenced = true;
+            let state = self.sync_replica_states.entry(*namespace).or_default();
+            (state.is_fenced, state.is_leaving) = (true, false);
         }
+    }
+
+    /// Whether the replica is late through no fault of this cluster's network.
+    fn is_replica_to_blame(&self, Judged { namespace, governed, .. }: Judged<'_>) -> bool {
+        let late_since = self.sync_replica_states.get(&namespace).and_then(|state| state.late_since);
+        let timeout = governed.policy.replica_timeout();
+        late_since.is_some_and(|since| blame(self.now, since, timeout, self.contact) == Blame::Replica)
     }
 
     /// The last check of the shards, if it certainly began after the last change.
@@ -98,9 +112,9 @@ impl Member {
     /// Returns whether IDs that have moved here have waited for a replica for as long as the policy wants them to.
     fn note_arriving_ids(&mut self, id: NamespaceId, governed: &Governed) -> bool {
         let own = governed.shares.get(&self.me.name).filter(|it| it.ownership == Ownership::Held(self.incarnation));
-        // A cluster that cannot write would gain nothing, and the old side could no longer take the IDs back.
+        // A cluster that cannot write, or is cut off, would gain nothing, and the old side could no longer take the IDs back.
         let is_down = self.own_report.fault.as_ref().is_some_and(|fault| fault.is_down);
-        let is_waiting = own.is_some_and(|it| !it.old_sides.is_empty()) && !is_down;
+        let is_waiting = own.is_some_and(|it| !it.old_sides.is_empty()) && !is_down && self.contact.is_some();
         let since = &mut self.sync_replica_states.entry(id).or_default().arriving_since;
         *since = is_waiting.then(|| since.unwrap_or(self.now));
         governed.policy.durability == Durability::Remote
@@ -147,7 +161,9 @@ impl Member {
             is_complete: is_complete && desired.is_some_and(|name| self.may_enter(judged, name)),
             is_fenced: self.sync_replica_states.get(&id).is_some_and(|state| state.is_fenced),
         };
-        replicas.next_step()
+        // A replica that has come back stays only if an entry voids the proposal to drop it.
+        let is_leaving = self.sync_replica_states.get(&id).is_some_and(|state| state.is_leaving);
+        replicas.next_step().or_else(|| is_leaving.then(|| Step::Propose(logged.cloned())))
     }
 
     /// The cluster for which writes wait while automatic failover is paused. The log names no replica then, so nothing rests on
@@ -186,7 +202,10 @@ impl Member {
     fn desired_sync_replica<'a>(&self, judged: Judged<'a>, status: &'a NamespaceStatus) -> Option<&'a ClusterName> {
         let (policy, logged) = (&judged.governed.policy, judged.share.sync_replica.as_ref());
         let needs_replica = policy.is_synchronous() && judged.share.lost != judged.share.ids;
-        if !needs_replica || policy.durability == Durability::Remote && status.is_replica_late {
+        // A cluster that is only entering may be given up at once, because the log does not count on it.
+        let has_waited_enough =
+            if logged.is_some() { self.is_replica_to_blame(judged) } else { status.is_replica_late };
+        if !needs_replica || policy.durability == Durability::Remote && has_waited_enough {
             return None;
         }
         let is_eligible = |name: &&ClusterName| {
@@ -224,12 +243,24 @@ impl Member {
             _ => "it has everything that was acknowledged".to_owned(),
         };
         let member = sync_replica.as_ref().and_then(|name| self.decisions().cluster(name)).map(|peer| peer.id);
+        let drops_replica = share.sync_replica.is_some() && sync_replica.is_none();
         let request = SetSyncReplica { sync_replica, member, moved_ids, ..SetSyncReplica::none(namespace, share) };
         let action = Action::SetSyncReplica(request);
         if self.proposals.values().any(|proposal| proposal.command.action == action) {
             return;
         }
-        self.sync_replica_states.entry(namespace).or_default().is_fenced = false;
+        // An earlier proposal about the replica may still commit, but is not sent again.
+        self.proposals.retain(|_, earlier| {
+            let is_replaced =
+                matches!(&earlier.command.action, Action::SetSyncReplica(it) if it.namespace == namespace);
+            earlier.has_waiter || !is_replaced
+        });
+        let state = self.sync_replica_states.entry(namespace).or_default();
+        (state.is_fenced, state.is_leaving) = (false, state.is_leaving || drops_replica);
+        if drops_replica {
+            // The members hear of it before they can commit it.
+            self.renew();
+        }
         let (at, requester, ticket) = (self.wall, self.me.name.to_string(), self.entropy.next_u64() | 1);
         self.enqueue_proposal(Command { at, requester, reason, ticket, action }, false, false);
     }
