@@ -17,6 +17,7 @@ pub mod workflow_tasks;
 
 mod api_values;
 mod command;
+pub mod copies;
 pub mod failure;
 pub(crate) mod identity;
 pub mod repair;

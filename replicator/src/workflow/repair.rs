@@ -24,11 +24,10 @@ use crate::{
     history::{Branch, HistoryBatch, content, event::HistoryEvent},
     ids::{EventId, RecordVersion, RunId, RunKey, TaskId},
     io::{CurrentWrite, HistoryWrite, ItemKey, Notification, RunChange, RunWrite, VisibilityRecord, VisibilityWrite},
-    namespace::Namespace,
     queue::Backlogs,
     task::{Category, TaskKey},
     time::Timestamp,
-    version::{ClusterName, Topology, VersionHistories, VersionHistoryItem, histories::BranchHistory},
+    version::{VersionHistories, VersionHistoryItem, histories::BranchHistory},
 };
 
 /// A request to rewrite a run.
@@ -79,7 +78,7 @@ pub struct Content {
 pub enum Source {
     /// This store's own record and items.
     Own,
-    /// Those of a peer that has every write of this cluster.
+    /// Those of a peer that has [all that this cluster has acknowledged](super::copies).
     Peer,
 }
 
@@ -93,15 +92,6 @@ pub(crate) struct Context<'a> {
     pub(crate) cached: Option<&'a MutableState>,
     /// When a closed run is archived, if this cluster archives it.
     pub(crate) archive_at: Option<Timestamp>,
-}
-
-/// Whether this cluster may have acknowledged events that were only in its damaged record. Events are buffered there while a
-/// workflow task runs, and only a synchronous replica gets them before that task ends.
-#[must_use]
-pub fn may_lose_buffer(copy: &MutableState, peer: &ClusterName, namespace: &Namespace, topology: &Topology) -> bool {
-    let may_be_started =
-        copy.workflow_task.pending.as_ref().is_some_and(|it| it.started.is_some() || it.is_transient());
-    may_be_started && topology.is_mine(copy.last_write_version()) && namespace.sync_replica.as_ref() != Some(peer)
 }
 
 impl Repair {

@@ -11,6 +11,7 @@ use replicator::{
     task::Category,
     workflow::{
         MutableState,
+        copies::{Answers, Candidate, Objection, Remains},
         repair::{Content, Found, Repair, Source},
         state::checked::Outline,
     },
@@ -99,29 +100,47 @@ impl World {
                 Content { events: Some(events(here, &state)), state, source: Source::Own, becomes_current: false }
             }
             None => {
-                let has_every_write = |(number, peer): &(usize, &Cluster)| {
-                    let shard = self.owner_of(*number, &run.workflow).and_then(|owner| self.nodes.get(&owner));
-                    *number != cluster
-                        && shard.is_some_and(|node| node.core.has_applied_all_of(&run.workflow))
-                        && peer
-                            .states
-                            .get(run)
-                            .is_some_and(|it| Outline::of(it).has_all_events_of(&Outline::of(written)))
-                };
-                // A server asks its streams whether a peer has all its writes, and an operator whether a buffer may be given up.
-                let is_sent = self
-                    .nodes
-                    .values()
-                    .filter(|it| it.cluster == cluster)
-                    .all(|node| node.core.lags().all(|lag| lag.tasks == Some(0)));
-                let has_no_buffer = found.outline.is_some() || written.local.buffered.is_empty();
-                let (_, peer) =
-                    self.clusters.iter().enumerate().find(has_every_write).filter(|_| is_sent && has_no_buffer)?;
+                let peer = self.copy_to_take(cluster, written, found.outline.as_ref())?;
                 let state = MutableState::clone(&peer.states[run]);
                 Content { events: Some(events(peer, &state)), state, source: Source::Peer, becomes_current: false }
             }
         };
         Some(Repair { run: run.clone(), found, content: Some(content) })
+    }
+
+    /// The cluster whose copy a scrubber takes, by what a server can know. `written`: the run as its intact rows have it.
+    fn copy_to_take(&self, cluster: usize, written: &MutableState, own: Option<&Outline>) -> Option<&Cluster> {
+        let (here, run) = (&self.clusters[cluster], &written.run);
+        let (namespace, topology) = (here.records.get(&run.workflow.namespace)?, &here.topology);
+        let mut own_nodes = self.nodes.values().filter(|it| it.cluster == cluster);
+        let is_sent = own_nodes.all(|node| node.core.lags().all(|lag| lag.tasks == Some(0)));
+        let (mut holders, mut copies, mut lacking) = (Vec::new(), Vec::new(), Vec::new());
+        for (number, peer) in self.clusters.iter().enumerate().filter(|(number, _)| *number != cluster) {
+            let (name, shard) = (peer.topology.current(), self.owner_of(number, &run.workflow));
+            let Some(node) = shard.and_then(|owner| self.nodes.get(&owner)).filter(|_| namespace.is_on(name)) else {
+                continue;
+            };
+            let Some(state) = peer.states.get(run) else {
+                lacking.push(name);
+                continue;
+            };
+            holders.push(peer);
+            copies.push(Candidate::of(name, state, is_sent && node.core.has_applied_all_of(&run.workflow), topology));
+        }
+        let answers = Answers::new((&copies, &lacking), &run.workflow.workflow, namespace, topology);
+        let best = answers.best()?;
+        let mut stored_ends = written.histories.all().iter().map(|branch| branch.versions.last().event_id.next());
+        let remains = match own {
+            Some(_) => Remains::Record,
+            None if stored_ends.any(|end| copies[best].end() < end) => Remains::LaterEvents,
+            None => Remains::Traces,
+        };
+        match answers.objection(&copies[best], remains) {
+            None => Some(holders[best]),
+            // An operator accepts the copy, and knows that nothing was buffered.
+            Some(Objection::MayLackBuffer) if written.local.buffered.is_empty() => Some(holders[best]),
+            Some(_) => None,
+        }
     }
 
     /// A shard may report only what was damaged.

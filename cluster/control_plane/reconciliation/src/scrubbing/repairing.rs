@@ -3,7 +3,7 @@
 //! | What is intact here | What proves the content |
 //! | --- | --- |
 //! | The record and the items | Their checksums prove the events, from whichever cluster. Tasks follow from the state. |
-//! | Less | A peer's copy that matches its own checksums, if that peer has every write of this cluster. |
+//! | Less | A peer's copy that matches its own checksums, if it has [all that this cluster has acknowledged](replicator::workflow::copies). |
 //!
 //! A run that was rolled back matches its checksums. Only the rows that follow from its state give it away: its tasks, its pointer and
 //! its visibility record. So those are written anew only after the peers were asked: otherwise the repair would erase the evidence,
@@ -19,19 +19,22 @@ use proto::meridian::verification::v1::{
     Damage, Remedy, RepairRunRequest, RepairRunResponse, Scrubs, verification_service_client::VerificationServiceClient,
 };
 use replicator::{
-    ids::{RunKey, ShardId},
+    history::Branch,
+    ids::{EventId, RunKey, ShardId},
     io::Failure,
     namespace::Namespace,
+    ndc::RunClock,
     probes::{Probe, reach},
     task::{Category, TaskKey},
     time::Timestamp,
     workflow::{
         MutableState,
-        repair::{Content, Found, Repair, Source, may_lose_buffer},
+        copies::{Answers, Candidate, Remains},
+        repair::{Content, Found, Repair, Source},
         state::checked::Outline,
     },
 };
-use store::Unavailable;
+use store::{HistoryError, Store as _, Unavailable};
 use tokio::time::sleep;
 use tonic::Status;
 use tracing::{error, warn};
@@ -203,7 +206,7 @@ impl Case<'_> {
         if lacks_tasks {
             found.tasks = self.stored_tasks().await?;
         }
-        let becomes_current = self.becomes_current(&found, &own, is_peers_current).await?;
+        let becomes_current = self.becomes_current(self.other_current(&found).await?.as_ref(), &own, is_peers_current);
         reach(Probe::RepairFromOwnState);
         Ok(self.write(fault, found, Some(Content { state: own, source: Source::Own, events, becomes_current })))
     }
@@ -214,9 +217,13 @@ impl Case<'_> {
         let mut found = self.found(seen, outline);
         found.tasks = self.stored_tasks().await?;
         let fault = if seen.faults.is_empty() { Fault::Missing.to_string() } else { describe(&seen.faults) };
-        let best = peers
-            .states()
-            .max_by_key(|(copy, state)| (copy.has_every_write, state.last_write_version(), state.next_event_id()));
+        let view = self.here.metadata.clusters().view();
+        let topology = &view.federation.topology;
+        let candidates = peers.states().map(|(it, state)| Candidate::of(&it.peer, state, it.has_every_write, topology));
+        let candidates = Vec::from_iter(candidates);
+        let lacking = Vec::from_iter(peers.copies.iter().filter(|it| it.state.is_none()).map(|it| &it.peer));
+        let answers = Answers::new((&candidates, &lacking), &self.run.workflow.workflow, self.namespace, topology);
+        let best = answers.best().and_then(|index| Some((peers.states().nth(index)?, &candidates[index])));
         let leaves_no_trace = seen.faults.is_empty() && found.tasks.is_empty();
         if seen.stored.is_none() && (self.remedy == Remedy::Discard || best.is_none()) {
             found.listed = self.listed().await?;
@@ -228,22 +235,21 @@ impl Case<'_> {
             found.branches = self.unclaimed_branches(None).await?;
             return Ok(self.write(fault, found, None));
         }
-        let Some((copy, state)) = best else { return Ok(Plan::Refuse(fault, peers.explain())) };
+        let Some(((copy, state), candidate)) = best else { return Ok(Plan::Refuse(fault, peers.explain())) };
+        found.branches = self.unclaimed_branches(Some(state)).await?;
         if self.remedy != Remedy::Accept {
             // An erasure leaves no trace. So a run that every member has had, and of which nothing is here, is over.
             if leaves_no_trace && self.has_had(state).await? && self.listed().await?.is_none() {
                 return Ok(if state.is_open() { Plan::Over(fault) } else { Plan::Nothing });
             }
-            let topology = &self.here.metadata.clusters().view().federation.topology;
-            let obstacle = match &found.outline {
-                _ if !copy.has_every_write => Some("is not known to have every write of this cluster"),
-                None if may_lose_buffer(state, &copy.peer, self.namespace, topology) => {
-                    Some("may lack signals that were acknowledged during the running workflow task")
-                }
-                _ => None,
+            let remains = match found.outline {
+                Some(_) => Remains::Record,
+                None if self.has_batch_at(&found.branches, candidate.end()).await? => Remains::LaterEvents,
+                None if leaves_no_trace => Remains::Nothing,
+                None => Remains::Traces,
             };
-            if let Some(obstacle) = obstacle {
-                return Ok(Plan::Refuse(fault, format!("cluster {} {obstacle}", copy.peer)));
+            if let Some(objection) = answers.objection(candidate, remains) {
+                return Ok(Plan::Refuse(fault, format!("cluster {} {objection}", copy.peer)));
             }
         } else if found.outline.as_ref().is_some_and(|own| !Outline::of(state).has_all_events_of(own)) {
             // The operator gives up the events that only this cluster has.
@@ -252,8 +258,20 @@ impl Case<'_> {
             // Likewise the events that this cluster had buffered when the peer took the run over.
             own.buffered.clear();
         }
-        found.branches = self.unclaimed_branches(Some(state)).await?;
         self.take_copy(fault, found, copy, state, peers).await
+    }
+
+    /// Whether one of these branches has an intact batch that begins with an event.
+    async fn has_batch_at(&self, branches: &[Branch], first: EventId) -> Result<bool, Status> {
+        let (store, workflow) = (&self.here.scrubbing.store, &self.run.workflow);
+        for branch in branches {
+            match store.read_history(self.shard, workflow, branch, first, first.next(), 1).await {
+                Ok(_) => return Ok(true),
+                Err(HistoryError::NotFound | HistoryError::DataLoss(_)) => {}
+                Err(HistoryError::Unavailable(cause)) => return Err(unavailable(cause)),
+            }
+        }
+        Ok(false)
     }
 
     async fn take_copy(
@@ -269,7 +287,11 @@ impl Case<'_> {
             Ok(events) => Some(events),
             Err(obstacle) => return Ok(Plan::Refuse(fault, obstacle)),
         };
-        let becomes_current = self.becomes_current(&found, state, copy.is_current).await?;
+        let current = self.other_current(&found).await?;
+        let becomes_current = self.becomes_current(current.as_ref(), state, copy.is_current);
+        if !becomes_current && needs_placement(&found, current.as_ref(), state) {
+            return Ok(Plan::Refuse(fault, "it may be newer than the current run here".into()));
+        }
         reach(Probe::RepairFromPeer);
         Ok(self.write(
             fault,
@@ -278,24 +300,28 @@ impl Case<'_> {
         ))
     }
 
+    /// The workflow's current run, if that is another run and is stored.
+    async fn other_current(&self, found: &Found) -> Result<Option<OtherRun>, Status> {
+        let Some(run) = found.current.filter(|run| *run != self.run.run) else { return Ok(None) };
+        let other = RunKey { workflow: self.run.workflow.clone(), run };
+        let stored = self.here.scrubbing.store.run(self.shard, &other).await.map_err(unavailable)?;
+        Ok(stored.map(|stored| match MutableState::read(stored) {
+            Ok(state) => OtherRun::Intact { is_open: state.is_open(), clock: RunClock::from_state(&state) },
+            Err(_) => OtherRun::Damaged,
+        }))
+    }
+
     /// A running run is always current. It takes the pointer from another run only if that one is closed, and a peer agrees.
-    async fn becomes_current(
-        &self,
-        found: &Found,
-        state: &MutableState,
-        is_peers_current: bool,
-    ) -> Result<bool, Status> {
-        let other = found.current.map(|run| RunKey { workflow: self.run.workflow.clone(), run });
-        let stored = match &other {
-            Some(other) if other != self.run => self.here.scrubbing.store.run(self.shard, other).await,
-            _ => Ok(None),
-        };
+    fn becomes_current(&self, current: Option<&OtherRun>, state: &MutableState, is_peers_current: bool) -> bool {
         let is_running = state.execution.is_running();
-        Ok(match stored.map_err(unavailable)?.map(MutableState::read) {
+        match current {
             None => is_running || is_peers_current,
-            Some(Ok(other)) => is_running && !other.is_open() && (is_peers_current || self.remedy == Remedy::Accept),
-            Some(Err(_)) => false,
-        })
+            Some(OtherRun::Intact { is_open: false, clock }) if !is_running => {
+                is_peers_current && *clock < RunClock::from_state(state)
+            }
+            Some(OtherRun::Intact { is_open: false, .. }) => is_peers_current || self.remedy == Remedy::Accept,
+            Some(OtherRun::Intact { is_open: true, .. } | OtherRun::Damaged) => false,
+        }
     }
 
     fn found(&self, seen: &Inspection, outline: Option<Outline>) -> Found {
@@ -329,10 +355,7 @@ impl Case<'_> {
         Ok(keys)
     }
 
-    async fn unclaimed_branches(
-        &self,
-        copy: Option<&MutableState>,
-    ) -> Result<Vec<replicator::history::Branch>, Status> {
+    async fn unclaimed_branches(&self, copy: Option<&MutableState>) -> Result<Vec<Branch>, Status> {
         let mut trees = BTreeSet::from([self.run.run]);
         trees.extend(copy.iter().flat_map(|state| state.histories.all()).map(|history| history.branch.tree));
         self.here.scrubbing.store.unclaimed_branches(self.shard, self.run, trees).await.map_err(unavailable)
@@ -369,6 +392,23 @@ impl Case<'_> {
             time: Some((self.here.now)().into()),
         }
     }
+}
+
+/// A workflow's current run, beside the run that is repaired.
+enum OtherRun {
+    Intact { is_open: bool, clock: RunClock },
+    Damaged,
+}
+
+/// Whether a run that this cluster lacks must arrive by replication, which chooses the current run. A repair would store it behind an
+/// older run. Replication would then skip its events as duplicates, and the older run would stay current for good.
+fn needs_placement(found: &Found, current: Option<&OtherRun>, copy: &MutableState) -> bool {
+    let may_be_newest = match current {
+        Some(OtherRun::Intact { clock, .. }) => *clock < RunClock::from_state(copy),
+        Some(OtherRun::Damaged) => false,
+        None => found.current.is_none() && found.tasks.is_empty(),
+    };
+    found.record.is_none() && may_be_newest
 }
 
 /// The answers of the namespace's other clusters.
@@ -434,7 +474,7 @@ fn not_damaged() -> Status {
     )
 }
 
-const REPAIR_IS_OFF: &str = "history.repairDamagedRuns is false";
+pub(super) const REPAIR_IS_OFF: &str = "history.repairDamagedRuns is false";
 const OVER: &str = "it would run a second time";
 /// A repair fails if the run is written between its inspection and the repair's write.
 const MAX_ATTEMPTS: u32 = 20;
