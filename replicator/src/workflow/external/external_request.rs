@@ -424,7 +424,7 @@ pub fn handle_response(
     {
         return revocation::revoke_termination(draft, run, closed);
     }
-    let is_kept = matches!(&external.kind, ExternalKind::Child(child) if lost_children::may_lose_close(draft, child));
+    let is_kept = matches!(&external.kind, ExternalKind::Child(child) if lost_children::may_lose_close(draft, child, external.version));
     let entry = draft.runs.get_mut(&run).expect("it was just read");
     if was_after_close {
         if is_kept {

@@ -43,12 +43,16 @@ pub fn recheck(draft: &mut Draft<'_>, id: RunId) {
 }
 
 /// Whether the child's close could be lost while this cluster's record of the parent survives. That is so if the child is active in
-/// another cluster. Otherwise they are lost together, and the promoted cluster still has its own copy of the request.
-pub(super) fn may_lose_close(draft: &Draft<'_>, child: &Child) -> bool {
+/// another cluster, or was when the request was sent. Otherwise they are lost together, and the promoted cluster still has its own copy of
+/// the request. `since`: the version under which the child was initiated.
+pub(super) fn may_lose_close(draft: &Draft<'_>, child: &Child, since: FailoverVersion) -> bool {
     let (namespace, workflow) =
         (target_of(draft, &child.attributes.namespace_id), child.attributes.workflow_id.as_str());
+    let is_elsewhere = !namespace.is_active_for(&workflow.into(), draft.topology.current());
+    let may_have_moved_alone = namespace.id != draft.namespace.id || namespace.was_split_since(since);
+    let may_be_from_lost_cluster = may_have_moved_alone && may_have_lost(draft, &child.attributes, since);
     namespace.is_replicated()
-        && !namespace.is_active_for(&workflow.into(), draft.topology.current())
+        && (is_elsewhere || may_be_from_lost_cluster)
         && !planted(Defect::ClosePolicyIsLostWithShare)
 }
 
