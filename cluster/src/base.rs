@@ -82,8 +82,13 @@ impl Base {
         let count = self.metrics.reporter(self.workflow_metrics.clone(), self.metadata.clone(), ports.now.clone());
         let (checked, log, failovers) =
             (self.checked.clone(), self.failover_log.clone(), self.failover_metrics.clone());
+        let (rollbacks, spawn) = (self.rollbacks.clone(), ports.spawn.clone());
         Arc::new(move |shard, report| {
             match &report {
+                Report::RolledBack { task, .. } => {
+                    let (rollbacks, evidence) = (rollbacks.clone(), format!("shard {shard} has lost task {task}"));
+                    spawn(Box::pin(async move { rollbacks.report(evidence).await }));
+                }
                 Report::Damaged { run } => checked.suspects.add(Suspect::Run(run.clone())),
                 // A shard is the only writer of its workflows, so a row may have been lost.
                 Report::ConditionFailed { workflow: Some(key) } => checked.suspects.add(Suspect::Current(key.clone())),

@@ -17,6 +17,7 @@ use crate::{
     history::{EventRange, HistoryBatch, LoadedRanges, event},
     ids::EventId,
     version::{VersionHistory, VersionHistoryItem},
+    workflow::MutableState,
     workflow::transaction::{changes::CloseStep, draft::Run},
 };
 
@@ -88,6 +89,21 @@ pub fn resolve(run: &Run, versions: &VersionHistory, batches: &[HistoryBatch]) -
     let wins = incoming_version
         .is_some_and(|incoming_version| (incoming_version > current_version) != planted(Defect::LowerVersionWins));
     Ok(if wins { Resolution::Switch(target) } else { Resolution::Backfill(target) })
+}
+
+/// Whether a batch has the id and the version of a stored event, and is another event. That happens if the writer's copy of the run has
+/// gone back in time. The task ids of one version only rise, so a true duplicate is not newer than the last event of its version.
+#[must_use]
+pub fn is_written_again(state: &MutableState, versions: &VersionHistory, batches: &[HistoryBatch]) -> bool {
+    let stored = &state.histories.current().versions;
+    let is_newer_duplicate = |batch: &HistoryBatch| {
+        let (first, clock) = (batch.first(), RunClock::after_batch(batch));
+        clock.version == stored.last().version
+            && stored.version_of(first) == versions.version_of(first)
+            && batch.last() <= stored.last().event_id
+            && state.last_event_task_id < clock.task
+    };
+    !state.is_imported() && batches.iter().any(is_newer_duplicate)
 }
 
 /// Apply batches to the current branch.

@@ -47,6 +47,8 @@ pub(super) fn merge(ours: Slice, parents: &[Parent<'_>], peers: &[ShardCount]) -
         acknowledged: Vec::new(),
         source_frontiers: Vec::new(),
         missed: None,
+        // The new shard has other rows, so it begins to count again.
+        written: None,
     };
     for peer in peers {
         let peer = Peer { id: ClusterId(peer.cluster_id), before: peer.count, now: peer.count };

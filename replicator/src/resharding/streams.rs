@@ -134,6 +134,8 @@ fn reader(old: &[OldStream<'_>], floor: i64) -> Option<Reader> {
         lacks_some: readers.iter().any(|(_, reader)| reader.lacks_some),
         held_task_id: shifted(|reader| reader.held_task_id).filter(|id| *id != 0).min().unwrap_or(0),
         are_features_unknown: true,
+        counted: readers.iter().map(|(_, reader)| reader.counted).min_by_key(|it| it.map(|it| it.through_task_id))?,
+        proved_task_id: readers.iter().map(|(_, reader)| reader.proved_task_id).min()?,
         ..*readers.first()?.1
     })
 }
@@ -148,7 +150,7 @@ fn acknowledged<'a>(old: &'a [OldStream<'a>]) -> impl Iterator<Item = Acknowledg
         // If one of them may stem from a lost store, so may the lowest.
         let least_certain =
             watermarks.into_iter().min_by_key(|other| (other.is_of_present_store, other.covers_until))?;
-        Some(Acknowledged { below_task_id, ..(*least_certain).clone() })
+        Some(Acknowledged { below_task_id, newest: None, ..(*least_certain).clone() })
     })
 }
 

@@ -26,11 +26,13 @@ impl Shard {
         let has_tasks = !in_flight.replication_tasks.is_empty();
         for row in in_flight.replication_tasks {
             self.confirmations.add_unconfirmed(&row.task, &self.workflows, &self.meta);
+            self.sender.add(now, row);
+        }
+        if has_tasks {
+            self.sender.settle(&self.storage);
             schedule_frontier(&mut self.timers, &self.meta, now);
-            // Persist a new segment, so that the backlog limit holds across restarts.
-            if self.sender.add(now, row) {
-                self.timers.set_for_progress(Timer::StoreAcks, now, &self.meta);
-            }
+            // The record must count the tasks, even if no acknowledgement comes.
+            self.timers.set_for_progress(Timer::StoreAcks, now, &self.meta);
         }
         self.storage.on_committed(id);
         self.on_drain_proved(&in_flight.drained);

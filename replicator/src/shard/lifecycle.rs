@@ -11,6 +11,7 @@ use super::{
     Shard,
     in_flight::InFlightWrite,
     restore::{Restore, gaps_of, narrow_gap},
+    rollback::Suspicion,
     storage::ReadPurpose,
     timers::{LARGE_RECORD_NAMESPACES, RETRY_DELAY, Timer},
     work::Work,
@@ -20,8 +21,9 @@ use crate::{
     ids::{ClusterId, RangeId, StoreIncarnation, TaskId},
     io::{CommitOutcome, Load, Loaded, Report, Transaction},
     resharding,
-    shard::sender::schedule_frontier,
+    shard::sender::{Predecessor, schedule_frontier},
     stability::{Barriers, PendingBarrier, StabilityTracker},
+    stream::terms::Term,
     task::{Category, HistoryTask, TaskKey},
     time::Timestamp,
 };
@@ -92,6 +94,9 @@ impl Shard {
         if self.used_task_ids.may_contain(store_incarnation, self.storage.next_task_id()) {
             return self.acquire_range(true);
         }
+        if !is_restored && let Some(used) = self.id_used_before(range) {
+            return self.stop_as_rolled_back(None, used);
+        }
         let has_had_other_owner = self.last_range.replace(range).is_none_or(|last| last.next(skip_ahead) != range);
         self.confirmations.on_acquired(self.storage.next_task_id());
         if written_in != Some(store_incarnation) || has_retired_peer {
@@ -114,9 +119,21 @@ impl Shard {
             self.receiver.clear_stored();
             self.sender.clear_queue();
             self.stability.on_restored();
+            self.suspicion = None;
             self.meta.is_record_loaded = false;
         }
-        self.restore_streams(&record, written_in.unwrap_or(store_incarnation), has_had_other_owner);
+        let predecessor = match (is_restored, has_had_other_owner) {
+            (true, _) => Predecessor::LostStore,
+            (false, true) => Predecessor::OtherHost,
+            (false, false) => Predecessor::ThisHost,
+        };
+        self.sender.begin_term(
+            Term::new(self.terms.next_u64() ^ now.0.cast_unsigned()),
+            self.storage.next_task_id(),
+            &record,
+            predecessor,
+        );
+        self.restore_streams(now, &record, written_in.unwrap_or(store_incarnation), has_had_other_owner);
         if is_restored {
             self.sender.assume_sent_below(self.storage.next_task_id());
             self.recoveries.begin_recovery(
@@ -142,11 +159,18 @@ impl Shard {
 
     /// Restores replication from a record that was `written_in` a store incarnation. After the first load, the in-memory state is
     /// newer than the record, except for what another owner has added.
-    fn restore_streams(&mut self, record: &ShardRecord, written_in: StoreIncarnation, has_had_other_owner: bool) {
+    fn restore_streams(
+        &mut self,
+        now: Timestamp,
+        record: &ShardRecord,
+        written_in: StoreIncarnation,
+        has_had_other_owner: bool,
+    ) {
         let is_first = !core::mem::replace(&mut self.meta.is_record_loaded, true);
         self.sender.restore(record, self.storage.next_task_id(), is_first);
         if is_first {
             self.receiver.restore(record);
+            self.receiver.check_stated_terms(now, &mut self.timers);
             for namespace in self.meta.namespaces.clone().values() {
                 self.adopt(namespace, written_in);
             }
@@ -159,14 +183,27 @@ impl Shard {
         self.storage.begin_read(ReadPurpose::Queue(category), Load::Tasks { category, after, limit });
     }
 
-    /// Handles a loaded page of a queue.
-    pub(super) fn on_queue_loaded(&mut self, now: Timestamp, category: Category, loaded: Loaded) {
+    /// The tasks of a page that the shard needs before it is ready. `None`: the shard is acquired again.
+    fn accept_page(&mut self, now: Timestamp, category: Category, loaded: Loaded) -> Option<Vec<HistoryTask>> {
         let Loaded::Tasks(tasks) = loaded else {
-            // Without its queues the shard does not know which tasks are pending, so acquire it again.
+            // Without its queues the shard does not know which tasks are pending.
             self.timers.set(Timer::Acquire, now + RETRY_DELAY);
             self.storage.disown();
-            return;
+            return None;
         };
+        let has_own_ids = matches!(category, Category::Transfer | Category::Timer | Category::Replication);
+        match tasks.iter().map(|task| task.key.id).max() {
+            Some(highest) if has_own_ids && self.storage.next_task_id() <= highest => {
+                self.suspect_rollback(now, Suspicion::StoreHas(highest));
+                None
+            }
+            _ => Some(tasks),
+        }
+    }
+
+    /// Handles a loaded page of a queue.
+    pub(super) fn on_queue_loaded(&mut self, now: Timestamp, category: Category, loaded: Loaded) {
+        let Some(tasks) = self.accept_page(now, category, loaded) else { return };
         match category {
             Category::Transfer => {
                 self.queues.on_read(category, tasks, &self.uncommitted_tasks());
@@ -199,7 +236,7 @@ impl Shard {
                         let after = TaskKey { fire_time: Timestamp::ZERO, id }.previous();
                         self.load_queue(Category::Replication, Some(after), PAGE_SIZE);
                     }
-                    None => self.become_ready(now, true),
+                    None => self.count_newest_tasks(now, self.sender.uncounted_after()),
                 }
             }
         }
@@ -214,12 +251,32 @@ impl Shard {
         }
         match tasks.last().filter(|_| in_backup >= PAGE_SIZE) {
             Some(last) => self.load_queue(Category::Replication, Some(last.key), PAGE_SIZE),
-            None => self.become_ready(now, true),
+            None => self.count_newest_tasks(now, self.sender.uncounted_after()),
         }
     }
 
+    /// Reads the replication tasks after an id, which the record has not counted. That is the last step before the shard is ready.
+    fn count_newest_tasks(&mut self, now: Timestamp, after: Option<TaskId>) {
+        let Some(id) = after else { return self.become_ready(now, true) };
+        let after = Some(TaskKey { fire_time: Timestamp::ZERO, id });
+        let load = Load::Tasks { category: Category::Replication, after, limit: PAGE_SIZE };
+        self.storage.begin_read(ReadPurpose::UncountedTasks, load);
+    }
+
+    /// Handles a page of those tasks.
+    pub(super) fn on_newest_tasks_loaded(&mut self, now: Timestamp, loaded: Loaded) {
+        let Some(tasks) = self.accept_page(now, Category::Replication, loaded) else { return };
+        let continues_after = tasks.get(PAGE_SIZE - 1).map(|last| last.key.id);
+        self.sender.count_stored(tasks.iter().map(|task| task.key.id), continues_after.is_none());
+        self.count_newest_tasks(now, continues_after);
+    }
+
     fn become_ready(&mut self, now: Timestamp, are_queues_new: bool) {
+        if let Some((peer, lost)) = self.task_that_only_a_peer_has() {
+            return self.stop_as_rolled_back(Some(peer), lost);
+        }
         self.storage.set_queues_loaded(true);
+        self.sender.state_terms(&self.meta, &mut self.storage);
         if let Some(range) = self.storage.range() {
             self.storage.report(Report::Ready { range, tasks: self.queues.held() });
         }
@@ -278,10 +335,11 @@ impl Shard {
         }
     }
 
-    /// Whether an announcement or the response to a barrier waits for a write that proves ownership.
+    /// Whether an announcement, a gap or the response to a barrier waits for a write that proves ownership.
     pub(super) fn awaits_ownership_proof(&self) -> bool {
         let is_unproved = |barrier: &PendingBarrier| !self.storage.has_committed_since(barrier.write);
-        self.is_multi_host && (self.gates.awaits_proof() || self.barriers.pending().any(is_unproved))
+        self.sender.awaits_proof(&self.storage)
+            || self.is_multi_host && (self.gates.awaits_proof() || self.barriers.pending().any(is_unproved))
     }
 
     /// Begins an empty write, which fails if another host has acquired the shard.
@@ -301,7 +359,7 @@ impl Shard {
         self.reload(now);
     }
 
-    fn reload(&mut self, now: Timestamp) {
+    pub(super) fn reload(&mut self, now: Timestamp) {
         for (id, in_flight) in self.storage.take_writes() {
             self.on_write_failed(now, id, in_flight);
         }
@@ -316,6 +374,7 @@ impl Shard {
         self.storage.set_queues_loaded(false);
         self.handovers.reset_watermarks();
         self.confirmations.on_ownership_lost();
+        self.sender.on_writes_abandoned();
         self.sender.rewind();
         self.sender.abandon_reads();
         self.acquire();
@@ -338,7 +397,12 @@ impl Shard {
 
     /// If the shard record is dirty, returns it with the last replication task that can be deleted. Only one record
     /// write is in flight at a time: writes may commit in any order, so the older record could overwrite the newer.
-    pub(super) fn take_dirty_record(&mut self, now: Timestamp) -> Option<(Bytes, Option<TaskId>)> {
+    /// `carried`: the last replication task of the write that will have the record.
+    pub(super) fn take_dirty_record(
+        &mut self,
+        now: Timestamp,
+        carried: Option<TaskId>,
+    ) -> Option<(Bytes, Option<TaskId>)> {
         let is_small = self.meta.namespaces.count() < LARGE_RECORD_NAMESPACES;
         if !self.timers.get(Timer::Record).is_some_and(|due| is_small || due <= now)
             || self.storage.writes_in_flight().any(|in_flight| in_flight.record_gaps.is_some())
@@ -346,6 +410,10 @@ impl Shard {
             return None;
         }
         self.timers.clear(Timer::Record);
+        // Carried tasks have their ids, but their write is not in flight yet, and so does not hold the readable end back.
+        if carried.is_none() {
+            self.sender.settle(&self.storage);
+        }
         let replicated = self.sender.truncate_queue(now, &self.meta, &self.storage);
         let mut record = ShardRecord {
             life: self
@@ -360,7 +428,7 @@ impl Shard {
             peer_shard_counts: resharding::peer_shard_counts(&self.meta.topology),
             ..ShardRecord::default()
         };
-        self.sender.save(&mut record, !self.recoveries.is_empty(), &self.meta);
+        self.sender.save(&mut record, carried, !self.recoveries.is_empty(), &self.meta);
         self.receiver.save(&mut record, &self.meta);
         self.earlier_writes.save(&mut record);
         self.recoveries.save(&mut record);
@@ -374,7 +442,7 @@ impl Shard {
         if self.storage.range().is_none() {
             return;
         }
-        let Some((state, replicated)) = self.take_dirty_record(now) else { return };
+        let Some((state, replicated)) = self.take_dirty_record(now, None) else { return };
         let Some(transaction) = self.storage.new_transaction() else { return };
         let record_gaps = Some(self.receiver.take_gaps());
         let in_flight = InFlightWrite { record_gaps, ..InFlightWrite::without_task_ids() };

@@ -32,6 +32,7 @@ mod in_flight;
 mod metadata;
 mod old_records;
 mod restore;
+mod rollback;
 mod soft_deletion;
 mod status;
 mod timers;

@@ -41,7 +41,7 @@ impl Shard {
     }
 
     fn on_frame(&mut self, now: Timestamp, key: StreamKey, mut messages: wire::WorkflowReplicationMessages) {
-        if self.receiver.target(key).is_none() {
+        if !self.receiver.accept_frame(now, key, &messages, &self.meta, &mut self.timers) {
             return;
         }
         self.receiver.begin_frame(now, key, &messages, &self.meta);

@@ -10,6 +10,7 @@ use crate::{
     placement::VersionMap,
     shard::{
         Shard,
+        rollback::Suspicion,
         sender::{FrameFlags, next_tick, schedule_frontier},
         status::PeerReplicationStatus,
         timers::{Timer, is_wide},
@@ -44,6 +45,9 @@ impl Shard {
             }
             StreamEvent::Frame(frame) => {
                 let Frame::Ack(state) = *frame else { return };
+                if let Some(newest) = state.meridian.as_ref().and_then(|it| it.mismatch) {
+                    return self.suspect_rollback(now, Suspicion::PeerHas(key.cluster, newest.into()));
+                }
                 if let Some(extension) =
                     self.sender.on_ack(now, key, state, &self.meta, &self.storage, &mut self.timers)
                 {
@@ -117,11 +121,14 @@ impl Shard {
         if self.sender.send(now, key, (&flags, &mut self.tombstones), &self.meta, &mut self.storage, &mut self.timers) {
             self.advance_resync(key);
         }
+        if self.sender.awaits_proof(&self.storage) && self.timers.get(Timer::OwnershipProof).is_none() {
+            self.prove_ownership(now);
+        }
     }
 
     /// Sends older tasks that were read from the store.
     pub(super) fn send_backlog(&mut self, now: Timestamp, key: StreamKey, id: LoadId, loaded: Loaded) {
-        if self.sender.on_backlog_loaded(now, key, (id, loaded), &self.meta, &mut self.timers) {
+        if self.sender.on_backlog_loaded(now, key, (id, loaded), &self.meta, &self.storage, &mut self.timers) {
             self.send_to_peer(now, key);
             self.check_handovers();
         }

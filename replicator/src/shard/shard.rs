@@ -109,6 +109,8 @@ pub struct Shard {
     pub(super) timers: Timers,
     /// The task ids that other incarnations of the store have used.
     pub(super) used_task_ids: UsedTaskIds,
+    /// Why the store may have gone back in time. The next acquisition of the shard decides.
+    pub(super) suspicion: Option<super::rollback::Suspicion>,
     /// The store has existed at least since this time. Older events may be those of a cluster that was rebuilt.
     pub(super) existed_since: Timestamp,
     /// The latest time that is known to be plausible.
@@ -152,6 +154,7 @@ impl Shard {
             lost_targets: LostTargets::default(),
             timers: Timers::default(),
             used_task_ids: UsedTaskIds::default(),
+            suspicion: None,
             existed_since: Timestamp::MAX,
             clock_limit: Timestamp::MAX,
             is_multi_host: false,
@@ -330,6 +333,7 @@ impl Shard {
                 }
             }
             Some(ReadPurpose::Queue(category)) => self.on_queue_loaded(now, category, loaded),
+            Some(ReadPurpose::UncountedTasks) => self.on_newest_tasks_loaded(now, loaded),
             Some(ReadPurpose::Window { category, .. }) => self.on_window_loaded(now, category, loaded),
             Some(ReadPurpose::Tombstones(key)) => self.on_tombstones_loaded(now, &key, loaded),
             Some(ReadPurpose::TombstonePass(limit)) => self.on_tombstone_pass_loaded(now, limit, loaded),

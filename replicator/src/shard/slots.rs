@@ -4,6 +4,7 @@ use alloc::format;
 
 use super::{
     Shard,
+    rollback::Suspicion,
     storage::ReadPurpose,
     timers::{REAPPLY_RETRY_DELAY, Timer},
     work::{FetchPeers, Work},
@@ -83,7 +84,16 @@ impl Shard {
     /// Handles the result of a slot's read.
     pub(super) fn on_slot_loaded(&mut self, now: Timestamp, id: LoadId, key: &WorkflowKey, loaded: Loaded) {
         let Some(slot) = self.workflows.get_mut(key).filter(|slot| slot.is_reading(id)) else { return };
-        match slot.on_loaded(loaded) {
+        let outcome = slot.on_loaded(loaded);
+        // Events under lower task ids than the run's last ones would count as superseded, and would not be read back.
+        let changed_below = slot.runs().map(|run| run.state.local.changed_below).max().unwrap_or_default();
+        if self.storage.is_retained()
+            && self.storage.next_task_id() < changed_below
+            && matches!(outcome, ReadOutcome::Ready)
+        {
+            return self.suspect_rollback(now, Suspicion::StoreHas(changed_below));
+        }
+        match outcome {
             ReadOutcome::Ready => self.advance(now, key),
             ReadOutcome::Incomplete(load) => self.load_slot(key, load),
             ReadOutcome::RangeUnreadable(work, problem) => {

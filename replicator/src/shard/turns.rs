@@ -263,8 +263,13 @@ impl Shard {
             self.stability.demand(now, key.namespace, closed.hidden.iter().map(|(_, bytes)| *bytes));
             self.timers.set_for_progress(Timer::StoreAcks, now, &self.meta);
         }
+        let replication_tasks = closed.tasks.iter().filter(|task| task.kind.category() == Category::Replication);
+        let carried = replication_tasks.map(|task| task.key.id).max();
+        if carried.is_some() && self.sender.lacks_witness(now) {
+            self.timers.write_record_soon(now, &self.meta);
+        }
         // The shard record piggybacks on a write that happens anyway.
-        let (shard_state, replicated) = match self.take_dirty_record(now) {
+        let (shard_state, replicated) = match self.take_dirty_record(now, carried) {
             Some((state, replicated)) => (Some(state), replicated),
             None => (None, None),
         };

@@ -92,9 +92,9 @@ impl Backlog {
         self.segments.iter().map(segment).collect()
     }
 
-    /// Account for a task that became durable. Returns whether it starts a new segment, in which case the limit may be
-    /// exceeded. Transactions commit in any order, so a segment's totals may be slightly off, which is harmless.
-    pub fn add(&mut self, now: Timestamp, task: TaskId, bytes: usize, limit: &BacklogLimit) -> bool {
+    /// Account for a task that became durable. Transactions commit in any order, so a segment's totals may be slightly off,
+    /// which is harmless.
+    pub fn add(&mut self, now: Timestamp, task: TaskId, bytes: usize, limit: &BacklogLimit) {
         let bytes = bytes as u64;
         let is_full = |segment: &Segment| {
             segment.rows >= (limit.rows / SEGMENTS_PER_LIMIT).max(1)
@@ -106,12 +106,10 @@ impl Backlog {
                 segment.last = segment.last.max(task);
                 segment.rows += 1;
                 segment.bytes += bytes;
-                false
             }
             last => {
                 let last = last.map_or(task, |before| before.last.max(task));
                 self.segments.push_back(Segment { last, rows: 1, bytes, since: now });
-                true
             }
         }
     }

@@ -44,6 +44,8 @@ struct Lane {
     bytes: usize,
     /// Tasks after this one, up to `scanned`, did not fit and must be read again.
     spilled_after: Option<TaskId>,
+    /// How many those are.
+    spilled: usize,
     /// Bytes that the lane may still send in this round.
     credit: usize,
 }
@@ -67,11 +69,11 @@ impl Lanes {
         // Once all namespaces share one lane, they keep sharing it until it is empty.
         let key = (out_of_order && !self.lanes.contains_key(&None)).then_some(row.task.run.workflow.namespace);
         let lane = self.lanes.entry(key).or_default();
-        if lane.spilled_after.is_some() {
-            return;
+        if lane.spilled_after.is_none() && lane.is_full() {
+            lane.spilled_after = lane.rows.back().map(|last_buffered| last_buffered.task.key.id);
         }
-        match lane.rows.back().filter(|_| lane.is_full()) {
-            Some(last_buffered) => lane.spilled_after = Some(last_buffered.task.key.id),
+        match lane.spilled_after {
+            Some(_) => lane.spilled += 1,
             None => lane.push(row),
         }
     }
@@ -90,11 +92,11 @@ impl Lanes {
     }
 
     /// Refill a drained lane with tasks that were read again, up to and including `last`. `rows` may include tasks of
-    /// other lanes.
-    pub fn refill(&mut self, key: LaneKey, rows: impl IntoIterator<Item = BacklogTask>, last: TaskId) {
+    /// other lanes. Returns how many tasks the lane has lost: they were scanned, and no read has found them again.
+    pub fn refill(&mut self, key: LaneKey, rows: impl IntoIterator<Item = BacklogTask>, last: TaskId) -> usize {
         let scanned = self.scanned;
-        let Some(lane) = self.lanes.get_mut(&key) else { return };
-        let Some(after) = lane.spilled_after.take() else { return };
+        let Some(lane) = self.lanes.get_mut(&key) else { return 0 };
+        let Some(after) = lane.spilled_after.take() else { return 0 };
         let is_own = |row: &BacklogTask| key.is_none_or(|namespace| row.task.run.workflow.namespace == namespace);
         let is_spilled = |row: &BacklogTask| after < row.task.key.id && row.task.key.id <= scanned;
         let mut end = last.min(scanned).max(after);
@@ -104,9 +106,12 @@ impl Lanes {
                 break;
             }
             lane.push(row);
+            lane.spilled = lane.spilled.saturating_sub(1);
         }
         lane.spilled_after = (end < scanned).then_some(end);
+        let lost = if lane.spilled_after.is_none() { core::mem::take(&mut lane.spilled) } else { 0 };
         self.remove_if_empty(key);
+        lost
     }
 
     /// The next task to send.

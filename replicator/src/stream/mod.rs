@@ -1,8 +1,11 @@
 //! Replication streams between two shards: what is sent, what is received, and the progress of both ends.
 //!
 //! The source sends its tasks with a watermark below which every task has been sent. The target applies them, in order
-//! per workflow, and acknowledges a watermark below which every task is durable. No other state is kept about a peer,
-//! so a broken stream causes redelivery, never a gap.
+//! per workflow, and acknowledges a watermark below which every task is durable. So a broken stream causes redelivery,
+//! never a gap.
+//!
+//! A watermark is only a number. Two checks make it a statement about content: the target's newest task must be one that the source
+//! has written ([`terms`]), and the source must find every task that it has written ([`written`], [`scan`]).
 
 pub mod backlog;
 pub(crate) mod erased_rivals;
@@ -18,14 +21,17 @@ pub mod receive;
 pub mod relay;
 pub mod resync;
 pub mod salvage;
+pub mod scan;
 pub mod source;
 pub mod survivor;
 pub mod tail;
 pub mod target;
 pub mod temporal;
+pub mod terms;
 pub mod translation;
 pub mod whole_run;
 pub mod window;
+pub mod written;
 
 pub use backlog::{Backlog, BacklogLimit};
 pub use incoming::Incoming;

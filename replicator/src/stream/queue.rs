@@ -2,7 +2,7 @@
 
 use proto::meridian::persistence::v1::ShardRecord;
 
-use super::{Backlog, BacklogLimit, Tail, tail};
+use super::{Backlog, BacklogLimit, Tail, tail, written::WrittenTasks};
 use crate::{
     defects::{Defect, planted},
     ids::TaskId,
@@ -13,6 +13,8 @@ use crate::{
 /// The replication tasks of a shard.
 #[derive(Debug, Default)]
 pub struct ReplicationQueue {
+    /// What the queue has had.
+    pub written: WrittenTasks,
     /// The newest tasks, cached in memory.
     tail: Tail,
     /// The size of the queue.
@@ -73,11 +75,11 @@ impl ReplicationQueue {
         self.tail = self.tail.empty_after(last);
     }
 
-    /// Add a task that became durable. Returns whether older tasks may exceed the limit as a result.
-    pub fn add(&mut self, now: Timestamp, row: BacklogTask) -> bool {
-        let may_exceed = self.backlog.add(now, row.task.key.id, tail::estimated_size(&row), &self.limit);
+    /// Add a task that became durable.
+    pub fn add(&mut self, now: Timestamp, row: BacklogTask) {
+        self.backlog.add(now, row.task.key.id, tail::estimated_size(&row), &self.limit);
+        self.written.add(row.task.key.id);
         self.tail.add(row);
-        may_exceed
     }
 
     /// Evict tasks up to and including `last` from the cache, because no connected peer needs them from memory.
@@ -101,6 +103,7 @@ impl ReplicationQueue {
         let last = last.or(self.must_retry_deletion.then_some(self.floor));
         self.must_retry_deletion = false;
         self.backlog.trim(self.floor);
+        self.written.on_deleted(self.floor);
         last
     }
 

@@ -10,14 +10,16 @@ use proto::meridian::replication::v1::LanePosition;
 use crate::{
     defects::{Defect, planted},
     ids::{NamespaceId, TaskId},
-    io::{BacklogTask, Limit, LoadId, StreamKey},
+    io::{BacklogTask, Limit, LoadId, StreamKey, TransactionId},
     placement::VersionMap,
     stream::{
         lanes::{self, Lanes},
         pacing::{Pacer, Pacing},
         positions::Unfinished,
+        scan::Scan,
         tail::estimated_size,
         window::{self, Window},
+        written::Count,
     },
     time::Timestamp,
 };
@@ -38,6 +40,10 @@ pub struct Source {
     pub sent: TaskId,
     /// Tasks after `acked` that were scanned but not yet sent.
     pub lanes: Lanes,
+    /// Whether the queue has had every task that the shard has written.
+    pub scan: Scan,
+    /// Set while the scan is broken.
+    pub mismatch: Option<Mismatch>,
     /// Sent but unacknowledged tasks, with their sizes in bytes.
     unacked: BTreeMap<TaskId, usize>,
     /// Total size of `unacked`, in bytes.
@@ -82,27 +88,38 @@ pub struct Source {
     pub announced_rejoins: BTreeSet<NamespaceId>,
 }
 
+/// A scan that has found too few rows. Another host may have acquired the shard and deleted them, so a write must first prove ownership.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct Mismatch {
+    /// The shard's count when the rows were read.
+    pub written: Count,
+    /// This write, or a later one, is the proof.
+    pub proof: TransactionId,
+}
+
 /// A read of older tasks from the store.
 #[derive(Clone, Copy, Debug, PartialEq)]
 struct PendingRead {
     id: LoadId,
-    /// The readable end when the read was issued: every lower task id was either committed before the read or never
-    /// will be.
-    end: TaskId,
+    /// The shard's count at the readable end when the read was issued: every task up to there was either committed before
+    /// the read or never will be.
+    written: Count,
     /// The lane being refilled; `None` if the tasks have not been scanned before.
     refill_lane: Option<lanes::LaneKey>,
 }
 
 impl Source {
-    /// A peer that has acknowledged tasks up to and including `acked`.
+    /// A peer that has acknowledged tasks up to and including `acked`. The shard counts its tasks after `base`.
     #[must_use]
-    pub fn new(key: StreamKey, acked: TaskId) -> Self {
+    pub fn new(key: StreamKey, acked: TaskId, base: TaskId) -> Self {
         Self {
             key,
             is_open: false,
             acked,
             sent: acked,
             lanes: Lanes::starting_after(acked),
+            scan: Scan::after(base),
+            mismatch: None,
             unacked: BTreeMap::new(),
             unacked_bytes: 0,
             unfinished: Unfinished::default(),
@@ -145,20 +162,49 @@ impl Source {
             self.sent = self.acked;
         }
         self.lanes = Lanes::starting_after(self.sent);
+        self.scan.rewind();
+        self.mismatch = None;
         self.unacked.clear();
         self.unacked_bytes = 0;
         self.unfinished = Unfinished::default();
         self.pending_read = None;
     }
 
-    /// Whether tasks that the peer lacks were deleted. All tasks up to and including `floor` are deleted.
+    /// The last task that the peer is proved to have, with all earlier ones. Its acknowledgement alone would also pass over a
+    /// task that the queue has lost.
     #[must_use]
-    pub fn has_gap(&self, floor: TaskId) -> bool {
-        self.sent < floor
+    pub fn confirmed(&self) -> TaskId {
+        self.acked.min(self.scan.proved())
     }
 
-    /// Skip the deleted tasks up to and including `last`, and wait for the peer to acknowledge the gap.
-    pub fn skip_gap(&mut self, last: TaskId) {
+    /// The queue must keep the tasks after this one for the peer.
+    #[must_use]
+    pub fn resumes_after(&self) -> TaskId {
+        self.acked.min(self.scan.resumes_after())
+    }
+
+    /// The task after which the next rows must be scanned.
+    #[must_use]
+    pub fn scans_after(&self) -> TaskId {
+        self.lanes.scanned().min(self.scan.counted_through())
+    }
+
+    /// Whether tasks that the peer lacks were deleted, or tasks that the scan must count again. All tasks up to and including `floor` are deleted.
+    #[must_use]
+    pub fn has_gap(&self, floor: TaskId) -> bool {
+        self.sent.min(self.scan.counted_through()) < floor
+    }
+
+    /// Whether the peer has a gap, or may lack a lost task, and has not stored its request for a resync yet.
+    #[must_use]
+    pub fn has_unacknowledged_gap(&self, floor: TaskId) -> bool {
+        self.resumes_after() < floor || self.scan.is_broken() || self.scan.awaits_gap()
+    }
+
+    /// Skip all tasks that were `written`, and wait for the peer to acknowledge the gap.
+    pub fn skip_gap(&mut self, written: Count) {
+        let last = written.through;
+        self.scan.skip_to(written);
         (self.needs_resync, self.has_announced_gap) = (true, true);
         self.next_task_at_close = self.next_task_at_close.max(self.lanes.scanned());
         self.unacked.entry(last).or_insert(0);
@@ -236,6 +282,7 @@ impl Source {
         if self.unacked.is_empty() {
             self.acked = self.acked.max(self.sent);
         }
+        self.scan.on_acknowledged(self.acked);
     }
 
     /// The stream closed. `end` is the shard's next task id.
@@ -253,7 +300,7 @@ impl Source {
         // While the stream is open, the peer may have every task that was scanned.
         let maybe_sent =
             if self.is_open { self.next_task_at_close.max(self.lanes.scanned()) } else { self.next_task_at_close };
-        let has_close = closed <= self.acked && self.first_quarantined.is_none_or(|first| closed < first);
+        let has_close = closed <= self.confirmed() && self.first_quarantined.is_none_or(|first| closed < first);
         !has_close && created <= maybe_sent || self.needs_resync && created <= self.next_task_at_close
     }
 
@@ -261,7 +308,7 @@ impl Source {
     #[must_use]
     pub fn has_applied_below(&self, end: TaskId) -> bool {
         let is_quarantined = self.first_quarantined.is_some_and(|first| first < end);
-        end <= self.acked.next() && !is_quarantined && !self.needs_resync
+        end <= self.confirmed().next() && !is_quarantined && !self.needs_resync
     }
 
     /// Whether the peer has all tasks of a namespace below `end`, and has quarantined none of them.
@@ -276,7 +323,8 @@ impl Source {
             let is_all_sent = !self.needs_resync && end <= self.lanes.sent_in(namespace).next();
             is_all_sent && self.unfinished.first(namespace).is_none_or(|first| end <= first)
         };
-        (end <= self.acked.next() || proof == Proof::Position && is_lane_finished()) && !is_quarantined
+        let is_acknowledged = end <= self.acked.next() || proof == Proof::Position && is_lane_finished();
+        is_acknowledged && end <= self.scan.proved().next() && !is_quarantined
     }
 
     /// Handles the positions of an acknowledgement, before its watermark.
@@ -323,17 +371,17 @@ impl Source {
         assert!(!self.unacked.is_empty() || self.unacked_bytes == 0, "bytes are in flight without a task");
     }
 
-    /// Record a store read of uncached tasks below `end`, either to refill one lane or to scan new tasks.
-    pub fn begin_read(&mut self, id: LoadId, end: TaskId, refill_lane: Option<lanes::LaneKey>) {
-        self.pending_read = Some(PendingRead { id, end, refill_lane });
+    /// Record a store read of uncached tasks, either to refill one lane or to scan new tasks.
+    pub fn begin_read(&mut self, id: LoadId, written: Count, refill_lane: Option<lanes::LaneKey>) {
+        self.pending_read = Some(PendingRead { id, written, refill_lane });
     }
 
-    /// Complete a read. Returns the end up to which its result is complete; beyond that, the store may have returned
+    /// Complete a read. Returns the count up to which its result is complete; beyond that, the store may have returned
     /// some tasks but not earlier ones. Returns `None` if the result belongs to a stale read.
-    pub fn end_read(&mut self, id: LoadId) -> Option<(TaskId, Option<lanes::LaneKey>)> {
+    pub fn end_read(&mut self, id: LoadId) -> Option<(Count, Option<lanes::LaneKey>)> {
         self.pending_read
             .take_if(|pending_read| pending_read.id == id)
-            .map(|pending_read| (pending_read.end, pending_read.refill_lane))
+            .map(|pending_read| (pending_read.written, pending_read.refill_lane))
     }
 
     /// Whether a read is in flight.
@@ -475,11 +523,14 @@ mod tests {
         source.advance_sent();
     }
 
+    /// No task of these tests is counted.
+    const UNCOUNTED: TaskId = TaskId(1 << 20);
+
     #[test]
     fn a_position_confirms_its_namespace_while_another_holds_the_watermark_back() {
         let key = StreamKey { cluster: ClusterId(2), shard: ShardId(1), role: StreamRole::Source };
         let (mut source, [bulk, shop]) =
-            (Source::new(key, TaskId(0)), [1, 2].map(|it| NamespaceId::from_bytes([it; 16])));
+            (Source::new(key, TaskId(0), UNCOUNTED), [1, 2].map(|it| NamespaceId::from_bytes([it; 16])));
         source.open(Timestamp(0), 1);
         source.lanes.skip_to(TaskId(3));
         [(bulk, 1), (shop, 2), (shop, 3)].into_iter().for_each(|(id, task)| source.on_task_sent(id, TaskId(task), 1));
@@ -495,14 +546,14 @@ mod tests {
     #[test]
     fn a_quarantined_task_holds_back_only_what_includes_it() {
         let key = StreamKey { cluster: ClusterId(2), shard: ShardId(1), role: StreamRole::Source };
-        let source = Source { first_quarantined: Some(TaskId(5)), ..Source::new(key, TaskId(9)) };
+        let source = Source { first_quarantined: Some(TaskId(5)), ..Source::new(key, TaskId(9), UNCOUNTED) };
         assert!(source.has_applied_below(TaskId(5)) && !source.has_applied_below(TaskId(6)));
     }
 
     #[test]
     fn an_ack_never_goes_back_and_never_beyond_what_was_sent() {
         let key = StreamKey { cluster: ClusterId(2), shard: ShardId(1), role: StreamRole::Source };
-        let mut source = Source::new(key, TaskId(10));
+        let mut source = Source::new(key, TaskId(10), UNCOUNTED);
         source.open(Timestamp(0), 1);
         source.lanes.skip_to(TaskId(20));
         send(&mut source, [15, 18], 1);
@@ -521,7 +572,7 @@ mod tests {
     #[track_caller]
     fn check_window(tasks: i64, bytes: usize, done: Option<u64>, expected: Option<Limit>) {
         let key = StreamKey { cluster: ClusterId(2), shard: ShardId(1), role: StreamRole::Source };
-        let mut source = Source::new(key, TaskId(0));
+        let mut source = Source::new(key, TaskId(0), UNCOUNTED);
         source.open(Timestamp(0), 1);
         source.lanes.skip_to(TaskId(tasks));
         send(&mut source, 1..=tasks, bytes);
@@ -543,11 +594,11 @@ mod tests {
     #[test]
     fn a_peer_may_have_a_run_open_whose_close_fell_into_a_gap_of_an_open_stream() {
         let key = StreamKey { cluster: ClusterId(2), shard: ShardId(1), role: StreamRole::Source };
-        let mut source = Source::new(key, TaskId(10));
+        let mut source = Source::new(key, TaskId(10), UNCOUNTED);
         source.open(Timestamp(0), 1);
         source.lanes.skip_to(TaskId(20));
         send(&mut source, [15], 1);
-        source.skip_gap(TaskId(30));
+        source.skip_gap(Count { through: TaskId(30), tasks: 0 });
         source.on_ack(Timestamp(1), TaskId(31), None);
         assert!(source.may_have_open(TaskId(14), TaskId(25)));
         assert!(!source.may_have_open(TaskId(21), TaskId(25)));
@@ -556,10 +607,10 @@ mod tests {
     #[test]
     fn a_gap_is_closed_when_the_peer_acknowledges_it() {
         let key = StreamKey { cluster: ClusterId(2), shard: ShardId(1), role: StreamRole::Source };
-        let mut source = Source::new(key, TaskId(10));
+        let mut source = Source::new(key, TaskId(10), UNCOUNTED);
         source.open(Timestamp(0), 1);
         assert!(!source.has_gap(TaskId(10)) && source.has_gap(TaskId(11)));
-        source.skip_gap(TaskId(30));
+        source.skip_gap(Count { through: TaskId(30), tasks: 0 });
         source.lanes.skip_to(TaskId(35));
         source.advance_sent();
         assert_eq!(source.acked, TaskId(10), "the peer does not know of it yet");
@@ -570,18 +621,18 @@ mod tests {
     #[test]
     fn a_read_of_an_earlier_stream_is_ignored() {
         let key = StreamKey { cluster: ClusterId(2), shard: ShardId(1), role: StreamRole::Source };
-        let mut source = Source::new(key, TaskId(10));
+        let mut source = Source::new(key, TaskId(10), UNCOUNTED);
         source.open(Timestamp(0), 1);
         source.lanes.skip_to(TaskId(15));
         send(&mut source, [15], 1);
-        source.begin_read(LoadId(1), TaskId(30), None);
+        source.begin_read(LoadId(1), Count { through: TaskId(30), tasks: 0 }, None);
         source.close(TaskId(99));
         source.open(Timestamp(1), 1);
         assert_eq!((source.sent, source.end_read(LoadId(1))), (TaskId(10), None));
-        source.begin_read(LoadId(2), TaskId(40), None);
+        source.begin_read(LoadId(2), Count { through: TaskId(40), tasks: 0 }, None);
         assert_eq!(source.end_read(LoadId(1)), None);
         assert!(source.is_reading(), "the second read is still under way");
-        assert_eq!(source.end_read(LoadId(2)), Some((TaskId(40), None)));
+        assert_eq!(source.end_read(LoadId(2)), Some((Count { through: TaskId(40), tasks: 0 }, None)));
         assert!(!source.is_reading());
     }
 }

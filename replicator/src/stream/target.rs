@@ -12,7 +12,11 @@ use crate::{
     ids::{NamespaceId, StoreIncarnation, TaskId},
     io::StreamKey,
     placement::VersionMap,
-    stream::{positions::Received, resync::ResyncProgress},
+    stream::{
+        positions::Received,
+        resync::ResyncProgress,
+        terms::{Position, Terms},
+    },
     tables::Table,
     time::Timestamp,
 };
@@ -61,6 +65,12 @@ pub struct Target {
     last_backup_task: Option<TaskId>,
     /// Whether this stream has named those incarnations. The peer may have been restored since an earlier one did.
     pub has_named_incarnation: bool,
+    /// The newest task that has arrived from the incarnation `store_incarnation`.
+    pub newest: Option<Position>,
+    /// Whether the source continues what this shard has.
+    pub continuity: Continuity,
+    /// The watermark before a gap whose resync request is not stored yet. Later frames must not acknowledge the gap.
+    pub held_at: Option<TaskId>,
     /// The synchronous namespaces that have failed over since the last acknowledgement; `None` before the first.
     pub failed_over: Option<BTreeSet<NamespaceId>>,
     /// When the peer last sent anything.
@@ -69,6 +79,23 @@ pub struct Target {
     pub newest_task_time: Option<Timestamp>,
     /// Whether the last frame had a task that was written long before, so that more are likely to follow.
     pub is_catching_up: bool,
+}
+
+/// Whether a source continues what its target has.
+#[derive(Debug, Default, PartialEq)]
+pub enum Continuity {
+    /// The source has written the target's newest task, or states no terms.
+    #[default]
+    Follows,
+    /// The source has stated these terms, and the target has yet to load its record.
+    Unchecked(StoreIncarnation, Terms),
+    /// The source's terms lack this task. The target takes and acknowledges nothing.
+    Mismatch {
+        /// The target's newest task.
+        newest: Position,
+        /// Whether the source was told.
+        is_reported: bool,
+    },
 }
 
 #[derive(Debug)]
@@ -141,6 +168,9 @@ impl Target {
             backup: None,
             last_backup_task: None,
             has_named_incarnation: false,
+            newest: None,
+            continuity: Continuity::Follows,
+            held_at: None,
             failed_over: None,
             last_contact: Timestamp::ZERO,
             newest_task_time: None,
@@ -170,6 +200,7 @@ impl Target {
         (self.has_named_incarnation, self.failed_over, self.last_backup_task) = (false, None, None);
         (self.high_watermark, self.awaited_below, self.lanes) = (TaskId(0), TaskId(0), None);
         self.acknowledged = TaskId(0);
+        self.continuity = Continuity::Follows;
         self.reported_quarantine = None;
         (self.received, self.has_awaited_position) = Default::default();
         self.pending_quiesced.clear();
@@ -275,6 +306,8 @@ impl Target {
     ) -> impl Iterator<Item = (StoreIncarnation, TaskId)> + use<> {
         let of_backup = self.backup.zip(self.last_backup_task).map(|((it, _), last)| (it, below.min(last.next())));
         let is_past_backup = self.backup.is_none_or(|(_, end)| end <= below);
+        // No id above the newest task is known to be used, so a task with such an id is never a duplicate.
+        let below = self.newest.map_or(below, |newest| below.min(newest.task.next()));
         let of_store = self.store_incarnation.filter(|_| is_past_backup).map(|it| (it, below));
         of_backup.into_iter().chain(of_store)
     }
@@ -332,7 +365,13 @@ impl Target {
         if planted(Defect::WatermarkPassesPendingTask) {
             return self.high_watermark;
         }
-        self.pending.first_key_value().map_or(self.high_watermark, |(task, _)| (*task).min(self.high_watermark))
+        let first_pending = self.pending.first_key_value().map(|(task, _)| *task);
+        first_pending.into_iter().chain(self.held_at).fold(self.high_watermark, TaskId::min)
+    }
+
+    /// Records that the source has announced a gap. The watermark stays until `held_at` is cleared.
+    pub fn on_gap(&mut self) {
+        self.held_at = Some(self.low_watermark());
     }
 
     /// The watermark to acknowledge, if there is progress to report.

@@ -43,8 +43,12 @@ probes! {
     RolledBackRunIsFound,
     /// A damaged run waits, because no copy proves its content.
     RepairIsRefused,
+    /// A stream finds that the replication queue has lost tasks.
+    QueueLacksTasks,
 
     // Restores
+    /// A shard finds that it would use task IDs again, or that a peer has a task which it lacks.
+    ShardHasLostWrites,
     /// A store finds that it has gone back in time.
     RollbackIsDetected,
     /// A restored cluster asks the quorum for a new failover version.

@@ -325,6 +325,10 @@ impl World {
         if let Report::OwnershipLost { .. } = report {
             self.check_status_after_ownership_loss(id);
         }
+        if let Report::QueueLacksTasks { .. } | Report::RolledBack { .. } = report {
+            // No fault of these worlds takes a row from a replication queue, or goes back without a new incarnation.
+            self.report_violation("only damage is reported as damage", Finding::global(format!("{report:?}")));
+        }
         if let Report::Damaged { run } = report {
             self.check_damage_report(cluster, run);
         }

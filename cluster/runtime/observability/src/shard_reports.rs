@@ -86,6 +86,12 @@ impl Metrics {
                 Report::GapAnnounced { to, .. } => {
                     warn!(%shard, cluster = name(to), "a peer was disconnected for too long and will be resynced");
                 }
+                Report::QueueLacksTasks { to } => {
+                    error!(%shard, cluster = name(to), "the replication queue has lost tasks that a peer may lack");
+                }
+                Report::RolledBack { seen_by, task } => {
+                    error!(%shard, %task, seen_by = seen_by.map(name), "the database has lost writes of a shard");
+                }
                 Report::UnknownNamespace { namespace, from } => {
                     warn!(%shard, namespace_id = %namespace, cluster = name(from), "dropping a peer's tasks of an unknown namespace");
                 }

@@ -19,6 +19,7 @@ use proto::meridian::persistence::v1::{Acknowledged as Stored, ShardRecord};
 use crate::{
     ids::{ClusterId, ShardId, StoreIncarnation, TaskId},
     io::{StreamKey, StreamRole},
+    stream::terms::Position,
     time::Timestamp,
     version::Topology,
 };
@@ -34,13 +35,20 @@ struct Watermark {
     below: TaskId,
     /// Set if the watermark may stem from a lost store with the same incarnation: when it was stored.
     covers_until: Option<Timestamp>,
+    /// The newest task that has arrived from the incarnation.
+    newest: Option<Position>,
 }
 
 impl Watermark {
     fn from_stored(stored: &Stored) -> Option<Self> {
         let incarnation = StoreIncarnation::from_bytes(stored.life.as_ref().try_into().ok()?);
         let covers_until = (stored.covers_until != 0).then_some(Timestamp(stored.covers_until));
-        Some(Self { incarnation, below: TaskId(stored.below_task_id), covers_until })
+        Some(Self {
+            incarnation,
+            below: TaskId(stored.below_task_id),
+            covers_until,
+            newest: stored.newest.map(Into::into),
+        })
     }
 
     fn covers(self, task: TaskId, written_at: Timestamp) -> bool {
@@ -62,7 +70,10 @@ impl AckedWatermarks {
             let (cluster, shard) = (ClusterId(stored.cluster_id), ShardId(stored.shard_id));
             let Some(watermark) = Watermark::from_stored(stored) else { continue };
             let known = self.of_stream(StreamKey { cluster, shard, role: StreamRole::Target });
-            if known.len() < MAX_INCARNATIONS && known.iter().all(|known| known.incarnation != watermark.incarnation) {
+            if let Some(known) = known.iter_mut().find(|known| known.incarnation == watermark.incarnation) {
+                // What has arrived meanwhile is not checked against this position yet.
+                known.newest = watermark.newest;
+            } else if known.len() < MAX_INCARNATIONS {
                 known.push(watermark);
             }
         }
@@ -79,6 +90,7 @@ impl AckedWatermarks {
                 is_of_present_store: watermark.incarnation == StoreIncarnation::LEGACY_FIRST
                     && watermark.covers_until.is_none(),
                 covers_until: watermark.covers_until.map_or(0, |end| end.0),
+                newest: watermark.newest.map(Into::into),
             })
         });
         record.acknowledged = stored.collect();
@@ -96,10 +108,22 @@ impl AckedWatermarks {
         let index = known.iter().position(|known| known.incarnation == incarnation);
         let watermark = match index {
             Some(index) => known.remove(index).advanced(below, newest_task_time),
-            None => Watermark { incarnation, below, covers_until: None },
+            None => Watermark { incarnation, below, covers_until: None, newest: None },
         };
         known.truncate(MAX_INCARNATIONS - 1);
         known.insert(0, watermark);
+    }
+
+    /// Records the newest task of an incarnation, if any of its tasks were acknowledged.
+    pub(super) fn set_newest(&mut self, key: StreamKey, incarnation: StoreIncarnation, newest: Position) {
+        if let Some(known) = self.0.get_mut(&key).into_iter().flatten().find(|known| known.incarnation == incarnation) {
+            known.newest = Some(newest.later(known.newest));
+        }
+    }
+
+    /// The newest task of an incarnation.
+    pub(super) fn newest(&self, key: StreamKey, incarnation: StoreIncarnation) -> Option<Position> {
+        self.0.get(&key)?.iter().find(|known| known.incarnation == incarnation)?.newest
     }
 
     /// The watermarks of a stream, by the number of the peer's store incarnation.

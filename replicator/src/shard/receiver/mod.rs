@@ -1,6 +1,7 @@
 //! Replication from peers: the inbound streams, their acknowledgements, and the resyncs that this shard needs.
 
 mod acknowledged;
+mod continuity;
 mod frontiers;
 mod losses;
 mod missed;
@@ -210,6 +211,7 @@ impl Receiver {
         for (key, high) in gaps.watermarks {
             if let Some(target) = self.targets.get_mut(&key) {
                 target.on_watermark(high);
+                target.held_at = self.gaps.iter().any(|(other, _)| *other == key).then_some(high);
             }
         }
     }

@@ -14,6 +14,7 @@ use proto::{
 
 use super::{
     Receiver,
+    continuity::report_mismatch,
     unknown_namespaces::{DroppedTasks, UNKNOWN_NAMESPACE_TIMEOUT},
 };
 use crate::{
@@ -243,6 +244,9 @@ impl Receiver {
         self.send_acks_to_temporal(quarantine, meta, storage);
         let is_meridian = |target: &&mut Target| target.is_open && !meta.topology.is_temporal(target.key.cluster);
         for target in self.targets.values_mut().filter(is_meridian) {
+            if report_mismatch(target, storage) {
+                continue;
+            }
             let (new_watermark, resync_requests) =
                 (target.take_ack(), take_resync_requests(&mut self.resyncs, is_recovering, target.key));
             let (first_quarantined, quarantined_namespaces) =
@@ -253,6 +257,9 @@ impl Receiver {
             {
                 self.acknowledged.advance(target.key, store_incarnation, below, target.newest_task_time);
                 timers.set_for_progress(Timer::StoreAcks, now, meta);
+            }
+            if let Some((incarnation, newest)) = target.store_incarnation.zip(target.newest) {
+                self.acknowledged.set_newest(target.key, incarnation, newest);
             }
             if target.update_quarantine(first_quarantined, &quarantined_namespaces)
                 || new_watermark.is_some()
@@ -281,6 +288,7 @@ impl Receiver {
                         failover_versions: failover_versions.collect(),
                         incarnation_watermarks,
                         lane_positions: target.take_positions(),
+                        mismatch: None,
                     }),
                     ..wire::SyncReplicationState::default()
                 };

@@ -237,6 +237,7 @@ impl Receiver {
             self.resyncs.start_for_gap(key, namespace);
         }
         self.gaps.push((key, high));
+        self.targets.entry(key).and_modify(Target::on_gap);
         timers.set(Timer::Record, now);
         storage.report(Report::Gap { from: key.cluster, is_new });
         shared

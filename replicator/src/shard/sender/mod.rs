@@ -1,5 +1,6 @@
 //! Replication to peers: the queue of replication tasks, the outbound streams, and resyncs.
 
+mod continuity;
 mod frontier;
 mod memberships;
 mod progress;
@@ -23,13 +24,14 @@ use crate::{
     io::{BacklogTask, Frame, Output, StreamKey, StreamRole},
     placement::VersionMap,
     shard::{metadata::Metadata, storage::Storage},
-    stream::{BacklogLimit, ReplicationQueue, Source},
+    stream::{BacklogLimit, ReplicationQueue, Source, scan::Scan},
     tables::TablePool,
     time::Timestamp,
     version::Topology,
 };
 
 pub(super) use self::{
+    continuity::Predecessor,
     frontier::{schedule_frontier, schedule_frontier_for},
     memberships::RunFootprint,
     rejoining::MembershipChange,
@@ -43,6 +45,8 @@ pub(crate) struct Sender {
     queue: ReplicationQueue,
     /// The outbound streams.
     sources: BTreeMap<StreamKey, Source>,
+    /// Since when tasks have been written while no peer has acknowledged any.
+    unacknowledged_since: Option<Timestamp>,
     /// When replication tasks were last sent.
     last_send_tick: Timestamp,
     /// The resyncs that peer shards have requested.
@@ -120,10 +124,11 @@ impl Sender {
         self.memberships.of_namespace(id).map(|(cluster, _)| cluster)
     }
 
-    /// Adds a durable replication task. Returns whether that changed the shard record.
-    pub(crate) fn add(&mut self, now: Timestamp, row: BacklogTask) -> bool {
+    /// Adds a durable replication task.
+    pub(crate) fn add(&mut self, now: Timestamp, row: BacklogTask) {
         self.frontier.on_written(row.task.key.id.next());
-        self.queue.add(now, row)
+        self.unacknowledged_since.get_or_insert(now);
+        self.queue.add(now, row);
     }
 
     /// Restores the state from the shard record. Task ids from `end` on belong to the new range. `is_first` means that
@@ -134,16 +139,22 @@ impl Sender {
         if is_first {
             self.memberships = Memberships::from_record(record);
         }
+        let base = self.queue.written.base();
         for reader in &record.readers {
             let (cluster, shard) = (ClusterId(reader.cluster_id), ShardId(reader.shard_id));
             let key = StreamKey { cluster, shard, role: StreamRole::Source };
             let acked = TaskId(reader.acked_task_id);
             // The peer may have connected before the record was loaded, when nothing was known about it.
-            let source = self.sources.entry(key).or_insert_with(|| Source::new(key, acked));
+            let source = self.sources.entry(key).or_insert_with(|| Source::new(key, acked, base));
             if source.acked < acked {
                 // Another host has received acknowledgements from the peer since, so this host's view of its quarantine
                 // is stale.
                 (source.acked, source.quarantined_namespaces) = (acked, None);
+            }
+            let counted =
+                reader.counted.filter(|_| record.written.as_ref().is_some_and(|it| it.base_task_id == base.0));
+            if let Some(counted) = counted.filter(|it| source.scan.resumes_after() < TaskId(it.through_task_id)) {
+                source.scan = Scan::resume(counted.into(), TaskId(reader.proved_task_id));
             }
             source.needs_resync |= reader.lacks_some;
             source.has_announced_gap |= reader.lacks_some && !record.recovering.is_empty();
@@ -158,10 +169,21 @@ impl Sender {
         self.rewind();
     }
 
-    /// Saves the state to the shard record.
-    pub(in crate::shard) fn save(&mut self, record: &mut ShardRecord, is_recovering: bool, meta: &Metadata) {
+    /// Saves the state to the shard record. `carried`: the last replication task of the transaction that stores the record.
+    pub(in crate::shard) fn save(
+        &mut self,
+        record: &mut ShardRecord,
+        carried: Option<TaskId>,
+        is_recovering: bool,
+        meta: &Metadata,
+    ) {
+        record.written = self.queue.written.to_stored(carried);
         record.readers = self.sources.values().map(shard_record_reader).collect();
         for (source, reader) in self.sources.values_mut().zip(&mut record.readers) {
+            if record.written.is_some() {
+                let (counted, proved) = source.scan.to_stored();
+                (reader.counted, reader.proved_task_id) = (Some(counted.into()), proved.0);
+            }
             // A recovery must not take the peer's lack of a run for its removal, even after a restart.
             reader.lacks_some |= is_recovering && source.has_announced_gap;
             source.is_recorded_as_closed = reader.left != 0;
@@ -237,5 +259,6 @@ fn shard_record_reader(source: &Source) -> proto::meridian::persistence::v1::Rea
         lacks_some: source.needs_resync,
         held_task_id: TaskId::to_wire(source.first_quarantined),
         are_features_unknown: true,
+        ..Default::default()
     }
 }

@@ -51,7 +51,7 @@ impl Sender {
     /// The part of a peer's status that the queue and the outbound streams show.
     pub(in crate::shard) fn outbound_status(&self, peer: ClusterId, storage: &Storage) -> PeerReplicationStatus {
         let streams = || self.sources.values().filter(|source| source.key.cluster == peer);
-        let acked = streams().map(|source: &Source| source.acked).min().unwrap_or_default();
+        let acked = streams().map(Source::confirmed).min().unwrap_or_default();
         let mut unreplicated: BTreeMap<NamespaceId, Unreplicated> = BTreeMap::new();
         for row in self.queue.cached_after(acked).filter(|row| row.task.is_for(peer)) {
             unreplicated.entry(row.task.run.workflow.namespace).or_default().add(row);
@@ -63,7 +63,7 @@ impl Sender {
             uncounted_through: Some(self.queue.cache_floor()).filter(|floor| acked < *floor),
             next_task_id: storage.next_task_id(),
             unreplicated,
-            has_gap: streams().next().is_some() && acked < self.queue.floor(),
+            has_gap: streams().any(|source| source.has_unacknowledged_gap(self.queue.floor())),
             resyncing: self.resyncs.namespaces_to(peer).collect(),
             resynced_runs: self.resyncs.runs_sent_to(peer),
             throttled: streams().filter_map(Source::blocked_by).min_by_key(|(_, since)| *since),
@@ -90,7 +90,7 @@ impl Sender {
         let mut acked: BTreeMap<ClusterId, (TaskId, bool)> = BTreeMap::new();
         for source in self.sources.values() {
             let (min_acked, is_connected) = acked.entry(source.key.cluster).or_insert((source.acked, source.is_open));
-            (*min_acked, *is_connected) = (source.acked.min(*min_acked), *is_connected || source.is_open);
+            (*min_acked, *is_connected) = (source.resumes_after().min(*min_acked), *is_connected || source.is_open);
         }
         // A peer that has never connected has acknowledged nothing, and the same holds for each of its shards.
         let has_stream = |peer: ClusterId, shard: ShardId| {
@@ -127,7 +127,7 @@ impl Sender {
         let mut streams = self.sources_to(to, meta).peekable();
         let is_nearly_caught_up = |source: &Source| {
             let (tasks, floor) = (NEARLY_CAUGHT_UP_TASKS, self.queue.cache_floor());
-            self.queue.floor() <= source.acked
+            !source.has_unacknowledged_gap(self.queue.floor())
                 && (source.is_lag_within(tasks, floor) || source.is_lag_of_namespace_within(id, tasks, floor))
         };
         storage.is_ready()
@@ -205,7 +205,7 @@ impl Sender {
         let mut streams = self.sources_for_workflow(cluster, workflow, &meta.topology).peekable();
         membership == Some(Membership::Member)
             && streams.peek().is_some()
-            && streams.all(|source| task <= source.acked && !source.needs_resync)
+            && streams.all(|source| task <= source.confirmed() && !source.needs_resync)
     }
 
     /// The clusters that have not received a run's close, which is the task `ended`, and so may have the run open.

@@ -15,6 +15,7 @@ use crate::{
         storage::Storage,
         timers::{Timer, Timers},
     },
+    stream::Source,
     time::Timestamp,
     version::Topology,
 };
@@ -136,7 +137,7 @@ impl Sender {
     /// The absence of a cluster that leaves a namespace at this point.
     fn absence_of(&self, cluster: ClusterId, storage: &Storage) -> Absence {
         let streams = self.sources.values().filter(|source| source.key.cluster == cluster);
-        let acked = streams.map(|source| source.acked).min().unwrap_or_default();
+        let acked = streams.map(Source::confirmed).min().unwrap_or_default();
         // This holds even if the cluster is disconnected: the queue retains everything written so far for it.
         Absence { acked, left_at: storage.next_task_id().max(TaskId(1)) }
     }
@@ -159,7 +160,7 @@ impl Sender {
     ) {
         let floor = self.queue.floor();
         let Some(source) = self.sources.get_mut(&key) else { return };
-        if source.acked < floor || !self.resyncs.is_complete(key, source.acked) {
+        if source.has_unacknowledged_gap(floor) || !self.resyncs.is_complete(key, source.acked) {
             return;
         }
         let mut changed = core::mem::take(&mut source.needs_resync);

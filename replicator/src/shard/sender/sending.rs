@@ -12,6 +12,7 @@ use crate::{
     ids::{NamespaceId, TaskId},
     io::{BacklogTask, Frame, Load, LoadId, Loaded, Output, Report, StreamKey},
     placement::VersionMap,
+    probes::{Probe, reach},
     shard::{
         metadata::Metadata,
         restore::Restore,
@@ -19,10 +20,28 @@ use crate::{
         timers::{RETRY_DELAY, Timer, Timers},
         tombstones::Tombstones,
     },
-    stream::{Source, lanes, outgoing, pacing::Pacing, source::Priorities, window},
+    stream::{
+        Source, lanes, outgoing,
+        pacing::Pacing,
+        scan::Rows,
+        source::{Mismatch, Priorities},
+        window,
+        written::Count,
+    },
     task::{ReplicationTask, TaskKind},
     time::Timestamp,
 };
+
+/// Rows of the queue: either those that follow the scanned ones, or those that refill one lane.
+struct Batch {
+    rows: Vec<BacklogTask>,
+    /// Whether these are all the rows that `written` counts.
+    is_exhaustive: bool,
+    from: Rows,
+    /// The shard's count when the rows were read.
+    written: Count,
+    refill: Option<lanes::LaneKey>,
+}
 
 /// What of the shard's state decides which tasks are sent, and what frames say.
 pub(crate) struct FrameFlags<'a> {
@@ -48,7 +67,8 @@ impl Sender {
     ) {
         let end = storage.next_task_id();
         // A peer that has never connected starts from the beginning: no task that it may need has been deleted.
-        let source = self.sources.entry(key).or_insert_with(|| Source::new(key, TaskId(0)));
+        let base = self.queue.written.base();
+        let source = self.sources.entry(key).or_insert_with(|| Source::new(key, TaskId(0), base));
         let shards = |cluster| meta.topology.shards_of(cluster);
         source.open(now, shards(meta.topology.current_id()).max(shards(key.cluster)).unwrap_or(1));
         source.unannounced_quiesced = active_elsewhere.into_iter().map(|(id, version)| (end, id, version)).collect();
@@ -56,8 +76,8 @@ impl Sender {
         self.resyncs.remove(key);
         // The first frame has no watermark, so it need not wait until the shard is ready.
         let features = crate::version::format::features_of_release_0_5();
-        let first_frame =
-            self.announcement((key.cluster, key.shard), StreamExtension { features, ..Default::default() });
+        let statement = self.statement(key.cluster, meta, storage);
+        let first_frame = self.announcement((key.cluster, key.shard), StreamExtension { features, ..statement });
         storage.emit(first_frame.expect("the stream was just opened"));
 
         self.frontier.on_stream_opened();
@@ -70,54 +90,66 @@ impl Sender {
         &mut self,
         now: Timestamp,
         key: StreamKey,
-        end: TaskId,
+        written: Count,
         meta: &Metadata,
         storage: &mut Storage,
         timers: &mut Timers,
     ) {
-        while let Some(source) = self.sources.get(&key).filter(|source| !source.is_reading()) {
+        while let Some(source) = self.sources.get(&key).filter(|it| !it.is_reading() && !it.scan.is_broken()) {
             let (after, refill) = match source.lanes.needs_refill() {
                 Some((lane, after)) => (after, Some(lane)),
-                None if source.lanes.scanned().next() < end && source.lanes.has_capacity() => {
-                    (source.lanes.scanned(), None)
+                None if source.scans_after() < written.through && source.lanes.has_capacity() => {
+                    (source.scans_after(), None)
                 }
                 None => return,
             };
-            let Some(rows) = self.queue.cached_range(after, end) else {
+            let Some(rows) = self.queue.cached_range(after, written.through.next()) else {
                 let id = storage.begin_read(ReadPurpose::Backlog(key), Load::Backlog { after, limit: MAX_FRAME_TASKS });
                 if let Some(source) = self.sources.get_mut(&key) {
-                    source.begin_read(id, end, refill);
+                    source.begin_read(id, written, refill);
                 }
                 return;
             };
             let rows: Vec<BacklogTask> = rows.take(SCAN_BATCH_SIZE).cloned().collect();
-            let is_exhaustive = rows.len() < SCAN_BATCH_SIZE;
-            self.add_to_lanes(now, key, (rows, is_exhaustive.then_some(end)), refill, meta, timers);
+            let batch =
+                Batch { is_exhaustive: rows.len() < SCAN_BATCH_SIZE, rows, from: Rows::Cached, written, refill };
+            self.add_to_lanes(now, key, batch, meta, storage, timers);
         }
     }
 
-    /// Adds rows to the lanes: either the rows that follow the scanned ones, or those that refill one lane. If `end` is
-    /// given, these are all the rows below it.
     fn add_to_lanes(
         &mut self,
         now: Timestamp,
         key: StreamKey,
-        (rows, end): (Vec<BacklogTask>, Option<TaskId>),
-        refill: Option<lanes::LaneKey>,
+        Batch { rows, is_exhaustive, from, written, refill }: Batch,
         meta: &Metadata,
+        storage: &Storage,
         timers: &mut Timers,
     ) {
-        let Some(last) = end.map(|end| TaskId(end.0 - 1)).or(rows.last().map(|row| row.task.key.id)) else { return };
-        let has_rows = !rows.is_empty();
-        let rows: Vec<BacklogTask> = rows.into_iter().filter(|row| is_for_stream(meta, key, row)).collect();
-        let Some(source) = self.sources.get_mut(&key) else { return };
+        let last = if is_exhaustive { Some(written.through) } else { rows.last().map(|row| row.task.key.id) };
+        let Some((source, last)) = self.sources.get_mut(&key).zip(last) else { return };
+        let (has_rows, is_temporal) = (!rows.is_empty(), meta.topology.is_temporal(key.cluster));
+        if refill.is_none() {
+            source.scan.on_batch(rows.iter().map(|row| row.task.key.id), last, from, written);
+        }
+        let rows = rows.into_iter().filter(|row| is_for_stream(meta, key, row));
         match refill {
-            Some(lane) => source.lanes.refill(lane, rows, last),
+            Some(lane) => {
+                let has_lost_rows = 0 < source.lanes.refill(lane, rows, last);
+                // The rows of a namespace that the peer has left meanwhile are passed over on purpose.
+                if has_lost_rows && lane.is_some_and(|namespace| meta.is_member(key.cluster, namespace)) {
+                    source.scan.on_rows_vanished();
+                }
+            }
             None => {
-                let is_round_robin = source.accepts_out_of_order();
-                rows.into_iter().for_each(|row| source.lanes.add(row, is_round_robin));
+                let scanned = source.lanes.scanned();
+                rows.filter(|row| scanned < row.task.key.id).for_each(|row| source.lanes.add(row, !is_temporal));
                 source.lanes.skip_to(last);
             }
+        }
+        if source.scan.is_broken() {
+            source.mismatch = Some(Mismatch { written, proof: storage.next_write() });
+            return;
         }
         let acked = source.acked;
         source.advance_sent();
@@ -130,11 +162,12 @@ impl Sender {
         }
     }
 
-    /// Announces a gap, because tasks that the peer lacks were deleted. The stream continues with new writes.
-    fn send_gap(&mut self, key: StreamKey, end: TaskId, meta: &Metadata, storage: &mut Storage) {
+    /// Announces a gap, because tasks that the peer lacks were deleted or lost. The stream continues with new writes.
+    fn send_gap(&mut self, key: StreamKey, written: Count, meta: &Metadata, storage: &mut Storage) {
         let Some(source) = self.sources.get_mut(&key) else { return };
         let is_new = source.acked == TaskId(0);
-        source.skip_gap(TaskId(end.0 - 1));
+        let (end, is_deleted) = (written.through.next(), source.mismatch.take().is_none());
+        source.skip_gap(written);
         let shared = meta.namespaces.values().filter(|it| it.initial_members.has_cluster(key.cluster));
         let ids = shared.map(|it| bytes::Bytes::copy_from_slice(it.id.as_bytes())).collect();
         let gap_namespaces = Some(proto::meridian::replication::v1::NamespaceIds { ids });
@@ -144,7 +177,9 @@ impl Sender {
             ..wire::WorkflowReplicationMessages::default()
         };
         storage.emit(Output::Frame(key, Box::new(Frame::Tasks(messages))));
-        storage.report(Report::GapAnnounced { to: key.cluster, is_new });
+        if is_deleted {
+            storage.report(Report::GapAnnounced { to: key.cluster, is_new });
+        }
     }
 
     /// Sends the watermark again on every open stream to a Temporal cluster. Returns those streams.
@@ -223,12 +258,11 @@ impl Sender {
         let messages = wire::WorkflowReplicationMessages {
             exclusive_high_watermark: (sent.0 + 1).min(end.0),
             replication_tasks: tasks,
-            meridian: meta.store_incarnation.map(|store_incarnation| StreamExtension {
-                life: bytes::Bytes::copy_from_slice(store_incarnation.as_bytes()),
+            meridian: Some(StreamExtension {
                 backup_life: backup.backup_life,
                 backup_below_task_id: backup.backup_below_task_id,
                 is_awaited: flags.priorities.is_any_awaited,
-                ..StreamExtension::default()
+                ..self.statement(key.cluster, meta, storage)
             }),
             ..wire::WorkflowReplicationMessages::default()
         };
@@ -282,6 +316,12 @@ impl Sender {
         }
     }
 
+    /// Whether a stream has missed rows, and waits for a write that proves that no other host has deleted them.
+    pub(in crate::shard) fn awaits_proof(&self, storage: &Storage) -> bool {
+        let mut mismatches = self.sources.values().filter(|source| source.is_open).filter_map(|source| source.mismatch);
+        mismatches.any(|mismatch| !storage.has_committed_since(mismatch.proof))
+    }
+
     /// The streams that are open.
     pub(in crate::shard) fn open_streams(&self) -> Vec<StreamKey> {
         self.sources.values().filter(|source| source.is_open).map(|source| source.key).collect()
@@ -312,6 +352,7 @@ impl Sender {
         let has_advanced = source.on_ack(now, TaskId(state.inclusive_low_watermark), done);
         self.pacing.extend(core::iter::from_fn(|| source.take_delivered()).map(|it| (key, it)));
         if has_advanced {
+            self.unacknowledged_since = None;
             timers.set_for_progress(Timer::StoreAcks, now, meta);
             if let Some(last_deletable) = self.truncation_point(now, meta, storage) {
                 self.queue.evict_through(last_deletable);
@@ -382,23 +423,39 @@ impl Sender {
         if open.is_some_and(|source| core::mem::take(&mut source.is_recorded_as_closed)) {
             timers.write_record_soon(now, meta);
         }
-        let end = storage.readable_end();
+        let written = self.queue.written.settle(storage.readable_end());
+        let end = written.through.next();
         loop {
             let floor = self.queue.floor();
             let Some(source) = self.sources.get_mut(&key) else { return false };
             if !source.may_send(&flags.priorities) {
                 return false;
             }
+            if let Some(mismatch) = source.mismatch {
+                if !storage.has_committed_since(mismatch.proof) {
+                    return false;
+                }
+                reach(Probe::QueueLacksTasks);
+                storage.report(Report::QueueLacksTasks { to: key.cluster });
+                if meta.topology.is_temporal(key.cluster) {
+                    source.mismatch = None;
+                    source.scan.accept(mismatch.written);
+                } else {
+                    self.send_gap(key, written, meta, storage);
+                }
+                continue;
+            }
             if source.has_gap(floor) {
                 // Writes with lower ids may still be in flight.
                 if end <= floor {
                     return false;
                 }
-                self.send_gap(key, end, meta, storage);
+                self.send_gap(key, written, meta, storage);
                 continue;
             }
-            self.fill_lanes(now, key, end, meta, storage, timers);
-            if !self.send_frame(key, end, flags, tombstones, meta, storage) {
+            self.fill_lanes(now, key, written, meta, storage, timers);
+            let is_broken = self.sources.get(&key).is_some_and(|source| source.scan.is_broken());
+            if !is_broken && !self.send_frame(key, end, flags, tombstones, meta, storage) {
                 break;
             }
         }
@@ -413,18 +470,18 @@ impl Sender {
         key: StreamKey,
         (id, loaded): (LoadId, Loaded),
         meta: &Metadata,
+        storage: &Storage,
         timers: &mut Timers,
     ) -> bool {
         let Some(source) = self.sources.get_mut(&key) else { return false };
-        let Some((end, refill)) = source.end_read(id) else { return false };
+        let Some((written, refill)) = source.end_read(id) else { return false };
         let Loaded::Backlog(mut rows) = loaded else {
             timers.set_if_unset(Timer::Send, now + RETRY_DELAY);
             return false;
         };
-        let is_exhaustive = rows.len() < MAX_FRAME_TASKS;
-        rows.retain(|row| row.task.key.id < end);
-        self.add_to_lanes(now, key, (rows, is_exhaustive.then_some(end)), refill, meta, timers);
-
+        rows.retain(|row| row.task.key.id <= written.through);
+        let batch = Batch { is_exhaustive: rows.len() < MAX_FRAME_TASKS, rows, from: Rows::Stored, written, refill };
+        self.add_to_lanes(now, key, batch, meta, storage, timers);
         true
     }
 }

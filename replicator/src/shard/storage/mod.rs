@@ -310,6 +310,8 @@ pub(crate) enum ReadPurpose {
     Slot(WorkflowKey),
     /// What the shard needs of a queue before it is ready.
     Queue(Category),
+    /// The replication tasks that are newer than the shard record. The shard counts them before it is ready.
+    UncountedTasks,
     /// A page for the window of a queue. It is urgent if due timers or workers wait for it.
     Window { category: Category, is_urgent: bool },
     /// A workflow's tombstones in the overflow queue.

@@ -289,6 +289,16 @@ impl Store {
         self.writes_left = None;
     }
 
+    /// Puts an older copy of the shard's row back.
+    pub(super) fn put_back_shard(&mut self, older: &Self) {
+        (self.range, self.record) = (older.range, older.record.clone());
+    }
+
+    /// Puts an older copy of the runs and their events back.
+    pub(super) fn put_back_runs(&mut self, older: &Self) {
+        (self.runs, self.nodes) = (older.runs.clone(), older.nodes.clone());
+    }
+
     /// Loses the events of all runs.
     pub(super) fn lose_events(&mut self) {
         self.nodes.clear();

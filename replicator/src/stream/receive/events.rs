@@ -26,6 +26,8 @@ use crate::{
     },
 };
 
+const WRITTEN_AGAIN: &str = "its sender has lost events of the run, and has written others with their ids";
+
 /// Applies a task that has its events.
 pub(super) fn receive_history(
     draft: &mut Draft<'_>,
@@ -37,6 +39,9 @@ pub(super) fn receive_history(
     let task = PeerEvents { id, history, clock: RunClock::after_batch(last), new_run };
     let applied = if let Some(run) = draft.runs.get(&id) {
         let resolution = resolution::resolve(run, &history.versions, &history.batches).map_err(Obstacle::Refused)?;
+        if resolution::is_written_again(&run.state, &history.versions, &history.batches) {
+            return Err(Obstacle::Refused(WRITTEN_AGAIN.into()));
+        }
         if resolution == Resolution::Duplicate && new_run.is_none() {
             return Ok(Received::Duplicate);
         }

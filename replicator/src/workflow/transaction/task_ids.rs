@@ -16,6 +16,12 @@ impl TaskIds {
         Self { next: range.0 << RANGE_BITS, end: (range.0 + 1) << RANGE_BITS }
     }
 
+    /// The range to which an id belongs.
+    #[must_use]
+    pub fn range_of(id: TaskId) -> RangeId {
+        RangeId(id.0 >> RANGE_BITS)
+    }
+
     /// The ids of a restored store are at least this far above those that it had before.
     #[must_use]
     pub fn restore_distance() -> i64 {

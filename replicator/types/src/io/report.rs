@@ -105,6 +105,18 @@ pub enum Report {
         /// Whether the peer has never acknowledged anything, as when it was just added.
         is_new: bool,
     },
+    /// The replication queue lacks tasks that this shard has written. A Meridian peer gets a gap, and is resynced.
+    QueueLacksTasks {
+        /// The peer whose stream has found that.
+        to: ClusterId,
+    },
+    /// The store has lost writes of this shard. The shard decides nothing more, and the driver must begin a new store incarnation.
+    RolledBack {
+        /// The peer that has received a lost task; `None` if the store itself shows the loss.
+        seen_by: Option<ClusterId>,
+        /// A task id that the shard would use again, or a task that it lacks.
+        task: TaskId,
+    },
     /// A peer sends tasks of a namespace whose record has not arrived. The tasks are dropped, and a resync is requested
     /// once the namespace is known.
     UnknownNamespace {

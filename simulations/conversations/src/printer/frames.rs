@@ -20,7 +20,10 @@ pub(crate) fn frame(frame: &Frame, detail: Detail) -> String {
         Frame::Tasks(messages) => {
             let one = |one| if Detail::Most <= detail { show(one) } else { task(one) };
             let tasks = abridged(messages.replication_tasks.iter().map(one).collect()).join(", ");
-            let more = messages.meridian.as_ref().map(|more| fields(&reflect(more), &|name| name != "life"));
+            let more = messages
+                .meridian
+                .as_ref()
+                .map(|more| fields(&reflect(more), &|name| !["life", "terms"].contains(&name)));
             words(["sends".into(), tasks, more.unwrap_or_default()])
         }
     }

@@ -143,6 +143,8 @@ pub(crate) fn report(report: &Report) -> String {
         Report::Released { run, .. } => format!("releases a task of {}", run.run),
         Report::Gap { from, .. } => format!("hears of a gap from {}", cluster(*from)),
         Report::GapAnnounced { to, .. } => format!("tells {} of a gap", cluster(*to)),
+        Report::QueueLacksTasks { to } => format!("lacks tasks for {}", cluster(*to)),
+        Report::RolledBack { task, .. } => format!("has lost task {task}"),
         Report::UnknownNamespace { namespace, .. } => format!("drops tasks of {namespace}"),
         Report::Restored { namespaces } => format!("was restored with {namespaces} namespaces"),
         Report::Recovered { namespace } => format!("has recovered {namespace}"),

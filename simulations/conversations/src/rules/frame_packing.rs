@@ -1,5 +1,4 @@
-//! Frames are filled to their limits, and namespaces take turns in them. A peer that has not announced that it counts
-//! finished tasks gets all tasks in id order.
+//! Frames are filled to their limits, and namespaces take turns in them. The tasks of one namespace stay in id order.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,9 +15,6 @@ pub(super) struct FramePacking {
     underfilled: BTreeSet<(usize, usize)>,
     /// Whether anything was written or acknowledged since the testbed was last idle.
     has_changes: bool,
-    /// The last task on each stream whose peer has not yet announced that it counts finished tasks. Other streams have
-    /// `None`.
-    last: BTreeMap<(usize, usize), Option<i64>>,
 }
 
 impl Rule for FramePacking {
@@ -31,26 +27,13 @@ impl Rule for FramePacking {
             ClusterEvent::Emitted(Output::Commit(_)) => self.has_changes = true,
             ClusterEvent::Emitted(Output::Load(_, Load::Backlog { .. })) => self.underfilled.clear(),
             ClusterEvent::Emitted(Output::Frame(key, frame)) => match &**frame {
-                Frame::Ack(_) => {
-                    self.has_changes = true;
-                    let interceptor =
-                        context.here().interceptors.get("acks").and_then(|interceptor| interceptor.fault.as_deref());
-                    if interceptor != Some("meridian=-") {
-                        self.last.insert((number_of(key.cluster), context.at), None);
-                    }
-                }
+                Frame::Ack(_) => self.has_changes = true,
                 Frame::Tasks(it) if !it.replication_tasks.is_empty() => {
                     self.check(context, (context.at, number_of(key.cluster)), &it.replication_tasks)?;
                 }
                 Frame::Tasks(_) => {}
             },
-            ClusterEvent::Idle => {
-                (self.underfilled, self.has_changes) = Default::default();
-                let clusters = 0..context.testbed.clusters.len();
-                for peer in clusters.filter(|peer| !context.testbed.are_linked(context.at, *peer)) {
-                    self.last.insert((context.at, peer), Some(0));
-                }
-            }
+            ClusterEvent::Idle => (self.underfilled, self.has_changes) = Default::default(),
             _ => {}
         }
         Ok(())
@@ -73,15 +56,16 @@ impl FramePacking {
             is_repeated || BTreeSet::from_iter(tasks.iter().map(|it| it.source_task_id)).len() == tasks.len(),
             "a frame has each task once",
         )?;
-        let takes_turns = self.last.get(&stream) == Some(&None);
-        if takes_turns && !context.past.had(&[Disturbance::Restart, Disturbance::Partition, Disturbance::Forgery]) {
+        let is_undisturbed = !context.past.had(&[Disturbance::Restart, Disturbance::Partition, Disturbance::Forgery]);
+        if is_undisturbed {
             check_turns(tasks)?;
         }
-        let Some(last) = self.last.get_mut(&stream).and_then(Option::as_mut).filter(|_| !is_repeated) else {
-            return Ok(());
+        let mut last = BTreeMap::new();
+        let is_in_order = |task: &ReplicationTask| {
+            last.insert(namespace(task).to_owned(), task.source_task_id)
+                .is_none_or(|before| before < task.source_task_id)
         };
-        let mut ids = tasks.iter().map(|task| task.source_task_id);
-        require(ids.all(|id| std::mem::replace(last, id) < id), "task ids increase")
+        require(is_repeated || tasks.iter().all(is_in_order), "task ids increase")
     }
 }
 

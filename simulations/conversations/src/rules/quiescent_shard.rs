@@ -96,7 +96,7 @@ const RETAINED_AFTER_NAMESPACE_CHANGE: [&str; 3] = ["rows", "taken_over", "timer
 const TOMBSTONE_FIELDS: [&str; 4] = ["by_expiry", "by_run", "expiring", "recheck_at"];
 
 /// Fields that are filled only in a shard that has done work. None of them grows with that work.
-const RETAINED_FIELDS: [&str; 17] = [
+const RETAINED_FIELDS: [&str; 18] = [
     "announced_rejoins",
     "initial_backlog",
     "last_frontier",
@@ -104,6 +104,7 @@ const RETAINED_FIELDS: [&str; 17] = [
     "last_served",
     "limit",
     "lru",
+    "newest",
     "newest_task_time",
     "outbound.retries",
     "peer_progress",

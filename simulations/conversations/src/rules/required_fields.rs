@@ -42,10 +42,11 @@ impl Rule for RequiredFields {
                 })
             }
             ClusterEvent::Emitted(Output::Frame(_, frame)) => match &**frame {
-                // The announcement of features opens a stream, before the sender knows its watermark. Barriers need none.
+                // The announcement of features opens a stream, before the sender knows its watermark. Terms and barriers need none.
                 Frame::Tasks(it)
                     if it.meridian.as_ref().is_some_and(|more| {
-                        0 < more.features.len() + more.barrier_requests.len() + more.barrier_responses.len()
+                        more.terms.is_some() && it.replication_tasks.is_empty()
+                            || 0 < more.features.len() + more.barrier_requests.len() + more.barrier_responses.len()
                     }) =>
                 {
                     same(

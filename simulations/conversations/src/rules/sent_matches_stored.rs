@@ -100,6 +100,7 @@ impl SentMatchesStored {
         let (at, more) = (context.at, frame.meridian.clone().unwrap_or_default());
         let has_announcements = more.gap
             || more.frontier.is_some()
+            || more.terms.is_some()
             || 0 < more.barrier_requests.len() + more.barrier_responses.len()
             || 0 < more.settled.len() + more.seeded.len() + more.rejoined_namespace_ids.len() + more.features.len();
         require(has_announcements || !frame.replication_tasks.is_empty(), "a frame is not empty")?;

@@ -48,8 +48,8 @@ fn channel(output: &Output) -> Option<&'static str> {
         Output::Load(_, Load::Backlog { .. }) => "backlog",
         Output::Load(_, Load::Runs { .. }) => "runs",
         Output::Load(_, Load::PeerHistory { .. }) => "fetches",
-        // The announcement of features is part of opening a stream.
-        Output::Frame(_, frame) if announces_features(frame) => return None,
+        // The announcement of features is part of opening a stream, and that of terms is part of acquiring a shard.
+        Output::Frame(_, frame) if is_introduction(frame) => return None,
         Output::Frame(key, _) if key.role == StreamRole::Source => "frames",
         Output::Frame(..) => "acks",
         Output::Call(..) => "calls",
@@ -60,8 +60,12 @@ fn channel(output: &Output) -> Option<&'static str> {
     })
 }
 
-fn announces_features(frame: &Frame) -> bool {
-    matches!(frame, Frame::Tasks(it) if it.meridian.as_ref().is_some_and(|more| !more.features.is_empty()))
+fn is_introduction(frame: &Frame) -> bool {
+    let Frame::Tasks(frame) = frame else { return false };
+    let states_terms = |more: &proto::meridian::replication::v1::StreamExtension| {
+        more.terms.is_some() && frame.replication_tasks.is_empty()
+    };
+    frame.meridian.as_ref().is_some_and(|more| !more.features.is_empty() || states_terms(more))
 }
 
 fn is_milestone(report: &Report) -> bool {

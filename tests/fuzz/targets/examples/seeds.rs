@@ -339,6 +339,7 @@ fn resync(seeds: &mut Seeds) {
     let page = StreamExtension { seeded: vec![resynced(false), resynced(true)], ..StreamExtension::default() };
     let ack = |wanted, done_tasks| {
         let meridian = Some(AckExtension {
+            mismatch: None,
             lane_positions: Vec::new(),
             failover_versions: Vec::new(),
             incarnation_watermarks: Default::default(),
