@@ -105,9 +105,8 @@ pub(crate) struct Plan {
     pub(crate) adopted: BTreeSet<i64>,
 }
 
-/// Numbers for new rows. None is reused while the process runs. After a restart, a number may be reused if no row has
-/// it.
-#[derive(Debug)]
+/// The last numbers that new rows were given. None is used twice, because other rows may still refer to a row that is lost.
+#[derive(Clone, Copy, Debug)]
 pub(crate) struct Numbers {
     pub(crate) row: i64,
     pub(crate) seq: i64,

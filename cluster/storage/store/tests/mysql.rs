@@ -8,7 +8,10 @@ use environment::Spawner;
 use replicator_types::ids::StoreIncarnation;
 use store::{
     Store, StoreFuture,
-    conformance::{Fixture, attributes, model::Owner},
+    conformance::{
+        Fixture, attributes,
+        model::{self, Owner},
+    },
     mysql,
     mysql::{Options, schema},
 };
@@ -43,6 +46,22 @@ impl Fixture for Scratch {
 }
 
 store::suite!(Scratch::new());
+
+#[tokio::test]
+async fn row_numbers_are_not_used_again_if_their_counter_goes_back() {
+    let scratch = Scratch::new();
+    let runs = [model::run("first", 1), model::run("second", 2), model::run("third", 3)];
+    for (run, damage) in runs.iter().zip(["DELETE FROM drawn", "UPDATE drawn SET last = 0", "DELETE FROM drawn"]) {
+        scratch.open().await.close().await;
+        scratch.query(damage);
+        let owner = Owner::of(&scratch).await;
+        owner.commits(model::start(run)).await;
+        owner.store.close().await;
+    }
+    let distinct =
+        scratch_mariadb::shared().ask(scratch.0.database(), "SELECT count(DISTINCT `row`) FROM name WHERE `row` > 0");
+    assert_eq!(distinct.trim(), "3");
+}
 
 mod on_mysql {
     use std::sync::OnceLock;

@@ -5,9 +5,19 @@
 use std::{os::unix::fs::MetadataExt as _, sync::Arc};
 
 use environment::Spawner;
-use replicator_types::ids::StoreIncarnation;
+use replicator_types::{
+    ids::{EventId, RunKey, StoreIncarnation},
+    io::Transaction,
+};
 use sqlx::{AssertSqlSafe, ConnectOptions as _, Connection as _, Executor as _, sqlite::SqliteConnectOptions};
-use store::{Store, StoreFuture, conformance::Fixture, sqlite};
+use store::{
+    Store, StoreFuture,
+    conformance::{
+        Fixture,
+        model::{self, Owner},
+    },
+    sqlite,
+};
 
 struct Scratch(tempfile::TempDir);
 
@@ -106,6 +116,45 @@ async fn a_renumbered_device_keeps_the_store_incarnation() {
         let store = scratch.open().await;
         assert_eq!(store.store_incarnation().await, original, "{forget}");
         store.close().await;
+    }
+}
+
+/// What is left of a damaged run still refers to its lost rows, so erasing that run would remove any rows with their numbers.
+#[tokio::test]
+async fn the_numbers_of_lost_rows_are_not_used_again() {
+    let start = |run: &RunKey| {
+        let branch = model::root(run, 1);
+        let history = vec![model::batch(&branch, 1, 3, 1, 0), model::batch(&branch, 3, 4, 2, 1)];
+        Transaction { history, ..model::start(run) }
+    };
+    let (lost, sound) = (model::run("lost", 1), model::run("sound", 2));
+    for damage in [
+        "DELETE FROM node WHERE seq = (SELECT max(seq) FROM node)",
+        "DELETE FROM node",
+        "DELETE FROM run; DELETE FROM node_at",
+        // A database of an earlier release has no reservation.
+        "DELETE FROM counter WHERE counter IN (11, 12); DELETE FROM node WHERE seq = (SELECT max(seq) FROM node)",
+    ] {
+        let scratch = Scratch::new();
+        let owner = Owner::of(&scratch).await;
+        owner.commits(start(&lost)).await;
+        owner.store.close().await;
+        let path = scratch.0.path().join("cluster.db");
+        let mut connection = SqliteConnectOptions::new().filename(&path).connect().await.expect("opens");
+        connection.execute(damage).await.expect("damaged");
+        connection.close().await.expect("closes");
+
+        let owner = Owner::of(&scratch).await;
+        owner.commits(start(&sound)).await;
+        if owner.run(&lost).await.is_some() {
+            let runs = vec![model::delete(&lost, 1, &[&model::root(&lost, 1)])];
+            owner.commits(Transaction { runs, ..model::empty_transaction() }).await;
+        }
+        let branch = model::root(&sound, 1);
+        let page = owner.store.read_history(model::SHARD, &sound.workflow, &branch, EventId(1), EventId(4), 10).await;
+        assert_eq!(page.map(|page| page.batches.len()), Ok(2), "{damage}");
+        assert!(owner.run(&sound).await.is_some(), "{damage}");
+        owner.store.close().await;
     }
 }
 

@@ -138,7 +138,11 @@ impl Writer {
             return Err(WriteError { text, kind: WriteErrorKind::Environment, reconnect: false });
         }
         let (response_timeout, connection) = connect(&mut self.connection, &self.options, &self.primary).await?;
-        let step = [Value::Integer(ROW_BLOCK_SIZE)];
+        let row = before_commit(response_timeout, sqlx::query(HIGHEST_STORED_ROW).fetch_one(&mut *connection)).await?;
+        let highest = column::<i64>(&row, 0).map_err(|error| unwritten(&error))?;
+        // The table `drawn` may have been emptied or put back. No block up to that of the highest row is free.
+        let floor = highest + (-highest).rem_euclid(ROW_BLOCK_SIZE);
+        let step = [floor + ROW_BLOCK_SIZE, floor, ROW_BLOCK_SIZE].map(Value::Integer);
         before_commit(response_timeout, sqlx::query_with(ALLOCATE_ROWS, arguments(&step)).execute(&mut *connection))
             .await?;
         let row = before_commit(response_timeout, sqlx::query(LAST_ALLOCATED_ROW).fetch_one(connection)).await?;
@@ -245,5 +249,8 @@ const NOT_DURABLE_MESSAGE: &str = "its server may lose committed transactions; s
 const ACQUIRE: &str = "INSERT INTO shard VALUES (?, ?, '') ON DUPLICATE KEY UPDATE `range` = `range` + VALUES(`range`)";
 const READ_SHARD: &str = "SELECT `range`, state FROM shard WHERE id = ?";
 
-const ALLOCATE_ROWS: &str = "UPDATE drawn SET last = LAST_INSERT_ID(last + ?)";
+const HIGHEST_STORED_ROW: &str = "SELECT CAST(GREATEST(COALESCE((SELECT MAX(`row`) FROM run), 0), \
+    COALESCE((SELECT MAX(tree) FROM node), 0)) AS SIGNED)";
+const ALLOCATE_ROWS: &str = "INSERT INTO drawn VALUES (1, LAST_INSERT_ID(?)) \
+    ON DUPLICATE KEY UPDATE last = LAST_INSERT_ID(GREATEST(last, ?) + ?)";
 const LAST_ALLOCATED_ROW: &str = "SELECT CAST(LAST_INSERT_ID() AS SIGNED)";

@@ -8,6 +8,7 @@ mod compression;
 mod counters;
 mod file_identity;
 mod loads;
+mod numbers;
 mod read;
 mod runner;
 mod scan;
@@ -64,7 +65,7 @@ use crate::{
     NamespaceWrite, NamespacesWritten, ScannedRun, Store, StoreFuture, Unavailable, group,
     group::{CommitCost, Job, Queue, WriteError, WriteErrorKind},
     page::{MAX_HISTORY_PAGE_BYTES, PageRequest},
-    plan::{Numbers, View},
+    plan::View,
     reads,
     reads::closed,
     select::{Dialect, Indexes},
@@ -135,7 +136,7 @@ pub fn open_tuned<'a>(
             }
             Location::Memory => crate::incarnation::of_new_store(),
         };
-        let numbers = numbers(&mut connection)
+        let (numbers, reserved) = numbers::read(&mut connection)
             .await
             .map_err(|error| Failed(format!("the tables of the database cannot be read: {error}")))?;
         let connection = Arc::new(Mutex::new(connection));
@@ -149,7 +150,7 @@ pub fn open_tuned<'a>(
         };
         let (jobs, queue) = mpsc::channel(group::QUEUE_CAPACITY);
         let (view, queue) = (View::default(), Queue::new(queue, CommitCost::Low));
-        spawner(Box::pin(Writer { connection, options, queue, numbers, view, runner, lock }.run()));
+        spawner(Box::pin(Writer { connection, options, queue, numbers, reserved, view, runner, lock }.run()));
         Ok(SqliteStore { jobs, readers, store_incarnation })
     })
 }
@@ -257,13 +258,6 @@ pub fn restored(path: &Path) -> StoreFuture<'_, Result<i64, Failed>> {
         closed.map_err(|error| Failed(format!("{} cannot be closed: {error}", path.display())))?;
         Ok(store_incarnation)
     })
-}
-
-async fn numbers(connection: &mut SqliteConnection) -> Result<Numbers, sqlx::Error> {
-    let text = "SELECT max(ifnull((SELECT max(row) FROM run), 0), ifnull((SELECT max(tree) FROM node_at), 0)), \
-                ifnull((SELECT max(seq) FROM node), 0)";
-    let row = sqlx::query(text).fetch_one(connection).await?;
-    Ok(Numbers { row: column(&row, 0)?, seq: column(&row, 1)? })
 }
 
 /// The future of a standalone job.

@@ -16,6 +16,7 @@ use sqlx::{
 use tokio::sync::Mutex;
 
 use super::{
+    numbers::reserve,
     runner::{LOCKED, Runner},
     script::script,
     statement::{MAX_ROWS, tuples},
@@ -47,6 +48,8 @@ pub(crate) struct Writer {
     pub(crate) options: Option<SqliteConnectOptions>,
     pub(crate) queue: Queue<StandaloneJob>,
     pub(crate) numbers: Numbers,
+    /// The database is known to have recorded that the numbers up to these may be in use.
+    pub(crate) reserved: Numbers,
     pub(crate) view: View,
     pub(crate) runner: Runner,
     /// Held for as long as the database may be written, to lock out other Meridian processes.
@@ -120,7 +123,10 @@ impl Writer {
             Member::Acquire(shard, leaps, _) => Outcome::Acquired(plan.acquire(&mut self.view, *shard, *leaps)),
         });
         let outcomes = outcomes.collect();
-        self.runner.write(script(plan)).await?;
+        let mut statements = script(plan);
+        let reserved = reserve(&mut statements, self.numbers, self.reserved);
+        self.runner.write(statements).await?;
+        self.reserved = reserved;
         Ok(outcomes)
     }
 

@@ -27,6 +27,10 @@ pub(crate) enum Counter {
     OldestSchema = 9,
     /// MariaDB's fingerprint that a change of the files' owner leaves alone. It takes precedence over the first two.
     ContentFingerprint = 10,
+    /// The highest row number that SQLite's writer has reserved; missing: none.
+    ReservedRow = 11,
+    /// The same for the numbers of batches.
+    ReservedSeq = 12,
 }
 
 impl Counter {
