@@ -30,7 +30,7 @@ use store_manager::{
 use tonic::metadata::MetadataValue;
 use uuid::Uuid;
 
-use crate::{archiving, archiving::Archiving};
+use crate::{archiving, archiving::Archiving, damaged_rows};
 
 /// Why a cluster did not start. Nothing is left running.
 #[derive(Debug, thiserror::Error)]
@@ -106,6 +106,7 @@ impl Base {
         ports: &Ports,
         entropy: &mut Entropy,
     ) -> Result<Self, StartError> {
+        damaged_rows::mend(&*store, Some(config), ports.release, ports.seed).await?;
         ports.release.check_store(&*store).await?;
         let metrics = Metrics::new(&config.cluster.name);
         let durability_risk = store.durability_risk();

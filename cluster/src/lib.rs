@@ -7,6 +7,7 @@
 mod archiving;
 mod base;
 mod cluster;
+mod damaged_rows;
 mod dynamic;
 mod engine;
 mod health_checks;

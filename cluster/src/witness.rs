@@ -28,7 +28,7 @@ use tonic::{
 use tonic_health::ServingStatus;
 use tracing::{Instrument, info, info_span};
 
-use crate::{dev::Overrides, http_server, http_server::Site, pages::witness_pages, process};
+use crate::{damaged_rows, dev::Overrides, http_server, http_server::Site, pages::witness_pages, process};
 
 /// Run a witness until the system asks the process to stop. `monitoring`: the socket for metrics and health checks.
 ///
@@ -95,7 +95,7 @@ pub async fn run(
 ///
 /// # Errors
 ///
-/// If the store is unavailable, or the stored state cannot be decoded.
+/// If the store is unavailable, or has a damaged row that cannot be replaced.
 pub fn start_on<'a>(
     store: Arc<dyn Store>,
     name: &'a str,
@@ -118,6 +118,8 @@ fn start_member<'a>(
     ports: &'a Ports,
 ) -> BoxFuture<'a, Result<(Routes, Quorum), Unavailable>> {
     Box::pin(async move {
+        let mended = damaged_rows::mend(&*store, None, ports.release, ports.seed).await;
+        mended.map_err(|failed| Unavailable(failed.0))?;
         let mut entropy = Entropy::new(ports.seed);
         let id = MemberId(entropy.next_u64() | 1);
         let transport =

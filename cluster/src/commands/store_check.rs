@@ -1,23 +1,29 @@
-//! `meridian store check`: compares all runs of a backup, or of a stopped cluster, with their checksums.
+//! `meridian store check`: compares all runs of a backup, or of a stopped cluster, with their checksums, and decodes the
+//! other rows that a start reads.
 
 use std::{fmt, sync::Arc};
 
 use futures_util::FutureExt as _;
 use integrity::{CheckedStore, Pass, Suspect};
+use prost::Message as _;
+use proto::meridian::persistence::v1::ShardRecord;
 use replicator::{ids::NamespaceId, namespace::stored};
 use reports::text::{Text, plural};
 use serde::Serialize;
 use store::{
     Failed, Store,
     copy::{self, CopyableStore},
+    release::Release,
     visibility::filter::Query,
 };
+
+use crate::damaged_rows;
 
 /// The command's output.
 #[derive(Debug, Default, Serialize)]
 pub(super) struct Checked {
     runs: usize,
-    /// The number of damaged runs and tasks.
+    /// The number of damaged runs, tasks and other rows.
     damaged: usize,
     /// The first of them.
     damage: Vec<Damage>,
@@ -25,7 +31,7 @@ pub(super) struct Checked {
 
 #[derive(Debug, Serialize)]
 struct Damage {
-    /// `None`, like the run, for a task whose run is not known.
+    /// `None`, like the run, for a row whose run is not known, or that has none.
     namespace: Option<Text>,
     workflow_id: Option<Text>,
     run_id: Option<Text>,
@@ -40,8 +46,25 @@ pub(super) async fn check(store: Arc<dyn CopyableStore>) -> Result<Checked, Fail
 }
 
 async fn check_open(store: Arc<dyn CopyableStore>) -> Result<Checked, Failed> {
-    let (shard_count, shards) = copy::shards_of(&*store).await?;
-    let (store, mut checked) = (CheckedStore::new(store), Checked::default());
+    let mut checked = Checked::default();
+    for row in damaged_rows::find(&*store, None, Release::current()).await? {
+        checked.add_row(row.to_string());
+    }
+    let (shard_count, shards) = match copy::shards_of(&*store).await {
+        Ok(found) => found,
+        // Runs cannot be read without the cluster's own record and that of its upgrade.
+        Err(Failed(why)) if checked.damaged != 0 => {
+            checked.add_row(format!("no run can be checked, because {why}"));
+            return Ok(checked);
+        }
+        Err(failed) => return Err(failed),
+    };
+    for (shard, (_, record)) in store.inventory().await?.shards {
+        if ShardRecord::decode(record).is_err() {
+            checked.add_row(format!("the record of shard {} cannot be read", shard.0));
+        }
+    }
+    let store = CheckedStore::new(store);
     for record in store.namespaces().await?.namespaces {
         let name = stored::decode(&record.record).map_or_else(|_| record.id.to_string(), |it| it.name);
         let mut pass = Pass::new(&store, record.id, shard_count, has_visibility(&store, record.id).await);
@@ -63,8 +86,7 @@ async fn check_open(store: Arc<dyn CopyableStore>) -> Result<Checked, Failed> {
     }
     for suspect in store.suspects.take().now_or_never().unwrap_or_default() {
         if let Suspect::Task(shard, category, key) = suspect {
-            let fault = format!("task {} in the {category:?} queue of shard {} cannot be read", key.id, shard.0).into();
-            checked.add(Damage { namespace: None, workflow_id: None, run_id: None, fault });
+            checked.add_row(format!("task {} in the {category:?} queue of shard {} cannot be read", key.id, shard.0));
         }
     }
     Ok(checked)
@@ -79,6 +101,10 @@ impl Checked {
     fn add(&mut self, damage: Damage) {
         self.damaged += 1;
         self.damage.extend((self.damage.len() < MAX_NAMED).then_some(damage));
+    }
+
+    fn add_row(&mut self, fault: String) {
+        self.add(Damage { namespace: None, workflow_id: None, run_id: None, fault: fault.into() });
     }
 
     /// Fails if anything is damaged. The message names the first damage.

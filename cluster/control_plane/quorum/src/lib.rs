@@ -90,7 +90,7 @@ pub use crate::{
     protection::Unprotected,
     rebuilding::{Founder, Remains},
     reports::{ClusterFault, NamespaceStatus, Report},
-    stored::{StoredLog, belonged_to_group},
+    stored::{StoredLog, belonged_to_group, forgotten_state},
     timing::MonotonicTime,
     wire::Malformed,
 };

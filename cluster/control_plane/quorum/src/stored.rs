@@ -81,6 +81,16 @@ pub fn belonged_to_group(stored: &[u8]) -> bool {
     Stored::read(stored).is_ok_and(|stored| stored.group.id != 0)
 }
 
+/// What replaces a state that cannot be read, once the store is due for a new incarnation. It is the state of a backup from before the
+/// quorum, so the cluster asks its peers whether it is a member, and a witness is admitted anew.
+#[must_use]
+pub fn forgotten_state() -> Vec<u8> {
+    // No store has this incarnation, so the member discards the state, and with it the id.
+    let store_incarnation = 0;
+    write(MemberId(1), store_incarnation, Group::default(), &Log::default(), std::iter::empty(), &BTreeMap::new())
+        .encode_to_vec()
+}
+
 /// What a member's stored state says about the log.
 #[derive(Clone, Debug)]
 pub struct StoredLog {

@@ -366,7 +366,7 @@ async fn write(store: &dyn Store, expected: Option<i64>, bytes: &Bytes) -> Resul
 }
 
 /// The name of the member's document in the store.
-const DOCUMENT: &str = "quorum";
+pub const DOCUMENT: &str = "quorum";
 
 /// The delay before a failed write is retried.
 const WRITE_RETRY_INTERVAL: Duration = Duration::from_millis(200);

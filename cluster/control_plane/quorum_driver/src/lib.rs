@@ -63,7 +63,7 @@ use tonic::Status;
 
 pub use self::{
     author::Author,
-    driver::Parts,
+    driver::{DOCUMENT as MEMBER_DOCUMENT, Parts},
     host_service::MemberHost,
     hosting::{ClusterParts, start, start_witness},
     restore::arbiter,

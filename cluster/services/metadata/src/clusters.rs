@@ -602,8 +602,9 @@ fn add_retired(all: &mut RetiredClusters, record: &ClusterMetadata) {
     });
 }
 
-/// The name of the document that lists the retired clusters, and how many it keeps.
-const RETIRED: &str = "retired clusters";
+/// The name of the document that lists the retired clusters.
+pub const RETIRED: &str = "retired clusters";
+/// How many it keeps.
 const MAX_RETIRED: usize = 256;
 
 /// The name of a document of the same form that lists every peer that was removed, retired or not.

@@ -36,6 +36,22 @@ pub async fn name_peers(store: &dyn Store, addresses: &[String]) -> Result<(), U
     }
 }
 
+/// Like [`name_peers`], but keeps the addresses that were named before.
+///
+/// # Errors
+///
+/// When the store is unavailable.
+pub async fn name_another_peer(store: &dyn Store, address: &str) -> Result<(), Unavailable> {
+    loop {
+        let (version, mut named) = read(store).await?;
+        named.retain(|other| other != address);
+        named.push(address.to_owned());
+        if store.put_document(DOCUMENT, version, named.join("\n").into()).await?.is_some() {
+            return Ok(());
+        }
+    }
+}
+
 impl NamedPeers {
     pub(crate) async fn open(
         store: Arc<dyn Store>,

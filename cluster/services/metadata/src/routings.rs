@@ -316,11 +316,14 @@ fn routes_alike(one: &Record, other: &Record) -> bool {
     one.queues == other.queues && configs(one) == configs(other)
 }
 
-fn name(namespace: NamespaceId) -> String {
+/// The name of the document that has a namespace's routing.
+#[must_use]
+pub fn name(namespace: NamespaceId) -> String {
     format!("routing-{namespace}")
 }
 
-const INDEX: &str = "routings";
+/// The name of the document that lists the namespaces that have a routing.
+pub const INDEX: &str = "routings";
 
 /// Maximum size of one record, in bytes.
 const MAX_SIZE: usize = 4 << 20;

@@ -36,6 +36,48 @@ async fn damage_in_cassandra_is_repaired() {
     check(Database::Cassandra).await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cluster_starts_although_its_documents_and_its_records_of_clusters_are_cut_short() {
+    let stores = [Datastore::sqlite(), Datastore::sqlite()];
+    let [mut a, b] = [0, 1].map(|side| pair::on_stores("damage-rows", CLUSTERS[side], &[&stores[side]], ""));
+    pair::join(&a, &b);
+    pair::register(&a, "default");
+    let own = client(&a).await;
+    wait::until_async("a start", async || own.call("StartWorkflowExecution", request::start("before", "q")).await)
+        .await;
+    let has_contact = format!(
+        "UPDATE document SET name = name WHERE name = 'checkpoints' AND instr(record, CAST('{}' AS BLOB))",
+        b.address(0)
+    );
+    wait::until("a to note the address of b", || {
+        change_sqlite(&stores[0], &has_contact).then_some(()).ok_or("not yet")
+    });
+
+    for (rows, named) in [
+        ("cluster SET record = substr(record, 1, length(record) - 1)", "\"b\" of the table cluster"),
+        (
+            "document SET record = substr(record, 1, length(record) - 1) WHERE length(record) > 0",
+            "\"quorum\" of the table document",
+        ),
+    ] {
+        let _ = a.stop();
+        assert!(change_sqlite(&stores[0], &format!("UPDATE {rows}")));
+        let offline = cli::meridian(&["store", "check", &stores[0].url]);
+        assert!(!offline.success && offline.out.contains(named), "{offline:?}");
+        a.restart();
+        let own = client(&a).await;
+        wait::until_async("a signal", async || own.call("SignalWorkflowExecution", request::signal("before")).await)
+            .await;
+        wait::until("b to have the signal", || succeeded(meridian(&a, "replication verify default")));
+    }
+    assert_eq!(a.count_logged("the database has gone back in time"), 2);
+}
+
+/// Returns whether the statement has matched a row.
+fn change_sqlite(store: &Datastore, statement: &str) -> bool {
+    Command::new("python3").args(["-c", SQLITE, &store.url, statement]).output().expect("run python3").status.success()
+}
+
 /// Each case has a workflow of its own, named like `item-drop-b`: the table, what happens to its row, and in which cluster.
 async fn check(database: Database) {
     let stores = [database.create(), database.create()];

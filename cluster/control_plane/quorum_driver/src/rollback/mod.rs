@@ -5,6 +5,7 @@
 //! remember them. A store that lacks one that another has seen has lost writes (`record`). The comparison is made before
 //! a process does anything else, and then once a second.
 
+pub mod declaration;
 mod record;
 mod state;
 mod writer;

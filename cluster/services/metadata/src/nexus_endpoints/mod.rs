@@ -224,7 +224,8 @@ pub(crate) fn not_found(id: &str) -> Status {
     status(Code::NotFound, format!("could not find Nexus endpoint with ID: {id}"), NotFoundFailure::default())
 }
 
-const DOCUMENT: &str = "nexus-endpoints";
+/// The name of the document that has all endpoints.
+pub const DOCUMENT: &str = "nexus-endpoints";
 
 /// Maximum size of all endpoints together, in bytes.
 const MAX_SIZE: usize = 4 << 20;
