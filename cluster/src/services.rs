@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use adapters::Ports;
-use config::{Config, Service};
+use config::{Config, Service, Setting};
 use conflict_report::ConflictReport;
 use documents::document::Documents;
 use failover::{
@@ -322,6 +322,8 @@ impl Recovery {
         let anti_entropy =
             AntiEntropy { here: (*failovers.reconciler).clone(), results: documents.verifications.clone() };
         (ports.spawn)(anti_entropy.run());
+        // The shards have already met damaged tasks, and the other dynamic settings are applied only after the start.
+        engine.history.set_automatic_repair((ports.limits)(Setting::RepairDamage, "") != Some(0));
         (ports.spawn)(scrub((*failovers.reconciler).clone()));
         (ports.spawn)(failovers.monitor.clock_doubt.clone().follow(lags.clone()));
         let scheduler = Scheduler {

@@ -22,13 +22,11 @@ pub(crate) fn check(seen: &Observations) -> Vec<Finding> {
 fn finding(seen: &Observations, first: &Damage, count: usize) -> Finding {
     let Damage { cluster, namespace, workflow_id, run_id, fault, obstacle, .. } = first;
     if namespace.is_empty() {
-        return warning(
-            "damage",
-            cluster,
-            Vec::new(),
-            format!("In cluster {cluster}, {fault}, and was deleted."),
-            FIND_CAUSE,
-        );
+        let text = match obstacle.as_str() {
+            "" => format!("In cluster {cluster}, {fault}, and was deleted."),
+            _ => format!("In cluster {cluster}, {fault}. It is not deleted, because {obstacle}."),
+        };
+        return warning("damage", cluster, Vec::new(), text, FIND_CAUSE);
     }
     let (runs, namespaces) = (plural(count, "damaged run"), vec![namespace.clone()]);
     let example = format!("run {run_id} of workflow {workflow_id:?}: {fault}");

@@ -73,6 +73,30 @@ async fn a_cluster_starts_although_its_documents_and_its_records_of_clusters_are
     assert_eq!(a.count_logged("the database has gone back in time"), 2);
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_damaged_task_is_kept_while_the_repair_is_off() {
+    let store = Datastore::sqlite();
+    let mut a = pair::on_stores("damage-kept", "a", &[&store], "");
+    super::register(a.address(0)).await;
+    let own = client(&a).await;
+    wait::until_async("a start", async || own.call("StartWorkflowExecution", request::start("w", "q")).await).await;
+    let _ = a.stop();
+    assert!(change_sqlite(&store, "UPDATE task SET body = changed(body) WHERE category = 1"));
+    std::fs::write(a.folder().join("dynamic.yaml"), "history.repairDamagedRuns: [{value: false}]").expect("written");
+    a.configure(|text| format!("{text}dynamicConfigClient: {{filepath: dynamic.yaml}}\n"));
+
+    a.restart();
+    a.until_logged("queue of shard");
+    let status = wait::until("the finding", || {
+        let status = meridian(&a, "status").out;
+        if status.contains("queue of shard") { Ok(status) } else { Err(status) }
+    });
+    assert!(status.contains("It is not deleted, because history.repairDamagedRuns is false"), "{status}");
+    let _ = a.stop();
+    let offline = cli::meridian(&["store", "check", &store.url]);
+    assert!(offline.out.contains("in the Transfer queue"), "{offline:?}");
+}
+
 /// Returns whether the statement has matched a row.
 fn change_sqlite(store: &Datastore, statement: &str) -> bool {
     Command::new("python3").args(["-c", SQLITE, &store.url, statement]).output().expect("run python3").status.success()

@@ -1,7 +1,7 @@
 //! The scrubber's background work: passes over all stored data, and the repair of what any reader has found.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     sync::{Arc, atomic::Ordering::Relaxed},
     time::Duration,
 };
@@ -46,17 +46,32 @@ impl Scrubber {
     async fn follow_suspects(&self) {
         // A reader meets the same damage again and again while it cannot be repaired.
         let mut followed = BTreeMap::<Suspect, Instant>::new();
+        // Tasks that wait for the repair to be turned back on. A reader that has passed them does not report them again.
+        let mut kept = BTreeSet::<Suspect>::new();
         loop {
-            let suspects = self.here.scrubbing.store.suspects.take().await;
+            let arrivals = self.here.scrubbing.store.suspects.take();
+            let mut suspects = if kept.is_empty() {
+                arrivals.await
+            } else {
+                timeout(SUSPECT_INTERVAL, arrivals).await.unwrap_or_default()
+            };
+            if self.here.history.repairs_automatically() {
+                suspects.append(&mut kept);
+            }
             followed.retain(|_, at| at.elapsed() < SUSPECT_INTERVAL);
             for suspect in suspects {
-                if followed.contains_key(&suspect) {
+                if followed.contains_key(&suspect) || kept.contains(&suspect) {
                     continue;
                 }
                 match self.follow(&suspect).await {
                     Ok(Followed::Intact) => {}
                     Ok(Followed::Repaired) => {
                         self.needs_pass.notify_one();
+                        continue;
+                    }
+                    Ok(Followed::Kept) => {
+                        self.needs_pass.notify_one();
+                        kept.insert(suspect);
                         continue;
                     }
                     Ok(Followed::Damaged) => self.needs_pass.notify_one(),
@@ -75,7 +90,7 @@ impl Scrubber {
                 let Some(current) = current.map_err(unavailable)? else { return Ok(Followed::Intact) };
                 current.run
             }
-            Suspect::Task(shard, category, key) => return self.delete_task(*shard, *category, *key).await,
+            Suspect::Task(shard, category, key) => return self.follow_task(*shard, *category, *key).await,
         };
         Ok(match self.repair(run.workflow.namespace.to_string(), name_of(&run), false).await? {
             None => Followed::Intact,
@@ -84,17 +99,23 @@ impl Scrubber {
         })
     }
 
-    /// The row is of no use. A pass gives its run new tasks, and a comparison makes up for a lost replication task.
-    async fn delete_task(&self, shard: ShardId, category: Category, key: TaskKey) -> Result<Followed, Status> {
-        self.here.history.delete_unreadable_task(shard, category, key).await.map_err(failure_status)?;
+    /// The row is of no use, except as evidence. A pass gives its run new tasks, and a comparison makes up for a lost replication task.
+    async fn follow_task(&self, shard: ShardId, category: Category, key: TaskKey) -> Result<Followed, Status> {
+        let (followed, obstacle) = if self.here.history.repairs_automatically() {
+            self.here.history.delete_unreadable_task(shard, category, key).await.map_err(failure_status)?;
+            (Followed::Repaired, "")
+        } else {
+            (Followed::Kept, "history.repairDamagedRuns is false")
+        };
         self.here.scrubbing.needs_comparison.store(true, Relaxed);
         let damage = Damage {
             cluster: self.here.metadata.clusters().own().name.to_string(),
             fault: format!("task {} in the {category:?} queue of shard {} cannot be read", key.id, shard.0),
+            obstacle: obstacle.into(),
             time: Some((self.here.now)().into()),
             ..Damage::default()
         };
-        self.here.record(damage).await.map(|()| Followed::Repaired)
+        self.here.record(damage).await.map(|()| followed)
     }
 
     async fn repair(&self, namespace: String, run: RunName, compare: bool) -> Result<Option<Damage>, Status> {
@@ -178,6 +199,10 @@ impl Scrubber {
             sleep(delay).await;
             delay = RETRY_INTERVAL.min(delay * 2);
             for finding in open.into_iter().filter(|_| results.is_owner()) {
+                let is_kept_task = finding.namespace.is_empty() && !self.here.history.repairs_automatically();
+                if is_kept_task {
+                    continue;
+                }
                 let run = RunName { workflow_id: finding.workflow_id.clone(), run_id: finding.run_id.clone() };
                 let result = match self.here.metadata.namespaces().get(&finding.namespace) {
                     Some(_) => self.repair(finding.namespace.clone(), run, true).await.map(drop),
@@ -195,6 +220,8 @@ enum Followed {
     Intact,
     Repaired,
     Damaged,
+    /// A damaged task is left as it is, because the repair is turned off.
+    Kept,
 }
 
 impl Reconciler {
