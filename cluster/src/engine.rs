@@ -17,6 +17,7 @@ use quorum::{MemberId, peer::Versions};
 use quorum_driver::{ClusterParts, Quorum, settings};
 use replicator::{
     batch,
+    clock_trust::ClockTrust,
     entropy::Entropy,
     ids::{ClusterId, EventId, NamespaceId, RunKey, WorkflowKey},
     io::{Dispatch, DispatchQueue, StoredBacklog},
@@ -106,7 +107,7 @@ impl Engine {
                 checkpoints: (!is_cassandra).then(|| Arc::new(base.rollbacks.clone()) as _),
                 clock: ports.now.clone(),
                 // Until it has been compared with the peers' clocks.
-                clock_limit: Arc::new(i64::MIN.into()),
+                clock_trust: tokio::sync::watch::Sender::new(Arc::new(ClockTrust::NONE)),
                 spawn: ports.spawn.clone(),
                 seed: entropy.next_u64(),
                 sink: Arc::new(BatchJobRouter { offered, workers }),

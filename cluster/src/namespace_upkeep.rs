@@ -5,9 +5,11 @@ use std::{sync::Arc, time::Duration};
 
 use config::{Mode, Policy};
 use failover::doctor::Monitor;
+use history::History;
 use metadata::service::NamespaceCalls;
 use proto::meridian::quorum::v1::{SetPolicyRequest, quorum_service_server::QuorumService};
 use replicator::{
+    clock_trust::ClockTrust,
     namespace::{Namespace, removal},
     time::Timestamp,
 };
@@ -23,6 +25,8 @@ use crate::setup::{apply_policy, signed};
 pub(crate) struct Upkeep {
     /// The default policy of a declared deployment.
     pub(crate) defaults: Option<Policy>,
+    /// Knows how far the clocks are trusted.
+    pub(crate) history: History,
     pub(crate) namespaces: NamespaceCalls,
     pub(crate) quorum: quorum_driver::Service,
     pub(crate) monitor: Monitor,
@@ -46,6 +50,12 @@ fn chore_of(namespace: &Namespace, has_policy: bool) -> Option<Chore> {
         None if namespace.is_removed() => has_policy.then_some(Chore::EndPolicy),
         None => namespace.data.contains_key(Namespace::DEFAULT_POLICY_KEY).then_some(Chore::SetDefaultPolicy),
     }
+}
+
+/// Whether the time to restore a deleted namespace is surely over.
+fn is_due_for_erasure(namespace: &Namespace, trust: &ClockTrust, now: Timestamp) -> bool {
+    let deleted = namespace.deletion.as_ref().zip(namespace.restorable());
+    deleted.is_some_and(|(deletion, restorable)| trust.has_passed(deletion.time, restorable.until, now))
 }
 
 impl Upkeep {
@@ -114,8 +124,9 @@ impl Upkeep {
 
     /// Erases a deleted namespace once every other cluster has said that nobody has restored the namespace there.
     async fn erase(&self, namespace: &Namespace) -> Result<(), Status> {
-        if let Some(doubt) = self.monitor.clock_doubt.get() {
-            return Err(Status::failed_precondition(doubt));
+        let trust = self.history.clock_trust();
+        if !is_due_for_erasure(namespace, &trust, (self.monitor.frontend.clock)()) {
+            return Err(Status::failed_precondition("a clock may be wrong, or may have been"));
         }
         let (metadata, view) = (&self.monitor.metadata, self.monitor.metadata.clusters().view());
         for peer in
@@ -126,8 +137,8 @@ impl Upkeep {
                 Ok(()) | Err(_) => {}
             }
         }
-        let erased = metadata.namespaces().change_if(namespace.name.clone(), |old, now, federation| {
-            let is_due = old.restorable().is_some_and(|it| it.until <= now);
+        let erased = metadata.namespaces().change_if(namespace.name.clone(), move |old, now, federation| {
+            let is_due = is_due_for_erasure(old, &trust, now);
             if is_due { removal::remove(old, |_| false, federation) } else { Ok(None) }
         });
         if erased.await?.is_some() {

@@ -275,7 +275,7 @@ impl Services {
 
 /// Starts observing the cluster's health, the upkeep of namespaces, and setting up the deployment that its configuration declares.
 fn start_monitor(parts: &Parts<'_>, quorum: &quorum_driver::Service) -> Monitor {
-    let Parts { base, frontend, namespaces, config, ports, .. } = *parts;
+    let Parts { base, engine, frontend, namespaces, config, ports, .. } = *parts;
     let monitor = Monitor {
         metadata: base.metadata.clone(),
         frontend: frontend.clone(),
@@ -291,7 +291,13 @@ fn start_monitor(parts: &Parts<'_>, quorum: &quorum_driver::Service) -> Monitor 
     };
     (ports.spawn)(monitor.clone().run());
     let defaults = config.deployment.as_ref().map(|it| it.defaults().policy);
-    let upkeep = Upkeep { defaults, namespaces: namespaces.clone(), quorum: quorum.clone(), monitor: monitor.clone() };
+    let upkeep = Upkeep {
+        defaults,
+        history: engine.history.clone(),
+        namespaces: namespaces.clone(),
+        quorum: quorum.clone(),
+        monitor: monitor.clone(),
+    };
     (ports.spawn)(Box::pin(upkeep.run()));
     if let Some(declared) = config.deployment.clone() {
         monitor.set_setup_obstacle(Some("this process has just started".into()));
@@ -325,7 +331,7 @@ impl Recovery {
         // The shards have already met damaged tasks, and the other dynamic settings are applied only after the start.
         engine.history.set_automatic_repair((ports.limits)(Setting::RepairDamage, "") != Some(0));
         (ports.spawn)(scrub((*failovers.reconciler).clone()));
-        (ports.spawn)(failovers.monitor.clock_doubt.clone().follow(lags.clone()));
+        (ports.spawn)(failovers.monitor.clock_doubt.clone().follow(lags.clone(), documents.clock_skews.clone()));
         let scheduler = Scheduler {
             document: documents.drill_schedules.clone(),
             moves: documents.temporary_moves.clone(),

@@ -17,8 +17,8 @@ extern crate alloc;
 extern crate std;
 
 pub use replicator_types::{
-    activity, batch, command_line, defects, divergence, durations, entropy, history, identity, ids, io, namespace,
-    nexus, placement, probes, routing, schedule, seal, search, task, time, version,
+    activity, batch, clock_trust, command_line, defects, divergence, durations, entropy, history, identity, ids, io,
+    namespace, nexus, placement, probes, routing, schedule, seal, search, task, time, version,
 };
 
 pub mod tables;

@@ -122,7 +122,7 @@ impl Shard {
         self.tombstones.expire(
             now,
             self.queues.limits().page,
-            is_obsolete(&self.meta, &self.sender, &self.quarantine),
+            is_obsolete(now, &self.meta, &self.sender, &self.quarantine),
             &mut self.storage,
         );
     }
@@ -132,7 +132,7 @@ impl Shard {
             now,
             limit,
             loaded,
-            is_obsolete(&self.meta, &self.sender, &self.quarantine),
+            is_obsolete(now, &self.meta, &self.sender, &self.quarantine),
             &mut self.storage,
         );
     }

@@ -1,6 +1,9 @@
 //! Who a shard is, and which clusters and namespaces it knows. Only the shard itself changes this.
 
+use alloc::sync::Arc;
+
 use crate::{
+    clock_trust::ClockTrust,
     ids::{ClusterId, NamespaceId, RunKey, ShardId, StoreIncarnation, WorkflowKey},
     io::StreamKey,
     namespace::{Namespace, NamespaceSnapshot},
@@ -29,6 +32,8 @@ pub(super) struct Metadata {
     pub(super) gaps: Gaps,
     /// See [`Shard::with_batching_of`](crate::shard::Shard::with_batching_of).
     pub(super) assumed_shard_count: Option<u32>,
+    /// How far the clocks are trusted.
+    pub(super) clock_trust: Arc<ClockTrust>,
 }
 
 impl Metadata {
@@ -42,6 +47,7 @@ impl Metadata {
             restore: None,
             gaps: Gaps::default(),
             assumed_shard_count: None,
+            clock_trust: Arc::new(ClockTrust::FULL),
         }
     }
 

@@ -113,8 +113,6 @@ pub struct Shard {
     pub(super) suspicion: Option<super::rollback::Suspicion>,
     /// The store has existed at least since this time. Older events may be those of a cluster that was rebuilt.
     pub(super) existed_since: Timestamp,
-    /// The latest time that is known to be plausible.
-    pub(super) clock_limit: Timestamp,
     /// Whether other hosts may acquire the shard without notice.
     pub(super) is_multi_host: bool,
     /// Whether the driver gives out permits for the outbound streams.
@@ -156,7 +154,6 @@ impl Shard {
             used_task_ids: UsedTaskIds::default(),
             suspicion: None,
             existed_since: Timestamp::MAX,
-            clock_limit: Timestamp::MAX,
             is_multi_host: false,
             is_paced: false,
         }

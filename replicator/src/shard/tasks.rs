@@ -1,6 +1,6 @@
 //! Works off the queues: reads their windows, offers tasks to matching, and routes the others to their workflows.
 
-use alloc::{boxed::Box, collections::BTreeSet, vec::Vec};
+use alloc::{boxed::Box, collections::BTreeSet, sync::Arc, vec::Vec};
 
 use super::{
     Shard,
@@ -12,6 +12,7 @@ use super::{
     work::Work,
 };
 use crate::{
+    clock_trust::ClockTrust,
     ids::{NamespaceId, WorkflowKey},
     io::Loaded,
     placement::IdSet,
@@ -24,8 +25,8 @@ impl Shard {
     /// Routes due timers to their workflows, as many as the pace allows. Timers of a namespace that is active elsewhere
     /// wait until it is active here.
     pub(super) fn fire_timers(&mut self, now: Timestamp) {
-        let (limit, is_clock_doubted) = (self.queues.limits().window, self.clock_limit < now);
-        self.queues.set_clock_limit(self.clock_limit);
+        let (limit, is_clock_doubted) = (self.queues.limits().window, self.meta.clock_trust.doubts(now));
+        self.queues.set_clock_limit(self.meta.clock_trust.limit);
         while self.is_ready() && self.has_capacity() {
             let runnable = |group: TimerGroup| match group.class {
                 TimerClass::Retention if is_clock_doubted => IdSet::NONE,
@@ -41,10 +42,9 @@ impl Shard {
         }
     }
 
-    /// Sets the latest time that is known to be plausible. At a later one, no run is hidden or erased, because the clock may have
-    /// jumped. Nothing else waits: a timeout that fires early loses no data.
-    pub fn trust_clock_until(&mut self, limit: Timestamp) {
-        self.clock_limit = limit;
+    /// Sets how far the clocks are trusted with hiding and erasing. Nothing else waits: a timeout that fires early loses no data.
+    pub fn set_clock_trust(&mut self, trust: Arc<ClockTrust>) {
+        self.meta.clock_trust = trust;
     }
 
     /// Handles that the clock is trusted again: reads the retention timers that have waited.
@@ -152,7 +152,7 @@ impl Shard {
         let limit = self.queues.limits().window;
         while self.is_ready() && self.timers.get(Timer::QueueRead).is_none() {
             let can_resume = |group: TimerGroup| match group.class {
-                TimerClass::Retention if self.clock_limit < now => false,
+                TimerClass::Retention if self.meta.clock_trust.doubts(now) => false,
                 TimerClass::Archival => self.archiving.due_in(group.namespace) <= limit / 2,
                 _ => !runnable(group, &self.meta, &self.gates, &self.handovers).is_empty(),
             };

@@ -113,6 +113,7 @@ impl Shard {
                 quarantined: &self.quarantine.recent_runs(key),
             },
             now,
+            clock_trust: &self.meta.clock_trust,
             entropy: &mut self.entropy,
             task_ids: ids,
             stored_current: set.current,

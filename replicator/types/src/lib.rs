@@ -20,6 +20,8 @@ mod fingerprint;
 pub mod probes;
 pub mod time;
 
+pub mod clock_trust;
+
 pub mod search;
 
 pub mod activity;

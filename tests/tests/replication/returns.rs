@@ -29,7 +29,7 @@ async fn an_order_that_another_cluster_finished_is_not_worked_on_again() {
     a.kill();
     let _ = cli::meridian(&["failover", "default", "--to", "b", "--force", "--yes", "--address", b.address(0)]).ok();
     work(&b, "order", command::complete()).await;
-    restart_later(&mut b);
+    restart_later(&mut [&mut b]);
     until_open(&[&b], &["other"]);
     a.restart_after(LONG_AFTER);
     // A worker that has been waiting for `a` polls immediately.
@@ -58,7 +58,7 @@ async fn a_standby_that_was_away_takes_over_what_is_open_and_no_more() {
     let delete = json!({"namespace": "default", "workflowExecution": {"workflowId": "deleted"}});
     let _ = client.call_with_retries("DeleteWorkflowExecution", delete).await.expect("it is deleted");
     until_open(&[&a, &b], &["chain", "other"]);
-    [&mut a, &mut b].into_iter().for_each(restart_later);
+    restart_later(&mut [&mut a, &mut b]);
     c.restart_after(LONG_AFTER);
     until_open(&[&a, &b, &c], &["chain", "other"]);
     let _ = cli::meridian(&["failover", "default", "--to", "c", "--address", c.address(0)]).ok();
@@ -82,7 +82,7 @@ async fn a_cluster_that_joins_again_brings_nothing_back() {
     let client = Client::connect(a.address(0)).await.expect("connect");
     let delete = json!({"namespace": "default", "workflowExecution": {"workflowId": "deleted"}});
     let _ = client.call_with_retries("DeleteWorkflowExecution", delete).await.expect("it is deleted");
-    [&mut a, &mut b].into_iter().for_each(restart_later);
+    restart_later(&mut [&mut a, &mut b]);
     until_open(&[&a], &["other"]);
     let _ = cli::temporal(a.address(0), &[update.as_slice(), &["--cluster=b"]].concat()).ok();
     wait::until_eq(&json!(["a", "b"]), || members(&b));
@@ -100,7 +100,7 @@ async fn an_operator_finds_and_closes_what_came_back() {
     begin(&a, &["order", "signal", "timer"]).await;
     work(&a, "signal", command::marker("asked")).await;
     work(&a, "timer", command::timer("reminder", "2592000s")).await;
-    [&mut a, &mut b].into_iter().for_each(restart_later);
+    restart_later(&mut [&mut a, &mut b]);
     until_open(&[&a, &b], &["order", "signal", "timer"]);
     let returned = |more: &[&str]| {
         let command = ["replication", "returned", "default", "-o", "json", "--address", b.address(0)];
@@ -123,9 +123,14 @@ async fn an_operator_finds_and_closes_what_came_back() {
     assert!(unknown.contains("Namespace nowhere is not found"), "{unknown}");
 }
 
-fn restart_later(server: &mut Server) {
-    assert!(server.stop().success(), "{}", server.process().log_tail());
-    server.restart_after(LONG_AFTER);
+/// All servers stop first, because a skew between their clocks would extend the retention.
+fn restart_later(servers: &mut [&mut Server]) {
+    for server in &mut *servers {
+        assert!(server.stop().success(), "{}", server.process().log_tail());
+    }
+    for server in servers {
+        server.restart_after(LONG_AFTER);
+    }
 }
 
 /// Creates a namespace of these clusters, and waits until all servers know it.

@@ -17,7 +17,9 @@ use proto::{
     meridian::{
         documents::{
             v1 as wire,
-            v1::{document_service_client::DocumentServiceClient, document_service_server::DocumentService},
+            v1::{
+                ClockSkews, document_service_client::DocumentServiceClient, document_service_server::DocumentService,
+            },
         },
         drill::v1::DrillSchedules,
         evacuation::v1::Evacuations,
@@ -32,7 +34,7 @@ use tokio::{
     sync::{Mutex, watch},
     time::{Instant, sleep, timeout},
 };
-use tonic::{Request, Response, Status};
+use tonic::{Code, Request, Response, Status};
 
 /// The content of a replicated document.
 pub trait Replicated: Message + Default + Clone + PartialEq + 'static {
@@ -73,6 +75,8 @@ pub struct Documents {
     pub canaries: Document<Canaries>,
     /// The moves that canaries and drills make.
     pub temporary_moves: Document<TemporaryMoves>,
+    /// The times in which clocks have disagreed.
+    pub clock_skews: Document<ClockSkews>,
 }
 
 impl Documents {
@@ -91,7 +95,18 @@ impl Documents {
         temporary_moves.start();
         let scrubs = Document::open(parts).await?;
         scrubs.start();
-        Ok(Self { evacuations, failovers, drill_schedules, verifications, scrubs, canaries, temporary_moves })
+        let clock_skews = Document::open(parts).await?;
+        clock_skews.start();
+        Ok(Self {
+            evacuations,
+            failovers,
+            drill_schedules,
+            verifications,
+            scrubs,
+            canaries,
+            temporary_moves,
+            clock_skews,
+        })
     }
 }
 
@@ -107,6 +122,7 @@ impl DocumentService for Documents {
                 <Scrubs as Replicated>::NAME => self.scrubs.receive(content).await?,
                 <Canaries as Replicated>::NAME => self.canaries.receive(content).await?,
                 <TemporaryMoves as Replicated>::NAME => self.temporary_moves.receive(content).await?,
+                <ClockSkews as Replicated>::NAME => self.clock_skews.receive(content).await?,
                 _ => return Err(Status::unimplemented(format!("name: there is no document {name:?}"))),
             };
             Ok(Response::new(wire::Document { name, content }))
@@ -260,7 +276,13 @@ impl<M: Replicated> Document<M> {
             let is_due =
                 sent.as_ref().is_none_or(|(last, at)| !Arc::ptr_eq(last, &copy) || RESEND_INTERVAL <= at.elapsed());
             if is_due && self.is_owner() {
-                if !matches!(timeout(CALL_TIMEOUT, self.exchange(peer)).await, Ok(Ok(()))) {
+                let is_answered = match timeout(CALL_TIMEOUT, self.exchange(peer)).await {
+                    Ok(Ok(())) => true,
+                    // A peer of the previous release may not know the document. It gets a later copy, after its upgrade.
+                    Ok(Err(status)) => status.code() == Code::Unimplemented,
+                    Err(_) => false,
+                };
+                if !is_answered {
                     sleep(RETRY_INTERVAL).await;
                     continue;
                 }

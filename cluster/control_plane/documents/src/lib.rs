@@ -2,6 +2,7 @@
 //! says how two copies of its record merge.
 
 pub mod canaries;
+pub mod clock_skews;
 pub mod document;
 pub mod drill_schedules;
 pub mod evacuations;

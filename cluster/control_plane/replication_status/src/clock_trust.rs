@@ -1,18 +1,28 @@
 //! Decides whether this process's clock may hide and erase runs.
 //!
 //! Retention is the one use of the clock that cannot be undone. It waits while the clock has jumped ahead of the monotonic clock, or
-//! is ahead of a member that answers. A clock that is behind only delays an erasure. A member that does not answer has no say, so
-//! an outage holds nothing up.
+//! is ahead of a member that answers. A member that does not answer has no say, so an outage holds nothing up.
+//!
+//! A clock that is behind makes stamps from which retention counts. So each disagreement is recorded as a [`Skew`], for all
+//! clusters, before the clock is trusted again.
 
 use std::{
     sync::{Arc, Mutex, PoisonError},
     time::Duration,
 };
 
+use documents::{
+    clock_skews,
+    document::{Document, Replicated as _},
+};
 use futures_util::future::BoxFuture;
-use health::HEARTBEAT_TIMEOUT;
-use replicator::time::Timestamp;
-use tokio::time::{Instant, sleep};
+use health::{HEARTBEAT_INTERVAL, HEARTBEAT_TIMEOUT};
+use proto::meridian::documents::v1::ClockSkews;
+use replicator::{
+    clock_trust::{CLOCK_TOLERANCE, ClockTrust, Skew},
+    time::Timestamp,
+};
+use tokio::time::{Instant, sleep, timeout};
 use tracing::{info, warn};
 
 use crate::lags::Lags;
@@ -28,32 +38,56 @@ impl ClockDoubt {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    /// Tells the shards how far the clock is trusted, for as long as the process runs.
-    pub fn follow(self, here: Lags) -> BoxFuture<'static, ()> {
+    /// Tells the shards how far the clocks are trusted, for as long as the process runs.
+    pub fn follow(self, here: Lags, record: Document<ClockSkews>) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             // A process may start with a wrong clock, which only the members can tell.
             let started = Instant::now();
             while started.elapsed() < 2 * HEARTBEAT_TIMEOUT && here.has_unheard_peer() {
                 sleep(Duration::from_millis(100)).await;
             }
-            let mut clock = Clock::default();
+            let (mut clock, mut unrecorded, mut changes) = (Clock::default(), Vec::new(), record.subscribe());
             loop {
-                let now = (here.now)();
-                let doubt = clock.observe(now, Instant::now(), &here.times_of_members());
-                // The shards compare each reading with this limit, so they notice a jump before this task does.
-                here.shards
-                    .local
-                    .trust_clock_until(now, if doubt.is_none() { now + TOLERANCE } else { Timestamp(i64::MIN) });
-                let before =
-                    std::mem::replace(&mut *self.0.lock().unwrap_or_else(PoisonError::into_inner), doubt.clone());
-                match (before, doubt) {
-                    (None, Some(reason)) => warn!(reason, "the clock is distrusted: no run is hidden or erased"),
-                    (Some(_), None) => info!("the clock is trusted again"),
-                    _ => {}
+                let (now, at, members) = ((here.now)(), Instant::now(), here.times_of_members());
+                unrecorded.extend(clock.skews(now, at, &members));
+                let doubt = clock.observe(now, at, &members);
+                store(&record, &mut unrecorded).await;
+                let is_trusted = doubt.is_none() && unrecorded.is_empty();
+                if is_trusted && here.shards.local.clock_trust().doubts(now) {
+                    // A member may have seen a skew that this process has missed.
+                    record.synchronize().await;
                 }
-                sleep(INTERVAL).await;
+                // The shards compare each reading with the limit, so they notice a jump before this task does.
+                let limit = if is_trusted { now + CLOCK_TOLERANCE } else { ClockTrust::NONE.limit };
+                let skews = clock_skews::skews(&changes.borrow_and_update());
+                here.shards.local.set_clock_trust(now, ClockTrust { limit, skews, detection: Some(2 * INTERVAL) });
+                self.set(doubt);
+                _ = timeout(if is_trusted { INTERVAL } else { HEARTBEAT_INTERVAL }, changes.changed()).await;
             }
         })
+    }
+
+    fn set(&self, doubt: Option<String>) {
+        let before = std::mem::replace(&mut *self.0.lock().unwrap_or_else(PoisonError::into_inner), doubt.clone());
+        match (before, doubt) {
+            (None, Some(reason)) => warn!(reason, "the clock is distrusted: no run is hidden or erased"),
+            (Some(_), None) => info!("the clock is trusted again"),
+            _ => {}
+        }
+    }
+}
+
+/// Records skews, and leaves those that the store has not taken.
+async fn store(record: &Document<ClockSkews>, unrecorded: &mut Vec<Skew>) {
+    let mut all = ClockSkews::clone(&record.get());
+    // Of the sightings of one skew, this keeps one a minute.
+    unrecorded.retain(|seen| {
+        let Some(entry) = clock_skews::entry_for(&all, *seen) else { return false };
+        all.merge_copy(ClockSkews { skews: vec![entry] });
+        true
+    });
+    if !unrecorded.is_empty() && matches!(timeout(INTERVAL, record.merge(all)).await, Ok(Ok(()))) {
+        unrecorded.clear();
     }
 }
 
@@ -82,18 +116,28 @@ impl Lags {
 struct Clock {
     /// The last reading that was trusted.
     trusted: Option<(Timestamp, Instant)>,
+    /// The last reading.
+    last: Option<(Timestamp, Instant)>,
 }
 
 impl Clock {
+    /// The skews that the reading `now` shows: against each member's clock, and against this clock before a jump ahead.
+    fn skews(&mut self, now: Timestamp, at: Instant, members: &[(String, Timestamp)]) -> Vec<Skew> {
+        let expected = self.last.replace((now, at)).map(|(then, since)| then + (at - since));
+        let others = members.iter().map(|(_, theirs)| *theirs).chain(expected.filter(|expected| *expected < now));
+        let skews = others.map(|other| Skew { until: now.min(other), by: now.max(other).since(now.min(other)) });
+        skews.filter(|skew| CLOCK_TOLERANCE < skew.by).collect()
+    }
+
     /// Why the reading `now` is distrusted, if it is.
     fn observe(&mut self, now: Timestamp, at: Instant, members: &[(String, Timestamp)]) -> Option<String> {
         let minutes = |lead: Duration| lead.as_secs() / 60;
-        if let Some((member, theirs)) = members.iter().find(|(_, theirs)| TOLERANCE < now.since(*theirs)) {
+        if let Some((member, theirs)) = members.iter().find(|(_, theirs)| CLOCK_TOLERANCE < now.since(*theirs)) {
             return Some(format!("is {} minutes ahead of that of cluster {member}", minutes(now.since(*theirs))));
         }
         // A jump may be a correction. A member that agrees shows that; without one, an operator gets time to notice.
         if let Some((then, since)) = self.trusted.filter(|(_, since)| members.is_empty() && at - *since < PROBATION)
-            && TOLERANCE < now.since(then + (at - since))
+            && CLOCK_TOLERANCE < now.since(then + (at - since))
         {
             return Some(format!("has jumped {} minutes ahead", minutes(now.since(then + (at - since)))));
         }
@@ -102,8 +146,6 @@ impl Clock {
     }
 }
 
-/// Far below the shortest retention of a replicated namespace, and far above the error of a synchronized clock.
-const TOLERANCE: Duration = Duration::from_secs(300);
 /// How long a jump that no member confirms is distrusted.
 const PROBATION: Duration = Duration::from_secs(3600);
 const INTERVAL: Duration = Duration::from_secs(5);
@@ -132,6 +174,25 @@ mod tests {
         check(&[first, jump, (2, 2, None)], None);
         check(&[first, jump, (2, 102, Some(102))], None);
         check(&[first, jump, (60, 160, None)], None);
+    }
+
+    #[test]
+    fn a_skew_is_seen_from_both_sides_and_in_a_jump_ahead() {
+        let time = |minutes: u64| Timestamp::ZERO + Duration::from_secs(60 * minutes);
+        let (start, mut clock) = (Instant::now(), Clock::default());
+        for (own, member, expected, why) in [
+            (100, Some(104), None, "the clocks agree"),
+            (100, Some(160), Some((100, 160)), "this clock is behind"),
+            (100, Some(40), Some((40, 100)), "the member's is"),
+            (200, None, Some((100, 200)), "this clock has jumped ahead"),
+            (200, None, None, "a jump is seen once"),
+            (100, None, None, "this clock has jumped back"),
+        ] {
+            let members = Vec::from_iter(member.map(|it| ("b".to_owned(), time(it))));
+            let expected =
+                expected.map(|(behind, ahead)| Skew { until: time(behind), by: time(ahead).since(time(behind)) });
+            assert_eq!(clock.skews(time(own), start, &members), Vec::from_iter(expected), "{why}");
+        }
     }
 
     #[test]

@@ -11,6 +11,7 @@ use std::{
 
 use futures_util::{StreamExt as _, future::OptionFuture, stream::FuturesUnordered};
 use replicator::{
+    clock_trust::ClockTrust,
     ids::{NamespaceId, WorkflowKey},
     io::{
         self, Call, CallId, CommitOutcome, Delivery, Failure, HistoryWrite, Load, LoadId, Loaded, OutboundId, Output,
@@ -22,7 +23,7 @@ use replicator::{
     time::Timestamp,
     version::Topology,
 };
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot, watch};
 use tracing::{Instrument, Span, info_span};
 
 use crate::{
@@ -77,6 +78,8 @@ enum ShardOwnership {
 pub(crate) struct Driver {
     shard: Shard,
     ports: Arc<Ports>,
+    /// Has changed if the shard lacks the latest value.
+    clock_trust: watch::Receiver<Arc<ClockTrust>>,
     /// Reads and writes in flight, and callers that may stop waiting. The shard's task polls them itself. The store's
     /// threads do the work, so a completion needs neither its own task nor a second wake-up.
     in_flight: FuturesUnordered<Pin<Box<dyn Future<Output = Completion> + Send>>>,
@@ -128,9 +131,12 @@ impl Driver {
         scans: Arc<Scans>,
         router: ShardRouter,
     ) -> Self {
+        let mut clock_trust = ports.clock_trust.subscribe();
+        clock_trust.mark_changed();
         Self {
             shard,
             ports,
+            clock_trust,
             in_flight: FuturesUnordered::new(),
             recent,
             watches,
@@ -435,7 +441,9 @@ impl Driver {
 
     /// Reads the clock, and tells the shard how far the clock is trusted.
     fn now(&mut self) -> Timestamp {
-        self.shard.trust_clock_until(Timestamp(self.ports.clock_limit.load(Relaxed)));
+        if self.clock_trust.has_changed().unwrap_or(false) {
+            self.shard.set_clock_trust(self.clock_trust.borrow_and_update().clone());
+        }
         (self.ports.clock)()
     }
 

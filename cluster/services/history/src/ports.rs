@@ -7,6 +7,7 @@ use futures_util::future::BoxFuture;
 use metadata::{Metadata, clusters::View};
 use proto::meridian::replication::v1::Checkpoint;
 use replicator::{
+    clock_trust::ClockTrust,
     ids::{EventId, NamespaceId, RunKey, ShardId, WorkflowKey},
     io::{CallOutcome, Delivery, Dispatch, HandoverProgress, Outbound, Report, Request, StoredBacklog},
     nexus::Endpoints,
@@ -81,8 +82,8 @@ pub struct Ports {
     pub lists_runs_by_shard: bool,
     /// The wall clock.
     pub clock: Arc<dyn Fn() -> Timestamp + Send + Sync>,
-    /// The latest time that is known to be plausible, in nanoseconds. At a later one, no run is hidden or erased.
-    pub clock_limit: Arc<std::sync::atomic::AtomicI64>,
+    /// How far the clocks are trusted with hiding and erasing.
+    pub clock_trust: tokio::sync::watch::Sender<Arc<ClockTrust>>,
     /// Runs background work.
     pub spawn: Spawner,
     /// Seeds all ids that the shards generate; different at every start.

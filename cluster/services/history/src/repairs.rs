@@ -1,8 +1,9 @@
 //! Passes repairs to the shards of this host.
 
-use std::sync::atomic::Ordering::Relaxed;
+use std::sync::Arc;
 
 use replicator::{
+    clock_trust::ClockTrust,
     ids::{RunKey, ShardId},
     io::{Failure, Reply},
     task::{Category, TaskKey},
@@ -54,10 +55,17 @@ impl History {
         self.ask(self.shard_of(&run.workflow), |reply_to| RepairRequest::Evidence(run.clone(), start, reply_to)).await
     }
 
-    /// Sets the latest time that is known to be plausible. `now` tells whether the shards have been waiting for that.
-    pub fn trust_clock_until(&self, now: Timestamp, limit: Timestamp) {
-        let before = Timestamp(self.ports().clock_limit.swap(limit.0, Relaxed));
-        if before < now && now <= limit {
+    /// How far the clocks are trusted.
+    #[must_use]
+    pub fn clock_trust(&self) -> Arc<ClockTrust> {
+        self.ports().clock_trust.borrow().clone()
+    }
+
+    /// Sets how far the clocks are trusted. `now` tells whether the shards have been waiting for that.
+    pub fn set_clock_trust(&self, now: Timestamp, trust: ClockTrust) {
+        let is_trusted = !trust.doubts(now);
+        let before = self.ports().clock_trust.send_replace(Arc::new(trust));
+        if is_trusted && before.doubts(now) {
             self.shards.broadcast(|| Event::ClockTrusted);
         }
     }

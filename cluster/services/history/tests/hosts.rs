@@ -21,6 +21,7 @@ use proto::temporal::api::{
     workflowservice::v1::{QueryWorkflowRequest, StartWorkflowExecutionRequest},
 };
 use replicator::{
+    clock_trust::ClockTrust,
     entropy::Entropy,
     ids::{EventId, NamespaceId, RunId, RunKey, ShardId, WorkflowKey},
     io::{Call, Dispatch, Failure, Reply, Request, Response},
@@ -237,7 +238,7 @@ impl World {
             report: Arc::new(|_, _| {}),
             count_sent_bytes: Arc::new(|_| Box::new(|_, _| {})),
             handover: Arc::new(|_, _, _| {}),
-            clock_limit: Arc::new(i64::MAX.into()),
+            clock_trust: tokio::sync::watch::Sender::new(Arc::new(ClockTrust::FULL)),
             reinstate_failover: Arc::new(|_, _| {}),
             refresh_namespace: Arc::new(|_, _| {}),
             lists_runs_by_shard: false,

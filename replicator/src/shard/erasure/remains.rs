@@ -211,16 +211,20 @@ impl Erasure<'_> {
     }
 }
 
-/// Whether nothing can resurrect the run of a tombstone: no quarantined task can, and every cluster that may have a copy
-/// has received the removal or is retired.
+/// Whether a tombstone has surely expired, and nothing can resurrect its run: no quarantined task can, and every cluster that may
+/// have a copy has received the removal or is retired.
 pub(crate) fn is_obsolete(
+    now: Timestamp,
     meta: &Metadata,
     sender: &Sender,
     quarantine: &Quarantine,
 ) -> impl Fn(TaskKey, &RunKey, &Tombstone) -> bool {
-    |key, run, tombstone| {
+    move |key, run, tombstone| {
+        let period = meta.namespaces.get(&run.workflow.namespace).map_or(MIN_TOMBSTONE_RETENTION, kept_for);
+        let has_expired = meta.clock_trust.has_passed(key.fire_time - period, key.fire_time, now);
         let mut awaited = tombstone.awaits.iter().filter(|cluster| !meta.topology.retired().contains(cluster));
-        !quarantine.contains_workflow(&run.workflow)
+        has_expired
+            && !quarantine.contains_workflow(&run.workflow)
             && awaited.all(|cluster| sender.has_received(*cluster, &run.workflow, key.id, meta))
     }
 }
@@ -230,9 +234,13 @@ fn deletion(now: Timestamp, removal: &Removal, to: Option<ClusterId>) -> Row {
     (Timestamp::ZERO, removal.last().version, TaskKind::Replication(task))
 }
 
-/// A record is kept for as long as its run would have been.
 fn expiry(now: Timestamp, namespace: &Namespace) -> Timestamp {
-    now + namespace.retention.max(MIN_TOMBSTONE_RETENTION)
+    now + kept_for(namespace)
+}
+
+/// A record is kept for as long as its run would have been.
+fn kept_for(namespace: &Namespace) -> Duration {
+    namespace.retention.max(MIN_TOMBSTONE_RETENTION)
 }
 
 /// The minimum time for which the tombstone of a deleted run is kept.

@@ -3,6 +3,7 @@
 mod archival;
 mod batching;
 mod children;
+mod clocks;
 mod confirmations;
 mod convergence;
 mod deletion;

@@ -74,7 +74,7 @@ impl Tombstones {
             // Deleted rows count, too: the next pass finds them if their deletion fails.
             earliest = earliest.into_iter().chain([task.key.fire_time]).min();
             let tombstone = if let TaskKind::Tombstone(tombstone) = &task.kind { Some(&**tombstone) } else { None };
-            if task.key.fire_time <= now && tombstone.is_none_or(|it| is_obsolete(key, &task.run, it)) {
+            if task.key.fire_time <= now && tombstone.is_none_or(|it| is_obsolete(task.key, &task.run, it)) {
                 obsolete.push(key);
             }
         }

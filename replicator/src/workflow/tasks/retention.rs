@@ -23,9 +23,15 @@ pub(super) fn expire(draft: &mut Draft<'_>, id: RunId) -> bool {
     let (now, state) = (draft.now, &draft.runs[&id].state);
     let Some(close) = state.execution.close().filter(|close| close.delete_after <= now) else { return false };
     // The retention period may have been increased after the run closed.
-    let end = close.retention_end(state.local.conflict_resolved_at, draft.namespace.retention);
+    let (resolved, retention) = (state.local.conflict_resolved_at, draft.namespace.retention);
+    let stamped_end = close.retention_end(resolved, retention);
+    // A clock that was behind may have made either stamp.
+    let stamps = resolved.into_iter().chain([close.time]);
+    let ends = stamps.map(|stamp| stamp + draft.clock_trust.error_of(stamp, now) + retention);
+    let end = ends.fold(stamped_end, Ord::max);
     let postponed = match state.local.hidden {
         None if now < end => Some(end),
+        Some(Hidden::Expired) if now < end && stamped_end < end => Some(end),
         _ => has_pending_work(draft, state).then_some(now + RETRY_INTERVAL),
     };
     let unstable_for = draft.horizon.wait_for(state.local.changed_below);

@@ -27,6 +27,7 @@ use proto::temporal::api::{
 };
 
 use crate::{
+    clock_trust::ClockTrust,
     entropy::Entropy,
     history::{LoadedRanges, event::Attributes},
     ids::{ClusterId, EventId, NamespaceId, RangeId, RecordVersion, RunId, WorkflowId, WorkflowKey},
@@ -133,6 +134,7 @@ impl Cluster {
                 quarantined: const { &BTreeSet::new() },
             },
             now: self.now,
+            clock_trust: &CLOCK_TRUST,
             entropy: &mut self.entropy,
             task_ids: &mut self.task_ids,
             runs: &mut self.runs,
@@ -511,6 +513,8 @@ pub(super) fn start(run_timeout: u64, backoff: u64) -> WorkflowExecutionStartedE
         ..Default::default()
     }
 }
+
+static CLOCK_TRUST: ClockTrust = ClockTrust::FULL;
 
 /// Clusters `a` and `b`; the local cluster is `a`.
 fn topology() -> Topology {

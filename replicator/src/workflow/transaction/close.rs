@@ -134,7 +134,7 @@ impl Draft<'_> {
     /// Finalise a run: flush buffered events, schedule a workflow task if needed, close the open batch, and set the
     /// deletion time.
     fn finish(&mut self, id: RunId) {
-        let now = self.now;
+        let (now, clock_trust) = (self.now, self.clock_trust);
         let retention = self.namespace.retention;
         // A history file may be older than the retention period, which therefore counts from its import.
         let is_imported = self.runs[&id].state.is_imported();
@@ -169,7 +169,8 @@ impl Draft<'_> {
         if let Phase::Closed(close) = &mut run.state.execution.phase
             && close.delete_after == Timestamp::MAX
         {
-            close.delete_after = close.retention_end(run.state.local.conflict_resolved_at.max(loaded_at), retention);
+            let end = close.retention_end(run.state.local.conflict_resolved_at.max(loaded_at), retention);
+            close.delete_after = clock_trust.wait_for_detection(close.time, now).map_or(end, |time| time.max(end));
             run.changes.archive_at = archive_at;
             if run.state.local.hidden.is_some() {
                 (close.delete_after, run.changes.archive_at) = (now, None);

@@ -23,6 +23,7 @@ use super::{
     task_ids::TaskIds,
 };
 use crate::{
+    clock_trust::ClockTrust,
     defects::{Defect, planted},
     entropy::Entropy,
     history::{EventRange, HistoryBatch, LoadedRanges},
@@ -65,6 +66,8 @@ pub struct Draft<'a> {
     pub backlogs: &'a Backlogs,
     /// The time of everything that happens in this transaction.
     pub now: Timestamp,
+    /// How far the clocks are trusted.
+    pub clock_trust: &'a ClockTrust,
     /// Source of ids.
     pub entropy: &'a mut Entropy,
     /// The shard's task id sequence, for events and tasks.

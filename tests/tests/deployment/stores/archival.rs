@@ -61,13 +61,14 @@ async fn until_archived(server: &Server, run: &Value) -> Value {
     .await
 }
 
-/// Moves both clocks past the retention period. A cluster erases nothing while its clock is ahead of its peer's.
+/// Moves both clocks past the retention period, and past the time by which an earlier skew extends it. A cluster erases nothing
+/// while its clock is ahead of its peer's.
 fn pass_retention(mut servers: [&mut Server; 2]) {
     for server in &mut servers {
         server.kill();
     }
     for server in servers {
-        server.restart_after(5);
+        server.restart_after(10);
     }
 }
 
