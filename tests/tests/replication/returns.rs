@@ -18,7 +18,7 @@ use tests::{
 /// The number of days to skip. Runs are retained for one day after they close.
 const LONG_AFTER: u32 = 3;
 
-/// `a` dies, and `b` takes over by force and finishes an order. By the time `a` is back, that order has been removed.
+/// `a` dies, and `b` takes over by force and finishes an order. By the time `a` is back, that order has expired.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_order_that_another_cluster_finished_is_not_worked_on_again() {
     let [mut a, mut b] = pair::start("returns-active", Keep::OnDisk);

@@ -1,7 +1,8 @@
 //! Decides whether this process's clock may hide and erase runs.
 //!
 //! Retention is the one use of the clock that cannot be undone. It waits while the clock has jumped ahead of the monotonic clock, or
-//! is ahead of a member that answers. A member that does not answer has no say, so an outage holds nothing up.
+//! is ahead of a member that answers. The first reading of a cluster with peers counts as a jump. A member that does not answer has
+//! no say, so an outage holds retention up for no longer than the probation.
 //!
 //! A clock that is behind makes stamps from which retention counts. So each disagreement is recorded as a [`Skew`], for all
 //! clusters, before the clock is trusted again.
@@ -51,8 +52,14 @@ impl ClockDoubt {
                 let (now, at, members) = ((here.now)(), Instant::now(), here.times_of_members());
                 unrecorded.extend(clock.skews(now, at, &members));
                 let doubt = clock.observe(now, at, &members);
+                if doubt.is_some() {
+                    // The store may be slow.
+                    let known = ClockTrust::clone(&here.shards.local.clock_trust());
+                    here.shards.local.set_clock_trust(now, ClockTrust { limit: ClockTrust::NONE.limit, ..known });
+                }
                 store(&record, &mut unrecorded).await;
-                let is_trusted = doubt.is_none() && unrecorded.is_empty();
+                let is_on_probation = here.has_meridian_peer() && clock.is_unconfirmed(at);
+                let is_trusted = doubt.is_none() && !is_on_probation && unrecorded.is_empty();
                 if is_trusted && here.shards.local.clock_trust().doubts(now) {
                     // A member may have seen a skew that this process has missed.
                     record.synchronize().await;
@@ -92,6 +99,10 @@ async fn store(record: &Document<ClockSkews>, unrecorded: &mut Vec<Skew>) {
 }
 
 impl Lags {
+    fn has_meridian_peer(&self) -> bool {
+        self.metadata.clusters().view().peers.values().any(|peer| peer.temporal.is_none())
+    }
+
     fn has_unheard_peer(&self) -> bool {
         let view = self.metadata.clusters().view();
         view.peers
@@ -118,6 +129,10 @@ struct Clock {
     trusted: Option<(Timestamp, Instant)>,
     /// The last reading.
     last: Option<(Timestamp, Instant)>,
+    /// When the first reading was taken.
+    started: Option<Instant>,
+    /// Whether a member has agreed with any reading.
+    is_confirmed: bool,
 }
 
 impl Clock {
@@ -131,6 +146,7 @@ impl Clock {
 
     /// Why the reading `now` is distrusted, if it is.
     fn observe(&mut self, now: Timestamp, at: Instant, members: &[(String, Timestamp)]) -> Option<String> {
+        self.started.get_or_insert(at);
         let minutes = |lead: Duration| lead.as_secs() / 60;
         if let Some((member, theirs)) = members.iter().find(|(_, theirs)| CLOCK_TOLERANCE < now.since(*theirs)) {
             return Some(format!("is {} minutes ahead of that of cluster {member}", minutes(now.since(*theirs))));
@@ -142,11 +158,17 @@ impl Clock {
             return Some(format!("has jumped {} minutes ahead", minutes(now.since(then + (at - since)))));
         }
         self.trusted = Some((now, at));
+        self.is_confirmed |= !members.is_empty();
         None
+    }
+
+    /// Whether the clock may have been ahead from the start. That is no finding: a start during a peer's outage is normal.
+    fn is_unconfirmed(&self, at: Instant) -> bool {
+        !self.is_confirmed && self.started.is_none_or(|started| at - started < PROBATION)
     }
 }
 
-/// How long a jump that no member confirms is distrusted.
+/// How long a jump, or a first reading, that no member confirms is distrusted.
 const PROBATION: Duration = Duration::from_secs(3600);
 const INTERVAL: Duration = Duration::from_secs(5);
 
@@ -174,6 +196,21 @@ mod tests {
         check(&[first, jump, (2, 2, None)], None);
         check(&[first, jump, (2, 102, Some(102))], None);
         check(&[first, jump, (60, 160, None)], None);
+    }
+
+    #[test]
+    fn a_first_reading_is_unconfirmed_until_a_member_agrees_or_it_is_old() {
+        let minutes = |count: u64| Duration::from_secs(60 * count);
+        for (elapsed, member, expected) in
+            [(59, None, true), (60, None, false), (1, Some(101), false), (1, Some(1), true)]
+        {
+            let (start, mut clock) = (Instant::now(), Clock::default());
+            assert_eq!(clock.observe(Timestamp::ZERO + minutes(100), start, &[]), None, "it is no finding");
+            let members = Vec::from_iter(member.map(|time| ("b".to_owned(), Timestamp::ZERO + minutes(time))));
+            let at = start + minutes(elapsed);
+            clock.observe(Timestamp::ZERO + minutes(100 + elapsed), at, &members);
+            assert_eq!(clock.is_unconfirmed(at), expected, "after {elapsed} minutes, with {member:?}");
+        }
     }
 
     #[test]
