@@ -284,6 +284,7 @@ fn start_monitor(parts: &Parts<'_>, quorum: &quorum_driver::Service) -> Monitor 
         clock_doubt: Default::default(),
         writability: base.writability.clone(),
         documents: base.documents.clone(),
+        renewals: Default::default(),
         forwarding: config.redirection.as_str(),
         certificates: ports.certificates.clone(),
         go_away: Arc::default(),
@@ -335,6 +336,7 @@ impl Recovery {
         let scheduler = Scheduler {
             document: documents.drill_schedules.clone(),
             moves: documents.temporary_moves.clone(),
+            renewals: failovers.monitor.renewals.clone(),
             metadata: base.metadata.clone(),
             clock: ports.now.clone(),
         };

@@ -1,9 +1,16 @@
 //! The record of the moves that canaries and drills make: when each is due, and where its workflow IDs belong.
 //!
-//! The owner of a move records it before anything moves, and postpones its deadline while it runs. If the owner dies, the deadline
-//! passes, and the clusters return the IDs themselves.
+//! The owner of a move records it before anything moves, and renews it while it runs. If the owner dies, each process notices the
+//! absence of renewals on its own monotonic clock, and the clusters return the IDs themselves.
+//!
+//! A renewal raises the move's deadline. The deadline is a logical clock, which orders renewals and moves. Only release 0.5 compares it
+//! with a wall clock.
 
-use std::time::Duration;
+use std::{
+    collections::BTreeMap,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
 
 use prost::Message as _;
 use proto::meridian::{
@@ -11,6 +18,7 @@ use proto::meridian::{
     shares::v1::{MovedPart, TemporaryMove, TemporaryMoveState as State, TemporaryMoves},
 };
 use replicator::{namespace::Namespace, placement::IdSet, time::Timestamp, version::ClusterName};
+use tokio::time::Instant;
 use tonic::Status;
 
 use crate::{
@@ -48,29 +56,79 @@ impl Replicated for TemporaryMoves {
     }
 }
 
+/// When this process has seen the moves renewed, by its monotonic clock. Clones share all state.
+#[derive(Clone, Default)]
+pub struct Renewals(Arc<Mutex<BTreeMap<String, Sighting>>>);
+
+struct Sighting {
+    deadline: Timestamp,
+    /// When this process first saw that deadline.
+    since: Instant,
+    /// When this process last renewed the move itself.
+    renewed: Option<Instant>,
+}
+
+impl Renewals {
+    /// The moves that a cluster has not seen settled, and whose owners have finished, or have been silent for a whole lease.
+    /// The silence counts from the first call that has seen the last renewal.
+    pub fn over<'a>(
+        &self,
+        all: &'a TemporaryMoves,
+        cluster: &'a str,
+        now: Instant,
+    ) -> Vec<(&'a String, &'a TemporaryMove)> {
+        let mut sightings = self.lock();
+        sightings.retain(|owner, _| all.by_owner.get(owner).is_some_and(|it| !it.is_ended));
+        let over = unsettled(all, cluster).filter(|(owner, moved)| {
+            let first = Sighting { deadline: deadline(moved), since: now, renewed: None };
+            let seen = sightings.entry(String::clone(owner)).or_insert(first);
+            if seen.deadline < deadline(moved) {
+                (seen.deadline, seen.since) = (deadline(moved), now);
+            }
+            moved.state() != State::Unspecified || seen.since + lease(moved) <= now
+        });
+        over.collect()
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Sighting>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn last_own(&self, owner: &str) -> Option<Instant> {
+        self.lock().get(owner)?.renewed
+    }
+
+    fn note_own(&self, owner: &str, deadline: Timestamp, at: Instant) {
+        self.lock().insert(owner.into(), Sighting { deadline, since: at, renewed: Some(at) });
+    }
+}
+
 impl Document<TemporaryMoves> {
-    /// Records a move, or postpones its deadline. Returns whether its owner may go on.
+    /// Records a move, or renews it. Returns whether its owner may go on.
     pub async fn renew(
         &self,
+        renewals: &Renewals,
         owner: &str,
         mut next: TemporaryMove,
         now: Timestamp,
-        lease: Duration,
     ) -> Result<bool, Status> {
-        if let Some(known) = self.get().by_owner.get(owner) {
+        let (all, lease, at) = (self.get(), lease(&next), Instant::now());
+        if let Some(known) = all.by_owner.get(owner) {
             if known.state() != State::Unspecified {
                 return Ok(false);
             }
             for (part, known) in next.parts.iter_mut().zip(&known.parts) {
                 part.failover_version = known.failover_version;
             }
-            if next.parts == known.parts && now + lease * 3 / 4 < deadline(known) {
+            if next.parts == known.parts && renewals.last_own(owner).is_some_and(|last| at < last + lease / 4) {
                 return Ok(true);
             }
-            next.deadline = Some((now + lease).max(deadline(known) + Duration::from_millis(1)).into());
         }
-        next.deadline.get_or_insert((now + lease).into());
-        self.add(owner, next).await.map(|()| true)
+        let deadline = next_deadline(&all, now + lease);
+        next.deadline = Some(deadline.into());
+        self.add(owner, next).await?;
+        renewals.note_own(owner, deadline, at);
+        Ok(true)
     }
 
     /// Records that nobody postpones the deadline of a move any more.
@@ -107,12 +165,6 @@ pub fn unsettled<'a>(
     cluster: &'a str,
 ) -> impl Iterator<Item = (&'a String, &'a TemporaryMove)> {
     all.by_owner.iter().filter(move |(_, it)| !it.is_ended && it.settled_by.iter().all(|name| name != cluster))
-}
-
-/// Whether the owner of a move has finished, or has let its deadline pass.
-#[must_use]
-pub fn is_over(moved: &TemporaryMove, now: Timestamp) -> bool {
-    moved.state() != State::Unspecified || deadline(moved) <= now
 }
 
 /// The parts of a move whose IDs must return once it is over. A later move of the same namespace takes its place.
@@ -155,6 +207,22 @@ pub fn stranded(
 fn deadline(moved: &TemporaryMove) -> Timestamp {
     moved.deadline.map(Timestamp::from).unwrap_or_default()
 }
+
+/// A new deadline is above all known ones, whichever clocks have set those.
+fn next_deadline(all: &TemporaryMoves, by_own_clock: Timestamp) -> Timestamp {
+    all.by_owner.values().map(|it| deadline(it) + Duration::from_millis(1)).fold(by_own_clock, Ord::max)
+}
+
+/// How long a move lasts without a renewal.
+fn lease(moved: &TemporaryMove) -> Duration {
+    if moved.drill_id.is_empty() { CANARY_LEASE } else { DRILL_LEASE }
+}
+
+/// A canary goes on if its source restarts within this time.
+pub const CANARY_LEASE: Duration = Duration::from_secs(60);
+
+/// Twice the time after which the process that runs a drill is considered gone.
+const DRILL_LEASE: Duration = Duration::from_secs(20);
 
 /// More than the canaries and drills that can run at a time.
 const MAX_MOVES: usize = 2_000;
@@ -201,6 +269,28 @@ mod tests {
     fn a_whole_namespace_returns_only_from_the_move_itself() {
         assert_eq!(returns(100, &[(100, "b", 2)]).as_deref(), Some("a"));
         assert_eq!(returns(100, &[(100, "b", 12)]), None);
+    }
+
+    fn drill_until(seconds: i64) -> TemporaryMoves {
+        let deadline = Some(Timestamp::from_millis(1_000 * seconds).into());
+        let moved = TemporaryMove { deadline, drill_id: "1".into(), ..TemporaryMove::default() };
+        TemporaryMoves { by_owner: [("drill 1".into(), moved)].into() }
+    }
+
+    #[test]
+    fn a_move_is_over_after_a_lease_without_renewals_whatever_its_deadline() {
+        let (renewals, start) = (Renewals::default(), Instant::now());
+        for (elapsed, until, is_over) in [(0, 1, false), (19, 1, false), (20, 2, false), (39, 2, false), (40, 2, true)]
+        {
+            let over = renewals.over(&drill_until(until), "a", start + Duration::from_secs(elapsed)).len();
+            assert_eq!(over, usize::from(is_over), "after {elapsed} s");
+        }
+    }
+
+    #[test]
+    fn a_new_deadline_is_above_all_known_ones() {
+        let next = [5_000, 20_000].map(|own| next_deadline(&drill_until(10), Timestamp::from_millis(own)));
+        assert_eq!(next, [10_001, 20_000].map(Timestamp::from_millis));
     }
 
     #[test]

@@ -10,7 +10,7 @@ use std::{
 
 use documents::{
     document::Documents,
-    temporary_moves::{is_over, parts_to_return, stranded, unsettled},
+    temporary_moves::{Renewals, parts_to_return, stranded},
 };
 use frontend::{Frontend, LeaseScope, NoLease, Outlook, Policy};
 use futures_util::future::BoxFuture;
@@ -49,6 +49,8 @@ pub struct Monitor {
     pub writability: Writability,
     /// The replicated records.
     pub documents: Documents,
+    /// When this process has seen the temporary moves renewed.
+    pub renewals: Renewals,
     /// The name of the cluster's policy for forwarding calls.
     pub forwarding: &'static str,
     /// When each certificate of this process expires, by its configuration key.
@@ -119,9 +121,8 @@ impl Monitor {
     }
 
     fn overdue_moves(&self) -> Vec<OverdueMove> {
-        let (all, own, now) =
-            (self.documents.temporary_moves.get(), self.metadata.clusters().own(), (self.frontend.clock)());
-        let over = unsettled(&all, own.name.as_str()).filter(|(_, it)| is_over(it, now));
+        let (all, own) = (self.documents.temporary_moves.get(), self.metadata.clusters().own());
+        let over = self.renewals.over(&all, own.name.as_str(), Instant::now()).into_iter();
         let parts = over.flat_map(|(owner, it)| parts_to_return(&all, it).map(move |part| (owner, part)));
         let overdue = parts.filter_map(|(owner, part)| {
             let namespace = self.metadata.namespaces().get(&part.namespace)?;

@@ -31,7 +31,7 @@ impl Drills {
                     part.failover_version = namespace.map_or(0, |it| it.placement.highest().version.0);
                 }
                 let moved = TemporaryMove { parts, drill_id: drill.id.clone(), ..TemporaryMove::default() };
-                moves.renew(&owner, moved, (self.scheduler.clock)(), 2 * LIVENESS_TIMEOUT).await
+                moves.renew(&self.scheduler.renewals, &owner, moved, (self.scheduler.clock)()).await
             }
             State::Passed => moves.end(&owner).await.map(|()| true),
             _ => moves.finish(&owner, TemporaryMoveState::Returning).await.map(|()| true),

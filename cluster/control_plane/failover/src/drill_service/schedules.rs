@@ -7,6 +7,7 @@ use channel::Transport;
 use documents::{
     document::{Document, Replicated},
     drill_schedules::MAX_SCHEDULES,
+    temporary_moves::Renewals,
 };
 use environment::Clock;
 use frontend::{DRILL_HEADER, OwnCall};
@@ -36,6 +37,8 @@ pub struct Scheduler {
     pub document: Document<DrillSchedules>,
     /// What the drills have moved.
     pub moves: Document<TemporaryMoves>,
+    /// When this process has seen those moves renewed.
+    pub renewals: Renewals,
     /// Namespaces and clusters.
     pub metadata: Metadata,
     /// The wall clock.

@@ -5,7 +5,7 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use documents::canaries::next_to_expire;
+use documents::{canaries::next_to_expire, temporary_moves::CANARY_LEASE};
 use futures_util::{StreamExt as _, future::join, stream::FuturesUnordered};
 use proto::meridian::{
     failover::v1::HandOverRequest,
@@ -135,7 +135,7 @@ impl Shares {
         }
         let renewing = async {
             loop {
-                sleep(MOVE_LEASE / 6).await;
+                sleep(CANARY_LEASE / 6).await;
                 // A failure is made up for by the next attempt, or ends the canary after its present step.
                 let _failed = self.renew_move(canary).await;
             }
@@ -157,7 +157,7 @@ impl Shares {
         };
         let (moved, now) =
             (TemporaryMove { parts: vec![part], ..TemporaryMove::default() }, (self.failovers.driver.clock)());
-        self.documents.temporary_moves.renew(&owner(canary), moved, now, MOVE_LEASE).await
+        self.documents.temporary_moves.renew(&self.failovers.monitor.renewals, &owner(canary), moved, now).await
     }
 
     /// Says what becomes of the IDs of a canary that ends.
@@ -338,7 +338,5 @@ fn with_state(canary: &Canary, state: CanaryState, reason: &str) -> Canary {
 }
 
 const INTERVAL: Duration = Duration::from_millis(500);
-/// A canary goes on if its source restarts within this time.
-const MOVE_LEASE: Duration = Duration::from_secs(60);
 const DEFAULT_OBSERVE: Duration = Duration::from_secs(60);
 const DEFAULT_MIN_TASKS: u32 = 20;

@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use documents::temporary_moves::{is_over, is_superseded, stranded, unsettled};
+use documents::temporary_moves::{is_superseded, stranded, unsettled};
 use futures_util::{StreamExt as _, stream};
 use proto::meridian::{
     failover::v1::HandOverRequest,
@@ -15,7 +15,7 @@ use proto::meridian::{
 };
 use quorum_driver::Author;
 use replicator::{namespace::Namespace, placement::IdSet, version::ClusterName};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use tonic::Status;
 
 use super::Shares;
@@ -24,14 +24,16 @@ impl Shares {
     /// Runs for as long as the process does.
     pub(super) async fn end_temporary_moves(self) {
         let (moves, here) = (&self.documents.temporary_moves, self.here());
-        let mut changes = moves.subscribe();
+        let (renewals, mut changes) = (&self.failovers.monitor.renewals, moves.subscribe());
         loop {
-            let (all, now) = (changes.borrow_and_update().clone(), (self.failovers.driver.clock)());
-            if moves.is_owner() && unsettled(&all, here.as_str()).any(|(_, it)| is_over(it, now)) {
-                // The owner may have postponed the deadline in another cluster.
+            let all = changes.borrow_and_update().clone();
+            // Every process times the renewals, because any may become the owner of the document.
+            let is_any_over = !renewals.over(&all, here.as_str(), Instant::now()).is_empty();
+            if is_any_over && moves.is_owner() {
+                // The owner may have renewed the move in another cluster.
                 moves.synchronize().await;
                 let all = moves.get();
-                for (owner, moved) in unsettled(&all, here.as_str()).filter(|(_, it)| is_over(it, now)) {
+                for (owner, moved) in renewals.over(&all, here.as_str(), Instant::now()) {
                     if let Err(status) = self.end_move(owner, moved).await {
                         tracing::debug!(owner, status = status.message(), "a temporary move cannot end yet");
                     }
