@@ -7,6 +7,7 @@ use std::{
 };
 
 use replicator::{
+    clock_trust::CLOCK_TOLERANCE,
     ids::{NamespaceId, RunId},
     version::FailoverVersion,
 };
@@ -118,6 +119,3 @@ impl Checker for OnlyIntendedRemovals {
         Ok(())
     }
 }
-
-/// A cluster erases nothing while its clock is off by more than this.
-const CLOCK_TOLERANCE: Duration = Duration::from_secs(300);

@@ -3,6 +3,7 @@
 use std::{sync::Arc, time::Duration};
 
 use futures_util::{FutureExt, future::BoxFuture};
+use replicator_types::clock_trust::CLOCK_TOLERANCE;
 use scenario::Scenario;
 use tokio_util::sync::CancellationToken;
 
@@ -77,6 +78,3 @@ impl Context {
         }
     }
 }
-
-/// A cluster trusts a clock that is ahead by no more than this.
-const CLOCK_TOLERANCE: Duration = Duration::from_secs(300);

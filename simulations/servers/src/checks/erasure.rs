@@ -6,6 +6,7 @@ use std::{
 };
 
 use replicator::{
+    clock_trust::CLOCK_TOLERANCE,
     ids::{RunKey, WorkflowKey},
     io::Transaction,
     workflow::{MutableState, state::execution::Phase},
@@ -90,9 +91,6 @@ impl Checks {
         }
     }
 }
-
-/// A cluster trusts a clock that is off by no more than this.
-const CLOCK_TOLERANCE: Duration = Duration::from_secs(300);
 
 /// The time in a close is older than its commit, by more if the database is slow.
 const COMMIT_TIME: Duration = Duration::from_secs(3);

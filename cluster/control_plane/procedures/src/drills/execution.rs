@@ -13,14 +13,17 @@ use replicator_types::{
     time::Timestamp,
 };
 use reports::time::format_timestamp;
-use tokio::{select, time::sleep};
+use tokio::{
+    select,
+    time::{Instant, sleep},
+};
 use tonic::{Code, Status};
 
 use crate::drills::{
     evacuations,
     evidence::{Evidence, State, Trial},
     failovers::fail_back,
-    progress::{ActiveDrill, LIVENESS_TIMEOUT},
+    progress::{ActiveDrill, Liveness},
     sites::Sites,
 };
 
@@ -38,14 +41,13 @@ pub fn run_unattended<'a>(sites: &'a Sites, plan: &'a DrillPlan, id: String, by:
 /// [`run_unattended`] does, or an error if no cluster responds.
 pub fn recover<'a>(sites: &'a Sites, id: &'a str) -> BoxFuture<'a, Result<String, Status>> {
     Box::pin(async move {
-        let since = sites.now();
+        let mut liveness = Liveness::default();
         loop {
             let kept = match DrillServiceClient::new(sites.first()).get_drill(GetDrillRequest { id: id.into() }).await {
                 Err(status) if status.code() == Code::NotFound => None,
                 response => response?.into_inner().drill,
             };
-            let is_gone = LIVENESS_TIMEOUT
-                < sites.now().since(kept.as_ref().and_then(|it| it.told).map_or(since, Timestamp::from));
+            let is_gone = liveness.is_gone(kept.as_ref(), Instant::now());
             match kept {
                 Some(kept) if kept.state() != KeptState::Running => return Ok(kept.finding),
                 Some(kept) if is_gone => {

@@ -15,7 +15,7 @@ use replicator_types::{
     placement::{BUCKETS, IdSet},
     time::{Timestamp, proto_duration},
 };
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 use tonic::Status;
 
 use crate::drills::{
@@ -124,6 +124,24 @@ impl<'a> ActiveDrill<'a> {
     }
 }
 
+/// Tells from a drill's reports whether the process that runs the drill is gone. That process has stamped them with its own
+/// clock, so only a change of the stamp counts.
+#[derive(Default)]
+pub struct Liveness {
+    /// The stamp of the last report, and when it was first seen.
+    last: Option<(Option<Timestamp>, Instant)>,
+}
+
+impl Liveness {
+    /// Whether the record of the drill, or its absence, has stayed the same for too long.
+    pub fn is_gone(&mut self, kept: Option<&Kept>, now: Instant) -> bool {
+        let told = kept.and_then(|it| it.told).map(Timestamp::from);
+        let since = self.last.filter(|(known, _)| *known == told).map_or(now, |(_, since)| since);
+        self.last = Some((told, since));
+        LIVENESS_TIMEOUT < now - since
+    }
+}
+
 /// Interval between progress reports.
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -132,3 +150,18 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The process that runs a drill is considered gone if it does not report for this long.
 pub const LIVENESS_TIMEOUT: Duration = Duration::from_secs(10);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_drill_lives_while_its_reports_change_whatever_their_clock() {
+        let (mut liveness, start) = (Liveness::default(), Instant::now());
+        for (elapsed, told, is_gone) in [(0, 7, false), (10, 7, false), (11, 3, false), (21, 3, false), (22, 3, true)] {
+            let kept = Kept { told: Some(Timestamp(told).into()), ..Kept::default() };
+            let now = start + Duration::from_secs(elapsed);
+            assert_eq!(liveness.is_gone(Some(&kept), now), is_gone, "after {elapsed} s");
+        }
+    }
+}

@@ -99,14 +99,14 @@ impl DrillSelector {
         let response = client.abort_drill(AbortDrillRequest { id: self.id.clone() }).await;
         response.map_err(|status| self.address.failed("abort the drill", &status))?;
         let until = tokio::time::Instant::now() + ABORT_TIMEOUT;
+        let mut liveness = procedures::drills::progress::Liveness::default();
         loop {
             let (kept, evidence) = self.fetch().await?;
             if kept.state() != KeptState::Running {
                 write_note(&format!("meridian: drill {} has ended", self.id));
                 return Ok(());
             }
-            let last_report = kept.told.as_ref().map(Timestamp::from).unwrap_or_default();
-            if crate::terminal::wall_clock().since(last_report) > procedures::drills::progress::LIVENESS_TIMEOUT {
+            if liveness.is_gone(Some(&kept), tokio::time::Instant::now()) {
                 write_note("meridian: the process that ran the drill is gone; this command cleans up instead");
                 let why = "whoever carried it out was gone, and an operator aborted it";
                 let ended = procedures::drills::execution::clean_up(
