@@ -22,7 +22,7 @@ use proto::{
     meridian::{
         failover::v1::UnmetRequirement,
         quarantine::v1::{ListQuarantinedRequest, quarantine_service_client::QuarantineServiceClient},
-        status::v1::{GetReplicationStatusRequest, status_service_client::StatusServiceClient},
+        status::v1::{GetReplicationStatusRequest, PeerStatus, status_service_client::StatusServiceClient},
         verification::v1::{
             Aspect, CheckRunsRequest, CheckRunsResponse, CopyBranchRequest, CopyBranchResponse, Difference, Kind,
             ListBatchDigestsRequest, ListBatchDigestsResponse, ListRunDigestsRequest, ListRunDigestsResponse, Progress,
@@ -198,9 +198,8 @@ impl Comparison {
             different_shards.extend(&differing);
             summary.different_shards = i32::try_from(different_shards.len()).unwrap_or(i32::MAX);
             if !differing.is_empty() {
-                let checked_at = (self.here.now)();
                 let suspects = self.suspects(differing, after, through.clone()).await?;
-                self.examine(suspects, checked_at, &mut summary, &found).await?;
+                self.examine(suspects, &mut summary, &found).await?;
             }
             after = through;
             if after.is_empty() {
@@ -235,18 +234,11 @@ impl Comparison {
     }
 
     /// Reports the suspects of a part that still differ when replication has caught up.
-    async fn examine(
-        &mut self,
-        mut suspects: Suspects,
-        mut checked_at: Timestamp,
-        summary: &mut Summary,
-        found: &Findings,
-    ) -> Result<(), Status> {
+    async fn examine(&mut self, mut suspects: Suspects, summary: &mut Summary, found: &Findings) -> Result<(), Status> {
         let (started, mut confirmed, mut rounds) = ((self.here.now)(), Vec::new(), 0);
         while !suspects.is_empty() {
-            let is_caught_up = self.catch_up(checked_at, started).await?;
+            let is_caught_up = self.catch_up(started).await?;
             summary.caught_up &= is_caught_up;
-            checked_at = (self.here.now)();
             let (moving, still) = self.recheck(&suspects).await?;
             // Unacknowledged writes may account for the difference.
             let (moving, still) = match is_caught_up {
@@ -334,8 +326,10 @@ impl Comparison {
         }
     }
 
-    /// Waits until everything written before `checked_at` is acknowledged in both directions. Returns `false` on timeout.
-    async fn catch_up(&mut self, checked_at: Timestamp, started: Timestamp) -> Result<bool, Status> {
+    /// Waits until everything written so far is acknowledged in both directions. That includes what was written during the last
+    /// check, which the check may have seen on one side only. Returns `false` on timeout.
+    async fn catch_up(&mut self, started: Timestamp) -> Result<bool, Status> {
+        let checked_at = (self.here.now)();
         let [peer, us] = self.names.clone();
         let mut status = StatusServiceClient::new(self.channel.clone());
         loop {
@@ -344,13 +338,12 @@ impl Comparison {
                 let oldest = lag.unreplicated.values().filter_map(|exposure| exposure.since).min();
                 lag.is_connected && lag.is_complete && oldest.is_none_or(|oldest| oldest > checked_at)
             });
+            // The peer measures its lag later than this, so the time that its response takes does not count as progress.
+            let waited = (self.here.now)().since(checked_at);
             let theirs = status.get_replication_status(GetReplicationStatusRequest {}).await;
             let theirs = theirs.map_err(|status| self.peer_error(&status))?.into_inner().peers;
-            let theirs = theirs.iter().find(|peer| peer.cluster_name == us).is_some_and(|lag| {
-                let age = duration(lag.lag.as_ref());
-                lag.connected
-                    && lag.lag_tasks.is_some_and(|tasks| tasks == 0 || age < (self.here.now)().since(checked_at))
-            });
+            let theirs =
+                theirs.iter().find(|peer| peer.cluster_name == us).is_some_and(|lag| lags_less_than(lag, waited));
             if ours && theirs {
                 return Ok(true);
             }
@@ -555,6 +548,11 @@ fn record_versions(pair: &Pair) -> [i64; 2] {
     [&pair.1, &pair.2].map(|side| side.as_ref().map_or(0, |run| run.record_version))
 }
 
+/// Whether a cluster has replicated all that it wrote more than `age` ago.
+fn lags_less_than(status: &PeerStatus, age: Duration) -> bool {
+    status.connected && status.lag_tasks.is_some_and(|tasks| tasks == 0 || duration(status.lag.as_ref()) < age)
+}
+
 /// The default time to wait for in-flight replication tasks.
 const DEFAULT_TIME_LIMIT: Duration = Duration::from_secs(10);
 /// The runs of this cluster in one part of a comparison.
@@ -573,6 +571,21 @@ const MAX_MESSAGE_BYTES: usize = 16 << 20;
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_peer_has_caught_up_if_it_lacks_only_what_was_written_during_the_wait() {
+        for (connected, lag_tasks, age, expected) in [
+            (true, Some(0), 9, true),
+            (true, Some(3), 4, true),
+            (true, Some(3), 5, false),
+            (true, None, 0, false),
+            (false, Some(0), 0, false),
+        ] {
+            let lag = Some(proto_duration(Duration::from_secs(age)));
+            let status = PeerStatus { connected, lag_tasks, lag, ..PeerStatus::default() };
+            assert_eq!(lags_less_than(&status, Duration::from_secs(5)), expected, "{status:?}");
+        }
+    }
 
     #[test]
     fn a_local_error_does_not_name_the_peer() {
