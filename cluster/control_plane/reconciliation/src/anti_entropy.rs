@@ -21,7 +21,11 @@ use proto::meridian::{
         verification_service_server::VerificationService, verify_namespace_response::Found,
     },
 };
-use replicator::{namespace::Namespace, time::Timestamp, version::ClusterName};
+use replicator::{
+    namespace::Namespace,
+    time::Timestamp,
+    version::{ClusterName, FailoverVersion},
+};
 use tokio::time::{Instant, sleep};
 use tonic::{Request, Response, Status};
 use tracing::{info, warn};
@@ -48,6 +52,8 @@ struct Attempt {
 enum Outcome {
     Equal,
     Repaired,
+    /// This cluster has lost nothing: it has copied events whose writer went away before it had sent them here.
+    Relayed,
     Different,
 }
 
@@ -129,15 +135,18 @@ impl AntiEntropy {
 
     /// A repair is followed by a second comparison, which shows what it has left.
     async fn verify_and_recheck(&self, namespace: &Namespace, peer: &ClusterName) -> Result<Verification, Status> {
-        let first = self.verify(namespace, peer).await?;
-        let Some(repair) = &first.last_repair else { return Ok(first) };
+        let (first, copied) = self.verify(namespace, peer).await?;
+        if copied == 0 {
+            return Ok(first);
+        }
         Ok(match self.verify(namespace, peer).await {
-            Ok(second) => Verification { last_repair: first.last_repair, ..second },
-            Err(_) => Verification { different: first.different + repair.runs, ..first },
+            Ok((second, _)) => Verification { last_repair: first.last_repair.or(second.last_repair), ..second },
+            Err(_) => Verification { different: first.different + copied, ..first },
         })
     }
 
-    async fn verify(&self, namespace: &Namespace, peer: &ClusterName) -> Result<Verification, Status> {
+    /// Also returns the number of runs of which events were copied.
+    async fn verify(&self, namespace: &Namespace, peer: &ClusterName) -> Result<(Verification, i64), Status> {
         let request = VerifyNamespaceRequest {
             namespace: namespace.name.clone(),
             cluster_name: peer.to_string(),
@@ -151,6 +160,7 @@ impl AntiEntropy {
             peer: peer.to_string(),
             ..Default::default()
         };
+        let mut copied = 0;
         while let Some(response) = findings.try_next().await? {
             let time = Some((self.here.now)().into());
             match response.found {
@@ -165,7 +175,12 @@ impl AntiEntropy {
                     } {
                         Outcome::Equal => {}
                         Outcome::Different => result.different += 1,
+                        Outcome::Relayed => {
+                            copied += 1;
+                            info!(namespace = namespace.name, workflow = run.workflow_id, run = run.run_id, %peer, "copied the last events that an absent cluster wrote to a run");
+                        }
                         Outcome::Repaired => {
+                            copied += 1;
                             warn!(namespace = namespace.name, workflow = run.workflow_id, run = run.run_id, %peer, "this cluster lacked events of a run, and has copied them back");
                             let runs = result.last_repair.map_or(1, |it| it.runs + 1);
                             result.last_repair =
@@ -173,7 +188,9 @@ impl AntiEntropy {
                         }
                     }
                 }
-                Some(Found::Summary(summary)) if summary.caught_up => return Ok(Verification { time, ..result }),
+                Some(Found::Summary(summary)) if summary.caught_up => {
+                    return Ok((Verification { time, ..result }, copied));
+                }
                 _ => {}
             }
         }
@@ -195,8 +212,12 @@ impl AntiEntropy {
         let Some(theirs) = theirs else { return Ok(Outcome::Different) };
         let request =
             RepairRunRequest { namespace: namespace.name.clone(), run: Some(run.clone()), compare: true, remedy: 0 };
-        if let Some(outcome) = self.repair_damage(peer, &request, ours.as_ref(), &theirs).await {
-            return Ok(outcome);
+        let is_relayed = lacks_only_writes_of(ours.as_ref(), &theirs, |version| self.is_writer_away(version));
+        let success = if is_relayed { Outcome::Relayed } else { Outcome::Repaired };
+        match self.repair_damage(peer, &request, ours.as_ref(), &theirs).await {
+            Some(Outcome::Repaired) => return Ok(success),
+            Some(outcome) => return Ok(outcome),
+            None => {}
         }
         let mut branches = Vec::from_iter((0..).zip(&theirs.branches));
         branches.sort_by_key(|(index, _)| *index != theirs.current_branch);
@@ -218,7 +239,15 @@ impl AntiEntropy {
         }
         // A run that was rolled back names tasks that no longer exist. If this fails, the next pass finds them.
         _ = scrubbing::repair_run(&self.here, request).await;
-        Ok(Outcome::Repaired)
+        Ok(success)
+    }
+
+    /// Whether the cluster that writes under a version is another one, and does not answer or is no peer any more.
+    fn is_writer_away(&self, version: FailoverVersion) -> bool {
+        let view = self.here.metadata.clusters().view();
+        let topology = &view.federation.topology;
+        let writer = topology.owner(version).and_then(|id| view.peer(id));
+        !topology.is_mine(version) && writer.is_none_or(|it| !self.here.lags.heartbeats.contact(it).is_answering())
     }
 
     /// Lets the scrubber decide about a run that differs. `None`: it is not damaged, and the peer's branches may be copied.
@@ -283,6 +312,18 @@ impl AntiEntropy {
     }
 }
 
+/// Whether this cluster lacks a branch of the peer, and each such branch ends under a version that `is_writer` accepts.
+fn lacks_only_writes_of(
+    ours: Option<&RunDigest>,
+    theirs: &RunDigest,
+    is_writer: impl Fn(FailoverVersion) -> bool,
+) -> bool {
+    let is_here = |versions: &str| ours.is_some_and(|run| run.branches.iter().any(|it| it.versions == versions));
+    let last_version = |versions: &str| versions.rsplit_once('@')?.1.parse().ok().map(FailoverVersion);
+    let lacking = Vec::from_iter(theirs.branches.iter().filter(|it| !is_here(&it.versions)));
+    !lacking.is_empty() && lacking.iter().all(|it| last_version(&it.versions).is_some_and(&is_writer))
+}
+
 fn is_repaired(damage: &Damage) -> bool {
     damage.obstacle.is_empty()
 }
@@ -315,3 +356,32 @@ const MAX_SKEW: Duration = Duration::from_secs(600);
 
 /// The results that share a write.
 const BATCH_SIZE: usize = 50;
+
+#[cfg(test)]
+mod tests {
+    use proto::meridian::verification::v1::BranchDigest;
+
+    use super::*;
+
+    /// A run with these branches, separated by commas.
+    fn run(branches: &str) -> RunDigest {
+        let branches = branches.split(", ").map(|versions| BranchDigest { versions: versions.into(), content: 0 });
+        RunDigest { branches: branches.collect(), ..RunDigest::default() }
+    }
+
+    #[test]
+    fn the_last_writes_of_a_lost_cluster_are_no_lost_rows() {
+        for (ours, theirs, expected) in [
+            (None, "3@1", true),
+            (Some("3@1"), "5@1", true),
+            (Some("3@1 4@2"), "3@1 4@2, 5@1", true),
+            (Some("3@1"), "3@1 5@2", false),
+            (Some("3@1"), "3@1 4@2, 5@1", false),
+            (Some("3@1"), "3@1", false),
+        ] {
+            let is_lost = |version| version == FailoverVersion(1);
+            let found = lacks_only_writes_of(ours.map(run).as_ref(), &run(theirs), is_lost);
+            assert_eq!(found, expected, "{ours:?} and {theirs}");
+        }
+    }
+}
