@@ -14,10 +14,14 @@ use membership::{JoinError, Membership};
 use metadata::{LocalCluster, Metadata, OpenError, service::NamespaceFeatures};
 use multi_host::joining;
 use observability::{metrics::Metrics, usage::TopRuns, workflows::WorkflowMetrics};
-use quorum_driver::{Transport, rollback::RollbackDetector};
+use quorum_driver::{
+    Transport,
+    rollback::{OwnStore, RollbackDetector},
+};
 use replication_status::heartbeats::Heartbeats;
 use replicator::{
-    entropy::Entropy, ids::ShardId, io::Report, namespace::federation::RetentionBounds, version::ClusterName,
+    entropy::Entropy, identity::ADMISSION, ids::ShardId, io::Report, namespace::federation::RetentionBounds,
+    version::ClusterName,
 };
 use store::Store;
 use store_manager::{
@@ -126,10 +130,11 @@ impl Base {
             top_runs: top_runs.clone(),
         });
         let cluster_id = store.begin_incarnation(entropy.uuid()).await.map_err(StartError::Unavailable)?.id;
-        let sign = sign(&config.cluster.name, ports.access_control.cluster_tokens.clone());
+        let own = OwnStore::new(cluster_id, &config.cluster.name, ADMISSION);
+        let sign = own.named_in(sign(&config.cluster.name, ports.access_control.cluster_tokens.clone()));
         let transport = Transport::new(ports.connect.clone(), sign.clone(), ports.spawn.clone());
         let (peers, seed) = (config.cluster.peers.clone(), entropy.next_u64());
-        let rollbacks = RollbackDetector::start(store.clone(), cluster_id, peers, transport.clone(), ports, seed);
+        let rollbacks = RollbackDetector::start(store.clone(), own, peers, transport.clone(), ports, seed);
         let rollbacks = rollbacks.await.map_err(StartError::Unavailable)?;
         let membership = joining::join(config, ports, &store, cluster_id).await?;
         let upgrade = match upgrades::register(&*store, ports.release, &membership).await {

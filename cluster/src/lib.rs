@@ -15,6 +15,7 @@ mod http_server;
 mod namespace_defaults;
 mod namespace_upkeep;
 mod pages;
+mod screening;
 mod services;
 mod setup;
 mod starting;

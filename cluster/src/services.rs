@@ -74,7 +74,9 @@ use tonic::{
 };
 use tonic_health::ServingStatus;
 
-use crate::{base::Base, engine::Engine, health_checks::Health, namespace_upkeep::Upkeep, setup::Setup};
+use crate::{
+    base::Base, engine::Engine, health_checks::Health, namespace_upkeep::Upkeep, screening::screened, setup::Setup,
+};
 
 /// The routes, and the handles that the cluster keeps to their services.
 pub(crate) struct Services {
@@ -261,7 +263,7 @@ impl Services {
         (ports.spawn)(Box::pin(recovery.drills.end_abandoned(public.clone())));
         let (timeline, doctor) = (recovery.timeline, recovery.doctor);
         Self {
-            public: reflection::add_to(public),
+            public: screened(reflection::add_to(public), base.rollbacks.clone()),
             internal,
             health,
             lags: measured,
@@ -280,6 +282,7 @@ fn start_monitor(parts: &Parts<'_>, quorum: &quorum_driver::Service) -> Monitor 
         metadata: base.metadata.clone(),
         frontend: frontend.clone(),
         quorum: quorum.quorum.clone(),
+        rollbacks: base.rollbacks.clone(),
         heartbeats: base.heartbeats.clone(),
         clock_doubt: Default::default(),
         writability: base.writability.clone(),

@@ -127,7 +127,7 @@ pub(crate) fn frontend(
         hosts: base.hosts.clone(),
         visibility: Arc::new(base.store.clone()),
         archives: base.archiving.as_ref().map(|archiving| archiving.archives.clone()),
-        lease: engine.quorum.lease(metadata.namespaces()),
+        lease: base.rollbacks.guard_lease(engine.quorum.lease(metadata.namespaces())),
         peers: peers(metadata),
         policy: match config.redirection {
             Redirection::Noop => Policy::Noop,

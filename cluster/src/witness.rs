@@ -14,7 +14,10 @@ use proto::meridian::{
     doctor::v1::doctor_service_server::DoctorServiceServer, quorum::v1::member_service_server::MemberServiceServer,
 };
 use quorum::{MemberId, Peer};
-use quorum_driver::{Parts, Quorum, Service, Transport, rollback::RollbackDetector};
+use quorum_driver::{
+    Parts, Quorum, Service, Transport,
+    rollback::{OwnStore, RollbackDetector},
+};
 use replicator::entropy::Entropy;
 use store::{Store, Unavailable, sqlite};
 use tokio::net::TcpListener;
@@ -28,7 +31,9 @@ use tonic::{
 use tonic_health::ServingStatus;
 use tracing::{Instrument, info, info_span};
 
-use crate::{damaged_rows, dev::Overrides, http_server, http_server::Site, pages::witness_pages, process};
+use crate::{
+    damaged_rows, dev::Overrides, http_server, http_server::Site, pages::witness_pages, process, screening::screened,
+};
 
 /// Run a witness until the system asks the process to stop. `monitoring`: the socket for metrics and health checks.
 ///
@@ -122,11 +127,12 @@ fn start_member<'a>(
         mended.map_err(|failed| Unavailable(failed.0))?;
         let mut entropy = Entropy::new(ports.seed);
         let id = MemberId(entropy.next_u64() | 1);
-        let transport =
-            Transport::new(ports.connect.clone(), crate::base::sign(name, tokens.clone()), ports.spawn.clone());
         let store_id = store.begin_incarnation(entropy.uuid()).await?.id;
+        let own = OwnStore::new(store_id, name, "remove the witness from the quorum, and add it with its new address");
+        let sign = own.named_in(crate::base::sign(name, tokens.clone()));
+        let transport = Transport::new(ports.connect.clone(), sign, ports.spawn.clone());
         let rollbacks =
-            RollbackDetector::start(store.clone(), store_id, [], transport.clone(), ports, entropy.next_u64()).await?;
+            RollbackDetector::start(store.clone(), own, [], transport.clone(), ports, entropy.next_u64()).await?;
         let parts = Parts {
             rollbacks: rollbacks.clone(),
             store: store.clone(),
@@ -147,7 +153,7 @@ fn start_member<'a>(
             rollbacks: rollbacks.clone(),
             is_internal: false,
         };
-        (ports.spawn)(rollbacks.run(name.to_owned(), service.quorum.clone(), None, None));
+        (ports.spawn)(rollbacks.clone().run(name.to_owned(), service.quorum.clone(), None, None));
         (ports.spawn)(Box::pin(service.clone().admit_members()));
         let (health, health_service) = tonic_health::server::health_reporter();
         health.set_service_status("", ServingStatus::Serving).await;
@@ -162,7 +168,8 @@ fn start_member<'a>(
         let members = MemberServiceServer::new(service).max_decoding_message_size(proto::grpc::MAX_MESSAGE_BYTES);
         let members = InterceptedService::new(members, guard.clone());
         let doctor = InterceptedService::new(DoctorServiceServer::new(WitnessFacts(ports.clone())), guard);
-        Ok((Routes::new(members).add_service(doctor).add_service(health_service), quorum))
+        let routes = Routes::new(members).add_service(doctor).add_service(health_service);
+        Ok((screened(routes, rollbacks), quorum))
     })
 }
 

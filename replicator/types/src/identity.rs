@@ -3,6 +3,10 @@
 //! Streams, the quorum, `status` and the store itself each see a part of the evidence. They all ask [`Evidence::verdict`], so
 //! that none of them trusts a database which another one refuses.
 
+/// How an operator makes a database at a new address the one that has its cluster's name, as a clause.
+pub const ADMISSION: &str = "send `temporal operator cluster upsert --frontend-address NEW_ADDRESS --enable-connection \
+                             --enable-replication` to each peer";
+
 /// What a database is, compared with the one that was known under the same cluster name.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Database {

@@ -9,10 +9,10 @@ use tests::{
     wait,
 };
 
-/// `a` makes more changes than `b`, and dies before it has sent them. `b` takes over by force and makes its own.
+/// `a` makes more changes than `b`, and is cut off before it has sent them. `b` takes over by force and makes its own.
 #[tokio::test(flavor = "multi_thread")]
 async fn of_each_setting_the_latest_change_stays() {
-    let [mut a, b] = pair::start("settings", Keep::OnDisk);
+    let [a, b] = pair::start("settings", Keep::OnDisk);
     let links = pair::join_by_links(&a, &b);
     pair::register(&a, "default");
     let at_a = Client::connect(a.address(0)).await.expect("connect").without_redirection();
@@ -25,7 +25,6 @@ async fn of_each_setting_the_latest_change_stays() {
     }
     call(&at_a, "UpdateNamespace", json!({"updateInfo": {"ownerEmail": "ann@shop", "data": {"team": "red"}}})).await;
     call(&at_a, "AddSearchAttributes", json!({"searchAttributes": {"Colour": KEYWORD}})).await;
-    a.kill();
     call(&at_b, "UpdateNamespace", json!({"replicationConfig": {"activeClusterName": "b"}})).await;
     let change = json!({
         "updateInfo": {"ownerEmail": "bob@shop", "data": {"tier": "gold"}},
@@ -34,7 +33,6 @@ async fn of_each_setting_the_latest_change_stays() {
     call(&at_b, "UpdateNamespace", change).await;
     call(&at_b, "AddSearchAttributes", json!({"searchAttributes": {"Shop": KEYWORD}})).await;
 
-    a.restart();
     // Only `a` can read at first, so it is the cluster that finds the conflict.
     links[1].heal();
     a.until_logged("a change of a namespace setting was overridden");

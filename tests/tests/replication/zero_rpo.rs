@@ -254,6 +254,41 @@ async fn a_replica_from_a_disk_snapshot_recovers_before_it_takes_over() {
 }
 
 #[tokio::test]
+async fn a_restore_at_a_new_address_waits_for_its_admission_and_supersedes_the_old_database() {
+    let mut quorum = protected("rpo-moved", "remote");
+    let mut spare = pair::second("rpo-moved-spare", Keep::OnDisk);
+    spare.kill();
+    let [from, to] = [&quorum.b, &spare].map(|server| server.folder().join("cluster-b.db").display().to_string());
+    for end in ["", "-wal", "-shm"] {
+        // Not every file is always there.
+        _ = fs::remove_file(format!("{to}{end}"));
+    }
+    let _ = cli::meridian(&["store", "backup", "--from", &from, "--to", &to]).ok();
+    let _ = cli::meridian(&["schema", "restored", "--store", &to]).ok();
+    spare.restart();
+    spare.until_logged("cluster upsert --frontend-address NEW_ADDRESS");
+    until_printed("refuses a database that calls as b", || quorum.at_a(&["status"]));
+    start(&quorum.a, "before").await;
+    assert_eq!(quorum.b.count_logged("gone back in time"), 0);
+
+    quorum.b.kill();
+    pair::introduce(quorum.a.address(0), spare.address(0));
+    let mut old = std::mem::replace(&mut quorum.b, spare);
+    until_printed("its store was replaced", || quorum.at_a(&["quorum", "journal"]));
+    until_protected(&quorum);
+    old.restart();
+    old.until_logged("cluster upsert --frontend-address NEW_ADDRESS");
+    start(&quorum.a, "after").await;
+
+    quorum.a.kill();
+    quorum.until_active("b");
+    for id in ["before", "after"] {
+        retried(&quorum.b, "DescribeWorkflowExecution", execution(id)).await;
+    }
+    assert_eq!(quorum.b.count_logged("gone back in time"), 0);
+}
+
+#[tokio::test]
 async fn a_third_cluster_archives_no_close_that_the_replica_lacks() {
     let (quorum, mut c) = (Quorum::start("rpo-archive"), pair::third("rpo-archive", Keep::OnDisk));
     let archive = provision::scratch("rpo-archive-files");

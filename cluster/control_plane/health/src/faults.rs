@@ -8,11 +8,12 @@ use std::{
 use proto::meridian::{
     doctor::v1::{ClusterState, Finding, Remedy, Severity},
     evacuation::v1::MoveState,
-    quorum::v1::{Governed, MemberStatus, Mode, Policy, Unprotected},
+    quorum::v1::{Governed, MemberStatus, Mode, Policy, Unadmitted, Unprotected},
     status::v1::PeerStatus,
 };
 use replicator_types::command_line::CommandLine;
 use replicator_types::{
+    identity::ADMISSION,
     namespace::{GroupMembership, Namespace},
     time::duration,
 };
@@ -28,6 +29,7 @@ pub(crate) fn check(seen: &Observations) -> Vec<Finding> {
     let links = seen.links().filter_map(|(from, peer)| link(seen, from, peer)).collect();
     [
         links,
+        copies(seen),
         evacuations(seen),
         quorum(seen),
         quarantine(seen),
@@ -51,6 +53,29 @@ pub(crate) fn refusals(seen: &Observations, findings: &[Finding]) -> Option<Find
         others.filter_map(|it| Some((it.name.clone(), seen.obstacle(it)?))).unzip();
     let text = format!("Writes fail in {}: {}.", plural(names.len(), "namespace"), reasons.first()?);
     Some(critical("writes", "", names, text, "See `meridian status` at the active cluster, and its log."))
+}
+
+fn copies(seen: &Observations) -> Vec<Finding> {
+    let finding = |Unadmitted { name, by, address, is_taken }: &Unadmitted| {
+        let is_own = *name == seen.here;
+        let whom = if is_own { "this database".to_owned() } else { format!("a database that calls as {name}") };
+        let (why, first) = match *is_taken {
+            true => (format!("another database answers at {address}"), "Stop the copy that should not run."),
+            false => (format!("it does not answer at {address}"), "Check the link to that address."),
+        };
+        let text = format!("Member {by} refuses {whom}, because {why}.");
+        let advice = match seen.is_witness(name) {
+            true => format!("{first} To move the witness, remove it from the quorum, and add it again."),
+            false => format!("{first} To make the refused database cluster {name}, {ADMISSION}."),
+        };
+        match is_own && *is_taken {
+            true => {
+                critical("copies", name, Vec::from_iter(seen.all_namespaces().map(|it| it.name.clone())), text, &advice)
+            }
+            false => warning("copies", name, Vec::new(), text, &advice),
+        }
+    };
+    seen.unadmitted.iter().map(finding).collect()
 }
 
 fn moves(seen: &Observations) -> Vec<Finding> {

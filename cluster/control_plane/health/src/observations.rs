@@ -10,7 +10,7 @@ use proto::meridian::{
     doctor::v1::{Facts, Finding, Heartbeat, Severity},
     evacuation::v1::Evacuations,
     failover::v1::UnmetRequirement,
-    quorum::v1::{GetQuorumResponse, Member, MemberStatus, Mode},
+    quorum::v1::{GetQuorumResponse, Member, MemberStatus, Mode, Unadmitted},
     status::v1::PeerStatus,
     timeline::v1::FailoverLog,
     verification::v1::{Scrubs, Verifications},
@@ -47,6 +47,8 @@ pub struct Observations {
     pub disowned_by: Option<String>,
     /// What keeps it from setting up the deployment that its configuration declares.
     pub setup_obstacle: Option<String>,
+    /// The refusals of its database by other members, and its own refusals of other databases.
+    pub unadmitted: Vec<Unadmitted>,
     /// Its connected peers.
     pub peers: BTreeMap<String, Contact>,
     /// The quorum as its member sees it.

@@ -5,7 +5,7 @@ use std::{sync::Arc, time::Duration};
 use proto::meridian::{
     doctor::v1::{Facts, Heartbeat, TaskQueues},
     evacuation::v1::{Evacuation, Evacuations, Move},
-    quorum::v1::{Decisions, GetQuorumResponse, Governed, Member, MemberStatus, Mode, Policy, Tenancy},
+    quorum::v1::{Decisions, GetQuorumResponse, Governed, Member, MemberStatus, Mode, Policy, Tenancy, Unadmitted},
     status::v1::{GetReplicationStatusResponse, PeerStatus},
     timeline::v1::{FailoverEntry, FailoverLog},
 };
@@ -73,6 +73,16 @@ fn link<'a>(seen: &'a mut Observations, from: &str) -> &'a mut PeerStatus {
 #[test]
 fn a_healthy_deployment_has_no_finding() {
     assert_eq!(findings(|_| {}), [""; 0]);
+}
+
+#[test]
+fn a_second_copy_is_critical_only_for_itself() {
+    let found = |name: &str, is_taken| {
+        findings(|seen| seen.unadmitted = vec![Unadmitted { name: name.into(), is_taken, ..Unadmitted::default() }])
+    };
+    assert_eq!(found("a", true), ["Warning copies  []"]);
+    assert_eq!(found("b", false), ["Warning copies  []"]);
+    assert_eq!(found("b", true), ["Critical copies bank,shop []"]);
 }
 
 #[test]

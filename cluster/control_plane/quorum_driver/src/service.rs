@@ -150,7 +150,7 @@ impl MemberService for Service {
     }
 
     fn tell_checkpoint(&self, request: Request<TellCheckpointRequest>) -> Reply<'_, TellCheckpointResponse> {
-        Box::pin(async move { Ok(Response::new(self.rollbacks.respond(request.into_inner()).await)) })
+        Box::pin(async move { Ok(Response::new(self.rollbacks.respond(request).await)) })
     }
 
     fn tell(&self, request: Request<TellRequest>) -> Reply<'_, TellResponse> {

@@ -71,6 +71,9 @@ pub trait Checkpoints: Send + Sync {
 
     /// Remembers a checkpoint of a peer.
     fn observe(&self, checkpoint: Checkpoint);
+
+    /// Whether another store has taken the place of the peer's store that wrote a checkpoint.
+    fn is_superseded(&self, checkpoint: Checkpoint) -> bool;
 }
 
 /// Everything that the shards need from the process.

@@ -18,7 +18,7 @@ use health::{Contact, Observations, OverdueMove, Route};
 use metadata::Metadata;
 use multi_host::missing_service;
 use proto::meridian::doctor::v1::{GetHeartbeatRequest, Heartbeat, WorkResults};
-use quorum_driver::Quorum;
+use quorum_driver::{Quorum, rollback::RollbackDetector};
 use replication_status::heartbeats::Heartbeats;
 use replicator::{
     identity::{Database, Evidence},
@@ -45,6 +45,8 @@ pub struct Monitor {
     pub heartbeats: Heartbeats,
     /// Why this process distrusts its clock, if it does.
     pub clock_doubt: replication_status::clock_trust::ClockDoubt,
+    /// Knows which stores do not answer at their registered addresses.
+    pub rollbacks: RollbackDetector,
     /// Whether the store takes writes.
     pub writability: Writability,
     /// The replicated records.
@@ -183,6 +185,7 @@ impl Monitor {
             peers,
             disowned_by: state.disowned.clone().filter(|(_, at)| at.elapsed() < DISOWNED_TIME).map(|(by, _)| by),
             setup_obstacle: state.setup_obstacle.clone(),
+            unadmitted: self.rollbacks.unadmitted(),
             evacuations: self.documents.evacuations.get(),
             failovers: crate::log::by_name(self.documents.failovers.get(), self.metadata.namespaces()),
             overdue_moves: self.overdue_moves(),

@@ -4,15 +4,19 @@
 //! Every cluster and witness writes numbered checkpoints to its store (`writer`), and shows them to the others, who
 //! remember them. A store that lacks one that another has seen has lost writes (`record`). The comparison is made before
 //! a process does anything else, and then once a second.
+//!
+//! The checkpoints also tell the store at a member's address from a copy that runs elsewhere (`standing`, `callers`).
 
+mod callers;
 pub mod declaration;
 mod record;
+mod standing;
 mod state;
 mod writer;
 
 use std::{
     collections::BTreeMap,
-    sync::{Arc, Mutex, atomic::Ordering},
+    sync::{Arc, atomic::Ordering},
     time::Duration,
 };
 
@@ -33,9 +37,13 @@ use tokio::{
     sync::{mpsc, oneshot},
     time::{Instant, sleep_until, timeout},
 };
-use uuid::Uuid;
+use tonic::Request;
 
-use self::writer::{Job, Writer};
+pub use self::state::OwnStore;
+use self::{
+    standing::Standing,
+    writer::{Job, Writer},
+};
 use crate::{Quorum, Transport, rollback::state::Shared};
 
 /// The rollback detection of a process. Clones share all state.
@@ -51,14 +59,13 @@ impl RollbackDetector {
     /// gone back in time.
     pub async fn start(
         store: Arc<dyn Store>,
-        store_id: Uuid,
+        own: OwnStore,
         configured: impl IntoIterator<Item = (String, String)>,
         transport: Transport,
         ports: &Ports,
         seed: u64,
     ) -> Result<Self, Unavailable> {
-        let shared =
-            Arc::new(Shared { store: store_id.as_u64_pair().1, state: Mutex::default(), is_synchronous: false.into() });
+        let shared = own.0;
         let mut writer = Writer {
             incarnation: store.store_incarnation().await?,
             store,
@@ -98,17 +105,20 @@ impl RollbackDetector {
                     contacts.extend(peers.map(|peer| (peer.name.to_string(), peer.address.clone())));
                 }
                 contacts.remove(&name);
+                self.shared.callers().refused_by.retain(|by, _| contacts.contains_key(by));
                 if contacts.is_empty() && self.shared.lock().record.contacts.is_empty() {
                     // A cluster on its own writes nothing.
                 } else if hosts.as_ref().is_none_or(|hosts| hosts.is_my_singleton(writer::DOCUMENT)) {
                     self.submit_within(INTERVAL, Job::Contacts(contacts.clone())).await;
-                    for (name, address) in contacts {
-                        let detector = self.clone();
-                        (self.transport.spawn)(Box::pin(async move { detector.compare(&name, &address, false).await }));
-                    }
                 } else {
                     let job = if self.shared.lock().unsaved.is_empty() { Job::Read } else { Job::Checkpoint };
                     self.submit_within(INTERVAL, job).await;
+                    // A host that was refused has to learn of its admission.
+                    contacts.retain(|name, _| self.shared.callers().refused_by.contains_key(name));
+                }
+                for (name, address) in contacts {
+                    let detector = self.clone();
+                    (self.transport.spawn)(Box::pin(async move { detector.compare(&name, &address, false).await }));
                 }
                 sleep_until(next).await;
             }
@@ -122,14 +132,24 @@ impl RollbackDetector {
     }
 
     /// Answers another cluster or witness, even if this store is failing.
-    pub(crate) async fn respond(&self, request: TellCheckpointRequest) -> TellCheckpointResponse {
-        self.remember(request.checkpoint);
+    pub(crate) async fn respond(&self, request: Request<TellCheckpointRequest>) -> TellCheckpointResponse {
+        let header = request.metadata().get(standing::HEADER).and_then(|value| value.to_str().ok());
+        let name = header.and_then(standing::from_header).map(|(name, _)| name.to_owned());
+        let request = request.into_inner();
+        let unadmitted = match name.zip(request.checkpoint) {
+            Some((name, checkpoint)) => self.hear(&name, checkpoint).await,
+            // Release 0.5 does not name itself.
+            None => {
+                self.remember(request.checkpoint);
+                None
+            }
+        };
         if request.needs_new_checkpoint {
             self.submit_within(CALL_TIMEOUT / 4, Job::Checkpoint).await;
         }
         let mut seen = self.shared.lock().seen();
         seen.retain(|it| request.checkpoint.is_some_and(|theirs| theirs.store == it.store));
-        TellCheckpointResponse { checkpoint: Some(self.shared.newest()), seen }
+        TellCheckpointResponse { checkpoint: Some(self.shared.newest()), seen, unadmitted }
     }
 
     /// Restarts the process as restored.
@@ -139,10 +159,8 @@ impl RollbackDetector {
 
     /// A peer that does not answer is no evidence either way.
     async fn compare(&self, name: &str, address: &str, needs_new_checkpoint: bool) {
-        let request = TellCheckpointRequest { checkpoint: Some(self.shared.newest()), needs_new_checkpoint };
-        let call = |channel| async move { MemberServiceClient::new(channel).tell_checkpoint(request).await };
-        let Ok(response) = self.transport.call(name, address, CALL_TIMEOUT, call).await else { return };
-        self.remember(response.checkpoint);
+        let Some(response) = self.exchange(name, address, needs_new_checkpoint).await else { return };
+        self.note_refusal(name, response.unadmitted.clone());
         let lost = || record::first_lost(&self.shared.lock().record, &response.seen).copied();
         // Another host may have taken that checkpoint since the record was last read.
         if lost().is_none() || !self.submit_within(CALL_TIMEOUT, Job::Read).await {
@@ -153,6 +171,15 @@ impl RollbackDetector {
         if let (Database::Copy, Some(Checkpoint { number, .. })) = (evidence.verdict(), lost) {
             self.report(format!("it lacks checkpoint {number}, which {name} has seen")).await;
         }
+    }
+
+    /// Shows the newest checkpoint to whoever answers at a member's address, and remembers the checkpoint in the answer.
+    async fn exchange(&self, name: &str, address: &str, needs_new_checkpoint: bool) -> Option<TellCheckpointResponse> {
+        let request = TellCheckpointRequest { checkpoint: Some(self.shared.newest()), needs_new_checkpoint };
+        let call = |channel| async move { MemberServiceClient::new(channel).tell_checkpoint(request).await };
+        let response = self.transport.call(name, address, CALL_TIMEOUT, call).await.ok()?;
+        self.remember(response.checkpoint);
+        Some(response)
     }
 
     fn remember(&self, checkpoint: Option<Checkpoint>) {
@@ -181,6 +208,10 @@ impl history::Checkpoints for RollbackDetector {
 
     fn observe(&self, checkpoint: Checkpoint) {
         self.remember(Some(checkpoint));
+    }
+
+    fn is_superseded(&self, checkpoint: Checkpoint) -> bool {
+        Standing::of(&checkpoint, &self.shared.lock().seen()) == Standing::Superseded
     }
 }
 

@@ -53,6 +53,12 @@ pub(super) fn observe(ports: &Ports, extension: Option<&Multiplexing>) {
     }
 }
 
+/// Whether a received message is from a store that was superseded after it had opened the call.
+pub(super) fn is_superseded(ports: &Ports, extension: Option<&Multiplexing>) -> bool {
+    let received = ports.checkpoints.as_ref().zip(extension.and_then(|it| it.checkpoint));
+    received.is_some_and(|(checkpoints, checkpoint)| checkpoints.is_superseded(checkpoint))
+}
+
 /// Groups messages. The shards of one group commit wake one after the other, so the first message waits for the tasks
 /// that are ready.
 fn bursts<M: Send>(messages: BoxStream<'static, M>) -> impl Stream<Item = Vec<M>> + Send {

@@ -139,6 +139,9 @@ impl<S: Sources> ServedCall<S> {
 
     async fn read(&mut self, mut requests: MessageStream<StreamRequest>, is_multiplexed: bool) {
         while let Some(Ok(request)) = requests.next().await {
+            if checkpoints::is_superseded(self.sources.ports(), request.meridian.as_ref()) {
+                return;
+            }
             checkpoints::observe(self.sources.ports(), request.meridian.as_ref());
             match wire::from_request(request) {
                 Some((id, Message::Frame(frame))) => {

@@ -1,4 +1,4 @@
-# A backup of the replica runs on a spare machine, and confirms writes in the name of the replica.
+# A backup of the replica ran on a spare machine, and confirmed writes in the name of the replica.
 clusters: {a: {shards: 2}, b: {shards: 2}}
 witnesses: [w]
 namespaces:

@@ -1,4 +1,4 @@
-# A backup of the active cluster runs on a spare machine. The real cluster takes itself for rolled back.
+# A backup of the active cluster ran on a spare machine. The real cluster took itself for rolled back.
 clusters: {a: {shards: 2}, b: {shards: 2}}
 witnesses: [w]
 namespaces:
