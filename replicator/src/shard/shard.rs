@@ -57,6 +57,8 @@ pub struct Shard {
     pub(super) meta: Metadata,
     /// The source of random ids.
     pub(super) entropy: Entropy,
+    /// The source of terms.
+    pub(super) terms: Entropy,
     /// Ownership, the reads and writes in flight, and the outputs.
     pub(super) storage: Storage,
     /// The size limits of runs.
@@ -127,6 +129,7 @@ impl Shard {
             meta: Metadata::new(id, topology),
             recoveries: Recoveries::default(),
             entropy: Entropy::new(seed),
+            terms: Entropy::new(!seed),
             storage: Storage::new(id),
             limits: Arc::default(),
             endpoints: Arc::default(),

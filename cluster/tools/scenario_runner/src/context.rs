@@ -1,6 +1,6 @@
 //! What all tasks of a run work with.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use futures_util::{FutureExt, future::BoxFuture};
 use replicator_types::clock_trust::CLOCK_TOLERANCE;
@@ -29,6 +29,8 @@ pub(crate) struct Context {
     pub(crate) failures: Shared<Vec<Failure>>,
     /// Whether an advised command has accepted the loss of writes.
     pub(crate) has_accepted_loss: Shared<bool>,
+    /// The workflows that the operator has discarded, because every copy was damaged.
+    pub(crate) discarded: Shared<BTreeSet<WorkflowKey>>,
     /// The `rewind` steps that have fired.
     pub(crate) rewinds: Shared<Vec<Rewind>>,
     /// Cancelled when the load stops, and no further step may fire.

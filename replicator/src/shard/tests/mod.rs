@@ -5,6 +5,7 @@ mod batching;
 mod children;
 mod clocks;
 mod confirmations;
+mod continuity;
 mod convergence;
 mod deletion;
 mod erasure;

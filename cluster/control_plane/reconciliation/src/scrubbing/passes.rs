@@ -24,7 +24,7 @@ use tracing::{info, warn};
 
 use super::{
     copies::name_of,
-    repairing::{describe, repair_run, unavailable},
+    repairing::{REPAIR_IS_OFF, describe, repair_run, unavailable},
 };
 use crate::Reconciler;
 
@@ -105,7 +105,7 @@ impl Scrubber {
             self.here.history.delete_unreadable_task(shard, category, key).await.map_err(failure_status)?;
             (Followed::Repaired, "")
         } else {
-            (Followed::Kept, "history.repairDamagedRuns is false")
+            (Followed::Kept, REPAIR_IS_OFF)
         };
         self.here.scrubbing.needs_comparison.store(true, Relaxed);
         let damage = Damage {
