@@ -34,7 +34,7 @@ use store_manager::{
 use tonic::metadata::MetadataValue;
 use uuid::Uuid;
 
-use crate::{archiving, archiving::Archiving, damaged_rows};
+use crate::{archiving, archiving::Archiving};
 
 /// Why a cluster did not start. Nothing is left running.
 #[derive(Debug, thiserror::Error)]

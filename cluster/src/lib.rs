@@ -7,7 +7,6 @@
 mod archiving;
 mod base;
 mod cluster;
-mod damaged_rows;
 mod dynamic;
 mod engine;
 mod health_checks;
@@ -15,7 +14,6 @@ mod http_server;
 mod namespace_defaults;
 mod namespace_upkeep;
 mod pages;
-mod screening;
 mod services;
 mod setup;
 mod starting;

@@ -74,9 +74,7 @@ use tonic::{
 };
 use tonic_health::ServingStatus;
 
-use crate::{
-    base::Base, engine::Engine, health_checks::Health, namespace_upkeep::Upkeep, screening::screened, setup::Setup,
-};
+use crate::{base::Base, engine::Engine, health_checks::Health, namespace_upkeep::Upkeep, setup::Setup};
 
 /// The routes, and the handles that the cluster keeps to their services.
 pub(crate) struct Services {
@@ -263,7 +261,7 @@ impl Services {
         (ports.spawn)(Box::pin(recovery.drills.end_abandoned(public.clone())));
         let (timeline, doctor) = (recovery.timeline, recovery.doctor);
         Self {
-            public: screened(reflection::add_to(public), base.rollbacks.clone()),
+            public: quorum_driver::screened(reflection::add_to(public), base.rollbacks.clone()),
             internal,
             health,
             lags: measured,

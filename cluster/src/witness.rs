@@ -31,9 +31,7 @@ use tonic::{
 use tonic_health::ServingStatus;
 use tracing::{Instrument, info, info_span};
 
-use crate::{
-    damaged_rows, dev::Overrides, http_server, http_server::Site, pages::witness_pages, process, screening::screened,
-};
+use crate::{dev::Overrides, http_server, http_server::Site, pages::witness_pages, process};
 
 /// Run a witness until the system asks the process to stop. `monitoring`: the socket for metrics and health checks.
 ///
@@ -169,7 +167,7 @@ fn start_member<'a>(
         let members = InterceptedService::new(members, guard.clone());
         let doctor = InterceptedService::new(DoctorServiceServer::new(WitnessFacts(ports.clone())), guard);
         let routes = Routes::new(members).add_service(doctor).add_service(health_service);
-        Ok((screened(routes, rollbacks), quorum))
+        Ok((quorum_driver::screened(routes, rollbacks), quorum))
     })
 }
 

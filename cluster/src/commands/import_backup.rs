@@ -9,9 +9,8 @@ use cli::{Output, migration::BackupCopy};
 use os::{Failed, Signals};
 use replicator::{entropy::Entropy, ids::NamespaceId};
 use store::{cassandra, copy::CopyableStore, mysql, postgres, sqlite};
+use store_manager::store_url::{StoreTarget, StoreUrl};
 use tracing::Span;
-
-use super::store_url::{StoreTarget, StoreUrl};
 
 /// The options of the command.
 #[derive(Debug, clap::Args)]

@@ -18,7 +18,6 @@ pub mod witness;
 mod help;
 mod no_auth;
 mod store_check;
-mod store_url;
 mod variables;
 
 use cli::Output;

@@ -8,12 +8,10 @@ use os::Failed;
 use reports::text::Text;
 use serde::Serialize;
 use store::{cassandra, mysql, postgres, postgres::schema::SchemaState, sqlite};
+use store_manager::store_url::{StoreTarget, StoreUrl};
 use visibility::{search, search::SearchIndex};
 
-use super::{
-    store_url::{StoreTarget, StoreUrl},
-    stores,
-};
+use super::stores;
 
 /// Commands for preparing a cluster's database.
 #[derive(Debug, clap::Subcommand)]

@@ -17,8 +17,6 @@ use store::{
     visibility::filter::Query,
 };
 
-use crate::damaged_rows;
-
 /// The command's output.
 #[derive(Debug, Default, Serialize)]
 pub(super) struct Checked {

@@ -20,6 +20,7 @@ use store::{
     copy::{self, CopyableStore},
     mysql, postgres, sqlite,
 };
+use store_manager::store_url::{StoreTarget, StoreUrl};
 use store_manager::{
     backups::{self, Taken},
     copying::{copy_store, leave},
@@ -27,10 +28,7 @@ use store_manager::{
 use tokio::time::Instant;
 use tracing::Span;
 
-use super::{
-    store_check,
-    store_url::{StoreTarget, StoreUrl},
-};
+use super::store_check;
 
 /// Commands that operate on a whole database.
 #[derive(Debug, clap::Subcommand)]

@@ -114,25 +114,9 @@ impl Shard {
             since => Timestamp(since),
         };
         if let Some(written_in) = written_in.filter(|_| is_restored) {
-            self.meta.restore = Some(Restore::of_backup(now, &record, written_in, self.storage.next_task_id()));
-            // The in-memory state belongs to the previous store incarnation.
-            self.receiver.clear_stored();
-            self.sender.clear_queue();
-            self.stability.on_restored();
-            self.suspicion = None;
-            self.meta.is_record_loaded = false;
+            self.on_backup_found(now, &record, written_in);
         }
-        let predecessor = match (is_restored, has_had_other_owner) {
-            (true, _) => Predecessor::LostStore,
-            (false, true) => Predecessor::OtherHost,
-            (false, false) => Predecessor::ThisHost,
-        };
-        self.sender.begin_term(
-            Term::new(self.terms.next_u64() ^ now.0.cast_unsigned()),
-            self.storage.next_task_id(),
-            &record,
-            predecessor,
-        );
+        self.begin_term(now, &record, is_restored, has_had_other_owner);
         self.restore_streams(now, &record, written_in.unwrap_or(store_incarnation), has_had_other_owner);
         if is_restored {
             self.sender.assume_sent_below(self.storage.next_task_id());
@@ -155,6 +139,27 @@ impl Shard {
         self.tombstones.clear();
         let load = self.queues.read_first_transfer_page();
         self.storage.begin_read(ReadPurpose::Queue(Category::Transfer), load);
+    }
+
+    /// Forgets what this process knows of the store incarnation that a backup has replaced.
+    fn on_backup_found(&mut self, now: Timestamp, record: &ShardRecord, written_in: StoreIncarnation) {
+        self.meta.restore = Some(Restore::of_backup(now, record, written_in, self.storage.next_task_id()));
+        self.receiver.clear_stored();
+        self.sender.clear_queue();
+        self.stability.on_restored();
+        self.suspicion = None;
+        self.meta.is_record_loaded = false;
+    }
+
+    /// Draws the term of the tasks that this range will write.
+    fn begin_term(&mut self, now: Timestamp, record: &ShardRecord, is_restored: bool, has_had_other_owner: bool) {
+        let predecessor = match (is_restored, has_had_other_owner) {
+            (true, _) => Predecessor::LostStore,
+            (false, true) => Predecessor::OtherHost,
+            (false, false) => Predecessor::ThisHost,
+        };
+        let term = Term::new(self.terms.next_u64() ^ now.0.cast_unsigned());
+        self.sender.begin_term(term, self.storage.next_task_id(), record, predecessor);
     }
 
     /// Restores replication from a record that was `written_in` a store incarnation. After the first load, the in-memory state is

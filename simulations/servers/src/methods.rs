@@ -64,7 +64,6 @@ const EXCEPTIONS: &[(&str, &str)] = &[
     ("ShardService/RetryKept", NO_DAMAGE),
     ("ShardService/SkipKept", NO_DAMAGE),
     ("VerificationService/CopyBranch", NO_DAMAGE),
-    ("VerificationService/RepairRun", "only the advice of `status` leads to it, in the searches with damaged runs"),
     (
         "MemberHostService/ReportRemoval",
         "it follows the restore of a cluster of several processes that is no voter any more",

@@ -21,6 +21,7 @@ mod rebuild;
 pub mod recognition;
 mod restore;
 pub mod rollback;
+mod screening;
 mod service;
 pub mod settings;
 pub mod standby_archival;
@@ -71,6 +72,7 @@ pub use self::{
     transport::Transport,
 };
 use crate::local_member::{Event, LocalMember};
+pub use screening::screened;
 
 /// The status of the quorum.
 pub struct QuorumStatus {

@@ -6,6 +6,7 @@ pub mod counted_store;
 mod password;
 pub mod promotion;
 pub mod removals;
+pub mod store_url;
 pub mod upgrades;
 pub mod visibility_stores;
 pub mod writability;

@@ -4,7 +4,7 @@ use sqlx::SqliteConnection;
 
 use crate::{
     group::WriteError,
-    sqlite::{statement::Script, writer::unwritten},
+    sqlite::{runner::unwritten, statement::Script},
     table,
     table::{column, counter::Counter},
 };

@@ -72,7 +72,7 @@ fn hash(name: &str) -> i64 {
 async fn starts(connection: &mut SqliteConnection) -> Result<i64, WriteError> {
     let counted = counter(connection, Counter::Incarnation, 0).await?;
     let document = sqlx::query("SELECT 1 FROM document LIMIT 1").fetch_optional(connection).await;
-    Ok(counted.max(document.map_err(|error| super::writer::unwritten(&error))?.is_some().into()))
+    Ok(counted.max(document.map_err(|error| super::runner::unwritten(&error))?.is_some().into()))
 }
 
 /// Determine the store incarnation, which is incremented if the file is a different one than before.

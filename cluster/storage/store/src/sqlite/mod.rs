@@ -56,9 +56,10 @@ pub use self::{
 use self::{
     file_identity::FileIdentity,
     read::{READERS, Readers},
+    runner::unwritten,
     runner::{Runner, Target},
     statement::Script,
-    writer::{StandaloneJob, Writer, unwritten},
+    writer::{StandaloneJob, Writer},
 };
 use crate::{
     ClusterRecord, Failed, HistoryError, HistoryPage, Identity, MemberRecord, NamespaceRecord, NamespaceTable,

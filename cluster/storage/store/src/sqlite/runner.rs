@@ -150,7 +150,18 @@ fn write_error(error: &rusqlite::Error, is_committing: bool) -> WriteError {
     WriteError { text, kind, reconnect: kind == WriteErrorKind::Unknown }
 }
 
-pub(super) const LOCKED: &str = "the database is locked by another program";
+/// A read failed, so nothing was written.
+pub(super) fn unwritten(error: &sqlx::Error) -> WriteError {
+    let code = error.as_database_error().and_then(|cause| cause.code()?.parse::<i32>().ok());
+    // The low byte is the primary result code: busy, or locked.
+    let text = match code.map(|code| code & 0xff) {
+        Some(5 | 6) => LOCKED.to_owned(),
+        _ => format!("the database request failed: {error}"),
+    };
+    WriteError { text, kind: WriteErrorKind::Environment, reconnect: code.is_none() }
+}
+
+const LOCKED: &str = "the database is locked by another program";
 
 /// A WAL that grew beyond this size, because a reader held it open, is truncated when it is reset.
 const MAX_WAL_BYTES: u32 = 64 << 20;

@@ -17,7 +17,7 @@ use tokio::sync::Mutex;
 
 use super::{
     numbers::reserve,
-    runner::{LOCKED, Runner},
+    runner::{Runner, unwritten},
     script::script,
     statement::{MAX_ROWS, tuples},
     value::arguments,
@@ -280,15 +280,4 @@ async fn checkpoint(connection: &mut SqliteConnection) {
             tracing::warn!(%error, "the final checkpoint failed: the latest writes remain in the database's WAL file")
         }
     }
-}
-
-/// A read failed, so nothing was written.
-pub(crate) fn unwritten(error: &sqlx::Error) -> WriteError {
-    let code = error.as_database_error().and_then(|cause| cause.code()?.parse::<i32>().ok());
-    // The low byte is the primary result code: busy, or locked.
-    let text = match code.map(|code| code & 0xff) {
-        Some(5 | 6) => LOCKED.to_owned(),
-        _ => format!("the database request failed: {error}"),
-    };
-    WriteError { text, kind: WriteErrorKind::Environment, reconnect: code.is_none() }
 }

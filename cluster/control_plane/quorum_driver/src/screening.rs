@@ -4,12 +4,13 @@ use std::task::{Context, Poll};
 
 use futures_util::future::{BoxFuture, Either};
 use http::{Request, Response};
-use quorum_driver::rollback::RollbackDetector;
 use tonic::service::Routes;
 use tower::{Service, layer::layer_fn};
 
+use crate::rollback::RollbackDetector;
+
 /// Puts the check in front of all routes, because members also forward the calls of clients.
-pub(crate) fn screened(routes: Routes, rollbacks: RollbackDetector) -> Routes {
+pub fn screened(routes: Routes, rollbacks: RollbackDetector) -> Routes {
     let layer = layer_fn(move |inner| Screened { inner, rollbacks: rollbacks.clone() });
     Routes::from(routes.into_axum_router().layer(layer))
 }

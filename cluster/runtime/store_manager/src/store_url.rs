@@ -14,14 +14,19 @@ use store::{Failed, cassandra, mysql, postgres};
 
 /// The unparsed argument.
 #[derive(Clone)]
-pub(super) struct StoreUrl(String);
+pub struct StoreUrl(String);
 
 /// The store that a URL identifies.
-pub(super) enum StoreTarget {
+pub enum StoreTarget {
+    /// An SQLite database.
     File(PathBuf),
+    /// A PostgreSQL database.
     Postgres(postgres::Options),
+    /// A MySQL or MariaDB database.
     Mysql(mysql::Options),
+    /// A Cassandra keyspace.
     Cassandra(cassandra::Options),
+    /// An index of OpenSearch or Elasticsearch.
     Search(SearchIndex),
 }
 
@@ -53,20 +58,21 @@ impl fmt::Display for StoreTarget {
 
 impl StoreTarget {
     /// The main store of a cluster's configuration file.
-    pub(super) fn of_configuration(file: &Path) -> Result<Self, Failed> {
+    pub fn of_configuration(file: &Path) -> Result<Self, Failed> {
         let (config, _) = config::load(file, None).map_err(|error| Failed(error.to_string()))?;
         match &config.persistence.location {
             Location::Memory => Err(Failed(format!("the database of {} is in memory", file.display()))),
             Location::File(path) => Ok(Self::File(path.clone())),
-            Location::Postgres(database) => Ok(Self::Postgres(store_manager::postgres_options(database))),
-            Location::Mysql(database) => Ok(Self::Mysql(store_manager::mysql_options(database))),
-            Location::Cassandra(keyspace) => store_manager::keyspace(keyspace).map(Self::Cassandra),
+            Location::Postgres(database) => Ok(Self::Postgres(crate::postgres_options(database))),
+            Location::Mysql(database) => Ok(Self::Mysql(crate::mysql_options(database))),
+            Location::Cassandra(keyspace) => crate::keyspace(keyspace).map(Self::Cassandra),
         }
     }
 }
 
 impl StoreUrl {
-    pub(super) fn read(&self) -> Result<StoreTarget, Failed> {
+    /// Parses the URL. One without a scheme is the path of a file.
+    pub fn read(&self) -> Result<StoreTarget, Failed> {
         let Some((scheme, rest)) = self.0.split_once("://") else {
             return Ok(StoreTarget::File(self.0.as_str().into()));
         };
@@ -134,7 +140,7 @@ fn read(scheme: &str, rest: &str) -> Result<StoreTarget, Failed> {
                 allows_periodic_commit_log,
                 ..Keyspace::default()
             };
-            store_manager::keyspace(&keyspace).map(StoreTarget::Cassandra)
+            crate::keyspace(&keyspace).map(StoreTarget::Cassandra)
         }
         "http" if is_secured => Err(invalid_url("TLS needs https://")),
         _ if !SearchIndex::is_valid_name(&name) => {

@@ -37,7 +37,7 @@ use store::{
 use tracing::warn;
 
 /// A row that cannot be decoded.
-pub(crate) struct DamagedRow {
+pub struct DamagedRow {
     table: &'static str,
     key: String,
     remedy: Remedy,
@@ -80,7 +80,7 @@ impl Remedy {
 /// # Errors
 ///
 /// A row cannot be rebuilt, or the store is unavailable.
-pub(crate) async fn mend(store: &dyn Store, config: Option<&Config>, this: &Release, seed: u64) -> Result<(), Failed> {
+pub async fn mend(store: &dyn Store, config: Option<&Config>, this: &Release, seed: u64) -> Result<(), Failed> {
     let damaged = find(store, config, this).await?;
     if damaged.is_empty() {
         return Ok(());
@@ -124,11 +124,11 @@ async fn replace(store: &dyn Store, row: DamagedRow) -> Result<(), Unavailable> 
 }
 
 /// The damaged rows of a store. Writes nothing. `config` only affects their remedies.
-pub(crate) async fn find(
-    store: &dyn Store,
-    config: Option<&Config>,
-    this: &Release,
-) -> Result<Vec<DamagedRow>, Unavailable> {
+///
+/// # Errors
+///
+/// The store is unavailable.
+pub async fn find(store: &dyn Store, config: Option<&Config>, this: &Release) -> Result<Vec<DamagedRow>, Unavailable> {
     let namespaces = store.namespaces().await?.namespaces;
     let records = store.clusters().await?;
     let mut damaged = damaged_documents(store, &namespaces, records.len() > 1, this).await?;
