@@ -55,6 +55,15 @@ pub fn to_wire(row: &BacklogTask, removal: Option<&Removal>, max_inline: usize) 
     }
 }
 
+/// The message for a task whose run is gone without a tombstone. Either every peer has the run's end, or the store has lost the run. A
+/// peer must not remove its copy then, which may be the only one. So at most the run that followed is sent.
+#[must_use]
+pub fn new_run_alone(row: &BacklogTask, max_inline: usize) -> Option<wire::ReplicationTask> {
+    let TaskKind::Replication(ReplicationTask::History(history_task)) = &row.task.kind else { return None };
+    let next = new_run_task(row, history_task)?;
+    encode(&next.task, &next, max_inline)
+}
+
 /// A standalone task for the new run that the row's run started.
 fn new_run_task(row: &BacklogTask, history_task: &HistoryReplicationTask) -> Option<BacklogTask> {
     let (run, batch) = history_task.new_run.clone()?;

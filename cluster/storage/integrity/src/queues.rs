@@ -125,7 +125,7 @@ impl CheckedStore {
         Box::pin(self.find_events(shard, run, batch)).await
     }
 
-    /// Tells a removal from damage. A peer takes a task without events for the removal of its run, so that matters.
+    /// Tells a removal from damage. A peer asks again only for damaged events.
     async fn find_events(&self, shard: ShardId, run: &RunKey, batch: &WrittenBatch) -> Result<Events, Unavailable> {
         let stored = match self.run(shard, run).await? {
             None => self.current(shard, &run.workflow).await?.filter(|current| current.run == *run),

@@ -232,7 +232,12 @@ impl Sender {
             // Temporal would not fetch omitted events. The limit on a history keeps them within one message.
             let max_inline =
                 if meta.topology.is_temporal(key.cluster) { usize::MAX } else { outgoing::MAX_INLINE_EVENT_BYTES };
-            let mut task = outgoing::to_wire(&row, tombstones.removal_to_send(&row.task.run, key.cluster), max_inline);
+            let is_unexplained =
+                is_of_removed_run(&row) && !row.is_damaged && tombstones.removal(&row.task.run).is_none();
+            let mut task = match is_unexplained {
+                true => outgoing::new_run_alone(&row, max_inline),
+                false => outgoing::to_wire(&row, tombstones.removal_to_send(&row.task.run, key.cluster), max_inline),
+            };
             if let Some(extension) = task.as_mut().and_then(|task| task.meridian.as_mut()) {
                 extension.is_from_recovery = (flags.is_recovering)(row.task.run.workflow.namespace);
             }

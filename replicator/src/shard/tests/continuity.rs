@@ -7,7 +7,7 @@ use super::{
     world::{A, B, World, name, signal_call, workflow},
 };
 use crate::{
-    ids::RunId,
+    ids::{RunId, RunKey},
     io::{Report, Request},
     task::Category,
 };
@@ -132,4 +132,18 @@ fn an_event_in_the_place_of_a_lost_one_is_not_confirmed_as_a_duplicate() {
     exchange(&mut world);
     assert_eq!(world.signals(B, run), "first");
     assert!(!matches!(world.reply(A, request), Some(Ok(_))) && !is_b_caught_up(&world));
+}
+
+#[test]
+fn a_run_that_its_writer_has_lost_is_not_removed_from_the_peer() {
+    let (mut world, run) = replicated_run();
+    cut(&mut world, B);
+    world.signal(A, "unsent");
+    let key = RunKey { workflow: workflow(), run };
+    world.clusters[A].store.lose_run(&key);
+    world.clusters[A].store.lose_events();
+    world.restart(A);
+    reconnect(&mut world, B);
+    settle(&mut world);
+    assert!(world.clusters[B].store.state(&key).is_some_and(|state| state.is_open()));
 }
