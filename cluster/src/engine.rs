@@ -157,7 +157,7 @@ impl Engine {
             namespaces: metadata.namespaces().clone(),
             history: history.clone(),
             hosts: hosts.clone(),
-            evacuations: base.documents.evacuations.clone(),
+            documents: base.documents.clone(),
         };
         let quorum = quorum_driver::start(member_parts, cluster).await.map_err(StartError::Unavailable)?;
         let shards = multi_host::AllShards { local: history.clone(), hosts: hosts.clone(), spawn: ports.spawn.clone() };

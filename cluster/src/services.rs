@@ -120,6 +120,7 @@ impl Services {
             now: ports.now.clone(),
         };
         let (measured, lags) = (lags_of(here.clone()), lags_of(shards.clone()));
+        let quorum = engine.quorum.clone();
         let reconciler = Reconciler {
             history: history.clone(),
             shards: shards.clone(),
@@ -130,6 +131,7 @@ impl Services {
                 has_visibility: store_manager::is_listed_in_main_store(&config.persistence),
                 results: base.documents.scrubs.clone(),
                 needs_comparison: Arc::default(),
+                is_sync_replica: Arc::new(move |workflow| quorum.is_sync_replica(workflow)),
             },
             lags: lags.clone(),
             now: ports.now.clone(),

@@ -121,7 +121,9 @@ impl Store {
                 Some(write) => matches!(write.change, RunChange::Put { .. }),
                 None => self.runs.contains_key(key),
             };
-            self.current.get(&write.workflow).copied() == write.expected
+            // As in the databases, a pointer to a run that was lost is no pointer.
+            self.current.get(&write.workflow).copied().filter(|run| self.runs.contains_key(&target(*run)))
+                == write.expected
                 && write.next.is_none_or(|run| remains(&target(run)))
         });
         let record = |run: &RunKey| self.runs.get(run).map(|row| self.damage.record_version(run).unwrap_or(row.record));

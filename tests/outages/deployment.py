@@ -147,7 +147,8 @@ class Deployment(unittest.IsolatedAsyncioTestCase):
         try:
             service = (await self.client(at)).workflow_service
             await service.start_workflow_execution(request, timeout=timedelta(seconds=seconds))
-        except RPCError:
+        # The SDK reports a refused connection as a RuntimeError.
+        except RPCError, RuntimeError:
             return False
         self.started.add(name)
         return True

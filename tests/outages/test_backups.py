@@ -1,5 +1,6 @@
 """Takes and records backups, and follows "Point-in-time recovery with PostgreSQL" up to the loss of a region."""
 
+import asyncio
 import json
 import os
 import shlex
@@ -65,8 +66,8 @@ class Records(Deployment):
         self.assertFalse((await last_backups(self))["a"]["is_known"])
 
 
-class PointInTime(Guide):
-    """Cluster `a` has a PostgreSQL server, which the commands of the page stop and start."""
+class OnPostgres(Guide):
+    """Cluster `a` has a PostgreSQL server, which the test stops and starts with PostgreSQL's own commands."""
 
     async def start_postgres(self):
         programs, home = postgres_programs(), harness.temporary_folder(self.cleanup)
@@ -103,6 +104,53 @@ class PointInTime(Guide):
     async def shell(self, script):
         return await self.output(f"sh -ec {shlex.quote(script)}")
 
+
+class Switchover(OnPostgres):
+    def init_line(self, witness=True):
+        return super().init_line(witness).removesuffix(" --detection fast")
+
+    async def test_a_switchover_that_loses_nothing_moves_nothing(self):
+        await self.start_postgres()
+        await self.deploy(f"--store a={self.url(self.port)}")
+        await self.register("bank")
+        await self.shell(
+            'pg_basebackup --pgdata "$PGDATA.standby" --checkpoint fast --write-recovery-conf --no-sync\n'
+            f'pg_ctl start --pgdata "$PGDATA.standby" -o "-p {self.second_port}" --log "$PGDATA.standby.log"'
+        )
+        await self.until_protected()
+
+        async def write_on():
+            while True:
+                await self.write("a")
+
+        async with asyncio.TaskGroup() as tasks:
+            load = tasks.create_task(write_on())
+            await self.until_written()
+            await self.shell(
+                'pg_ctl stop --mode fast; pg_ctl promote --pgdata "$PGDATA.standby"\n'
+                f'pg_ctl restart --pgdata "$PGDATA.standby" -o "-p {self.port}" --log "$PGDATA.standby.log"'
+            )
+            await self.eventually("the verdict", self.expect_no_restore)
+            await self.until_written()
+            load.cancel()
+        await self.until_protected()
+        journal = await self.output("meridian quorum journal", "b")
+        self.assertNotRegex(journal, "restored|failover")
+        findings = (await self.status("a"))["findings"]
+        self.assertEqual([it["namespaces"] for it in findings if "new primary" in it["text"]], [["bank"]])
+
+        self.kill("a")
+        await self.until_printed("shop moved to b", "meridian status")
+        for name in self.started:
+            await (await self.client("b")).get_workflow_handle(name).describe()
+
+    async def expect_no_restore(self):
+        log = (self.folder / "a.log").read_text()
+        self.assertNotIn("gone back in time", log)
+        expect("counts as no restore" in log, "a has not judged its new primary")
+
+
+class PointInTime(OnPostgres):
     async def take(self, step, at):
         """The lines of a block share variables, so they run as one script."""
         script = "\n".join(step.commands).replace("localhost", "127.0.0.1").replace("5433", str(self.second_port))

@@ -106,6 +106,9 @@ pub fn is_written_again(state: &MutableState, versions: &VersionHistory, batches
     !state.is_imported() && batches.iter().any(is_newer_duplicate)
 }
 
+/// Why a task is quarantined if [`is_written_again`].
+pub const WRITTEN_AGAIN: &str = "its sender has lost events of the run, and has written others with their ids";
+
 /// Apply batches to the current branch.
 ///
 /// # Errors

@@ -224,6 +224,7 @@ impl Shard {
     fn force_gaps(&mut self, now: Timestamp) {
         let Some(ids) = self.storage.task_ids() else { return };
         self.sender.abandon_queue(ids.next());
+        self.announce_quiesced();
         self.send_to_all_peers(now);
     }
 

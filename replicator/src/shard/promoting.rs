@@ -149,7 +149,11 @@ impl Shard {
         }
         // Not `readable_end`: their tasks may be held behind a lower id of another namespace.
         let end = self.storage.next_task_id();
-        for (id, versions) in self.gates.take_quiesced(|id, ids| self.workflows.is_quiescent(id, ids)) {
+        // A restored store has yet to get back what it wrote. A third cluster must not conclude that it has all of those writes.
+        let awaits_recovery =
+            |id| !self.recoveries.is_empty() && self.meta.namespaces.get(&id).is_some_and(|it| 2 < it.clusters.len());
+        let is_due = |id, ids: &IdSet| self.workflows.is_quiescent(id, ids) && !awaits_recovery(id);
+        for (id, versions) in self.gates.take_quiesced(is_due) {
             self.sender.announce_quiesced(end, id, &versions);
         }
     }

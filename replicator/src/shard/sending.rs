@@ -35,6 +35,8 @@ impl Shard {
                     // Includes namespaces that this cluster has left: it may rejoin before the next failover.
                     .filter(|namespace| !namespace.is_active_in(self.meta.topology.current()))
                     .filter(|namespace| !self.gates.is_quiescing(namespace.id))
+                    // Only a ready shard knows whether its store was restored.
+                    .filter(|namespace| self.is_ready() || namespace.clusters.len() < 3)
                     .map(|namespace| (namespace.id, self.meta.standby_versions(namespace)))
                     .collect();
                 self.sender.open_source(now, key, active_elsewhere, &self.meta, &mut self.storage);

@@ -7,8 +7,10 @@ use core::fmt;
 
 use super::MutableState;
 use crate::{
+    history::HistoryBatch,
     ids::{EventId, WorkflowId},
     namespace::Namespace,
+    time::Timestamp,
     version::{ClusterName, Topology, VersionHistories},
 };
 
@@ -160,8 +162,33 @@ impl<'a> Answers<'a> {
     }
 }
 
+/// Which of two copies has the original, if they have different events under one ID and one version. Only a writer whose copy has gone
+/// back in time writes such events.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Original {
+    /// This cluster has the event that was written first.
+    Own,
+    /// The peer has it.
+    Theirs,
+}
+
+impl Original {
+    /// Compares two branches. `None`: one continues the other, or they fork like any two branches, under different versions.
+    #[must_use]
+    pub fn of(own: &[HistoryBatch], theirs: &[HistoryBatch]) -> Option<Self> {
+        // One cluster has written both batches, so the times are of one clock. Task IDs may have been used again.
+        let written = |batch: &HistoryBatch| {
+            batch.events().last().map(|event| (event.event_time.map(Timestamp::from), event.task_id))
+        };
+        let mut shared = own.iter().zip(theirs).take_while(|(own, theirs)| own.version() == theirs.version());
+        let (own, theirs) = shared.find(|(own, theirs)| written(own) != written(theirs))?;
+        Some(if written(own) < written(theirs) { Self::Own } else { Self::Theirs })
+    }
+}
+
 #[cfg(test)]
 mod tests {
+    use crate::history::event::{Attributes, HistoryEvent};
     use alloc::{format, string::String, vec::Vec};
 
     use super::*;
@@ -224,6 +251,30 @@ mod tests {
             ('b', "a9?", Record, "a is not known to have every write of this cluster".into()),
         ] {
             assert_eq!(decide(active, copies, remains), expected, "{active} is active; {copies}; {remains:?}");
+        }
+    }
+
+    #[test]
+    fn the_event_that_was_written_first_is_the_original() {
+        let branch = |events: &[(i64, i64)]| {
+            let batch = |(event_id, (version, time)): (i64, &(i64, i64))| {
+                let (version, event_time) = (*version, Some(Timestamp(*time).into()));
+                let attributes = Some(Attributes::WorkflowExecutionSignaledEventAttributes(Default::default()));
+                HistoryBatch::from_events(
+                    [HistoryEvent { event_id, version, event_time, attributes, ..Default::default() }].into(),
+                )
+            };
+            alloc::vec::Vec::from_iter((1..).zip(events).map(batch))
+        };
+        let own = branch(&[(1, 10), (1, 20)]);
+        for (theirs, expected) in [
+            (&[(1, 10)][..], None),
+            (&[(1, 10), (1, 20), (1, 30)], None),
+            (&[(1, 10), (2, 25)], None),
+            (&[(1, 10), (1, 25)], Some(Original::Own)),
+            (&[(1, 10), (1, 15), (2, 30)], Some(Original::Theirs)),
+        ] {
+            assert_eq!(Original::of(&own, &branch(theirs)), expected, "{theirs:?}");
         }
     }
 }

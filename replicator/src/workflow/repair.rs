@@ -21,7 +21,10 @@ use super::{
 };
 use crate::{
     entropy::Entropy,
-    history::{Branch, HistoryBatch, content, event::HistoryEvent},
+    history::{
+        Branch, HistoryBatch, content,
+        event::{Attributes, HistoryEvent},
+    },
     ids::{EventId, RecordVersion, RunId, RunKey, TaskId},
     io::{CurrentWrite, HistoryWrite, ItemKey, Notification, RunChange, RunWrite, VisibilityRecord, VisibilityWrite},
     queue::Backlogs,
@@ -58,6 +61,8 @@ pub struct Found {
     pub branches: Vec<Branch>,
     /// Its visibility record, if that is all that is left of it.
     pub listed: Option<Box<VisibilityRecord>>,
+    /// Its batches, if they are intact and an operator gives them up for a copy that contradicts them.
+    pub given_up: Option<Vec<HistoryBatch>>,
 }
 
 /// A run that matches its checksums.
@@ -106,11 +111,12 @@ impl Repair {
         let named = found.outline.iter().flat_map(|outline| outline.histories.all());
         found.branches.extend(named.map(|history| history.branch.clone()));
         let Some(mut content) = content else { return Ok(discard(run, found)) };
+        let given_up = found.given_up.take().map(|batches| signals_of(&batches, found.outline.take()));
         content.check_events(&run, &found)?;
         if let Some(own) = found.outline.as_ref().filter(|own| content.has_bypassed_buffer_of(own)) {
             content.go_back_to(own)?;
         }
-        content.check_phase(found.current == Some(run.run))?;
+        content.adapt_phase(found.current == Some(run.run))?;
 
         let Content { mut state, source, events, becomes_current } = content;
         let mut writes = ClosedDraft::default();
@@ -121,6 +127,7 @@ impl Repair {
             }
             Source::Peer => {
                 state.adopt(found.outline.take(), context.ids.peek());
+                given_up.into_iter().for_each(|signals| state.make_up_for_given_up(signals));
                 context.archive_at.filter(|_| !state.is_open() && state.local.hidden.is_none())
             }
         };
@@ -200,16 +207,31 @@ impl Content {
         Ok(())
     }
 
-    fn check_phase(&self, is_current: bool) -> Result<(), String> {
+    /// A peer's zombie has lost to a run that this cluster lacks. That run can be placed only once this one can be read.
+    fn adapt_phase(&mut self, is_current: bool) -> Result<(), String> {
         match (&self.state.execution.phase, self.becomes_current || is_current) {
-            (Phase::Running, false) => Err("the copy is running, but another run is current here".into()),
-            (Phase::Zombie, true) => Err("the copy is a zombie, but the run is current here".into()),
-            _ => Ok(()),
+            (Phase::Running, false) => return Err("the copy is running, but another run is current here".into()),
+            (Phase::Zombie, true) if self.source == Source::Own => {
+                return Err("it is a zombie, and its workflow's current run".into());
+            }
+            (Phase::Zombie, true) => {
+                self.state.set_lost(false);
+                (self.state.execution.phase, self.state.local.suppressed_by) = (Phase::Running, None);
+            }
+            _ => {}
         }
+        Ok(())
     }
 }
 
 impl MutableState {
+    /// Makes a running run the zombie that its peers take it for, after a later run has become current beside it. The active cluster
+    /// then abandons it, and reapplies its inputs.
+    pub fn lose_to_later_run(&mut self) {
+        assert!(self.execution.is_running(), "only a running run needs the pointer");
+        self.execution.phase = Phase::Zombie;
+    }
+
     /// Turns a peer's state into this cluster's. `own`: what is intact of this cluster's record.
     fn adopt(&mut self, own: Option<Outline>, next_task_id: TaskId) {
         let theirs = core::mem::take(&mut self.local.buffered);
@@ -224,6 +246,15 @@ impl MutableState {
         local.first_write = FirstWrite::Unknown;
         local.close_replication_task_id = TaskId(0);
         local.replaced_branches.clear();
+    }
+
+    /// Gets again what only the events that were given up had: their signals, and the results of children.
+    fn make_up_for_given_up(&mut self, mut signals: Vec<HistoryEvent>) {
+        signals.retain(|signal| self.lacks(signal));
+        self.keep_for_delivery(signals, self.next_event_id());
+        if self.execution.is_running() {
+            self.pending_externals.recheck_children();
+        }
     }
 
     fn restore_buffers(&mut self, own: Outline) {
@@ -314,6 +345,13 @@ impl MutableState {
         let state = self.sealed_record(&ItemChecksums::of(&upserts));
         RunChange::Put { record: self.local.record_version, state, upserts, deletes: stored_items }
     }
+}
+
+/// A signal is valid on any branch, so it is delivered again although its history is given up.
+fn signals_of(batches: &[HistoryBatch], outline: Option<Outline>) -> Vec<HistoryEvent> {
+    let buffered = outline.into_iter().flat_map(|it| it.buffered.into_iter().chain(it.peer_events));
+    let events = batches.iter().flat_map(HistoryBatch::events).cloned().chain(buffered);
+    events.filter(|it| matches!(it.attributes, Some(Attributes::WorkflowExecutionSignaledEventAttributes(_)))).collect()
 }
 
 /// The scheduled events whose tasks matching may have.

@@ -77,7 +77,8 @@ impl Evidence {
     }
 
     /// The verdict. Checkpoints that agree do not outweigh a changed fingerprint: without a synchronous policy they are taken once a
-    /// second, so a copy can have all of them and lack a write.
+    /// second, so a copy can have all of them and lack a write. A server that has every member's word for its checkpoints does not
+    /// count the fingerprint as evidence.
     #[must_use]
     pub fn verdict(self) -> Database {
         let is_copy = [self.incarnation, self.fingerprint, self.checkpoints].contains(&Comparison::Differs);

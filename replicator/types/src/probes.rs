@@ -43,6 +43,10 @@ probes! {
     RolledBackRunIsFound,
     /// A damaged run waits, because no copy proves its content.
     RepairIsRefused,
+    /// A running run that has lost the pointer to a later run becomes a zombie.
+    RunWithoutPointerLoses,
+    /// A cluster drops quarantined events that their writer had written a second time, and has given up.
+    RewrittenEventsAreDropped,
     /// A stream finds that the replication queue has lost tasks.
     QueueLacksTasks,
 
@@ -51,6 +55,8 @@ probes! {
     ShardHasLostWrites,
     /// A store finds that it has gone back in time.
     RollbackIsDetected,
+    /// A database goes on under a new primary, because it has all that any member has seen.
+    SwitchoverIsNoRestore,
     /// A restored cluster asks the quorum for a new failover version.
     RestoredClusterTakesNewVersion,
     /// A restored cluster accepts its share as lost.

@@ -83,6 +83,7 @@ impl World {
         let tasks = Vec::from_iter(here.store.tasks().map(|(_, task)| task).filter(|task| task.run == *run));
         let is_in_queue = |category| tasks.iter().filter(move |task| task.kind.category() == category);
         let found = Found {
+            given_up: None,
             record: Some(shown.record),
             outline: Outline::read(run, shown.state.clone()).ok(),
             current: here.store.current(&run.workflow),

@@ -205,7 +205,10 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
             "store",
         ],
     ),
-    ("damaged-rows", &["config", "documents", "metadata", "proto", "quorum", "quorum-driver", "replicator", "store"]),
+    (
+        "damaged-rows",
+        &["config", "documents", "environment", "metadata", "proto", "quorum", "quorum-driver", "replicator", "store"],
+    ),
     (
         "replication-status",
         &[

@@ -137,6 +137,9 @@ pub async fn find(store: &dyn Store, config: Option<&Config>, this: &Release) ->
             damaged.push(DamagedRow { table: "namespace", key: row.id.to_string(), remedy: Remedy::Manual(RESTORE) });
         }
     }
+    if records.is_empty() {
+        damaged.extend(lost_peers(store, &namespaces).await?);
+    }
     for row in &records {
         if !decodes::<ClusterMetadata>(&row.record) {
             let remedy = remedy_for_cluster(store, row, config).await?;
@@ -144,6 +147,20 @@ pub async fn find(store: &dyn Store, config: Option<&Config>, this: &Release) ->
         }
     }
     Ok(damaged)
+}
+
+/// The peers of a store whose table of clusters has lost all rows, even the cluster's own. Those that it will ask already are left out.
+async fn lost_peers(store: &dyn Store, namespaces: &[NamespaceRecord]) -> Result<Vec<DamagedRow>, Unavailable> {
+    let readable = namespaces.iter().filter_map(|row| stored::decode(&row.record).ok());
+    let members = BTreeSet::from_iter(readable.flat_map(|namespace| namespace.clusters).map(|name| name.to_string()));
+    if members.len() < 2 {
+        return Ok(Vec::new());
+    }
+    let checkpoints = store.document(declaration::DOCUMENT).await?.unwrap_or_default().1;
+    let (contacts, named) =
+        (CheckpointRecord::decode(checkpoints).unwrap_or_default().contacts, metadata::named_peers(store).await?);
+    let lost = contacts.into_iter().filter(|(name, address)| members.contains(name) && !named.contains(address));
+    Ok(lost.map(|(key, address)| DamagedRow { table: "cluster", key, remedy: Remedy::Reconnect { address } }).collect())
 }
 
 async fn remedy_for_cluster(

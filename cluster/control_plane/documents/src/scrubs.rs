@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 
-use proto::meridian::verification::v1::{Damage, Scrubs};
+use proto::meridian::verification::v1::{Damage, Sacrifice, Scrubs};
 use replicator::time::Timestamp;
 
 use crate::document::Replicated;
@@ -21,7 +21,8 @@ impl Replicated for Scrubs {
         self.damage.extend(other.damage);
         self.damage.sort_by_cached_key(|it| (subject(it).map(str::to_owned), newest_first(it)));
         self.damage.dedup_by(|earlier, later| subject(earlier) == subject(later));
-        self.damage.sort_by_cached_key(newest_first);
+        // Other entries can be found again, but only this one keeps a cluster out of the in-sync set.
+        self.damage.sort_by_cached_key(|it| (it.sacrifice() != Sacrifice::Pending, newest_first(it)));
         self.damage.truncate(MAX_ENTRIES);
     }
 }
@@ -29,6 +30,14 @@ impl Replicated for Scrubs {
 /// The copy of a run that an entry is about.
 pub fn subject(damage: &Damage) -> [&str; 4] {
     [&damage.cluster, &damage.namespace, &damage.workflow_id, &damage.run_id]
+}
+
+/// Whether a cluster has given up writes in a namespace, and has yet to fetch them again.
+pub fn has_pending_sacrifice(scrubs: &Scrubs, cluster: &str, namespace: &str) -> bool {
+    scrubs
+        .damage
+        .iter()
+        .any(|it| it.sacrifice() == Sacrifice::Pending && it.cluster == cluster && it.namespace == namespace)
 }
 
 /// Damage that does not fit is found again by the next pass.

@@ -1,4 +1,4 @@
-//! What the scrubbers have found, and clocks that must not erase.
+//! What the scrubbers have found, what a new primary may lack, and clocks that must not erase.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -16,7 +16,12 @@ pub(crate) fn check(seen: &Observations) -> Vec<Finding> {
     for entry in seen.scrubs.damage.iter().filter(is_member).filter(|it| !it.obstacle.is_empty() || is_recent(it)) {
         groups.entry((entry.obstacle.is_empty(), &entry.cluster, &entry.namespace)).or_default().push(entry);
     }
-    groups.values().map(|group| finding(seen, group[0], group.len())).chain(clocks(seen)).collect()
+    groups
+        .values()
+        .map(|group| finding(seen, group[0], group.len()))
+        .chain(switchover(seen))
+        .chain(clocks(seen))
+        .collect()
 }
 
 fn finding(seen: &Observations, first: &Damage, count: usize) -> Finding {
@@ -48,6 +53,20 @@ fn finding(seen: &Observations, first: &Damage, count: usize) -> Finding {
     Finding { command, ..critical("damage", cluster, namespaces, text, advice) }
 }
 
+/// Only the writes that no other cluster had seen can be lost in a switchover that was no restore.
+fn switchover(seen: &Observations) -> Option<Finding> {
+    seen.last_switchover.filter(|time| seen.now.since(*time) < SWITCHOVER_SHOWN_FOR)?;
+    let here = seen.here.as_str().into();
+    let exposed = seen.all_namespaces().filter(|it| !it.share_of(&here).is_empty() && it.sync_replica.is_none());
+    let names = Vec::from_iter(exposed.map(|it| it.name.clone()));
+    let text = format!(
+        "The database of cluster {here} has a new primary. Whether that has the last writes of {} without a synchronous replica is unknown.",
+        plural(names.len(), "namespace")
+    );
+    let advice = "Nothing is missing if the old primary was stopped cleanly, or replicated synchronously.";
+    (!names.is_empty()).then(|| warning("damage", &seen.here, names, text, advice))
+}
+
 fn clocks(seen: &Observations) -> impl Iterator<Item = Finding> {
     let peers = seen.peers.iter().filter_map(|(name, contact)| Some((name, contact.report()?)));
     peers.chain([(&seen.here, &seen.own)]).filter(|(_, report)| !report.clock_doubt.is_empty()).map(|(name, report)| {
@@ -59,3 +78,4 @@ fn clocks(seen: &Observations) -> impl Iterator<Item = Finding> {
 
 const FIND_CAUSE: &str = "Find out what has changed its database. The log names every run.";
 const REPAIR_SHOWN_FOR: Duration = Duration::from_secs(24 * 3600);
+const SWITCHOVER_SHOWN_FOR: Duration = Duration::from_secs(3600);

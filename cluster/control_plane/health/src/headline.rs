@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
+use proto::meridian::verification::v1::{Damage, Sacrifice, Scrubs};
 use proto::meridian::{
     doctor::v1::{Availability, ClusterState, Finding, NamespaceHealth},
     timeline::v1::FailoverEntry,
@@ -106,15 +107,25 @@ enum Loss<'a> {
     Unsettled(&'a str),
     /// So many writes have arrived after their failover.
     Late(usize),
+    /// This cluster has taken over, and has damaged runs or has given writes up.
+    Damaged(&'a str),
     Nothing,
 }
 
 impl<'a> Loss<'a> {
-    fn of(moves: &[&'a FailoverEntry]) -> Self {
+    fn of(moves: &[&'a FailoverEntry], scrubs: &Scrubs) -> Self {
+        let lacks_writes = |it: &&Damage| !it.obstacle.is_empty() || it.sacrifice() != Sacrifice::Unspecified;
+        let is_damaged = |moved: &&&FailoverEntry| {
+            scrubs
+                .damage
+                .iter()
+                .filter(lacks_writes)
+                .any(|it| it.cluster == moved.to_cluster && it.namespace == moved.namespace)
+        };
         let lossy = || moves.iter().filter(|it| !it.is_lossless && it.writes_paused.is_none());
         match (lossy().find(|it| !it.is_settled), lossy().map(|it| it.late_tasks).sum::<i64>()) {
             (Some(open), _) => Self::Unsettled(&open.from_cluster),
-            (None, 0) => Self::Nothing,
+            (None, 0) => moves.iter().find(is_damaged).map_or(Self::Nothing, |it| Self::Damaged(&it.to_cluster)),
             (None, late) => Self::Late(late.try_into().unwrap_or(0)),
         }
     }
@@ -123,9 +134,9 @@ impl<'a> Loss<'a> {
 /// The failovers of which the headline says that they have lost nothing.
 pub(crate) fn lossless_failovers(seen: &Observations) -> Vec<FailoverEntry> {
     let moves = news(seen);
-    match Loss::of(&moves) {
+    match Loss::of(&moves, &seen.scrubs) {
         Loss::Nothing => moves.into_iter().cloned().collect(),
-        Loss::Unsettled(_) | Loss::Late(_) => Vec::new(),
+        Loss::Unsettled(_) | Loss::Late(_) | Loss::Damaged(_) => Vec::new(),
     }
 }
 
@@ -136,8 +147,9 @@ fn failovers(seen: &Observations, is_all_served: bool) -> Option<String> {
         age if age.as_secs() < 120 => format!("{} s", age.as_secs()),
         age => format_duration(age),
     };
-    let loss = match Loss::of(&moves) {
+    let loss = match Loss::of(&moves, &seen.scrubs) {
         Loss::Unsettled(source) => format!("what {source} had not replicated is missing"),
+        Loss::Damaged(target) => format!("damage in {target} may have cost writes"),
         Loss::Nothing if is_all_served => "nothing lost".into(),
         Loss::Nothing => "what moved is complete".into(),
         Loss::Late(writes) => format!("{} arrived late", plural(writes, "write")),

@@ -49,6 +49,8 @@ pub struct Observations {
     pub setup_obstacle: Option<String>,
     /// The refusals of its database by other members, and its own refusals of other databases.
     pub unadmitted: Vec<Unadmitted>,
+    /// When its database last went on under a new primary without a restore.
+    pub last_switchover: Option<Timestamp>,
     /// Its connected peers.
     pub peers: BTreeMap<String, Contact>,
     /// The quorum as its member sees it.

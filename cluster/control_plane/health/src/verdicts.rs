@@ -146,7 +146,14 @@ impl Observations {
         let refusal = || self.report(active)?.refusals.get(name).cloned();
         let isolation = || self.new_refusals.get(name).filter(|_| self.lacks_majority_for(namespace)).cloned();
         let blocked = || Some(self.blocked(name).filter(|it| !it.is_partial)?.reason.clone());
-        self.problem(active).or_else(refusal).or_else(isolation).or_else(blocked)
+        let recovery = || {
+            let catching_up = &self.facts.get(active)?.replication.as_ref()?.catching_up;
+            catching_up
+                .iter()
+                .any(|it| it.namespace == *name)
+                .then(|| format!("cluster {active} is catching up after a restore"))
+        };
+        self.problem(active).or_else(refusal).or_else(isolation).or_else(blocked).or_else(recovery)
     }
 
     /// Why some workflow IDs of a namespace take no writes, although [`Self::route`] may find the others served.

@@ -4,7 +4,10 @@
 //! happens in any order: the active cluster wants any replica, its proposals commit late or never, the leader proposes any
 //! takeover, and two stores are restored. In a second search no store is restored. Instead the third cluster leaves and rejoins the
 //! namespace, in the log and in the record independently, and any cluster rebuilds the quorum. In a third, a store forgets what it has
-//! acknowledged and keeps its identity, and a copy of a store runs under its cluster's name.
+//! acknowledged and keeps its identity, and one cluster is lost for good. In a fourth, a copy of a store runs under its cluster's name.
+//!
+//! Nothing inside a store shows that it has forgotten. So the third search has one exception: every member that had seen a later
+//! checkpoint of that store is gone. The store's last writes then have no copy that any reachable member knows of.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -41,7 +44,21 @@ fn nor_does_one_after_a_change_of_the_clusters_or_in_a_new_quorum() {
 }
 
 #[test]
+fn nor_does_one_after_a_store_has_forgotten_writes_or_has_a_twin() {
+    for changes in [Changes::Forgetting, Changes::Twins] {
+        Search(Protocol::AsBuilt, changes).checker().spawn_bfs().join().assert_properties();
+    }
+}
+
+#[test]
 fn each_rule_is_needed() {
+    for (protocol, changes) in [
+        (Protocol::TrustsIdentity, Changes::Forgetting),
+        (Protocol::ConfirmsWithoutCheckpoint, Changes::Forgetting),
+        (Protocol::AdmitsAnyStore, Changes::Twins),
+    ] {
+        assert!(Search(protocol, changes).checker().spawn_bfs().join().discovery(NO_LOSS).is_some(), "{protocol:?}");
+    }
     for protocol in [Protocol::EntersLogFirst, Protocol::LeavesShardsFirst, Protocol::Unfenced, Protocol::ServesAtOnce]
     {
         assert!(
@@ -64,6 +81,8 @@ struct Search(Protocol, Changes);
 enum Changes {
     Restores,
     Procedures,
+    Forgetting,
+    Twins,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -81,6 +100,12 @@ enum Protocol {
     IgnoresUnlistedReplica,
     /// A new quorum trusts the replica that the survivor's copy of the log names.
     RebuildKeepsReplica,
+    /// A store that has its old identity is taken to have its old writes.
+    TrustsIdentity,
+    /// Only the periodic exchange carries checkpoints.
+    ConfirmsWithoutCheckpoint,
+    /// A store is admitted by its name and its credentials, wherever it runs.
+    AdmitsAnyStore,
 }
 
 /// Clusters are numbered from 0.
@@ -102,6 +127,20 @@ struct State {
     was_taken_over: bool,
     /// Whether the namespace's record lacks the third cluster, which then gets no writes.
     is_third_unlisted: bool,
+    stores: Stores,
+}
+
+/// What only the last two searches change.
+#[derive(Clone, Debug, Default, Hash, PartialEq)]
+struct Stores {
+    /// The pairs of a store, and another cluster that has seen a checkpoint which covers that store's last write.
+    seen_by: BTreeSet<(usize, usize)>,
+    /// The cluster that is lost for good.
+    gone: Option<usize>,
+    /// The cluster of which a copy runs at another address, and whether that copy has every acknowledged write.
+    twin: Option<(usize, bool)>,
+    /// A store has forgotten writes that only a cluster which is gone had seen it store.
+    is_evidence_gone: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -124,6 +163,18 @@ enum Event {
     SetRecordedList(bool),
     /// This cluster founds a new quorum. The others answer, or do not.
     Rebuild(usize, bool),
+    /// The members exchange checkpoints.
+    Exchange,
+    /// A store goes back in time, and keeps its identity. Its cluster restarts.
+    Forget(usize),
+    /// A cluster is lost for good.
+    Vanish(usize),
+    /// A backup of a cluster starts at another address.
+    StartTwin(usize),
+    /// That copy, and not the real store, confirms a write or serves it.
+    WriteThroughTwin,
+    /// An operator registers the copy's address, which supersedes the old store.
+    AdmitTwin,
 }
 
 impl Model for Search {
@@ -143,6 +194,7 @@ impl Model for Search {
             is_fenced,
             was_taken_over,
             is_third_unlisted,
+            stores: Stores::default(),
         };
         (0..3).for_each(|cluster| state.join(cluster).unwrap());
         state.apply(Action::Upgrade(Rules::NEWEST)).unwrap();
@@ -158,6 +210,13 @@ impl Model for Search {
         events.extend(state.proposed.iter().copied().map(Event::Commit));
         match self.1 {
             Changes::Restores => events.extend((0..3).map(Event::Restore)),
+            Changes::Forgetting => {
+                events.push(Event::Exchange);
+                events.extend((0..3).flat_map(|it| [Event::Forget(it), Event::Vanish(it)]));
+            }
+            Changes::Twins => {
+                events.extend((0..3).map(Event::StartTwin).chain([Event::WriteThroughTwin, Event::AdmitTwin]))
+            }
             Changes::Procedures => {
                 for is_set in [true, false] {
                     events.extend([Event::SetLoggedList(is_set), Event::SetRecordedList(is_set)]);
@@ -175,7 +234,9 @@ impl Model for Search {
     fn next_state(&self, before: &State, event: Event) -> Option<State> {
         let (mut state, share, namespace, revision) = (before.clone(), before.share(), id(), REVISION);
         let (active, protocol) = (number(&share.cluster), self.0);
-        let gets_writes = |cluster: usize| cluster != THIRD || !before.is_third_unlisted;
+        let gets_writes =
+            |cluster: usize| (cluster != THIRD || !before.is_third_unlisted) && before.stores.gone != Some(cluster);
+        (!before.stores.is_evidence_gone).then_some(())?;
         match event {
             Event::Write => {
                 let writer = state.serving?;
@@ -184,8 +245,15 @@ impl Model for Search {
                 (0..3).for_each(|it| {
                     state.has_all[it] &= it == writer || before.enforced.contains(&it) && gets_writes(it)
                 });
+                state.stores.twin.iter_mut().for_each(|(_, has_all)| *has_all = false);
+                state.stores.seen_by.clear();
+                before.enforced.iter().for_each(|replica| self.send_checkpoints(&mut state, writer, *replica));
             }
-            Event::CatchUp(cluster) => state.has_all[cluster] |= gets_writes(cluster) && state.has_all[state.serving?],
+            Event::CatchUp(cluster) => {
+                let writer = state.serving.filter(|_| gets_writes(cluster))?;
+                state.has_all[cluster] |= state.has_all[writer];
+                self.send_checkpoints(&mut state, writer, cluster);
+            }
             Event::Reconcile(desired) => match protocol.step(before, &share, desired)? {
                 Step::Enforce(enforced) => state.enforced = enforced.clusters().map(number).collect(),
                 Step::Propose(replica) => {
@@ -205,7 +273,10 @@ impl Model for Search {
             }
             Event::Accept(enforced) => {
                 let is_ready = Enforced::only(enforced.map(name).as_ref()).covers(share.sync_replica.as_ref());
-                (state.serving.is_none() && (is_ready || protocol == Protocol::ServesAtOnce)).then_some(())?;
+                (state.serving.is_none()
+                    && before.stores.gone != Some(active)
+                    && (is_ready || protocol == Protocol::ServesAtOnce))
+                    .then_some(())?;
                 let (by, member) = (name(active), Some(MemberId(state.members[active])));
                 state.apply(Action::Accept(Accept {
                     namespace,
@@ -220,16 +291,11 @@ impl Model for Search {
             Event::HandOver(to) => {
                 gets_writes(to).then_some(())?;
                 state.has_all[to] |= state.has_all[state.serving?];
+                self.send_checkpoints(&mut state, active, to);
                 state.fail_over(&share, to, false)?;
             }
             Event::TakeOver(to) => state.fail_over(&share, to, true)?,
-            Event::Restore(cluster) => {
-                (state.members.iter().map(|id| id / 10).sum::<u64>() < 2).then_some(())?;
-                (state.members[cluster], state.has_all[cluster]) = (before.members[cluster] + 10, false);
-                state.serving.take_if(|serving| *serving == cluster);
-                state.join(cluster)?;
-                state.apply(Action::Leave(MemberId(before.members[cluster])))?;
-            }
+            Event::Restore(cluster) => state.restore(cluster, 2)?,
             Event::Restart => state.is_fenced = false,
             Event::SetLoggedList(has_third) => {
                 let names = (0..3).filter(|it| *it != THIRD || has_third).map(name).collect();
@@ -238,17 +304,78 @@ impl Model for Search {
             }
             Event::SetRecordedList(has_third) => state.is_third_unlisted = !has_third && active != THIRD,
             Event::Rebuild(founder, are_others_present) => state.rebuild(protocol, founder, are_others_present),
+            Event::Exchange
+            | Event::Forget(_)
+            | Event::Vanish(_)
+            | Event::StartTwin(_)
+            | Event::WriteThroughTwin
+            | Event::AdmitTwin => self.change_stores(&mut state, event)?,
         }
         Some(state)
     }
 
     fn properties(&self) -> Vec<Property<Self>> {
         vec![
-            Property::always(NO_LOSS, |_, state: &State| state.serving.is_none_or(|cluster| state.has_all[cluster])),
+            Property::always(NO_LOSS, |_, state: &State| {
+                state.stores.is_evidence_gone || state.serving.is_none_or(|cluster| state.has_all[cluster])
+            }),
             Property::sometimes("a cluster serves after a takeover", |_, it: &State| {
                 it.was_taken_over && it.serving.is_some()
             }),
         ]
+    }
+}
+
+impl Search {
+    /// Tasks and their confirmations carry checkpoints. Only the third search needs to know.
+    fn send_checkpoints(&self, state: &mut State, writer: usize, peer: usize) {
+        if self.1 == Changes::Forgetting && self.0 != Protocol::ConfirmsWithoutCheckpoint {
+            state.stores.seen_by.extend([(writer, peer), (peer, writer)]);
+        }
+    }
+
+    fn change_stores(&self, state: &mut State, event: Event) -> Option<()> {
+        let gone = state.stores.gone;
+        let is_present = |cluster: &usize| gone != Some(*cluster);
+        match event {
+            Event::Exchange => {
+                let pairs = (0..3).filter(is_present).flat_map(|one| (0..3).map(move |other| (one, other)));
+                state.stores.seen_by.extend(pairs.filter(|(one, other)| one != other && is_present(other)));
+            }
+            Event::Forget(cluster) => {
+                (is_present(&cluster) && state.has_all[cluster]).then_some(())?;
+                let seen = state.stores.seen_by.iter().filter(|(store, _)| *store == cluster);
+                let observers = Vec::from_iter(seen.map(|(_, observer)| *observer));
+                if observers.iter().any(is_present) && self.0 != Protocol::TrustsIdentity {
+                    return state.restore(cluster, 1);
+                }
+                let was_only_copy = (0..3).all(|other| other == cluster || !state.has_all[other]);
+                let are_observers_gone = !observers.is_empty() && !observers.iter().any(is_present);
+                (state.has_all[cluster], state.stores.is_evidence_gone) = (false, was_only_copy || are_observers_gone);
+            }
+            Event::Vanish(cluster) => {
+                gone.is_none().then_some(())?;
+                state.stores.gone = Some(cluster);
+                state.serving.take_if(|serving| *serving == cluster);
+            }
+            Event::StartTwin(cluster) => {
+                state.stores.twin.is_none().then_some(())?;
+                state.stores.twin = Some((cluster, state.has_all[cluster]));
+            }
+            Event::WriteThroughTwin => {
+                let (cluster, has_all) = state.stores.twin.filter(|_| self.0 == Protocol::AdmitsAnyStore)?;
+                *state = self.next_state(state, Event::Write)?;
+                (state.has_all[cluster], state.stores.twin) = (false, Some((cluster, has_all)));
+            }
+            Event::AdmitTwin => {
+                let (cluster, _) = state.stores.twin?;
+                // The old store runs on, and is the one that is refused now.
+                state.stores.twin = Some((cluster, state.has_all[cluster]));
+                state.restore(cluster, 1)?;
+            }
+            other => unreachable!("{other:?} is of every search"),
+        }
+        Some(())
     }
 }
 
@@ -292,6 +419,16 @@ impl State {
         decisions.apply(REVISION + 1, &Command { at: Timestamp::ZERO, requester, reason, ticket: 1, action }).ok()?;
         self.store(decisions);
         Some(())
+    }
+
+    /// A cluster gets a new store, unless there have been `limit` restores.
+    fn restore(&mut self, cluster: usize, limit: u64) -> Option<()> {
+        (self.members.iter().map(|id| id / 10).sum::<u64>() < limit).then_some(())?;
+        let old = MemberId(self.members[cluster]);
+        (self.members[cluster], self.has_all[cluster]) = (old.0 + 10, false);
+        self.serving.take_if(|serving| *serving == cluster);
+        self.join(cluster)?;
+        self.apply(Action::Leave(old))
     }
 
     /// The operator accepts what the new quorum's active cluster lacks. The survivor's copy of the log may be old, so the other

@@ -8,6 +8,7 @@ use std::{
 use proto::meridian::quorum::v1 as wire;
 use replicator_types::{
     ids::NamespaceId,
+    namespace::Namespace,
     placement::{IdSet, Placement, Position},
     version::{ClusterName, FailoverVersion},
 };
@@ -108,6 +109,19 @@ impl LeaseState {
         let position = position.or(undisputed.first()).unwrap_or(Position::HOME);
         self.check_decisions(cluster, namespace, (position, record.value_at(position).version), now)?;
         if self.copy_expires_at.is_some_and(|until| until <= now) { Err(Denied::CopyExpired) } else { Ok(()) }
+    }
+
+    /// Checks that the shards wait for the replica that the log names. The record, which tells them so, may have gone back in time or
+    /// been fetched from a peer.
+    ///
+    /// # Errors
+    ///
+    /// [`Denied::FailingOver`], until the member has mended the record.
+    pub fn check_enforced(&self, cluster: &ClusterName, record: &Namespace) -> Result<(), Denied> {
+        let share = self.decisions.synchronous(record.id).and_then(|governed| governed.shares.get(cluster));
+        let Some(logged) = share.and_then(|it| it.sync_replica.as_ref()) else { return Ok(()) };
+        let is_enforced = record.sync_replica.iter().chain(&record.next_sync_replica).any(|name| name == logged);
+        if is_enforced || self.forced.contains_key(&record.id) { Ok(()) } else { Err(Denied::FailingOver) }
     }
 
     /// The IDs of the cluster's share that no move concerns or, if there are none, all of them.

@@ -72,6 +72,8 @@ pub struct NamespaceStatus {
     pub is_replica_late: bool,
     /// If the cluster is active: whether its proposal to go on without the replica may still commit. The member sets this.
     pub is_replica_leaving: bool,
+    /// Whether the cluster gives up writes that it has confirmed, and so must leave the in-sync set.
+    pub has_withdrawn: bool,
     /// The replicas that every shard waits for, or would wait for if it were active. Not sent to other members.
     pub enforced: Enforced,
     /// Whether the newest of them has every write of this cluster that was acknowledged. Not sent to other members.
@@ -98,6 +100,7 @@ impl From<&Report> for wire::Report {
             lags: status.lags.iter().map(|(name, lag)| (name.to_string(), proto_duration(*lag))).collect(),
             is_replica_late: status.is_replica_late,
             is_replica_leaving: status.is_replica_leaving,
+            has_withdrawn: status.has_withdrawn,
         };
         Self {
             applied: report.applied,
@@ -135,6 +138,7 @@ impl TryFrom<&wire::Report> for Report {
                     lags: status.lags.iter().map(|(name, lag)| (name.as_str().into(), duration(Some(lag)))).collect(),
                     is_replica_late: status.is_replica_late,
                     is_replica_leaving: status.is_replica_leaving,
+                    has_withdrawn: status.has_withdrawn,
                     ..NamespaceStatus::default()
                 },
             );

@@ -306,6 +306,8 @@ impl Driver {
 
     fn write(&self, bytes: Bytes) {
         let (store, member, expected) = (self.parts.store.clone(), self.handle.clone(), self.version);
+        // A witness has no primary that could change.
+        let rollbacks = self.parts.metadata.as_ref().map(|_| self.parts.rollbacks.clone());
         (self.parts.spawn)(Box::pin(async move {
             let written = loop {
                 match write(&*store, expected, &bytes).await {
@@ -314,6 +316,9 @@ impl Driver {
                 }
                 sleep(WRITE_RETRY_INTERVAL).await;
             };
+            if let Some(rollbacks) = rollbacks {
+                rollbacks.cover_log().await;
+            }
             member.send(Event::Written(written));
         }));
     }

@@ -6,17 +6,14 @@ use std::{
     time::Duration,
 };
 
-use documents::{document::Document, evacuations::evacuated_clusters};
+use documents::{document::Documents, evacuations::evacuated_clusters, scrubs::has_pending_sacrifice};
 use futures_util::future::{join, join_all};
 use history::{CheckedNamespace, History, ShardHealth};
 use host_calls::{Host, HostCallError, Hosts, Service};
 use multi_host::{AllShards, missing_service};
-use proto::meridian::{
-    evacuation::v1::Evacuations,
-    internal::v1::{
-        self as internal, GetHealthRequest, GetHealthResponse, NamespaceHealth,
-        member_host_service_client::MemberHostServiceClient,
-    },
+use proto::meridian::internal::v1::{
+    self as internal, GetHealthRequest, GetHealthResponse, NamespaceHealth,
+    member_host_service_client::MemberHostServiceClient,
 };
 use quorum::{ClusterFault, Decisions, Enforced, Governed, NamespaceStatus, Share};
 use replicator::{
@@ -39,7 +36,7 @@ use crate::{
 };
 
 /// Starts the health checks. They run while the quorum governs at least one namespace.
-pub(super) fn start(member: LocalMember, parts: &Parts, shards: AllShards, evacuations: Document<Evacuations>) {
+pub(super) fn start(member: LocalMember, parts: &Parts, shards: AllShards, documents: Documents) {
     let (mut probe, monotonic) =
         (StoreProbe::new(parts.store.clone(), parts.monotonic.clone()), parts.monotonic.clone());
     let (mut lease_state, mut failing_since, me) = (member.lease_state.clone(), None, parts.me.name.clone());
@@ -68,7 +65,11 @@ pub(super) fn start(member: LocalMember, parts: &Parts, shards: AllShards, evacu
                 if !record.is_on(&me) {
                     status.obstacle = Some("it is not in the namespace's list of clusters".into());
                 }
-                let known = evacuations.get();
+                status.has_withdrawn = has_pending_sacrifice(&documents.scrubs.get(), me.as_str(), &record.name);
+                if status.has_withdrawn {
+                    status.obstacle = Some("it has given up writes of a damaged run".into());
+                }
+                let known = documents.evacuations.get();
                 status.evacuated = evacuated_clusters(&known, &record.name);
                 status.evacuation_numbers =
                     known.by_cluster.iter().map(|(name, it)| (name.as_str().into(), it.number)).collect();

@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use documents::document::Document;
+use documents::document::Documents;
 use environment::Spawner;
 use history::History;
 use host_calls::{Hosts, Owner};
@@ -18,9 +18,8 @@ use membership::{Presence, View};
 use metadata::Namespaces;
 use multi_host::AllShards;
 use prost::Message as _;
-use proto::meridian::{
-    evacuation::v1::Evacuations,
-    internal::v1::{MemberClaim, RenewLeaseRequest, member_host_service_client::MemberHostServiceClient},
+use proto::meridian::internal::v1::{
+    MemberClaim, RenewLeaseRequest, member_host_service_client::MemberHostServiceClient,
 };
 use quorum::{LeaseState, MonotonicTime, timing::CLAIM};
 use replicator::entropy::Entropy;
@@ -50,8 +49,8 @@ pub struct ClusterParts {
     pub namespaces: Namespaces,
     /// The shards of this host.
     pub history: History,
-    /// The evacuations of all clusters.
-    pub evacuations: Document<Evacuations>,
+    /// The replicated records, such as the evacuations of all clusters.
+    pub documents: Documents,
     /// `None` if this process is the whole cluster.
     pub hosts: Option<Hosts>,
 }
@@ -72,8 +71,7 @@ pub async fn start_witness(parts: Parts) -> Result<Quorum, Unavailable> {
 /// If the store is unavailable, or the stored state cannot be decoded.
 pub async fn start(parts: Parts, cluster: ClusterParts) -> Result<Quorum, Unavailable> {
     let shards = AllShards { local: cluster.history, hosts: cluster.hosts.clone(), spawn: parts.spawn.clone() };
-    let runner =
-        Runner { follower: Follower::new(&cluster.namespaces).await, shards, evacuations: cluster.evacuations };
+    let runner = Runner { follower: Follower::new(&cluster.namespaces).await, shards, documents: cluster.documents };
     let Some(hosts) = cluster.hosts else {
         return Ok(local_quorum(&parts, runner.start(parts.clone(), None).await?));
     };
@@ -106,14 +104,14 @@ fn local_quorum(parts: &Parts, member: LocalMember) -> Quorum {
 struct Runner {
     follower: Follower,
     shards: AllShards,
-    evacuations: Document<Evacuations>,
+    documents: Documents,
 }
 
 impl Runner {
     async fn start(&self, parts: Parts, claim: Option<ClaimExpiry>) -> Result<LocalMember, Unavailable> {
         let member = driver::start(parts.clone(), claim).await?;
         self.follower.attach(&member, &parts.spawn);
-        health::start(member.clone(), &parts, self.shards.clone(), self.evacuations.clone());
+        health::start(member.clone(), &parts, self.shards.clone(), self.documents.clone());
         Ok(member)
     }
 }

@@ -51,6 +51,7 @@ use quorum::{
 };
 use replicator::{
     ids::NamespaceId,
+    ids::WorkflowKey,
     namespace::{Federation, Namespace, Refusal, handover::change},
     placement::{IdSet, Placement, Position},
     time::{Timestamp, duration},
@@ -175,7 +176,12 @@ impl Quorum {
         let (quorum, namespaces) = (self.clone(), namespaces.clone());
         Arc::new(move |namespace, scope| {
             if quorum.governs.load(Ordering::Relaxed) {
-                quorum.check(namespace, &scope())?;
+                // The caller's copy of the record may predate a change of the replica.
+                quorum.check(
+                    namespace,
+                    namespaces.get_by_id(namespace.id).as_deref().unwrap_or(namespace),
+                    &scope(),
+                )?;
             }
             // The caller's copy of the record may predate the namespace's resumption.
             let is_waiting = |namespace: &Namespace| namespaces.needs_recovery(namespace);
@@ -191,7 +197,7 @@ impl Quorum {
         })
     }
 
-    fn check(&self, namespace: &Namespace, scope: &LeaseScope) -> Result<(), NoLease> {
+    fn check(&self, namespace: &Namespace, newest: &Namespace, scope: &LeaseScope) -> Result<(), NoLease> {
         let position = match scope {
             LeaseScope::Workflow(workflow) => Some(Position::Workflow(workflow)),
             LeaseScope::Home => Some(Position::HOME),
@@ -200,6 +206,7 @@ impl Quorum {
         let now = MonotonicTime((self.monotonic)());
         let lease_state = self.lease_state.borrow();
         let checked = lease_state.check(&self.cluster, (namespace.id, &namespace.placement), position, now);
+        let checked = checked.and_then(|()| lease_state.check_enforced(&self.cluster, newest));
         // No policy can exist for a local namespace.
         if checked == Err(Denied::CopyExpired) && !namespace.is_global {
             return Ok(());
@@ -251,6 +258,15 @@ impl Quorum {
     /// All decisions that this cluster knows of.
     pub fn decisions(&self) -> Arc<quorum::Decisions> {
         self.lease_state.borrow().decisions.clone()
+    }
+
+    /// Whether the log names this cluster as the synchronous replica of a workflow.
+    #[must_use]
+    pub fn is_sync_replica(&self, workflow: &WorkflowKey) -> bool {
+        let decisions = self.decisions();
+        let share =
+            decisions.synchronous(workflow.namespace).map(|it| it.share_at(Position::Workflow(&workflow.workflow)));
+        share.is_some_and(|share| share.sync_replica.as_ref() == Some(&self.cluster))
     }
 
     /// A receiver that is notified of every decision.

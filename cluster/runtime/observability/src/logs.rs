@@ -65,7 +65,7 @@ fn filter(level: Level) -> EnvFilter {
 }
 
 /// The crates of a cluster. Every crate that logs must be listed.
-const OURS: [&str; 24] = [
+const OURS: [&str; 25] = [
     "meridian",
     "archive",
     "authorization",
@@ -81,6 +81,7 @@ const OURS: [&str; 24] = [
     "network",
     "observability",
     "conflict_report",
+    "damaged_rows",
     "reconciliation",
     "replication_status",
     "store_manager",

@@ -1,7 +1,8 @@
 //! Restarts the process when a replica of the cluster's database is promoted.
 //!
 //! The new primary may lack the last commits, so everything in memory may be ahead of it. The process replaces itself
-//! with the same binary and arguments, so no supervisor is needed. It then treats the database as a restored backup.
+//! with the same binary and arguments, so no supervisor is needed. It then asks its peers whether the database
+//! has lost anything.
 
 #![allow(clippy::disallowed_methods, reason = "this is about the real process")]
 
@@ -26,10 +27,7 @@ pub fn open<'a>(config: &'a Config, spawn: &'a Spawner) -> BoxFuture<'a, Result<
         let (store, replaced) = loop {
             let replaced = CancellationToken::new();
             let trigger = replaced.clone();
-            // The new primary may be a former one that came back, and is unaware of the store incarnation since then.
-            let first_incarnation = last_incarnation.map_or(1, |store_incarnation| store_incarnation.saturating_add(1));
-            let fence =
-                Fence { min_store_incarnation: first_incarnation, replaced: Arc::new(move || trigger.cancel()) };
+            let fence = Fence { replaced_in: last_incarnation, replaced: Arc::new(move || trigger.cancel()) };
             match crate::open(&config.persistence.location, config.host.is_none(), Some(fence), spawn).await {
                 Ok(store) => break (store, replaced),
                 // The database's host name may resolve to different servers for a while, and nothing would restart the

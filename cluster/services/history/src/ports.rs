@@ -66,7 +66,8 @@ pub trait OutboundSender: Send + Sync {
 
 /// The checkpoints by which peers detect that a store has gone back in time.
 pub trait Checkpoints: Send + Sync {
-    /// Takes a checkpoint that covers every write that is durable now. `None`: frames need none, or the store is failing.
+    /// Takes a checkpoint that covers every write that is durable now. `None`: frames need none. A failing store returns
+    /// its last checkpoint, marked as not covering later writes.
     fn take(&self) -> BoxFuture<'_, Option<Checkpoint>>;
 
     /// Remembers a checkpoint of a peer.

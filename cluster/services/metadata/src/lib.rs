@@ -63,7 +63,7 @@ pub use crate::{
     endpoint::{MessageStream, ReplicationEndpoint},
     guard::Guard,
     introduction::Introduction,
-    named_peers::{name_another_peer, name_peers},
+    named_peers::{name_another_peer, name_peers, named_peers},
     namespaces::{Namespaces, Ruling},
     nexus_endpoints::NexusEndpoints,
     peer::{Peer, PeerChannel, Sign, Signature, TemporalPeer, is_address},

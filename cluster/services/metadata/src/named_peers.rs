@@ -52,6 +52,15 @@ pub async fn name_another_peer(store: &dyn Store, address: &str) -> Result<(), U
     }
 }
 
+/// The addresses that the next server on a restored store will consult.
+///
+/// # Errors
+///
+/// When the store is unavailable.
+pub async fn named_peers(store: &dyn Store) -> Result<Vec<String>, Unavailable> {
+    Ok(read(store).await?.1)
+}
+
 impl NamedPeers {
     pub(crate) async fn open(
         store: Arc<dyn Store>,

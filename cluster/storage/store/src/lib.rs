@@ -30,6 +30,7 @@ mod upgrade;
 
 pub mod copy;
 pub mod release;
+pub mod switchover;
 
 mod server;
 

@@ -20,6 +20,8 @@ pub enum Alteration {
     Reshard(String, u32),
     /// Damages a whole table of a cluster, which nobody is told.
     DamageTable(String, Table, TableHarm),
+    /// Makes a replica of a cluster's database, which has every write, its primary.
+    SwitchDatabase(String),
 }
 
 /// A table of a cluster's database.
@@ -105,13 +107,14 @@ impl TableHarm {
 }
 
 impl Alteration {
-    pub(crate) const KEYS: [&str; 4] = ["upgrade", "downgrade", "reshard", "damageTable"];
+    pub(crate) const KEYS: [&str; 5] = ["upgrade", "downgrade", "reshard", "switchDatabase", "damageTable"];
 
     /// `key` is one of [`Self::KEYS`].
     pub(crate) fn read(key: &'static str, fields: &mut Fields<'_, '_>, deployment: &Deployment) -> Option<Self> {
         Some(match key {
             "upgrade" => Self::Upgrade(fields.parsed(key, |text| Target::parse(text, deployment))?),
             "downgrade" => Self::Downgrade(fields.parsed(key, |text| Target::parse(text, deployment))?),
+            "switchDatabase" => Self::SwitchDatabase(deployment.cluster(fields, key)?),
             "reshard" => {
                 let shards = fields.require("shards", "8").number("shards", 1..=config::MAX_HISTORY_SHARDS.into());
                 Self::Reshard(deployment.cluster(fields, key)?, shards? as u32)
@@ -134,6 +137,7 @@ impl fmt::Display for Alteration {
         match self {
             Self::Upgrade(target) => write!(f, "upgrade: {target}"),
             Self::Downgrade(target) => write!(f, "downgrade: {target}"),
+            Self::SwitchDatabase(cluster) => write!(f, "switchDatabase: {}", text(cluster)),
             Self::Reshard(cluster, shards) => write!(f, "reshard: {}, shards: {shards}", text(cluster)),
             Self::DamageTable(cluster, table, harm) => {
                 let (table, harm) = (name_of(*table, &Table::NAMES), name_of(*harm, &TableHarm::NAMES));

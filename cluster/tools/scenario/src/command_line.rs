@@ -73,6 +73,19 @@ impl CommandLine {
         Some((namespace, self.0.iter().skip_while(|word| *word != "--workflow-id").nth(1)?))
     }
 
+    /// The ID of the run that it repairs.
+    #[must_use]
+    pub fn repaired_run(&self) -> Option<&str> {
+        self.repaired_workflow()?;
+        self.0.iter().skip_while(|word| *word != "--run-id").nth(1).map(String::as_str)
+    }
+
+    /// The namespace and the ID of the workflow whose latest writes it may give up.
+    #[must_use]
+    pub fn sacrificed_workflow(&self) -> Option<(&str, &str)> {
+        self.repaired_workflow().filter(|_| self.0.iter().any(|word| word == "--accept"))
+    }
+
     /// Whether it is meant to leave every namespace as well protected as it was, and free to move to any cluster.
     #[must_use]
     pub fn keeps_protection(&self) -> bool {

@@ -53,6 +53,7 @@ steps:
   - {upgrade: us-east/1}
   - {downgrade: b}
   - {reshard: b, shards: 8}
+  - {switchDatabase: b}
   - {damageTable: b, table: shards, how: rollBack}
   - {activeCluster: b, namespace: shop}
   - {changeSettings: Scratch, namespace: shop}

@@ -119,6 +119,12 @@ impl Scenario {
         self.steps.iter().any(|step| damages(&step.action))
     }
 
+    /// Whether a step gives a database a new primary. If a member is silent then, the cluster cannot tell that from a restore.
+    #[must_use]
+    pub fn has_switchover(&self) -> bool {
+        self.steps.iter().any(|step| matches!(step.action, Action::Alteration(Alteration::SwitchDatabase(_))))
+    }
+
     /// Whether a step restores a database, which may lose writes under any policy.
     #[must_use]
     pub fn has_restore(&self) -> bool {

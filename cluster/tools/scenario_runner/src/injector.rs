@@ -115,7 +115,9 @@ impl Injector {
             }
             Action::Alteration(alteration) => match alteration {
                 Alteration::Upgrade(_) | Alteration::Downgrade(_) => self.testbed.alter(alteration, None).await,
-                Alteration::Reshard(cluster, _) | Alteration::DamageTable(cluster, ..) => {
+                Alteration::Reshard(cluster, _)
+                | Alteration::SwitchDatabase(cluster)
+                | Alteration::DamageTable(cluster, ..) => {
                     let backup = state.latest_backups.get(cluster).copied();
                     self.while_down(cluster, async { self.testbed.alter(alteration, backup).await }).await
                 }

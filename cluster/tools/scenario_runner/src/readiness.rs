@@ -6,7 +6,7 @@ use config::Mode;
 use proto::{
     meridian::{
         doctor::v1::{Availability, DiagnoseRequest, doctor_service_client::DoctorServiceClient},
-        quorum::v1::{GetQuorumRequest, quorum_service_client::QuorumServiceClient},
+        quorum::v1::{GetQuorumRequest, Tenancy, quorum_service_client::QuorumServiceClient},
         status::v1::{GetReplicationStatusRequest, status_service_client::StatusServiceClient},
     },
     temporal::api::workflowservice::v1::{DescribeNamespaceRequest, workflow_service_client::WorkflowServiceClient},
@@ -62,9 +62,11 @@ async fn check(channel: Channel, deployment: &Deployment) -> Result<(), Status> 
         ensure(quorum.unprotected.is_empty(), || quorum.unprotected[0].reason.clone())?;
         let governed = quorum.decisions.unwrap_or_default().namespaces;
         for policy in deployment.namespaces.iter().filter(|it| it.mode != Mode::Manual) {
-            ensure(governed.iter().any(|it| it.name == policy.namespace), || {
-                format!("{} has no policy", policy.namespace)
-            })?;
+            let found = governed.iter().find(|it| it.name == policy.namespace);
+            ensure(found.is_some(), || format!("{} has no policy", policy.namespace))?;
+            // The quorum takes nothing from a cluster that may not know yet that it needs a lease.
+            let is_leased = found.is_some_and(|it| it.tenancy() != Tenancy::Unspecified);
+            ensure(is_leased || policy.mode != Mode::Automatic, || format!("{} has no lease", policy.namespace))?;
         }
     }
     diagnosis.namespaces.iter().try_for_each(|it| {

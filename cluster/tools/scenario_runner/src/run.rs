@@ -158,6 +158,18 @@ impl Run {
         }
         let repaired = Instant::now();
         let (mut converged, mut snapshot) = self.recover().await;
+        // The scrubber or the comparison may have found damage only now.
+        let may_have_damage = context.scenario.has_damage() && context.scenario.expects(&Check::InOrder);
+        for _ in (0..DAMAGE_ROUNDS).filter(|_| may_have_damage) {
+            if converged.is_ok()
+                && snapshot.is_ok()
+                && eventually(COMPARISON_TIME, || convergence::check(context)).await.is_ok()
+            {
+                break;
+            }
+            outcome.disorder = way_back::find(context).await.err().map(|status| status.message().into());
+            (converged, snapshot) = self.recover().await;
+        }
         if !has_permanent_faults {
             self.measure(&snapshot, outcome);
         }
@@ -314,3 +326,9 @@ const REFRESH_INTERVAL: Duration = Duration::from_millis(200);
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Without faults: longer than the longest backoff of an activity.
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(120);
+
+/// How often the operator returns to damage. One repair lets a resync finish, after which the comparison finds the next difference.
+const DAMAGE_ROUNDS: u32 = 3;
+
+/// A repair is followed by a comparison within this time.
+const COMPARISON_TIME: Duration = Duration::from_secs(25);

@@ -1,9 +1,6 @@
 //! The operator does what `status` advises, which must lead back to a deployment that is in order.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    time::Duration,
-};
+use std::{collections::BTreeMap, time::Duration};
 
 use config::Mode;
 use proto::meridian::{
@@ -108,7 +105,7 @@ async fn check_quorum(context: &Context, cluster: &str, diagnosis: &Diagnosis) -
 /// Runs the commands that `status` advises in these clusters, until none of them has a critical finding or advises a change.
 pub(crate) async fn follow_advice(context: &Context, clusters: &[&str]) -> Result<String, Status> {
     let (mut commands, mut last_command) = (0, Instant::now());
-    let (mut advised_since, mut followed) = (BTreeMap::new(), BTreeSet::new());
+    let (mut advised_since, mut followed) = (BTreeMap::new(), BTreeMap::<String, usize>::new());
     loop {
         let findings = open_findings(context, clusters).await;
         let Some((_, first)) = findings.first() else { return Ok(String::new()) };
@@ -135,7 +132,9 @@ pub(crate) async fn follow_advice(context: &Context, clusters: &[&str]) -> Resul
         }
         *context.has_accepted_loss.lock() |= line.is_forced();
         // A command that fails is advised again.
-        let is_repeated = !followed.insert(line.to_string());
+        let subject = line.repaired_run().map_or_else(|| line.to_string(), str::to_owned);
+        let times = *followed.entry(subject).and_modify(|times| *times += 1).or_insert(1);
+        let is_repeated = 1 < times;
         if let Err(status) = run_command(context, via, &with_remedy(context, line, is_repeated), None).await {
             context.timeline.note(format!("the advised command has failed: {}", status.message()));
         }
@@ -144,7 +143,9 @@ pub(crate) async fn follow_advice(context: &Context, clusters: &[&str]) -> Resul
             sleep(WORKER_REPORT_TIME).await;
         }
         advised_since.remove(&line.to_string());
-        (commands, last_command) = (commands + 1, Instant::now());
+        // A damaged table needs a repair and a remedy for each of its runs.
+        let is_progress = line.repaired_run().is_some() && times <= 2;
+        (commands, last_command) = (commands + usize::from(!is_progress), Instant::now());
     }
 }
 
@@ -166,7 +167,8 @@ fn with_remedy(context: &Context, line: &CommandLine, is_repeated: bool) -> Comm
 fn is_loss_avoidable(context: &Context) -> bool {
     let scenario = &context.scenario;
     let keeps_data = !scenario.has_restore() && !scenario.loses_database() && !scenario.has_damage();
-    scenario.expects(&Check::InOrder) && keeps_data && context.testbed.faults().0.is_empty()
+    let may_doubt_data = scenario.has_switchover();
+    scenario.expects(&Check::InOrder) && keeps_data && !may_doubt_data && context.testbed.faults().0.is_empty()
 }
 
 /// An operator does not act on a finding that passes by itself, least of all by force.
@@ -223,7 +225,7 @@ async fn open_findings<'a>(context: &Context, clusters: &[&'a str]) -> Vec<(&'a 
 
 const CRITICAL: &str = "critical";
 
-/// The most commands that `followAdvice` runs.
+/// The most commands that `followAdvice` runs, besides the first two about each damaged run.
 const MAX_COMMANDS: usize = 10;
 
 /// How often the operator looks for new advice while the deployment is not in order.

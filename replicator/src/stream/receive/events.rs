@@ -26,8 +26,6 @@ use crate::{
     },
 };
 
-const WRITTEN_AGAIN: &str = "its sender has lost events of the run, and has written others with their ids";
-
 /// Applies a task that has its events.
 pub(super) fn receive_history(
     draft: &mut Draft<'_>,
@@ -40,7 +38,7 @@ pub(super) fn receive_history(
     let applied = if let Some(run) = draft.runs.get(&id) {
         let resolution = resolution::resolve(run, &history.versions, &history.batches).map_err(Obstacle::Refused)?;
         if resolution::is_written_again(&run.state, &history.versions, &history.batches) {
-            return Err(Obstacle::Refused(WRITTEN_AGAIN.into()));
+            return Err(Obstacle::Refused(resolution::WRITTEN_AGAIN.into()));
         }
         if resolution == Resolution::Duplicate && new_run.is_none() {
             return Ok(Received::Duplicate);

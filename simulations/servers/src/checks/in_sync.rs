@@ -142,6 +142,11 @@ impl Checks {
         if active.is_some_and(|index| record.taken.contains_key(&index)) {
             return None;
         }
+        // Nor what is damaged wherever it is stored.
+        let is_damaged = |holder: &usize| self.damaged.contains(&(*holder, workflow.clone()));
+        if !record.holders.is_empty() && record.holders.iter().all(is_damaged) {
+            return None;
+        }
         in_sync.all.iter().find(|peer| self.lacks(peer, record)).map(|peer| peer.name.to_string())
     }
 

@@ -53,6 +53,10 @@ pub(crate) struct Checks {
     forced_at: Option<Instant>,
     /// The workflows whose rows a fault has set against each other. The checkers of stores assume that only Meridian writes rows.
     tainted: BTreeSet<WorkflowKey>,
+    /// The clusters in which a fault has made a run of a workflow unreadable.
+    damaged: BTreeSet<(usize, WorkflowKey)>,
+    /// The workflows whose latest writes an operator has let a repair give up.
+    sacrificed: BTreeSet<WorkflowKey>,
     writers: Writers,
     erasures: Erasures,
     stops: Stops,
@@ -86,6 +90,8 @@ impl Checks {
             suspicions: Vec::new(),
             forced_at: None,
             tainted: BTreeSet::new(),
+            damaged: BTreeSet::new(),
+            sacrificed: BTreeSet::new(),
             writers: Writers::default(),
             erasures: Erasures::new(scenario),
             stops: Stops::new(scenario),
@@ -129,6 +135,18 @@ impl Checks {
         self.read_namespaces(member, tables);
         self.read_log(member, tables);
         self.ledger.restored(member, &self.untainted(&tables.rows));
+    }
+
+    /// Notes that an operator runs `replication repair --accept`.
+    pub(crate) fn on_sacrifice(&mut self, namespace: &str, workflow_id: &str) {
+        let workflow =
+            self.namespace_id(namespace).map(|namespace| WorkflowKey { namespace, workflow: workflow_id.into() });
+        self.sacrificed.extend(workflow);
+    }
+
+    /// Notes that a fault has made a run unreadable in a member.
+    pub(crate) fn on_damage(&mut self, member: usize, run: &RunKey) {
+        self.damaged.insert((member, run.workflow.clone()));
     }
 
     pub(crate) fn was_harmed_within(&self, time: Duration) -> bool {

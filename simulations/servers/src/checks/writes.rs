@@ -132,6 +132,11 @@ impl Checks {
         let Member { name, namespaces, .. } = &self.members[member];
         let is_listed =
             namespaces.get(&workflow.namespace).is_some_and(|it| it.clusters.iter().any(|it| it.as_str() == name));
+        // A replica has no such excuse: it must have left the in-sync set.
+        let is_active = namespaces
+            .get(&workflow.namespace)
+            .is_some_and(|it| it.placement.get(&workflow.workflow).cluster.as_str() == name);
+        let excuse = (is_active && self.sacrificed.contains(workflow)).then(|| self.taken_from(member, Loss::Rows));
         if erases && is_listed {
             self.writes.erased.insert(workflow.clone());
         }
@@ -143,6 +148,7 @@ impl Checks {
                 record.taken.remove(&member);
             } else if record.holders.remove(&member) {
                 dropped.push(write.clone());
+                record.taken.extend(excuse.map(|taken| (member, taken)));
             }
         }
         if erases && is_listed {

@@ -125,6 +125,8 @@ coins! {
         Upgrade,
         /// A copy to another number of shards.
         Reshard,
+        /// A replica of a database becomes its primary.
+        Switchover,
     }
     Fault {
         /// A member or a process is killed.

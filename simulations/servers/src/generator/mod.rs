@@ -14,6 +14,12 @@ use simulations::random::Random;
 pub use self::coins::{Aim, Coin, Kind};
 use self::script::Script;
 
+/// The coins of a seed, without the cost of its scenario.
+#[must_use]
+pub fn coins_of(seed: u64, aim: &Aim) -> BTreeSet<Coin> {
+    Coin::toss_all(&mut Random::of(seed, "coins", 0), aim)
+}
+
 /// The scenario of a seed, and its coins.
 ///
 /// # Panics
@@ -21,7 +27,7 @@ use self::script::Script;
 /// If the generator has written an invalid file.
 #[must_use]
 pub fn generate(seed: u64, aim: &Aim) -> (Scenario, BTreeSet<Coin>) {
-    let coins = Coin::toss_all(&mut Random::of(seed, "coins", 0), aim);
+    let coins = coins_of(seed, aim);
     let mut script = Script::new(seed, &coins);
     let of_kind = |kind| {
         let mut chosen = Vec::from_iter(coins.iter().copied().filter(move |coin| coin.kind() == kind));
@@ -48,10 +54,18 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_seed_gives_a_valid_file_and_every_two_coins_meet() {
+    fn every_coin_gives_valid_files() {
+        for (seed, coin) in (0..).zip(Coin::ALL.iter().cycle().take(3 * Coin::ALL.len())) {
+            let (_, coins) = generate(seed, &Aim { with: vec![*coin], without: Vec::new() });
+            assert!(coins.contains(coin));
+        }
+    }
+
+    #[test]
+    fn every_two_coins_meet() {
         let mut met = BTreeSet::new();
         for seed in 0..1_500 {
-            let (_, coins) = generate(seed, &Aim::default());
+            let coins = coins_of(seed, &Aim::default());
             met.extend(coins.iter().flat_map(|one| coins.iter().map(|other| (*one, *other))));
         }
         for (one, other) in Coin::ALL.iter().flat_map(|one| Coin::ALL.iter().map(|other| (*one, *other))) {

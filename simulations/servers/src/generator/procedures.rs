@@ -54,6 +54,10 @@ impl Script<'_> {
             }
             Coin::Rewind => self.add_rewinds(at),
             Coin::Upgrade => self.add_upgrade(at),
+            Coin::Switchover => {
+                let step = format!("switchDatabase: {}", self.cluster());
+                self.sequence(at, [step]);
+            }
             Coin::Reshard => {
                 let step = format!("reshard: {}, shards: {}", self.cluster(), self.one_of(&[1, 2, 4, 8]));
                 self.sequence(at, [step]);
@@ -255,6 +259,11 @@ impl Script<'_> {
         let mut steps = Vec::new();
         if self.one_in(3) {
             steps.push(may_fail("batch: terminate, matching: \"ExecutionStatus = 'Running'\""));
+            if self.one_in(2) {
+                // A workflow whose ID was taken again cannot be rewound.
+                self.sequence(0, [may_fail("start: reused, steps: [activity, signal]")]);
+                steps.push(after(300, &may_fail("start: reused, steps: []")));
+            }
             steps.push(after(1_000, &may_fail("rewind: 2s, matching: \"ExecutionStatus = 'Terminated'\"")));
         } else {
             steps.push(may_fail(&format!("rewind: {}ms", self.within(1_000..at))));

@@ -5,6 +5,7 @@ use std::cmp::Reverse;
 use replicator::{ids::RunKey, workflow::MutableState};
 use scenario::{Harm, Table, TableHarm};
 use simulations::{damage::Damage, store::Table as Rows};
+use store::switchover;
 
 use super::Tables;
 
@@ -45,6 +46,12 @@ impl Tables {
             TableHarm::TruncateRows if table == Table::Shards => self.rows.truncate_shard_records(),
             TableHarm::TruncateRows => self.shared.truncate_rows(table),
         }
+    }
+
+    /// Does what a database server's store does when it is opened on a new primary.
+    pub(crate) fn mark_switchover(&mut self) {
+        let version = self.shared.document(switchover::DOCUMENT).map(|(version, _)| version);
+        self.shared.put_document(switchover::DOCUMENT, version, switchover::mark(self.rows.store_incarnation()));
     }
 
     fn replace_table(&mut self, table: Table, source: &Self) {

@@ -140,6 +140,8 @@ impl World {
             let mut checks = lock(&self.checks);
             checks.taint([&run].into_iter());
             checks.on_harm(index, &tables, Loss::Rows);
+        } else if damage.how != Harm::DropTask {
+            lock(&self.checks).on_damage(index, &run);
         }
         Ok(())
     }
@@ -150,6 +152,12 @@ impl World {
             Alteration::Upgrade(target) => self.install(target, &NEXT).await,
             Alteration::Downgrade(target) => self.install(target, Release::current()).await,
             Alteration::Reshard(cluster, shards) => self.reshard(self.index(cluster), *shards).await?,
+            Alteration::SwitchDatabase(cluster) => {
+                let member = &self.members[self.index(cluster)];
+                member.storage.tables().mark_switchover();
+                // Without the word of every member, the cluster takes its database for restored.
+                member.may_be_rolled_back.store(true, Ordering::Relaxed);
+            }
             Alteration::DamageTable(cluster, table, harm) => {
                 self.damage_table(self.index(cluster), *table, *harm, backup)?
             }

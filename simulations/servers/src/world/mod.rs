@@ -222,6 +222,9 @@ impl Testbed for World {
             line.destination(configuration::address(via)),
         ]
         .concat();
+        if let Some((namespace, workflow_id)) = line.sacrificed_workflow() {
+            lock(&self.checks).on_sacrifice(namespace, workflow_id);
+        }
         let started =
             self.shell.start(&self.network, self.index(via), &Vec::from_iter(words.iter().map(String::as_str)));
         Box::pin(async move {

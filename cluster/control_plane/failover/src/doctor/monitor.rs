@@ -186,6 +186,7 @@ impl Monitor {
             disowned_by: state.disowned.clone().filter(|(_, at)| at.elapsed() < DISOWNED_TIME).map(|(by, _)| by),
             setup_obstacle: state.setup_obstacle.clone(),
             unadmitted: self.rollbacks.unadmitted(),
+            last_switchover: self.rollbacks.last_switchover(),
             evacuations: self.documents.evacuations.get(),
             failovers: crate::log::by_name(self.documents.failovers.get(), self.metadata.namespaces()),
             overdue_moves: self.overdue_moves(),

@@ -200,7 +200,8 @@ impl Member {
     /// The replica that the log should name. The present one stays until a write has waited too long for it, or until it
     /// cannot take over and another cluster can.
     fn desired_sync_replica<'a>(&self, judged: Judged<'a>, status: &'a NamespaceStatus) -> Option<&'a ClusterName> {
-        let (policy, logged) = (&judged.governed.policy, judged.share.sync_replica.as_ref());
+        let policy = &judged.governed.policy;
+        let logged = judged.share.sync_replica.as_ref().filter(|name| !self.has_withdrawn(judged.namespace, name));
         let needs_replica = policy.is_synchronous() && judged.share.lost != judged.share.ids;
         // A cluster that is only entering may be given up at once, because the log does not count on it.
         let has_waited_enough =
@@ -229,6 +230,10 @@ impl Member {
         eligible_successor.or(working_replica).or(any_successor).or(awaited_replica)
     }
 
+    fn has_withdrawn(&self, namespace: NamespaceId, replica: &ClusterName) -> bool {
+        self.evaluator().status_in(namespace, replica).is_some_and(|status| status.has_withdrawn)
+    }
+
     fn propose_sync_replica(
         &mut self,
         namespace: NamespaceId,
@@ -237,6 +242,9 @@ impl Member {
         moved_ids: MovedIds,
     ) {
         let reason = match (&share.sync_replica, &sync_replica) {
+            (Some(old), None) if self.has_withdrawn(namespace, old) => {
+                format!("cluster {old} gives up writes of a damaged run")
+            }
             (Some(old), None) => format!("cluster {old} no longer confirms writes"),
             _ if moved_ids == MovedIds::Released => "no replica has confirmed the move in time".to_owned(),
             (old, new) if old == new && moved_ids == MovedIds::Unchanged => String::new(),

@@ -14,7 +14,7 @@ use tonic::Status;
 use tracing::warn;
 
 use super::{
-    RollbackDetector,
+    Question, RollbackDetector,
     standing::{self, Call, Standing},
     state::{Answer, Stranger},
 };
@@ -27,7 +27,11 @@ impl RollbackDetector {
     /// from the registered address, as the first calls after each start do.
     pub fn screen(&self, path: &str, header: &str) -> Option<BoxFuture<'static, Result<(), Status>>> {
         let (name, caller) = standing::from_header(header)?;
-        if self.standing(name, &caller).allows(Call::of(path)) {
+        let (standing, call) = (self.standing(name, &caller), Call::of(path));
+        if (standing, call) == (Standing::Admitted, Call::Packets) {
+            self.remember_if_new(caller);
+        }
+        if standing.allows(call) {
             return None;
         }
         let (detector, name) = (self.clone(), name.to_owned());
@@ -109,6 +113,13 @@ impl RollbackDetector {
         callers.refused_by.insert(by.to_owned(), refusal);
     }
 
+    /// A checkpoint that is known already must not cost a write.
+    fn remember_if_new(&self, checkpoint: Checkpoint) {
+        let covers = |it: &Checkpoint| it.epoch == checkpoint.epoch && checkpoint.number <= it.number;
+        let is_known = self.shared.lock().seen().iter().any(covers);
+        self.remember((!is_known).then_some(checkpoint));
+    }
+
     fn standing(&self, name: &str, caller: &Checkpoint) -> Standing {
         let state = self.shared.lock();
         if state.record.contacts.contains_key(name) { Standing::of(caller, &state.seen()) } else { Standing::Unknown }
@@ -128,7 +139,8 @@ impl RollbackDetector {
                 sleep_until(asked + INQUIRY_INTERVAL).await;
             }
             let asked = Instant::now();
-            let checkpoint = self.exchange(name, &address, true).await.and_then(|response| response.checkpoint);
+            let checkpoint =
+                self.exchange(name, &address, Question::Fresh).await.and_then(|response| response.checkpoint);
             *last = Some(Answer { asked, checkpoint });
         }
         let is_taken = standing::is_taken(&caller, last.as_ref().and_then(|it| it.checkpoint));

@@ -9,7 +9,7 @@ use proto::meridian::replication::v1::{Checkpoint, CheckpointRecord, Epoch};
 /// The newest checkpoint of a record.
 pub(super) fn newest(record: &CheckpointRecord, store: u64) -> Checkpoint {
     let epoch = record.epochs.last().map_or(0, |epoch| epoch.id);
-    Checkpoint { store, incarnation: record.incarnation, epoch, number: record.number }
+    Checkpoint { store, incarnation: record.incarnation, epoch, number: record.number, has_later_writes: false }
 }
 
 /// Takes the first checkpoint of an epoch. A new store incarnation counts from one.
@@ -41,7 +41,9 @@ pub(super) fn first_lost<'a>(record: &CheckpointRecord, seen: &'a [Checkpoint]) 
 pub(super) fn remember(seen: &mut Vec<Checkpoint>, new: Checkpoint) {
     let is_related = |it: &Checkpoint| (it.store, it.incarnation) == (new.store, new.incarnation);
     if let Some(known) = seen.iter_mut().find(|it| is_related(it) && it.epoch == new.epoch) {
-        known.number = known.number.max(new.number);
+        if (known.number, known.has_later_writes) < (new.number, new.has_later_writes) {
+            *known = new;
+        }
         return;
     }
     seen.insert(seen.iter().rposition(is_related).map_or(seen.len(), |last| last + 1), new);

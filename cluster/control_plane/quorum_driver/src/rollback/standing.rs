@@ -74,16 +74,19 @@ pub(super) fn is_taken(caller: &Checkpoint, answer: Option<Checkpoint>) -> bool 
     answer.is_some_and(|it| (it.store, it.incarnation) != (caller.store, caller.incarnation))
 }
 
-/// The value of the header in which every call to another member names its caller. The checkpoint's number is left out, so that the
-/// value rarely changes, and HTTP/2 sends it as an index.
+/// The value of the header in which every call to another member names its caller. The value rarely changes, so that HTTP/2 sends it as
+/// an index: the checkpoint is not the newest, but the one that covers the quorum's log. Its number is 0 if the epoch has not written
+/// to that log.
 pub(super) fn to_header(name: &str, checkpoint: &Checkpoint) -> String {
-    format!("{:x}.{:x}.{:x}.{name}", checkpoint.store, checkpoint.incarnation, checkpoint.epoch)
+    let Checkpoint { store, incarnation, epoch, number, .. } = checkpoint;
+    format!("{store:x}.{incarnation:x}.{epoch:x}.{number:x}.{name}")
 }
 
 pub(super) fn from_header(value: &str) -> Option<(&str, Checkpoint)> {
-    let mut parts = value.splitn(4, '.');
-    let mut number = || u64::from_str_radix(parts.next()?, 16).ok();
-    let checkpoint = Checkpoint { store: number()?, incarnation: number()?, epoch: number()?, number: 0 };
+    let mut parts = value.splitn(5, '.');
+    let mut next = || u64::from_str_radix(parts.next()?, 16).ok();
+    let checkpoint =
+        Checkpoint { store: next()?, incarnation: next()?, epoch: next()?, number: next()?, has_later_writes: false };
     Some((parts.next()?, checkpoint))
 }
 
@@ -94,7 +97,7 @@ mod tests {
     use super::*;
 
     fn checkpoint((store, incarnation, epoch): (u64, u64, u64)) -> Checkpoint {
-        Checkpoint { store, incarnation, epoch, number: 0 }
+        Checkpoint { store, incarnation, epoch, ..Checkpoint::default() }
     }
 
     #[test]

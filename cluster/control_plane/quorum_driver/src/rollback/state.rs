@@ -31,6 +31,7 @@ impl OwnStore {
             state: Mutex::default(),
             callers: Mutex::default(),
             is_synchronous: false.into(),
+            has_other_hosts: false.into(),
         }))
     }
 
@@ -40,7 +41,7 @@ impl OwnStore {
         let shared = self.0.clone();
         Arc::new(move |to, headers| {
             sign(to, headers);
-            let text = standing::to_header(&shared.name, &shared.newest());
+            let text = standing::to_header(&shared.name, &shared.covering_log());
             if let Ok(value) = MetadataValue::<Ascii>::try_from(text.as_str()) {
                 headers.insert(standing::HEADER, value);
             }
@@ -58,6 +59,7 @@ pub(super) struct Shared {
     callers: Mutex<Callers>,
     /// Whether any namespace has a synchronous policy. Every frame then carries a checkpoint.
     pub(super) is_synchronous: AtomicBool,
+    pub(super) has_other_hosts: AtomicBool,
 }
 
 #[derive(Clone, Default)]
@@ -66,6 +68,10 @@ pub(super) struct State {
     pub(super) record: CheckpointRecord,
     /// Checkpoints of peers that the record may lack.
     pub(super) unsaved: Vec<Checkpoint>,
+    /// The checkpoint that was taken after the last write of the quorum's log.
+    pub(super) after_log: Checkpoint,
+    /// Since when messages have waited for a checkpoint in vain.
+    pub(super) failing_since: Option<Instant>,
 }
 
 /// Which stores are refused, here and by other members.
@@ -112,6 +118,12 @@ impl Shared {
 
     pub(super) fn newest(&self) -> Checkpoint {
         crate::rollback::record::newest(&self.lock().record, self.store)
+    }
+
+    fn covering_log(&self) -> Checkpoint {
+        let newest = self.newest();
+        let after_log = self.lock().after_log;
+        if after_log.epoch == newest.epoch { after_log } else { Checkpoint { number: 0, ..newest } }
     }
 }
 

@@ -1,6 +1,12 @@
 //! The task that reads and writes the checkpoint record of a process. Concurrent requests share one write.
 
-use std::{collections::BTreeMap, convert::Infallible, future::pending, sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    convert::Infallible,
+    future::pending,
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 
 use adapters::Restart;
 use prost::Message;
@@ -10,6 +16,7 @@ use replicator::{
     entropy::Entropy,
     ids::StoreIncarnation,
     probes::{Probe, reach},
+    time::Timestamp,
 };
 use store::{Store, Unavailable};
 use tokio::{
@@ -27,6 +34,8 @@ pub(super) enum Job {
     Checkpoint,
     /// The same, with the present contacts.
     Contacts(BTreeMap<String, String>),
+    /// The same, with the time of a switchover that has lost nothing.
+    Switchover(Timestamp),
     /// Read what the other hosts have written.
     Read,
     /// The store has gone back in time. The text is the evidence.
@@ -35,6 +44,13 @@ pub(super) enum Job {
 
 /// A job, and who waits for it. A failure drops the sender.
 pub(super) type Request = (Job, oneshot::Sender<()>);
+
+/// What a checkpoint changes in the record besides.
+#[derive(Clone, Copy, Default)]
+struct News<'a> {
+    contacts: Option<&'a BTreeMap<String, String>>,
+    switchover: Option<Timestamp>,
+}
 
 pub(super) struct Writer {
     pub(super) store: Arc<dyn Store>,
@@ -70,17 +86,18 @@ impl Writer {
             // The calls to several hosts of a peer get their frames from the same group commit.
             tokio::task::yield_now().await;
             requests.extend(std::iter::from_fn(|| inbox.try_recv().ok()));
-            let (mut contacts, mut must_write) = (None, false);
+            let (mut news, mut must_write) = (News::default(), false);
             for (job, _) in &requests {
                 match job {
                     Job::Checkpoint => must_write = true,
-                    Job::Contacts(present) => (contacts, must_write) = (Some(present), true),
+                    Job::Contacts(present) => (news.contacts, must_write) = (Some(present), true),
+                    Job::Switchover(time) => (news.switchover, must_write) = (Some(*time), true),
                     Job::Read => {}
                     Job::RolledBack(evidence) => self.restart_as_restored(evidence).await,
                 }
             }
             for _ in 0..MAX_ATTEMPTS {
-                let done = if must_write { self.checkpoint(contacts).await } else { self.reload().await };
+                let done = if must_write { self.checkpoint(news).await } else { self.reload().await };
                 if done.is_ok() {
                     // A caller may have given up.
                     requests.drain(..).for_each(|(_, waiter)| _ = waiter.send(()));
@@ -93,7 +110,7 @@ impl Writer {
 
     /// Makes sure that a checkpoint is written after this call began. A second conflict proves that another host has
     /// written one, so hosts never compete for long.
-    async fn checkpoint(&mut self, contacts: Option<&BTreeMap<String, String>>) -> Result<(), Unavailable> {
+    async fn checkpoint(&mut self, news: News<'_>) -> Result<(), Unavailable> {
         // If another host has probably written since, the first attempt would only reveal that.
         let reads_first = self.is_contended;
         if reads_first {
@@ -102,8 +119,12 @@ impl Writer {
         for _ in usize::from(reads_first)..2 {
             let state = self.shared.lock().clone();
             let (seen, number) = (state.seen(), state.record.number + 1);
-            let contacts = contacts.cloned().unwrap_or(state.record.contacts);
-            let record = CheckpointRecord { number, seen, contacts, ..state.record };
+            let mut record = CheckpointRecord { number, seen, ..state.record };
+            if let Some(contacts) = news.contacts {
+                record.contacts.clone_from(contacts);
+                record.covers_messages = self.shared.is_synchronous.load(Ordering::Relaxed);
+            }
+            record.switchover_time = news.switchover.map_or(record.switchover_time, |time| time.0);
             if self.write(self.version, record, &state.unsaved).await? {
                 break;
             }
@@ -129,7 +150,10 @@ impl Writer {
             return;
         }
         reach(Probe::RollbackIsDetected);
-        error!(evidence, "the database has gone back in time; restarting to recover it like a restored backup");
+        error!(
+            evidence,
+            "the database has gone back in time, or may have; restarting to recover it like a restored backup"
+        );
         while let Err(cause) = self.begin_incarnation().await {
             warn!(%cause, "cannot mark the database as restored; retrying");
             sleep(RETRY_INTERVAL).await;
@@ -174,7 +198,7 @@ impl Writer {
         if version.is_some() {
             let mut state = self.shared.lock();
             state.unsaved.retain(|it| !saved.contains(it));
-            (self.version, state.record) = (version, record);
+            (self.version, state.record, state.failing_since) = (version, record, None);
         }
         Ok(version.is_some())
     }

@@ -1,17 +1,22 @@
 //! Finds damage in what this cluster has stored, and repairs it from a peer.
 //!
 //! `passes` reads everything at a bounded pace, and follows up on what other readers have found. `repairing` decides what may be
-//! written for one run, and `copies` reads the peers' copies for that. The results are a replicated document.
+//! written for one run, and `copies` reads the peers' copies for that. `sacrifices` keeps a cluster that gives up writes out
+//! of the in-sync set, and `contradictions` finds events that were written twice.
+//! The results are a replicated document.
 
+mod contradictions;
 mod copies;
 mod passes;
 mod repairing;
+mod sacrifices;
 
 use std::sync::{Arc, atomic::AtomicBool};
 
 use documents::document::Document;
 use integrity::CheckedStore;
 use proto::meridian::verification::v1::Scrubs;
+use replicator::ids::WorkflowKey;
 
 pub use self::passes::scrub;
 pub(crate) use self::{
@@ -31,4 +36,6 @@ pub struct Scrubbing {
     pub results: Document<Scrubs>,
     /// Set if damage may have kept a write from a peer, or from this cluster. Only a comparison shows that.
     pub needs_comparison: Arc<AtomicBool>,
+    /// Whether the quorum counts on this cluster for the writes of a workflow that is active elsewhere.
+    pub is_sync_replica: Arc<dyn Fn(&WorkflowKey) -> bool + Send + Sync>,
 }

@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use futures_util::future::{BoxFuture, join3};
+use futures_util::future::{BoxFuture, join5};
 use integrity::{Pass, Step, Suspect};
 use multi_host::operator_calls::failure_status;
 use proto::meridian::verification::v1::{self as wire, CheckRunsResponse, Damage, RepairRunRequest, RunName, Scrubs};
@@ -32,7 +32,9 @@ use crate::Reconciler;
 pub fn scrub(here: Reconciler) -> BoxFuture<'static, ()> {
     Box::pin(async move {
         let scrubber = Scrubber { here, needs_pass: Notify::new() };
-        join3(scrubber.follow_suspects(), scrubber.make_passes(), scrubber.retry_findings()).await;
+        let (sacrifices, quarantine) = (scrubber.here.settle_sacrifices(), scrubber.here.follow_quarantine());
+        join5(scrubber.follow_suspects(), scrubber.make_passes(), scrubber.retry_findings(), sacrifices, quarantine)
+            .await;
     })
 }
 
@@ -260,8 +262,8 @@ impl Reconciler {
             workflow_id,
             run_id,
             fault: describe(&step.faults),
-            obstacle: String::new(),
             time: Some((self.now)().into()),
+            ..Damage::default()
         }
     }
 }

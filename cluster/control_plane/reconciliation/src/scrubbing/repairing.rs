@@ -16,7 +16,8 @@ use host_calls::is_moved;
 use integrity::{Fault, Inspection, inspect};
 use multi_host::{operator_calls::failure_status, workflow_routes::host_response};
 use proto::meridian::verification::v1::{
-    Damage, Remedy, RepairRunRequest, RepairRunResponse, Scrubs, verification_service_client::VerificationServiceClient,
+    Damage, Remedy, RepairRunRequest, RepairRunResponse, Sacrifice, Scrubs,
+    verification_service_client::VerificationServiceClient,
 };
 use replicator::{
     history::Branch,
@@ -26,10 +27,9 @@ use replicator::{
     ndc::RunClock,
     probes::{Probe, reach},
     task::{Category, TaskKey},
-    time::Timestamp,
     workflow::{
         MutableState,
-        copies::{Answers, Candidate, Remains},
+        copies::{Answers, Candidate, Original, Remains},
         repair::{Content, Found, Repair, Source},
         state::checked::Outline,
     },
@@ -39,7 +39,7 @@ use tokio::time::sleep;
 use tonic::Status;
 use tracing::{error, warn};
 
-use super::copies::PeerCopy;
+use super::{copies::PeerCopy, sacrifices::time_after};
 use crate::Reconciler;
 
 /// Serves `RepairRun`, on the host that owns the run.
@@ -88,14 +88,27 @@ impl Case<'_> {
     async fn repair_and_record(&self) -> Result<RepairRunResponse, Status> {
         let (mut repaired, mut was_stored) = (None::<String>, false);
         let may_write = self.here.history.repairs_automatically() || self.remedy != Remedy::Unspecified;
-        let mut outcome = None;
+        let (mut outcome, mut is_sacrifice) = (None, false);
         for _ in 0..MAX_ATTEMPTS {
             let has_visibility = self.here.scrubbing.has_visibility;
             let seen = inspect(&self.here.scrubbing.store, self.shard, self.run, has_visibility).await;
             let seen = seen.map_err(unavailable)?;
             was_stored |= repaired.is_none() && (seen.stored.is_some() || !seen.faults.is_empty());
             // After a write, the next round checks its result. A lost record may have left items behind, which only then show.
-            outcome = match Box::pin(self.plan(seen)).await? {
+            let is_back_intact = repaired.is_some() && seen.state.is_some() && seen.faults.is_empty();
+            let plan = match self.remedy == Remedy::Discard && is_back_intact {
+                // A peer's task that had waited in quarantine has created the discarded run anew.
+                true => Plan::Nothing,
+                false => Box::pin(self.plan(seen.clone())).await?,
+            };
+            if let Plan::Write(fault, repair) = &plan
+                && !is_sacrifice
+                && Box::pin(self.gives_up_writes(repair, seen)).await?
+            {
+                self.prepare_sacrifice(fault).await?;
+                is_sacrifice = true;
+            }
+            outcome = match plan {
                 Plan::Nothing => Some((repaired.clone(), String::new(), false)),
                 Plan::Refuse(fault, obstacle) => {
                     reach(Probe::RepairIsRefused);
@@ -126,13 +139,32 @@ impl Case<'_> {
         // A comparison reports a run that is missing without a trace. It is no damage until something here refers to it.
         let is_traced = was_stored || !damage.obstacle.is_empty() && self.listed().await?.is_some();
         let is_finding = fault.is_some() && is_traced || self.here.has_finding(&damage);
-        if is_finding {
+        if is_finding || is_sacrifice {
             self.here.record(damage.clone()).await?;
         }
         if repaired.is_some() && was_stored {
             self.here.scrubbing.needs_comparison.store(true, Relaxed);
         }
         Ok(RepairRunResponse { damage: fault.map(|_| damage), is_over })
+    }
+
+    /// Whether a repair is one that only the operator's remedy allows, and that may leave this cluster with less than it has confirmed.
+    async fn gives_up_writes(&self, repair: &Repair, seen: Inspection) -> Result<bool, Status> {
+        Ok(match self.remedy {
+            Remedy::Unspecified => false,
+            Remedy::Discard => repair.content.is_none(),
+            Remedy::Accept => {
+                matches!(Case { remedy: Remedy::Unspecified, ..*self }.plan(seen).await?, Plan::Refuse(..))
+            }
+        })
+    }
+
+    async fn prepare_sacrifice(&self, fault: &str) -> Result<(), Status> {
+        let damage = self.entry(fault.to_owned(), "an operator's remedy is being applied".into());
+        match self.is_active() {
+            true => self.here.set_sacrifice(&damage, Sacrifice::Final).await,
+            false => self.here.leave_in_sync_set(&damage, &self.run.workflow).await,
+        }
     }
 
     async fn plan(&self, mut seen: Inspection) -> Result<Plan, Status> {
@@ -149,14 +181,44 @@ impl Case<'_> {
             false => Default::default(),
         };
         let peers = Peers { copies, problems };
-        match seen.state.take() {
-            Some(own) => self.plan_with_state(&seen, own, &peers).await,
-            None => self.plan_without_state(&seen, &peers).await,
+        let Some(own) = seen.state.take() else { return self.plan_without_state(&seen, &peers).await };
+        for (copy, original) in peers.states() {
+            if self.here.original(&own, copy).await == Ok(Some(Original::Theirs)) {
+                return self.plan_with_rewritten_events(&seen, own, (copy, original), &peers).await;
+            }
+        }
+        self.plan_with_state(&seen, own, &peers).await
+    }
+
+    /// A peer has the original of events that were [written again](super::contradictions) here.
+    async fn plan_with_rewritten_events(
+        &self,
+        seen: &Inspection,
+        own: MutableState,
+        (copy, original): (&PeerCopy, &MutableState),
+        peers: &Peers,
+    ) -> Result<Plan, Status> {
+        let fault = format!("it has gone on from an older copy, and contradicts cluster {}", copy.peer);
+        if self.remedy == Remedy::Unspecified {
+            return Ok(Plan::Refuse(fault, "that would give up its later events".into()));
+        }
+        let outline = Outline::of(&own);
+        let events =
+            self.here.gather_events(self.run, &outline, Some(&outline), &[]).await.map_err(Status::unavailable)?;
+        let found = Found {
+            tasks: [self.stored_tasks().await?, own.outstanding().collect()].concat(),
+            given_up: Some(events.concat()),
+            branches: own.local.replaced_branches.clone(),
+            ..self.found(seen, Some(outline))
+        };
+        match self.remedy {
+            Remedy::Discard => Ok(self.write(fault, found, None)),
+            _ => self.take_copy(fault, found, copy, original, peers).await,
         }
     }
 
     /// The record and the items match their checksums.
-    async fn plan_with_state(&self, seen: &Inspection, own: MutableState, peers: &Peers) -> Result<Plan, Status> {
+    async fn plan_with_state(&self, seen: &Inspection, mut own: MutableState, peers: &Peers) -> Result<Plan, Status> {
         let outline = Outline::of(&own);
         let lacks_tasks = seen.faults.iter().any(|fault| matches!(fault, Fault::Tasks(_) | Fault::Pointer));
         let may_be_rolled_back = lacks_tasks || seen.faults.contains(&Fault::Visibility);
@@ -164,15 +226,21 @@ impl Case<'_> {
         let eraser = peers.copies.iter().find(|copy| copy.state.is_none() && copy.has_had_start);
         let eraser = eraser.filter(|_| own.is_open() && (lacks_tasks || self.compares && !is_active));
         let is_peers_current = peers.states().any(|(copy, state)| copy.is_current && state.digest() == own.digest());
-        let lacks_pointer = self.compares && seen.current.is_none() && is_peers_current && own.is_visible();
+        let mut found = self.found(seen, Some(outline.clone()));
+        let rival = self.other_current(&found).await?;
+        let becomes_current = self.becomes_current(rival.as_ref(), &own, is_peers_current);
+        let is_pointer_wrong =
+            self.compares && seen.current != Some(self.run.run) && is_peers_current && own.is_visible();
         let fault = match (eraser, &seen.faults[..]) {
             (Some(copy), _) => format!("it is open here, but cluster {} has erased it", copy.peer),
-            (None, []) if lacks_pointer => "its workflow has no current run".into(),
+            (None, []) if is_pointer_wrong && seen.current.is_none() => "its workflow has no current run".into(),
+            (None, []) if is_pointer_wrong && becomes_current && !own.execution.is_zombie() => {
+                "an earlier run is its workflow's current run".into()
+            }
             (None, []) if self.remedy == Remedy::Discard => return Err(not_damaged()),
             (None, []) => return Ok(Plan::Nothing),
             (None, faults) => describe(faults),
         };
-        let mut found = self.found(seen, Some(outline.clone()));
         if self.remedy == Remedy::Discard {
             found.tasks = [self.stored_tasks().await?, own.outstanding().collect()].concat();
             found.branches = own.local.replaced_branches;
@@ -206,7 +274,10 @@ impl Case<'_> {
         if lacks_tasks {
             found.tasks = self.stored_tasks().await?;
         }
-        let becomes_current = self.becomes_current(self.other_current(&found).await?.as_ref(), &own, is_peers_current);
+        if own.execution.is_running() && rival.is_some_and(|it| it.has_started_after(&own)) && !becomes_current {
+            reach(Probe::RunWithoutPointerLoses);
+            own.lose_to_later_run();
+        }
         reach(Probe::RepairFromOwnState);
         Ok(self.write(fault, found, Some(Content { state: own, source: Source::Own, events, becomes_current })))
     }
@@ -283,7 +354,8 @@ impl Case<'_> {
         peers: &Peers,
     ) -> Result<Plan, Status> {
         let wanted = Outline::of(state);
-        let events = match self.here.gather_events(self.run, &wanted, found.outline.as_ref(), &peers.copies).await {
+        let own = found.outline.as_ref().filter(|_| found.given_up.is_none());
+        let events = match self.here.gather_events(self.run, &wanted, own, &peers.copies).await {
             Ok(events) => Some(events),
             Err(obstacle) => return Ok(Plan::Refuse(fault, obstacle)),
         };
@@ -306,7 +378,11 @@ impl Case<'_> {
         let other = RunKey { workflow: self.run.workflow.clone(), run };
         let stored = self.here.scrubbing.store.run(self.shard, &other).await.map_err(unavailable)?;
         Ok(stored.map(|stored| match MutableState::read(stored) {
-            Ok(state) => OtherRun::Intact { is_open: state.is_open(), clock: RunClock::from_state(&state) },
+            Ok(state) => OtherRun::Intact {
+                is_open: state.is_open(),
+                clock: RunClock::from_state(&state),
+                started: RunClock::at_start(&state),
+            },
             Err(_) => OtherRun::Damaged,
         }))
     }
@@ -316,7 +392,7 @@ impl Case<'_> {
         let is_running = state.execution.is_running();
         match current {
             None => is_running || is_peers_current,
-            Some(OtherRun::Intact { is_open: false, clock }) if !is_running => {
+            Some(OtherRun::Intact { is_open: false, clock, .. }) if !is_running => {
                 is_peers_current && *clock < RunClock::from_state(state)
             }
             Some(OtherRun::Intact { is_open: false, .. }) => is_peers_current || self.remedy == Remedy::Accept,
@@ -390,14 +466,22 @@ impl Case<'_> {
             fault,
             obstacle,
             time: Some((self.here.now)().into()),
+            ..Damage::default()
         }
     }
 }
 
 /// A workflow's current run, beside the run that is repaired.
 enum OtherRun {
-    Intact { is_open: bool, clock: RunClock },
+    Intact { is_open: bool, clock: RunClock, started: RunClock },
     Damaged,
+}
+
+impl OtherRun {
+    /// While a workflow's pointer is lost, a caller can start a second run beside the open one.
+    fn has_started_after(&self, state: &MutableState) -> bool {
+        matches!(self, Self::Intact { started, .. } if RunClock::at_start(state) < *started)
+    }
 }
 
 /// Whether a run that this cluster lacks must arrive by replication, which chooses the current run. A repair would store it behind an
@@ -444,9 +528,8 @@ impl Reconciler {
             if !damage.obstacle.is_empty() && (&earlier.fault, &earlier.obstacle) == (&damage.fault, &damage.obstacle) {
                 return Ok(());
             }
-            // The later entry wins, also if the clock was set back.
-            let after_earlier = earlier.time.map(|time| Timestamp::from(time) + Duration::from_nanos(1));
-            damage.time = damage.time.map(Timestamp::from).max(after_earlier).map(Into::into);
+            damage.time = Some(time_after(Some(&earlier), (self.now)()).into());
+            damage.sacrifice = earlier.sacrifice;
             if damage.fault.is_empty() {
                 damage.fault = earlier.fault;
             }

@@ -1,7 +1,7 @@
 //! Checks that a connection leads to the primary on which the store was opened.
 //!
 //! A standby has stale data, so connections to it are rejected. A promoted replica may lack the latest commits, which
-//! peers already have, so it is treated as a restored backup. A store that encounters another primary therefore rejects
+//! peers already have, so it must be [compared with them](crate::switchover). A store that encounters another primary therefore rejects
 //! all further calls, and its process has to restart.
 
 use std::{
@@ -18,8 +18,9 @@ use crate::table::counter::Counter;
 /// continues on the new primary.
 #[derive(Clone)]
 pub struct Fence {
-    /// The minimum store incarnation, which applies even if the database does not know that it was replaced.
-    pub min_store_incarnation: i64,
+    /// The store incarnation in which the previous process has met another primary. The new primary may be a former one that came
+    /// back, and know neither that it was replaced nor of that incarnation.
+    pub replaced_in: Option<i64>,
     /// Called once, when a connection leads to another primary.
     pub replaced: Arc<dyn Fn() + Send + Sync>,
 }
@@ -53,6 +54,18 @@ pub(crate) fn is_copy(fingerprints: &[Fingerprint], before: impl Fn(Counter) -> 
     });
     Evidence { fingerprint: Comparison::agrees_if(!has_changed), ..Evidence::of_own_database() }.verdict()
         == Database::Copy
+}
+
+/// What a start makes of a database.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub(crate) enum Opening {
+    Unchanged,
+    /// It has a new primary. The server that opens it will ask its peers whether it has lost anything.
+    Unverified,
+    /// It begins the incarnation after this one.
+    Restored {
+        after: i64,
+    },
 }
 
 /// The primary of an open store. Clones share it.
@@ -124,9 +137,14 @@ impl Primary {
         self.lock().fingerprints.clone().unwrap_or_default()
     }
 
-    /// The minimum store incarnation.
-    pub(crate) fn min_store_incarnation(&self) -> i64 {
-        self.fence.as_ref().map_or(1, |fence| fence.min_store_incarnation)
+    /// What a start makes of a database that has recorded the incarnation `recorded`.
+    pub(crate) fn judge(&self, recorded: i64, is_copy: bool) -> Opening {
+        match self.fence.as_ref().map(|fence| fence.replaced_in) {
+            Some(Some(replaced_in)) if recorded < replaced_in => Opening::Restored { after: replaced_in },
+            Some(replaced_in) if is_copy || replaced_in == Some(recorded) => Opening::Unverified,
+            None if is_copy => Opening::Restored { after: recorded },
+            Some(_) | None => Opening::Unchanged,
+        }
     }
 
     fn lock(&self) -> MutexGuard<'_, State> {
@@ -166,13 +184,29 @@ mod tests {
         let calls = Arc::new(AtomicU32::new(0));
         let counted = calls.clone();
         let replaced = Arc::new(move || _ = counted.fetch_add(1, Ordering::Relaxed));
-        let primary = Primary::new(Some(Fence { min_store_incarnation: 1, replaced }));
+        let primary = Primary::new(Some(Fence { replaced_in: None, replaced }));
         let admit = |value, is_standby| {
             primary.admit(ServerInfo { is_standby, fingerprints: fingerprints([Some(value), None, None]) })
         };
         assert_eq!([admit(2, true), admit(1, false), admit(1, false)], [Err(STANDBY), Ok(()), Ok(())]);
         assert_eq!([admit(2, false), admit(2, false), admit(1, false)], [Err(REPLACED); 3]);
         assert_eq!((calls.load(Ordering::Relaxed), primary.trusts(Duration::ZERO)), (1, false));
+    }
+
+    #[test]
+    fn only_a_server_postpones_the_verdict_on_a_copy() {
+        let server = |replaced_in| Primary::new(Some(Fence { replaced_in, replaced: Arc::new(|| ()) }));
+        for (opener, is_copy, expected) in [
+            (Primary::new(None), false, Opening::Unchanged),
+            (Primary::new(None), true, Opening::Restored { after: 5 }),
+            (server(None), false, Opening::Unchanged),
+            (server(None), true, Opening::Unverified),
+            (server(Some(5)), false, Opening::Unverified),
+            (server(Some(4)), false, Opening::Unchanged),
+            (server(Some(6)), false, Opening::Restored { after: 6 }),
+        ] {
+            assert_eq!(opener.judge(5, is_copy), expected);
+        }
     }
 
     fn fingerprints([sign, place, server]: [Option<i64>; 3]) -> Vec<Fingerprint> {

@@ -9,12 +9,13 @@ use uuid::Uuid;
 
 use super::{
     Connection, Database,
-    primary::{self, Primary},
+    primary::{self, Opening, Primary},
 };
 use crate::{
     ClusterRecord, Identity, MemberRecord, NamespaceRecord, NamespaceTable, NamespaceWrite, NamespacesWritten,
     Unavailable,
     group::{WriteError, WriteErrorKind},
+    switchover,
     table::{self, Columns as _, Record as _, Values, column, counter::Counter, id_bytes, message},
 };
 
@@ -339,8 +340,8 @@ pub(crate) async fn begin_incarnation<D: Database>(database: &D, fresh: Uuid) ->
     Ok(Identity { id, incarnation })
 }
 
-/// Determine the store incarnation. It is incremented if the database's fingerprints have changed, which means that it
-/// is a copy.
+/// Determine the store incarnation. If the database's fingerprints have changed, it is a copy, and is marked as restored
+/// or as unverified.
 pub(crate) async fn store_incarnation<D: Database>(
     database: &D,
     primary: &Primary,
@@ -359,16 +360,20 @@ pub(crate) async fn store_incarnation<D: Database>(
         stored.extend(found.first().map(|value| (fingerprint.counter.number(), *value)));
     }
     let stored = |counter: Counter| stored.get(&counter.number()).copied();
-    let least = primary.min_store_incarnation();
-    let is_restored = primary::is_copy(&fingerprints, stored) || before < least;
-    let store_incarnation = match is_restored {
-        true => crate::incarnation::after_restore(before.max(least - 1)),
-        false => crate::incarnation::identified(before, counter(&mut connection, Counter::Incarnation).await?),
+    let opening = primary.judge(before, primary::is_copy(&fingerprints, stored));
+    let store_incarnation = match opening {
+        Opening::Restored { after } => crate::incarnation::after_restore(after),
+        Opening::Unchanged | Opening::Unverified => {
+            crate::incarnation::identified(before, counter(&mut connection, Counter::Incarnation).await?)
+        }
     };
+    if opening == Opening::Unverified {
+        mark_switchover(&mut connection, StoreIncarnation::from_number(store_incarnation)).await?;
+    }
     if store_incarnation != before {
         set_counter(&mut connection, Counter::StoreIncarnation, store_incarnation).await?;
     }
-    if is_restored {
+    if matches!(opening, Opening::Restored { .. }) {
         tracing::warn!(
             life = store_incarnation,
             "the database is a copy of the one last opened: treating it as restored from a backup"
@@ -390,6 +395,21 @@ pub(crate) async fn store_incarnation<D: Database>(
     }
     connection.commit().await?;
     Ok(StoreIncarnation::from_number(store_incarnation))
+}
+
+/// The transaction that replaces the fingerprints writes the mark, so no crash leaves a copy without either.
+async fn mark_switchover(connection: &mut impl Connection, incarnation: StoreIncarnation) -> Result<(), Unavailable> {
+    let values = || {
+        let mut values = Values::default();
+        values.add(switchover::mark(incarnation)).add(switchover::DOCUMENT);
+        values
+    };
+    if connection.execute("UPDATE document SET version = version + 1, record = $1 WHERE name = $2", values()).await?
+        == 0
+    {
+        connection.execute("INSERT INTO document (record, name, version) VALUES ($1, $2, 1)", values()).await?;
+    }
+    Ok(())
 }
 
 pub(crate) async fn set_store_incarnation<D: Database>(

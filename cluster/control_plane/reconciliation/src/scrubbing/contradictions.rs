@@ -1,0 +1,111 @@
+//! A writer whose copy of a run has gone back in time may write other events under the IDs and the version of the lost ones. No version
+//! history tells the two apart, so replication cannot resolve that.
+//!
+//! **The events that were written first stand.** A cluster that has the later ones reports damage, and an operator lets it take the
+//! original. A cluster that has the original then drops the later events from its quarantine.
+
+use std::{collections::BTreeSet, sync::atomic::Ordering::Relaxed, time::Duration};
+
+use multi_host::operator_calls::failure_status;
+use prost::Message as _;
+use proto::{
+    meridian::verification::v1::{CopyBranchRequest, RepairRunRequest},
+    temporal::server::api::replication::v1::{ReplicationTask, replication_task::Attributes},
+};
+use replicator::{
+    ids::{RunKey, ShardId},
+    io::QuarantinedTask,
+    ndc::resolution::WRITTEN_AGAIN,
+    probes::{Probe, reach},
+    workflow::{MutableState, copies::Original, state::checked::Outline},
+};
+use tokio::time::sleep;
+use tonic::Status;
+use tracing::{info, warn};
+
+use super::{
+    copies::{PeerCopy, name_of},
+    repair_run,
+};
+use crate::{Reconciler, repair::copy_branch};
+
+impl Reconciler {
+    /// Which side has the original, if a peer's copy contradicts this cluster's. The error is a clause.
+    pub(super) async fn original(&self, own: &MutableState, copy: &PeerCopy) -> Result<Option<Original>, String> {
+        let is_comparable =
+            |theirs: &&MutableState| theirs.local.branch_checksums != own.local.branch_checksums && !own.is_imported();
+        let Some(theirs) = copy.state.as_ref().filter(is_comparable).map(Outline::of) else { return Ok(None) };
+        let outline = Outline::of(own);
+        let here = self.gather_events(&own.run, &outline, Some(&outline), &[]).await?;
+        let there = self.gather_events(&own.run, &theirs, None, std::slice::from_ref(copy)).await?;
+        Ok(here.iter().find_map(|own| there.iter().find_map(|theirs| Original::of(own, theirs))))
+    }
+
+    /// Looks for contradictions behind the tasks that stay in this host's quarantine. Never returns.
+    pub(super) async fn follow_quarantine(&self) {
+        let (mut delay, mut before) = (FIRST_DELAY, BTreeSet::new());
+        loop {
+            sleep(delay).await;
+            let all = self.history.quarantined().await;
+            let runs = BTreeSet::from_iter(
+                all.iter().flat_map(|(shard, tasks)| tasks.iter().map(|it| (*shard, it.run.clone()))),
+            );
+            for (shard, run) in runs.intersection(&before).take(MAX_RUNS) {
+                let tasks = Vec::from_iter(all[shard].iter().filter(|it| it.run == *run));
+                if let Err(status) = Box::pin(self.examine(*shard, run, &tasks)).await {
+                    info!(status = status.message(), "cannot compare a run that has tasks in quarantine");
+                }
+            }
+            delay = if runs == before && !runs.is_empty() { MAX_DELAY.min(delay * 2) } else { FIRST_DELAY };
+            before = runs;
+        }
+    }
+
+    async fn examine(&self, shard: ShardId, run: &RunKey, tasks: &[&QuarantinedTask]) -> Result<(), Status> {
+        let stored = self.scrubbing.store.run(shard, run).await.ok().flatten();
+        let own = stored.and_then(|stored| MutableState::read(stored).ok());
+        let Some((own, namespace)) = own.zip(self.metadata.namespaces().get_by_id(run.workflow.namespace)) else {
+            return Ok(());
+        };
+        let (name, view) = (Some(name_of(run)), self.metadata.clusters().view());
+        for copy in self.copies(&namespace, run, None).await.0 {
+            let sender = view.federation.topology.id_of(&copy.peer);
+            let sent = Vec::from_iter(tasks.iter().copied().filter(|it| Some(it.from.cluster) == sender));
+            match (self.original(&own, &copy).await.map_err(Status::unavailable)?, &copy.state) {
+                (Some(Original::Theirs), _) => {
+                    let request =
+                        RepairRunRequest { namespace: namespace.name.clone(), run: name, compare: true, remedy: 0 };
+                    return repair_run(self, request).await.map(drop);
+                }
+                // The peer compares too, and finds that it has the later events.
+                (Some(Original::Own), _) => self.scrubbing.needs_comparison.store(true, Relaxed),
+                (None, Some(theirs)) if sent.iter().any(|it| it.reason == WRITTEN_AGAIN) => {
+                    // The tasks were sent before this copy was read, so the copy has whichever of their events still count.
+                    for branch in [theirs.histories.current()].into_iter().chain(theirs.histories.all()) {
+                        let (namespace, cluster_name) = (namespace.name.clone(), copy.peer.to_string());
+                        let versions = branch.versions.to_string();
+                        copy_branch(self, CopyBranchRequest { namespace, run: name.clone(), versions, cluster_name })
+                            .await?;
+                    }
+                    let obsolete = sent.into_iter().filter(|it| has_events(it)).map(|it| it.task).collect();
+                    self.history.skip_quarantined(shard, obsolete).await.map_err(failure_status)?;
+                    reach(Probe::RewrittenEventsAreDropped);
+                    warn!(namespace = namespace.name, workflow = %run.workflow.workflow, peer = %copy.peer, "dropped events that their writer has given up");
+                }
+                (None, _) => {}
+            }
+        }
+        Ok(())
+    }
+}
+
+fn has_events(task: &QuarantinedTask) -> bool {
+    let decoded = ReplicationTask::decode(task.message.clone()).unwrap_or_default();
+    matches!(decoded.attributes, Some(Attributes::HistoryTaskAttributes(_)))
+}
+
+/// Most tasks leave the quarantine within this time.
+const FIRST_DELAY: Duration = Duration::from_secs(5);
+const MAX_DELAY: Duration = Duration::from_secs(300);
+/// In one round. Each costs a read of its history in every cluster.
+const MAX_RUNS: usize = 32;
