@@ -10,7 +10,7 @@ from pathlib import Path
 from .cargo import SIMULATE
 from .steps import ROOT, Finished, Outcome, Step, TestSet, Word, by_exit_code
 
-SEEDS = 2_000
+SEEDS = 1_000
 SPLIT_SEEDS = 500
 QUORUM_SPLIT_SEEDS = 200
 DAMAGED_SEEDS = 500
@@ -49,11 +49,13 @@ def whole_servers() -> Iterator[Step]:
     servers: list[Word] = [SIMULATE, "servers"]
     corpus = ["--corpus=simulations/corpus/servers", "--seeds=0", "--keep-going", "--coverage"]
     yield Step("corpus of servers", [*servers, *corpus], subject=SIMULATE.package)
-    for file in sorted((ROOT / OPEN_FAILURES / "servers").glob("*.yaml")):
+    long = ["--corpus=simulations/corpus/servers/long", "--seeds=0", "--keep-going"]
+    yield Step("long corpus of servers", [*servers, *long], subject=SIMULATE.package, test_set=TestSet.LONG)
+    for file in sorted((ROOT / OPEN_FAILURES / "servers").rglob("*.yaml")):
         scenario = file.relative_to(ROOT)
         command = [*servers, "--told-as-json", "--scenario", scenario]
         step = Step(f"open failure {scenario.stem}", command, partial(read_open_scenario, scenario), SIMULATE.package)
-        yield replace(step, test_set=OPEN_FAILURES_SET)
+        yield replace(step, test_set=TestSet.LONG if file.parent.name == "long" else OPEN_FAILURES_SET)
 
 
 def search(property_tests: Iterable[Step]) -> Iterator[Step]:

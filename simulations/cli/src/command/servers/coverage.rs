@@ -6,7 +6,7 @@ use std::{
 };
 
 use servers::{
-    generator::{Aim, Coin},
+    generator::{Aim, Coin, coins_of},
     probes::{self, Probe},
 };
 
@@ -27,11 +27,27 @@ pub(super) fn unreached_probes(results: &[WorldResult]) -> Vec<String> {
 
 /// The pairs of coins that no world has had, although the search could draw them.
 pub(super) fn unmet_pairs(results: &[WorldResult], aim: &Aim) -> Vec<String> {
+    let unmet = possible_pairs(aim).into_iter().filter(|(one, other)| meetings(results, *one, *other) == 0);
+    unmet.map(|(one, other)| format!("no world has both {one} and {other}")).collect()
+}
+
+fn possible_pairs(aim: &Aim) -> BTreeSet<(Coin, Coin)> {
     let is_drawn = |coin: &Coin| !aim.without.contains(coin) && aim.with.iter().all(|fixed| !fixed.excludes(*coin));
     let drawn = || Coin::ALL.iter().copied().filter(is_drawn);
     let pairs = drawn().flat_map(|one| drawn().filter(move |other| one < *other).map(move |other| (one, other)));
-    let unmet = pairs.filter(|(one, other)| !one.excludes(*other) && meetings(results, *one, *other) == 0);
-    unmet.map(|(one, other)| format!("no world has both {one} and {other}")).collect()
+    pairs.filter(|(one, other)| !one.excludes(*other)).collect()
+}
+
+/// The seeds from `first` on. Until every two coins have met, it leaves out the seeds that bring few new pairs together.
+pub(super) fn seeds_that_cover(first: u64, aim: &Aim) -> impl Iterator<Item = u64> + '_ {
+    let mut unmet = possible_pairs(aim);
+    (0..).map(move |number| first.wrapping_add(number)).filter(move |seed| {
+        let coins = coins_of(*seed, aim);
+        let meets = |(one, other): &(Coin, Coin)| coins.contains(one) && coins.contains(other);
+        let is_chosen = unmet.len().div_ceil(SHARE_OF_UNMET) <= unmet.iter().filter(|pair| meets(pair)).count();
+        unmet.retain(|pair| !is_chosen || !meets(pair));
+        is_chosen
+    })
 }
 
 /// Prints, for every two coins, in how many worlds they have met. The columns are in the order of the rows.
@@ -49,4 +65,21 @@ pub(super) fn write_table(results: &[WorldResult], out: &mut impl Write) -> io::
 
 fn meetings(results: &[WorldResult], one: Coin, other: Coin) -> usize {
     results.iter().filter(|it| it.coins.contains(&one) && it.coins.contains(&other)).count()
+}
+
+/// A world must bring together one of so many pairs that have not met.
+const SHARE_OF_UNMET: usize = 40;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn two_hundred_seeds_bring_every_two_coins_together() {
+        let aim = Aim::default();
+        let worlds = Vec::from_iter(seeds_that_cover(1, &aim).take(200).map(|seed| coins_of(seed, &aim)));
+        for (one, other) in possible_pairs(&aim) {
+            assert!(worlds.iter().any(|coins| coins.contains(&one) && coins.contains(&other)), "{one} and {other}");
+        }
+    }
 }

@@ -67,13 +67,17 @@ fn verdict(has_passed: bool) -> Verdict {
     if has_passed { Verdict::Passed } else { Verdict::Failed }
 }
 
-/// Runs the corpus and consecutive seeds in parallel.
+/// Runs the corpus and the seeds in parallel.
 fn run_many(args: &Servers, first: u64, options: &Options) -> anyhow::Result<Vec<WorldResult>> {
     let files = args.corpus.as_deref().map(|folder| corpus::files(folder, "yaml")).transpose()?.unwrap_or_default();
     let goal = args.time.map_or(Goal::Worlds(args.seeds.saturating_add(files.len() as u64)), Goal::Time);
     let (mut progress, begin) = (Progress::new(goal), Instant::now());
     let should_run = |number: &u64| args.time.map_or(*number < args.seeds, |time| begin.elapsed() < time);
-    let (seeds, mut results) = ((0..).take_while(should_run).map(|number| first.wrapping_add(number)), Vec::new());
+    let seeds: Box<dyn Iterator<Item = u64> + Send> = match args.coverage && args.time.is_some() {
+        true => Box::new(coverage::seeds_that_cover(first, &options.aim)),
+        false => Box::new((0..).map(|number| first.wrapping_add(number))),
+    };
+    let (seeds, mut results) = ((0..).take_while(should_run).zip(seeds).map(|(_, seed)| seed), Vec::new());
     let worlds = files.into_iter().map(World::File).chain(seeds.map(World::Seed));
     let run = |world| WorldResult::run_in_child(&world, options);
     pool::map(args.jobs.unwrap_or_else(pool::cores), worlds, run, |result| {
