@@ -31,7 +31,8 @@ impl RollbackDetector {
         if (standing, call) == (Standing::Admitted, Call::Packets) {
             self.remember_if_new(caller);
         }
-        if standing.allows(call) {
+        let is_starting = || standing == Standing::NewEpoch && !self.is_certain_stranger(name, &caller);
+        if standing.allows(call) || standing::is_needed_to_start(path) && is_starting() {
             return None;
         }
         let (detector, name) = (self.clone(), name.to_owned());
@@ -145,6 +146,11 @@ impl RollbackDetector {
         }
         let is_taken = standing::is_taken(&caller, last.as_ref().and_then(|it| it.checkpoint));
         is_refused().then(|| Unadmitted { name: name.to_owned(), by: self.shared.name.clone(), address, is_taken })
+    }
+
+    fn is_certain_stranger(&self, name: &str, caller: &Checkpoint) -> bool {
+        self.forget_strangers();
+        self.shared.callers().strangers.get(&(name.to_owned(), caller.incarnation)).is_some_and(Stranger::is_certain)
     }
 
     fn note_stranger(&self, checkpoint: Checkpoint, refusal: Unadmitted) {

@@ -68,6 +68,13 @@ impl Standing {
     }
 }
 
+/// Whether a starting process makes a call before it answers at its address, to learn where namespaces are active. Without the answer
+/// it would dispatch tasks that another cluster has completed.
+pub(super) fn is_needed_to_start(path: &str) -> bool {
+    let method = path.strip_prefix("/temporal.server.api.adminservice.v1.AdminService/");
+    matches!(method, Some("DescribeCluster" | "GetNamespaceReplicationMessages"))
+}
+
 /// Whether the answer from the registered address proves that the caller is not there. Silence proves nothing. Nor does another epoch
 /// of the same incarnation, which another process of the caller's cluster may just have begun.
 pub(super) fn is_taken(caller: &Checkpoint, answer: Option<Checkpoint>) -> bool {
