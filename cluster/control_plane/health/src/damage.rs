@@ -77,5 +77,5 @@ fn clocks(seen: &Observations) -> impl Iterator<Item = Finding> {
 }
 
 const FIND_CAUSE: &str = "Find out what has changed its database. The log names every run.";
-const REPAIR_SHOWN_FOR: Duration = Duration::from_secs(24 * 3600);
+pub(crate) const REPAIR_SHOWN_FOR: Duration = Duration::from_secs(24 * 3600);
 const SWITCHOVER_SHOWN_FOR: Duration = Duration::from_secs(3600);

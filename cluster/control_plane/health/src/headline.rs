@@ -2,16 +2,20 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use proto::meridian::verification::v1::{Damage, Sacrifice, Scrubs};
 use proto::meridian::{
     doctor::v1::{Availability, ClusterState, Finding, NamespaceHealth},
     timeline::v1::FailoverEntry,
+    verification::v1::{Damage, Sacrifice, Scrubs},
 };
-use replicator_types::namespace::{Holds, Namespace};
+use replicator_types::{
+    namespace::{Holds, Namespace},
+    time::Timestamp,
+};
 use reports::{text::plural, time::format_duration};
 
 use crate::{
     Observations,
+    damage::REPAIR_SHOWN_FOR,
     departures::{is_unplanned, latest},
 };
 
@@ -114,14 +118,7 @@ enum Loss<'a> {
 
 impl<'a> Loss<'a> {
     fn of(moves: &[&'a FailoverEntry], scrubs: &Scrubs) -> Self {
-        let lacks_writes = |it: &&Damage| !it.obstacle.is_empty() || it.sacrifice() != Sacrifice::Unspecified;
-        let is_damaged = |moved: &&&FailoverEntry| {
-            scrubs
-                .damage
-                .iter()
-                .filter(lacks_writes)
-                .any(|it| it.cluster == moved.to_cluster && it.namespace == moved.namespace)
-        };
+        let is_damaged = |moved: &&&FailoverEntry| scrubs.damage.iter().any(|it| may_have_cost_writes(it, moved));
         let lossy = || moves.iter().filter(|it| !it.is_lossless && it.writes_paused.is_none());
         match (lossy().find(|it| !it.is_settled), lossy().map(|it| it.late_tasks).sum::<i64>()) {
             (Some(open), _) => Self::Unsettled(&open.from_cluster),
@@ -129,6 +126,19 @@ impl<'a> Loss<'a> {
             (None, late) => Self::Late(late.try_into().unwrap_or(0)),
         }
     }
+}
+
+/// Whether damage in the target of a failover leaves it open that the target has every write.
+fn may_have_cost_writes(damage: &Damage, failover: &FailoverEntry) -> bool {
+    let [found, moved] = [damage.time, failover.time].map(|time| Timestamp::from(time.unwrap_or_default()));
+    let lacks_writes = match damage.sacrifice() {
+        Sacrifice::Unspecified => false,
+        Sacrifice::Pending => true,
+        // An older loss is no news about this failover.
+        Sacrifice::Final => moved.since(found) < REPAIR_SHOWN_FOR,
+    };
+    let is_of_target = damage.cluster == failover.to_cluster && damage.namespace == failover.namespace;
+    is_of_target && (lacks_writes || !damage.obstacle.is_empty())
 }
 
 /// The failovers of which the headline says that they have lost nothing.
@@ -175,3 +185,34 @@ fn few(namespaces: &[&String]) -> String {
 }
 
 const NEWS_AGE: Duration = Duration::from_secs(600);
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_damage_of_the_target_that_is_open_or_recent_withdraws_nothing_lost() {
+        let at = |hours: u64| Some((Timestamp::ZERO + Duration::from_secs(hours * 3600)).into());
+        let failover =
+            FailoverEntry { to_cluster: "b".into(), namespace: "shop".into(), time: at(100), ..Default::default() };
+        for (cluster, obstacle, sacrifice, hours, expected) in [
+            ("b", "", Sacrifice::Unspecified, 100, false),
+            ("b", "no copy", Sacrifice::Unspecified, 1, true),
+            ("a", "no copy", Sacrifice::Unspecified, 100, false),
+            ("b", "", Sacrifice::Pending, 1, true),
+            ("b", "", Sacrifice::Final, 1, false),
+            ("b", "", Sacrifice::Final, 99, true),
+            ("b", "", Sacrifice::Final, 200, true),
+        ] {
+            let damage = Damage {
+                cluster: cluster.into(),
+                namespace: "shop".into(),
+                obstacle: obstacle.into(),
+                sacrifice: sacrifice.into(),
+                time: at(hours),
+                ..Damage::default()
+            };
+            assert_eq!(may_have_cost_writes(&damage, &failover), expected, "{damage:?}");
+        }
+    }
+}

@@ -16,8 +16,8 @@ use proto::meridian::{
         status_service_server::StatusService,
     },
     verification::v1::{
-        CopyBranchRequest, Damage, Kind, ListRunDigestsRequest, Remedy, Repair, RepairRunRequest, RunDigest, RunName,
-        Verification, Verifications, VerifyNamespaceRequest, verification_service_client::VerificationServiceClient,
+        Damage, Kind, ListRunDigestsRequest, Remedy, Repair, RepairRunRequest, RunDigest, RunName, Verification,
+        Verifications, VerifyNamespaceRequest, verification_service_client::VerificationServiceClient,
         verification_service_server::VerificationService, verify_namespace_response::Found,
     },
 };
@@ -219,18 +219,8 @@ impl AntiEntropy {
             Some(outcome) => return Ok(outcome),
             None => {}
         }
-        let mut branches = Vec::from_iter((0..).zip(&theirs.branches));
-        branches.sort_by_key(|(index, _)| *index != theirs.current_branch);
-        for (_, branch) in branches {
-            let request = CopyBranchRequest {
-                namespace: namespace.name.clone(),
-                run: Some(run.clone()),
-                versions: branch.versions.clone(),
-                cluster_name: peer.to_string(),
-            };
-            if repair::copy_branch(&self.here, request).await.is_err() {
-                return Ok(Outcome::Different);
-            }
+        if repair::copy_listed_branches(&self.here, (namespace, run), peer, &theirs).await.is_err() {
+            return Ok(Outcome::Different);
         }
         let [copied, _] = self.digests(namespace, peer, run).await?;
         let is_unchanged = copied.map(|it| it.branches) == ours.map(|it| it.branches);

@@ -9,7 +9,8 @@ use proto::{
     meridian::{
         replication::v1::{Omitted, TaskExtension},
         verification::v1::{
-            CopyBranchRequest, CopyBranchResponse, verification_service_client::VerificationServiceClient,
+            CopyBranchRequest, CopyBranchResponse, RunDigest, RunName,
+            verification_service_client::VerificationServiceClient,
         },
     },
     temporal::server::api::{
@@ -17,10 +18,39 @@ use proto::{
         replication::v1::{HistoryTaskAttributes, ReplicationTask, replication_task::Attributes},
     },
 };
-use replicator::ids::WorkflowKey;
+use replicator::{ids::WorkflowKey, namespace::Namespace, version::ClusterName};
 use tonic::Status;
 
 use crate::Reconciler;
+
+/// Copies the branches of a run that a peer has, given by their version histories. The current branch goes first.
+pub(super) async fn copy_branches(
+    here: &Reconciler,
+    (namespace, run): (&Namespace, &RunName),
+    peer: &ClusterName,
+    mut branches: Vec<String>,
+    current: usize,
+) -> Result<(), Status> {
+    if let Some(up_to_current) = branches.get_mut(..=current) {
+        up_to_current.rotate_right(1);
+    }
+    for versions in branches {
+        let (namespace, run, cluster_name) = (namespace.name.clone(), Some(run.clone()), peer.to_string());
+        copy_branch(here, CopyBranchRequest { namespace, run, versions, cluster_name }).await?;
+    }
+    Ok(())
+}
+
+/// The same for the branches in a peer's digest of the run.
+pub(super) async fn copy_listed_branches(
+    here: &Reconciler,
+    run: (&Namespace, &RunName),
+    peer: &ClusterName,
+    digest: &RunDigest,
+) -> Result<(), Status> {
+    let branches = digest.branches.iter().map(|branch| branch.versions.clone()).collect();
+    copy_branches(here, run, peer, branches, usize::try_from(digest.current_branch).unwrap_or(0)).await
+}
 
 pub(super) async fn copy_branch(here: &Reconciler, request: CopyBranchRequest) -> Result<CopyBranchResponse, Status> {
     let (namespace, name) =

@@ -9,7 +9,7 @@ use std::{collections::BTreeSet, sync::atomic::Ordering::Relaxed, time::Duration
 use multi_host::operator_calls::failure_status;
 use prost::Message as _;
 use proto::{
-    meridian::verification::v1::{CopyBranchRequest, RepairRunRequest},
+    meridian::verification::v1::RepairRunRequest,
     temporal::server::api::replication::v1::{ReplicationTask, replication_task::Attributes},
 };
 use replicator::{
@@ -27,7 +27,7 @@ use super::{
     copies::{PeerCopy, name_of},
     repair_run,
 };
-use crate::{Reconciler, repair::copy_branch};
+use crate::{Reconciler, repair::copy_branches};
 
 impl Reconciler {
     /// Which side has the original, if a peer's copy contradicts this cluster's. The error is a clause.
@@ -43,14 +43,19 @@ impl Reconciler {
 
     /// Looks for contradictions behind the tasks that stay in this host's quarantine. Never returns.
     pub(super) async fn follow_quarantine(&self) {
-        let (mut delay, mut before) = (FIRST_DELAY, BTreeSet::new());
+        let (mut delay, mut before, mut examined) = (FIRST_DELAY, BTreeSet::new(), 0);
         loop {
             sleep(delay).await;
             let all = self.history.quarantined().await;
             let runs = BTreeSet::from_iter(
                 all.iter().flat_map(|(shard, tasks)| tasks.iter().map(|it| (*shard, it.run.clone()))),
             );
-            for (shard, run) in runs.intersection(&before).take(MAX_RUNS) {
+            // Each round goes on where the last has ended, so that runs which stay do not keep the others waiting.
+            let mut lasting = Vec::from_iter(runs.intersection(&before));
+            let first = examined % lasting.len().max(1);
+            lasting.rotate_left(first);
+            examined = first + MAX_RUNS;
+            for (shard, run) in lasting.into_iter().take(MAX_RUNS) {
                 let tasks = Vec::from_iter(all[shard].iter().filter(|it| it.run == *run));
                 if let Err(status) = Box::pin(self.examine(*shard, run, &tasks)).await {
                     info!(status = status.message(), "cannot compare a run that has tasks in quarantine");
@@ -67,26 +72,27 @@ impl Reconciler {
         let Some((own, namespace)) = own.zip(self.metadata.namespaces().get_by_id(run.workflow.namespace)) else {
             return Ok(());
         };
-        let (name, view) = (Some(name_of(run)), self.metadata.clusters().view());
+        let (name, view) = (name_of(run), self.metadata.clusters().view());
         for copy in self.copies(&namespace, run, None).await.0 {
             let sender = view.federation.topology.id_of(&copy.peer);
             let sent = Vec::from_iter(tasks.iter().copied().filter(|it| Some(it.from.cluster) == sender));
             match (self.original(&own, &copy).await.map_err(Status::unavailable)?, &copy.state) {
                 (Some(Original::Theirs), _) => {
-                    let request =
-                        RepairRunRequest { namespace: namespace.name.clone(), run: name, compare: true, remedy: 0 };
+                    let request = RepairRunRequest {
+                        namespace: namespace.name.clone(),
+                        run: Some(name),
+                        compare: true,
+                        remedy: 0,
+                    };
                     return repair_run(self, request).await.map(drop);
                 }
                 // The peer compares too, and finds that it has the later events.
                 (Some(Original::Own), _) => self.scrubbing.needs_comparison.store(true, Relaxed),
                 (None, Some(theirs)) if sent.iter().any(|it| it.reason == WRITTEN_AGAIN) => {
                     // The tasks were sent before this copy was read, so the copy has whichever of their events still count.
-                    for branch in [theirs.histories.current()].into_iter().chain(theirs.histories.all()) {
-                        let (namespace, cluster_name) = (namespace.name.clone(), copy.peer.to_string());
-                        let versions = branch.versions.to_string();
-                        copy_branch(self, CopyBranchRequest { namespace, run: name.clone(), versions, cluster_name })
-                            .await?;
-                    }
+                    let branches = theirs.histories.all().iter().map(|it| it.versions.to_string()).collect();
+                    copy_branches(self, (&namespace, &name), &copy.peer, branches, theirs.histories.current_index())
+                        .await?;
                     let obsolete = sent.into_iter().filter(|it| has_events(it)).map(|it| it.task).collect();
                     self.history.skip_quarantined(shard, obsolete).await.map_err(failure_status)?;
                     reach(Probe::RewrittenEventsAreDropped);

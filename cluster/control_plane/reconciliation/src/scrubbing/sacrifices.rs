@@ -7,15 +7,14 @@ use std::time::Duration;
 
 use documents::scrubs::subject;
 use proto::meridian::verification::v1::{
-    CopyBranchRequest, Damage, ListRunDigestsRequest, RunName, Sacrifice, Scrubs,
-    verification_service_client::VerificationServiceClient,
+    Damage, ListRunDigestsRequest, RunName, Sacrifice, Scrubs, verification_service_client::VerificationServiceClient,
 };
 use replicator::{ids::WorkflowKey, time::Timestamp};
 use tokio::time::{Instant, sleep};
 use tonic::Status;
 use tracing::info;
 
-use crate::{Reconciler, repair::copy_branch};
+use crate::{Reconciler, repair::copy_listed_branches};
 
 impl Reconciler {
     /// Records the sacrifice, and waits until the quorum no longer counts on this cluster for the workflow.
@@ -89,12 +88,7 @@ impl Reconciler {
         if !theirs.damage.is_empty() {
             return Ok(Sacrifice::Final);
         }
-        let mut branches = Vec::from_iter((0..).zip(theirs.branches));
-        branches.sort_by_key(|(index, _)| *index != theirs.current_branch);
-        for (_, branch) in branches {
-            let (namespace, run, cluster_name) = (namespace.name.clone(), Some(run.clone()), active.to_string());
-            copy_branch(self, CopyBranchRequest { namespace, run, versions: branch.versions, cluster_name }).await?;
-        }
+        copy_listed_branches(self, (&namespace, &run), active, &theirs).await?;
         Ok(Sacrifice::Unspecified)
     }
 }
