@@ -31,7 +31,7 @@ use quorum::StoredLog;
 use quorum_driver::{MEMBER_DOCUMENT, rollback::declaration};
 use replicator::{entropy::Entropy, ids::NamespaceId, namespace::stored};
 use store::{
-    ClusterRecord, Failed, NamespaceRecord, Store, Unavailable,
+    ClusterRecord, Failed, NamespaceRecord, NamespaceWrite, Store, Unavailable,
     release::{self, Release},
 };
 use tracing::warn;
@@ -61,6 +61,8 @@ enum Remedy {
     Reconfigure,
     /// The peer is asked to describe itself, and no namespace resumes before it has responded.
     Reconnect { address: String },
+    /// The record is deleted, and the recovery fetches it from a peer.
+    FetchNamespace(NamespaceId),
     /// Only an operator can decide. The text says what to do.
     Manual(&'static str),
 }
@@ -68,7 +70,9 @@ enum Remedy {
 impl Remedy {
     fn needs_new_incarnation(&self) -> bool {
         match self {
-            Self::ForgetMember { .. } | Self::RestartCheckpoints | Self::Reconnect { .. } => true,
+            Self::ForgetMember { .. } | Self::RestartCheckpoints | Self::Reconnect { .. } | Self::FetchNamespace(_) => {
+                true
+            }
             Self::Rewrite { .. } | Self::Reconfigure | Self::Manual(_) => false,
         }
     }
@@ -119,6 +123,10 @@ async fn replace(store: &dyn Store, row: DamagedRow) -> Result<(), Unavailable> 
             metadata::name_another_peer(store, &address).await?;
             store.delete_cluster(&key).await.map(drop)
         }
+        Remedy::FetchNamespace(id) => {
+            let expected = store.namespaces().await?.notification;
+            store.write_namespaces(expected, vec![NamespaceWrite::Delete(id)], Vec::new()).await.map(drop)
+        }
         Remedy::RestartCheckpoints | Remedy::Manual(_) => Ok(()),
     }
 }
@@ -134,7 +142,8 @@ pub async fn find(store: &dyn Store, config: Option<&Config>, this: &Release) ->
     let mut damaged = damaged_documents(store, &namespaces, records.len() > 1, this).await?;
     for row in &namespaces {
         if !stored::decode(&row.record).is_ok_and(|namespace| namespace.id == row.id) {
-            damaged.push(DamagedRow { table: "namespace", key: row.id.to_string(), remedy: Remedy::Manual(RESTORE) });
+            let remedy = remedy_for_namespace(store, row.id).await?;
+            damaged.push(DamagedRow { table: "namespace", key: row.id.to_string(), remedy });
         }
     }
     if records.is_empty() {
@@ -161,6 +170,14 @@ async fn lost_peers(store: &dyn Store, namespaces: &[NamespaceRecord]) -> Result
         (CheckpointRecord::decode(checkpoints).unwrap_or_default().contacts, metadata::named_peers(store).await?);
     let lost = contacts.into_iter().filter(|(name, address)| members.contains(name) && !named.contains(address));
     Ok(lost.map(|(key, address)| DamagedRow { table: "cluster", key, remedy: Remedy::Reconnect { address } }).collect())
+}
+
+/// An unreadable record does not say whether a peer has a copy. Only the quorum's log can show that.
+async fn remedy_for_namespace(store: &dyn Store, id: NamespaceId) -> Result<Remedy, Unavailable> {
+    let log = store.document(MEMBER_DOCUMENT).await?.and_then(|(_, bytes)| StoredLog::read(&bytes).ok());
+    let governed = log.as_ref().and_then(|log| log.decisions.namespaces.get(&id));
+    let is_shared = governed.is_some_and(|it| 1 < it.policy.order.iter().filter(|cluster| it.lists(cluster)).count());
+    Ok(if is_shared { Remedy::FetchNamespace(id) } else { Remedy::Manual(RESTORE) })
 }
 
 async fn remedy_for_cluster(

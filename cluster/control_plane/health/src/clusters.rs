@@ -1,6 +1,9 @@
 //! The findings about clusters that are not up, each with a command that works in that state.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use proto::meridian::doctor::v1::{ClusterState, Finding, Remedy};
 use replicator_types::command_line::CommandLine;
@@ -166,8 +169,26 @@ fn other_database(seen: &Observations, cluster: &str) -> Finding {
     let lost = Vec::from_iter(seen.peers.keys().filter(|it| seen.state(it) == ClusterState::OtherDatabase));
     let is_decidable = !seen.lacks_majority() || seen.automatic().is_empty();
     let can_replace = is_decidable && lost.iter().all(|it| active_in(seen, it).is_empty());
-    let command = if can_replace { CommandLine::new("cluster replace").operands(lost).into() } else { String::new() };
-    Finding { command, ..warning("database", cluster, seen.shared_by(&[cluster]), text, advice) }
+    let finding = warning("database", cluster, seen.shared_by(&[cluster]), text, advice);
+    if !can_replace {
+        return finding;
+    }
+    match first_split_namespace(seen, &lost) {
+        None => Finding { command: CommandLine::new("cluster replace").operands(lost).into(), ..finding },
+        Some((name, target)) => {
+            let advice = format!("{advice} No cluster can join a split namespace, so end the split of {name} first.");
+            let failover = CommandLine::new("failover").operand(name).option("--to", target);
+            let command = lost.iter().fold(failover, |command, cluster| command.option("--without", cluster)).into();
+            Finding { advice, command, ..finding }
+        }
+    }
+}
+
+/// A split namespace of which one of these clusters is a member, with one of its active clusters. Every cluster names the same one.
+fn first_split_namespace<'a>(seen: &'a Observations, members: &[&String]) -> Option<(&'a str, &'a str)> {
+    let shared = seen.namespaces.iter().filter(|it| members.iter().any(|cluster| it.is_on(&cluster.as_str().into())));
+    let shares = BTreeSet::from_iter(shared.map(|view| (view.name.as_str(), view.home().cluster.as_str())));
+    shares.iter().zip(shares.iter().skip(1)).find(|(share, next)| share.0 == next.0).map(|(share, _)| *share)
 }
 
 /// Adds the command that moves namespaces away from the finding's cluster, if one would succeed.

@@ -55,6 +55,8 @@ pub(crate) struct Checks {
     tainted: BTreeSet<WorkflowKey>,
     /// The clusters in which a fault has made a run of a workflow unreadable.
     damaged: BTreeSet<(usize, WorkflowKey)>,
+    /// When a member has last restarted to recover its database.
+    recovered_at: Option<Instant>,
     /// The workflows whose latest writes an operator has let a repair give up.
     sacrificed: BTreeSet<WorkflowKey>,
     writers: Writers,
@@ -91,6 +93,7 @@ impl Checks {
             forced_at: None,
             tainted: BTreeSet::new(),
             damaged: BTreeSet::new(),
+            recovered_at: None,
             sacrificed: BTreeSet::new(),
             writers: Writers::default(),
             erasures: Erasures::new(scenario),
@@ -149,8 +152,14 @@ impl Checks {
         self.damaged.insert((member, run.workflow.clone()));
     }
 
+    /// Notes that a member takes its database for restored, which voids its vote.
+    pub(crate) fn on_recovery(&mut self) {
+        self.recovered_at = Some(Instant::now());
+    }
+
+    /// Whether a member has lately lost data, or found that it may have.
     pub(crate) fn was_harmed_within(&self, time: Duration) -> bool {
-        self.members.iter().filter_map(|it| it.harmed_at).any(|at| at.elapsed() < time)
+        self.members.iter().filter_map(|it| it.harmed_at).chain(self.recovered_at).any(|at| at.elapsed() < time)
     }
 
     /// Keeps workflows from the checkers of stores.

@@ -250,6 +250,7 @@ impl World {
         loop {
             member.hosts[number].serve_restart().await;
             self.disturbances.add();
+            lock(&self.checks).on_recovery();
             if !member.may_be_rolled_back.load(Ordering::Relaxed) {
                 self.ledger.report_violation(
                     "only a store that went back in time is recovered",

@@ -1,4 +1,4 @@
-# A replica does not start with an unreadable namespace record, although its peer has the record.
+# A replica fetches the record of a namespace from its peer, if its own is unreadable.
 clusters: [a, b]
 witnesses: [w]
 rtt: 40ms
