@@ -20,7 +20,7 @@ pub struct Member {
     pub gossip: SocketAddr,
     /// The services that the member runs.
     pub services: Services,
-    /// When this process incarnation started.
+    /// When this process incarnation started, or just after its predecessor did, if that is later.
     pub started: Timestamp,
     /// Whether the member is assigned keys.
     pub presence: Presence,

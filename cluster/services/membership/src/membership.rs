@@ -93,15 +93,15 @@ impl Membership {
                 return Err(JoinError::TooLong(name, text.clone()));
             }
         }
-        let me = wire::fit_release(me);
-        let registry = Registry {
+        let mut registry = Registry {
             rows: ports.rows,
             clock: ports.clock,
-            me: me.clone(),
+            me: wire::fit_release(me),
             heartbeat: options.heartbeat,
             is_gone: Arc::default(),
         };
-        let found = registry.beat().await?;
+        registry.follow_predecessor().await?;
+        let (me, found) = (registry.me.clone(), registry.beat().await?);
         let expects_peers = found.iter().any(|other| registry.is_fresh(other));
 
         let gossip = Gossip::new(me.clone(), options.cluster, options.detection, Entropy::new(ports.seed));

@@ -44,6 +44,16 @@ pub(crate) struct Registered {
 }
 
 impl Registry {
+    /// Moves this host's start behind that of an earlier process at its address, whose clock may have been ahead. Gossip would otherwise
+    /// take this host for the older of the two, and declare it dead again and again.
+    pub(crate) async fn follow_predecessor(&mut self) -> Result<(), Unavailable> {
+        let rows = self.rows.members().await?.into_iter();
+        let members = rows.filter_map(|row| member_from_wire(wire::Member::decode(row.record).ok()?).ok());
+        let starts = members.filter(|it| it.gossip == self.me.gossip).map(|it| it.started + Duration::from_nanos(1));
+        self.me.started = starts.fold(self.me.started, Timestamp::max);
+        Ok(())
+    }
+
     /// Writes this host's row, and reads those of the others. Expired rows are deleted.
     pub(crate) async fn beat(&self) -> Result<Vec<Registered>, Unavailable> {
         let is_gone = self.is_gone.lock().await;
@@ -101,12 +111,25 @@ impl Registry {
         }
     }
 
-    /// Removes this host's row permanently.
+    /// Stops writing this host's row, and removes the row unless a successor [needs it](Self::follow_predecessor).
     pub(crate) async fn leave(&self) {
         *self.is_gone.lock().await = true;
-        if let Err(cause) = self.rows.remove_members(vec![self.me.id]).await {
+        let remove = async {
+            match self.has_started_ahead().await? {
+                true => Ok(()),
+                false => self.rows.remove_members(vec![self.me.id]).await,
+            }
+        };
+        if let Err(cause) = remove.await {
             warn!(%cause, "this host's row cannot be removed; other hosts will keep contacting it for a while");
         }
+    }
+
+    /// Whether this host's start is still in the future, by its own clock or by those of all other hosts.
+    async fn has_started_ahead(&self) -> Result<bool, Unavailable> {
+        let others = self.rows.members().await?.into_iter().filter(|row| row.id != self.me.id);
+        let their_time = others.map(|row| row.heartbeat + self.heartbeat * RECENT_HEARTBEATS).max();
+        Ok(their_time.into_iter().chain([(self.clock)()]).any(|time| time < self.me.started))
     }
 }
 

@@ -46,7 +46,12 @@ impl World {
     }
 
     async fn join(&self, number: u8) -> Result<Host, JoinError> {
+        self.join_with_clock(number, Duration::ZERO).await
+    }
+
+    async fn join_with_clock(&self, number: u8, ahead: Duration) -> Result<Host, JoinError> {
         let me = self.member(number);
+        let me = Member { started: me.started + ahead, ..me };
         let (wire, inbox) = mpsc::unbounded_channel();
         self.wires.lock().expect("whole").insert(me.gossip, wire);
         let socket = Arc::new(Wire { inbox: tokio::sync::Mutex::new(inbox), wires: self.wires.clone() });
@@ -54,7 +59,7 @@ impl World {
         let (spawned, begin) = (tasks.clone(), self.begin);
         let ports = Ports {
             rows: self.rows.clone(),
-            clock: Arc::new(move || Timestamp::from_millis(1_000_000) + begin.elapsed()),
+            clock: Arc::new(move || Timestamp::from_millis(1_000_000) + ahead + begin.elapsed()),
             spawn: Arc::new(move |task| spawned.lock().expect("whole").push(tokio::spawn(task))),
             seed: number.into(),
             socket,
@@ -264,4 +269,23 @@ async fn a_name_that_no_datagram_could_carry_is_refused() {
     let me = Member { host: long.clone(), ..world.member(1) };
     let refused = Membership::join(ports, Options::for_cluster(CLUSTER), me).await.err();
     assert_eq!(refused, Some(JoinError::TooLong("the name of the host", long)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_host_is_accepted_although_its_predecessor_had_a_clock_that_was_ahead() {
+    for is_killed in [true, false] {
+        let world = World::new();
+        let one = world.join(1).await.expect("it joins");
+        let ahead = world.join_with_clock(2, Duration::from_secs(300)).await.expect("it joins");
+        one.waits_for(&["host1", "host2"]).await;
+        if !is_killed {
+            ahead.membership.leave().await;
+        }
+        ahead.kill();
+        sleep(Duration::from_secs(1)).await;
+        let corrected = world.join(2).await.expect("it joins");
+        sleep(Duration::from_secs(30)).await;
+        assert_eq!(one.sees(), ["host1", "host2"], "{is_killed}");
+        assert_eq!(corrected.membership.traffic().deaths, 0, "{is_killed}");
+    }
 }
