@@ -24,8 +24,8 @@ use futures_util::{
 use http_api::{HttpApi, Policy};
 use metadata::service::Operator;
 use network::{
-    access_control, coalescing::Coalescing, deadlines, deadlines::TimedPreface, listen::Listeners, security,
-    security::Security,
+    access_control, coalescing::Coalescing, deadlines, deadlines::TimedPreface, lingering::Lingering,
+    listen::Listeners, security, security::Security,
 };
 use nexus_calls::NexusService;
 use os::{Failed, Signals};
@@ -332,7 +332,8 @@ pub(crate) async fn serve_grpc<S>(
 ) where
     S: AsyncRead + AsyncWrite + Connected + Unpin + Send + 'static,
 {
-    let incoming = Mutex::new(Box::pin(incoming.map_ok(Coalescing::new).map_ok(TimedPreface::new)));
+    let incoming =
+        Mutex::new(Box::pin(incoming.map_ok(Lingering::new).map_ok(Coalescing::new).map_ok(TimedPreface::new)));
     // Only the shutdown of a server sends GOAWAY to all its connections, so a new one takes the socket over.
     let mut servers = FuturesUnordered::new();
     while !closing.is_cancelled() {

@@ -4,6 +4,7 @@ pub mod access_control;
 pub mod coalescing;
 pub mod deadlines;
 pub mod draining;
+pub mod lingering;
 pub mod listen;
 pub mod reflection;
 pub mod security;
