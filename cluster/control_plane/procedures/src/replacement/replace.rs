@@ -51,7 +51,10 @@ impl Replace {
             new.push(self.find(&others, name).await?);
         }
         let (lost, begun): (Vec<_>, Vec<_>) = new.iter().partition(|new| others.iter().any(|it| it.knows_old(new)));
-        if lost.is_empty() && !begun.iter().any(|new| owned(&others).any(|(_, it)| mark(it, &new.name).is_some())) {
+        let is_awaited = |new: &Survey| {
+            owned(&others).chain(owned(std::slice::from_ref(new))).any(|(_, it)| mark(it, &new.name).is_some())
+        };
+        if lost.is_empty() && !begun.into_iter().any(is_awaited) {
             return Err(Failed(format!(
                 "cluster {} has the database that its peers know, so there is nothing to replace",
                 self.clusters.join(" and ")
@@ -183,6 +186,11 @@ impl Replace {
                     .then(|| format!("the quorum has not admitted {name}")))
             };
             self.address.wait_for(self.patience, is_outside).await?;
+        }
+        // A namespace may have failed over to the new cluster while the command was not running.
+        let own = [Survey::take(&new.address).await?];
+        for (active, namespace) in owned(&own).filter(|(_, it)| mark(it, name).is_some()) {
+            active.update(namespace, data_update(&namespace.name, &key(name), String::new())).await?;
         }
         for (active, namespace) in &marked {
             self.address.wait_for(self.patience, async || what_is_missing(active, namespace, name).await).await?;
