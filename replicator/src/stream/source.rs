@@ -266,6 +266,8 @@ impl Source {
 
     /// Records that tasks have left `lanes`, or were skipped.
     pub fn advance_sent(&mut self) {
+        // Otherwise the gap would count as acknowledged before the peer has heard of it.
+        assert!(!self.scan.is_broken(), "invariant 15: only a gap passes over a lost task");
         self.sent = self.sent.max(self.lanes.sent());
         self.ack_if_idle();
         self.check_positions();

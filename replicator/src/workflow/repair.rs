@@ -61,7 +61,7 @@ pub struct Found {
     pub branches: Vec<Branch>,
     /// Its visibility record, if that is all that is left of it.
     pub listed: Option<Box<VisibilityRecord>>,
-    /// Its batches, if they are intact and an operator gives them up for a copy that contradicts them.
+    /// Its intact batches, if an operator gives its history up for a copy that contradicts it or ends earlier.
     pub given_up: Option<Vec<HistoryBatch>>,
 }
 

@@ -4,7 +4,7 @@
 //! **The events that were written first stand.** A cluster that has the later ones reports damage, and an operator lets it take the
 //! original. A cluster that has the original then drops the later events from its quarantine.
 
-use std::{collections::BTreeSet, sync::atomic::Ordering::Relaxed, time::Duration};
+use std::{collections::BTreeSet, time::Duration};
 
 use multi_host::operator_calls::failure_status;
 use prost::Message as _;
@@ -73,21 +73,15 @@ impl Reconciler {
             return Ok(());
         };
         let (name, view) = (name_of(run), self.metadata.clusters().view());
+        let comparison =
+            RepairRunRequest { namespace: namespace.name.clone(), run: Some(name.clone()), compare: true, remedy: 0 };
         for copy in self.copies(&namespace, run, None).await.0 {
             let sender = view.federation.topology.id_of(&copy.peer);
             let sent = Vec::from_iter(tasks.iter().copied().filter(|it| Some(it.from.cluster) == sender));
             match (self.original(&own, &copy).await.map_err(Status::unavailable)?, &copy.state) {
-                (Some(Original::Theirs), _) => {
-                    let request = RepairRunRequest {
-                        namespace: namespace.name.clone(),
-                        run: Some(name),
-                        compare: true,
-                        remedy: 0,
-                    };
-                    return repair_run(self, request).await.map(drop);
-                }
-                // The peer compares too, and finds that it has the later events.
-                (Some(Original::Own), _) => self.scrubbing.needs_comparison.store(true, Relaxed),
+                (Some(Original::Theirs), _) => return repair_run(self, comparison).await.map(drop),
+                // The peer has the later events, and nothing else shows it that.
+                (Some(Original::Own), _) => copy.request_repair(comparison.clone()).await?,
                 (None, Some(theirs)) if sent.iter().any(|it| it.reason == WRITTEN_AGAIN) => {
                     // The tasks were sent before this copy was read, so the copy has whichever of their events still count.
                     let branches = theirs.histories.all().iter().map(|it| it.versions.to_string()).collect();

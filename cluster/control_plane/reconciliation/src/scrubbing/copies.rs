@@ -10,8 +10,8 @@ use multi_host::{
     workflow_routes::host_response,
 };
 use proto::meridian::verification::v1::{
-    ReadEventsRequest, ReadEventsResponse, ReadRunRequest, ReadRunResponse, RunName, read_run_response::Item,
-    verification_service_client::VerificationServiceClient,
+    ReadEventsRequest, ReadEventsResponse, ReadRunRequest, ReadRunResponse, RepairRunRequest, RunName,
+    read_run_response::Item, verification_service_client::VerificationServiceClient,
 };
 use replicator::{
     history::{Branch, HistoryBatch, content},
@@ -38,6 +38,14 @@ pub(super) struct PeerCopy {
     pub(super) has_every_write: bool,
     /// Whether its version vector covers the run's start.
     pub(super) has_had_start: bool,
+}
+
+impl PeerCopy {
+    /// Has the peer look at its copy. The peer records what it finds.
+    pub(super) async fn request_repair(&self, request: RepairRunRequest) -> Result<(), Status> {
+        let response = timeout(PEER_TIMEOUT, self.client.clone().repair_run(request)).await;
+        response.map_err(|_| Status::unavailable(format!("cluster {} does not respond", self.peer)))?.map(drop)
+    }
 }
 
 impl Reconciler {

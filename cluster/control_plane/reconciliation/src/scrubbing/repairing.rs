@@ -246,7 +246,8 @@ impl Case<'_> {
             found.branches = own.local.replaced_branches;
             return Ok(self.write(fault, found, None));
         }
-        if eraser.is_some() && self.remedy != Remedy::Accept {
+        // New tasks end the doubt about a run that executes here. In a standby they would change nothing.
+        if eraser.is_some() && !(self.remedy == Remedy::Accept && (lacks_tasks || is_active)) {
             return Ok(Plan::Over(fault));
         }
         let is_ahead = |state: &MutableState| {
@@ -268,7 +269,7 @@ impl Case<'_> {
             false => None,
             true => match self.here.gather_events(self.run, &outline, Some(&outline), &peers.copies).await {
                 Ok(events) => Some(events),
-                Err(obstacle) => return Ok(Plan::Refuse(fault, obstacle)),
+                Err(obstacle) => return self.plan_with_lost_events((fault, obstacle), found, own, peers).await,
             },
         };
         if lacks_tasks {
@@ -280,6 +281,28 @@ impl Case<'_> {
         }
         reach(Probe::RepairFromOwnState);
         Ok(self.write(fault, found, Some(Content { state: own, source: Source::Own, events, becomes_current })))
+    }
+
+    /// The record names events that no cluster has intact. An operator may go back to a peer's copy that ends before them.
+    async fn plan_with_lost_events(
+        &self,
+        (fault, obstacle): (String, String),
+        found: Found,
+        own: MutableState,
+        peers: &Peers,
+    ) -> Result<Plan, Status> {
+        let end = |state: &MutableState| (state.last_write_version(), state.next_event_id());
+        let longest = peers.states().max_by_key(|(_, state)| end(state));
+        let Some((copy, state)) = longest.filter(|_| self.remedy == Remedy::Accept) else {
+            return Ok(Plan::Refuse(fault, obstacle));
+        };
+        let found = Found {
+            tasks: [self.stored_tasks().await?, own.outstanding().collect()].concat(),
+            given_up: Some(Vec::new()),
+            branches: own.local.replaced_branches,
+            ..found
+        };
+        self.take_copy(fault, found, copy, state, peers).await
     }
 
     /// The record or the items are damaged or missing.
