@@ -18,7 +18,7 @@ fn a_few_seeds_violate_no_invariant() {
 #[test]
 fn a_few_worlds_with_soft_deletions_and_holds_violate_no_invariant() {
     let text =
-        passed(&simulate(&["--from=17", "--seeds=1", "--forks=0", "--with=SoftDeletion,Hold", WITHOUT_OPEN_FAILURES]));
+        passed(&simulate(&["--from=21", "--seeds=1", "--forks=0", "--with=SoftDeletion,Hold", WITHOUT_OPEN_FAILURES]));
     assert!(text.contains("stop: a write was checked"), "{text}");
 }
 

@@ -263,7 +263,8 @@ impl Run {
         let of_rewinds = rewinds::violations(snapshot, &context.rewinds.lock(), clocks);
         tally::violations(snapshot).into_iter().chain(of_rewinds).for_each(|failure| context.fail(failure));
         if !self.clients.are_done() {
-            self.context.fail(Failure::invariant("calls are served when the faults end", "the load still waits"));
+            let found = format!("the load still waits ({})", self.clients.last_retry());
+            self.context.fail(Failure::invariant("calls are served when the faults end", found));
         }
     }
 

@@ -45,6 +45,11 @@ pub trait Testbed: Send + Sync {
         None
     }
 
+    /// Whether a fault has removed rows of a workflow, or put older ones back. Its cluster cannot know that before it compares.
+    fn has_lost_rows(&self, _namespace: &str, _workflow_id: &str) -> bool {
+        false
+    }
+
     /// Runs a command of `meridian` against a cluster, and answers its questions with yes. Returns what it has printed, as an
     /// error if it has failed. To drop the future is to kill the command.
     fn run_command<'a>(&'a self, via: &'a str, line: &'a CommandLine) -> LocalBoxFuture<'a, Result<String, String>>;

@@ -134,8 +134,7 @@ pub(crate) async fn follow_advice(context: &Context, clusters: &[&str]) -> Resul
         // A command that fails is advised again.
         let subject = line.repaired_run().map_or_else(|| line.to_string(), str::to_owned);
         let times = *followed.entry(subject).and_modify(|times| *times += 1).or_insert(1);
-        let is_repeated = 1 < times;
-        if let Err(status) = run_command(context, via, &with_remedy(context, line, is_repeated), None).await {
+        if let Err(status) = run_command(context, via, &with_remedy(context, line, times), None).await {
             context.timeline.note(format!("the advised command has failed: {}", status.message()));
         }
         // The operator does not fail back while the reports still have the failures of those workers.
@@ -143,23 +142,26 @@ pub(crate) async fn follow_advice(context: &Context, clusters: &[&str]) -> Resul
             sleep(WORKER_REPORT_TIME).await;
         }
         advised_since.remove(&line.to_string());
-        // A damaged table needs a repair and a remedy for each of its runs.
-        let is_progress = line.repaired_run().is_some() && times <= 2;
+        // A damaged table needs a repair and its remedies for each of its runs.
+        let is_progress = line.repaired_run().is_some() && times <= 3;
         (commands, last_command) = (commands + usize::from(!is_progress), Instant::now());
     }
 }
 
-/// If the repair of a run has not helped, the operator adds the remedy that the guide to damaged data names.
-fn with_remedy(context: &Context, line: &CommandLine, is_repeated: bool) -> CommandLine {
+/// If the repair of a run has not helped, the operator adds the remedies of the guide to damaged data, the milder one first.
+fn with_remedy(context: &Context, line: &CommandLine, attempt: usize) -> CommandLine {
     let Some((namespace, id)) = line.repaired_workflow() else { return line.clone() };
     let key = WorkflowKey { namespace: namespace.into(), id: id.into() };
-    if context.may_have_lost_every_copy(&key) {
-        context.discarded.lock().insert(key);
-        line.clone().with("--discard")
-    } else if is_repeated {
-        line.clone().with("--accept")
-    } else {
-        line.clone()
+    match attempt {
+        1 => line.clone(),
+        2 => line.clone().with("--accept"),
+        _ => {
+            // While a copy is left, the checks still expect the workflow's writes.
+            if context.may_have_lost_every_copy(&key) {
+                context.discarded.lock().insert(key);
+            }
+            line.clone().with("--discard")
+        }
     }
 }
 
@@ -225,7 +227,7 @@ async fn open_findings<'a>(context: &Context, clusters: &[&'a str]) -> Vec<(&'a 
 
 const CRITICAL: &str = "critical";
 
-/// The most commands that `followAdvice` runs, besides the first two about each damaged run.
+/// The most commands that `followAdvice` runs, besides the first three about each damaged run.
 const MAX_COMMANDS: usize = 10;
 
 /// How often the operator looks for new advice while the deployment is not in order.

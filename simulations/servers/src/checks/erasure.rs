@@ -66,8 +66,10 @@ impl Checks {
                     self.erasures.closed.entry(run.clone()).or_insert_with(Instant::now);
                     self.erasures.kept.insert((member, run.clone()));
                 }
-                // An operator discards a damaged run that no cluster can repair.
-                None if was_kept && !store.damage.ever.contains_key(run) => self.check_erasure(member, run),
+                // An operator discards a damaged run that no cluster can repair, and the runs that share its events after a reset.
+                None if was_kept && store.damage.ever.keys().all(|it| it.workflow != run.workflow) => {
+                    self.check_erasure(member, run)
+                }
                 _ => {}
             }
         }

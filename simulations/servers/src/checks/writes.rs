@@ -18,6 +18,8 @@ pub(super) struct Writes {
     pub(super) by_workflow: BTreeMap<WorkflowKey, BTreeMap<Write, Record>>,
     /// The workflows of which a cluster has erased a run. A late answer may speak of that run.
     erased: BTreeSet<WorkflowKey>,
+    /// What each cluster stored when its database was last replaced. A caller may be told of such a write later, when it repeats its call.
+    replaced: BTreeMap<(usize, WorkflowKey), BTreeSet<Write>>,
 }
 
 /// An acknowledged write.
@@ -98,8 +100,11 @@ impl Checks {
         }
         // A fault may have struck between the commit and the answer, or have taken the rows on which the write builds.
         let is_harmed = |index: &usize| {
-            self.members[*index].harmed_at.is_some_and(|at| sent <= at || self.tainted.contains(workflow))
-                && !holders.contains(index)
+            let was_replaced =
+                self.writes.replaced.get(&(*index, workflow.clone())).is_some_and(|stored| stored.contains(write));
+            let was_struck =
+                self.members[*index].harmed_at.is_some_and(|at| sent <= at || self.tainted.contains(workflow));
+            (was_replaced || was_struck) && !holders.contains(index)
         };
         let taken = BTreeMap::from_iter(
             (0..stores.len()).filter(is_harmed).map(|index| (index, self.taken_from(index, Loss::Rows))),
@@ -155,6 +160,13 @@ impl Checks {
             records.retain(|write, _| !dropped.contains(write));
         } else {
             dropped.iter().for_each(|write| self.check_in_sync(workflow, write));
+        }
+    }
+
+    /// Looks at a member's database before a fault replaces it.
+    pub(crate) fn before_replacement(&mut self, member: usize, store: &Store) {
+        for workflow in BTreeSet::from_iter(store.runs().map(|run| &run.workflow)) {
+            self.writes.replaced.insert((member, workflow.clone()), writes_in(store, workflow));
         }
     }
 

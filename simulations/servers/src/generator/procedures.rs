@@ -201,6 +201,8 @@ impl Script<'_> {
             ]);
         }
         self.add_commands(at, &commands);
+        // A new cluster cannot catch up while a run or a namespace waits for an operator.
+        self.finally(may_fail(&format!("followAdvice: {heir}")));
         unite(heir)
             .iter()
             .chain(&commands)

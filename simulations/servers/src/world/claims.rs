@@ -19,6 +19,7 @@ use proto::{
 };
 use quorum::Decisions;
 use replicator::placement::IdSet;
+use scenario::Fault;
 use scenario_runner::APPLICATION;
 use tokio::time::{Instant, sleep_until, timeout};
 use tonic::{Code, Response, Status, transport::Channel};
@@ -102,7 +103,13 @@ impl World {
         let mut verdicts = self.judge_failovers(&diagnosis);
         verdicts.extend(quorum.iter().flat_map(|quorum| self.judge_replicas(quorum, asked)));
         if diagnosis.namespaces.iter().any(|it| it.name == *namespace && it.availability() == Availability::Served) {
-            let failure = start_workflow(channel.clone(), namespace, probe).await.err();
+            let start = || start_workflow(channel.clone(), namespace, probe);
+            // A connection may break during any one call, and an SDK then repeats the call.
+            let may_break = lock(&self.faults).0.iter().any(|it| matches!(it, Fault::BreakLink(_)));
+            let failure = match start().await {
+                Err(_) if may_break => start().await.err(),
+                outcome => outcome.err(),
+            };
             verdicts.push((
                 Claim::Served,
                 failure.map(|why| format!("that {namespace} is served, but a start fails there: {why}")),

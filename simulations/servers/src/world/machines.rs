@@ -109,6 +109,9 @@ impl World {
     pub(super) fn replace_storage(&self, index: usize, by: Replacement) {
         let member = &self.members[index];
         let (storage, mut set_aside) = (&member.storage, lock(&member.set_aside));
+        let before = storage.tables();
+        lock(&self.checks).before_replacement(index, &before.rows);
+        drop(before);
         match by {
             Replacement::Backup(number) => {
                 let backup = self.backup(Some(number));

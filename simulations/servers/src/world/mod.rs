@@ -18,7 +18,7 @@ use futures_util::{
     FutureExt,
     future::{BoxFuture, LocalBoxFuture},
 };
-use replicator::ids::WorkflowKey;
+use replicator::ids::{RunKey, WorkflowKey};
 use scenario::{Alteration, CommandLine, Faults, Scenario};
 use scenario_runner::{Acknowledged, Endpoint, Failure, Health, Replacement, Testbed};
 use simulations::{random::Random, store::Store};
@@ -208,11 +208,19 @@ impl Testbed for World {
         let checks = lock(&self.checks);
         let workflow = WorkflowKey { namespace: checks.namespace_id(namespace)?, workflow: workflow_id.into() };
         let tables = Vec::from_iter(clusters.iter().map(|cluster| self.members[self.index(cluster)].storage.tables()));
-        let is_damaged = |rows: &Store| rows.damage.ever.keys().any(|run| run.workflow == workflow);
-        let is_intact = |rows: &Store| !is_damaged(rows) && rows.runs_of(&workflow).next().is_some();
-        let has_only_damaged_copies =
-            tables.iter().any(|it| is_damaged(&it.rows)) && !tables.iter().any(|it| is_intact(&it.rows));
+        let is_damaged = |rows: &Store, run: &RunKey| rows.damage.ever.contains_key(run);
+        let is_intact =
+            |rows: &Store, run: &RunKey| !is_damaged(rows, run) && rows.runs_of(&workflow).any(|it| it == run);
+        let mut damaged = tables.iter().flat_map(|it| it.rows.damage.ever.keys()).filter(|it| it.workflow == workflow);
+        let has_only_damaged_copies = damaged.any(|run| !tables.iter().any(|it| is_intact(&it.rows, run)));
         Some(has_only_damaged_copies || checks.has_lost_every_copy(&workflow, clusters))
+    }
+
+    fn has_lost_rows(&self, namespace: &str, workflow_id: &str) -> bool {
+        let checks = lock(&self.checks);
+        let workflow =
+            checks.namespace_id(namespace).map(|namespace| WorkflowKey { namespace, workflow: workflow_id.into() });
+        workflow.is_some_and(|it| checks.is_tainted(&it))
     }
 
     fn run_command<'a>(&'a self, via: &'a str, line: &'a CommandLine) -> LocalBoxFuture<'a, Result<String, String>> {

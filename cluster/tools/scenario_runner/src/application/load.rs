@@ -26,6 +26,8 @@ pub(crate) struct Clients {
     context: Context,
     tasks: TaskTracker,
     waits: Shared<Waits>,
+    /// Why a client has last repeated a call.
+    last_retry: Shared<String>,
 }
 
 /// Of the starts and signals that go through the load balancer. An update also waits for a worker.
@@ -44,7 +46,8 @@ struct Stream {
 
 impl Clients {
     pub(crate) fn start(context: &Context) -> Self {
-        let clients = Self { context: context.clone(), tasks: TaskTracker::new(), waits: Shared::default() };
+        let (waits, last_retry) = Default::default();
+        let clients = Self { context: context.clone(), tasks: TaskTracker::new(), waits, last_retry };
         for (load, number) in context.scenario.load.iter().zip(1..) {
             let stream = Stream {
                 client: Client::application(&context.gateway, load.via.as_deref()),
@@ -58,6 +61,10 @@ impl Clients {
 
     pub(crate) fn waits(&self) -> Waits {
         *self.waits.lock()
+    }
+
+    pub(crate) fn last_retry(&self) -> String {
+        self.last_retry.lock().clone()
     }
 
     pub(crate) fn are_done(&self) -> bool {
@@ -112,6 +119,7 @@ impl Clients {
                 self.context.fail(Failure::invariant("a fault causes only errors that SDKs retry", found));
                 break;
             }
+            *self.last_retry.lock() = format!("a call about {} got {:?}: {}", key.id, status.code(), status.message());
             sleep(RETRY_INTERVAL).await;
             _ = timeout(MAX_BACKOFF.min(begin.elapsed() / 2), stream.succeeded.notified()).await;
         }

@@ -84,7 +84,9 @@ async fn measure(context: Context, namespace: String, failovers: Shared<Failover
         "{namespace} lacks {} after its failover, of {workflows}",
         plural(timings().count(), "acknowledged write")
     );
-    if promises_zero_rpo(&context.scenario, &namespace) && !*context.has_accepted_loss.lock() {
+    // The final check still expects these writes, unless every copy is gone.
+    let is_by_damage = missing.keys().all(|key| context.testbed.has_lost_rows(&key.namespace, &key.id));
+    if promises_zero_rpo(&context.scenario, &namespace) && !is_by_damage && !*context.has_accepted_loss.lock() {
         context.fail(Failure::invariant("a failover with a synchronous replica loses nothing", found));
     } else {
         context.timeline.note(found);

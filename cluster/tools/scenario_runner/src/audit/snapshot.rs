@@ -56,7 +56,7 @@ impl Snapshot {
         }
         let is_unsettled = |seen, it: &Surviving| it.is_busy || it.started_task.is_some() && 0 < it.missing(seen);
         let (key, _) = self.seen.iter().find(|(key, seen)| is_unsettled(seen, &self.surviving[key]))?;
-        Some(format!("{} does not go on", key.id))
+        Some(format!("{} does not go on after {}", key.id, self.surviving[key].last_events))
     }
 
     async fn update(&mut self, context: &Context) -> Result<(), Status> {

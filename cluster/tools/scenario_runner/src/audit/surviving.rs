@@ -41,6 +41,8 @@ pub(crate) struct Surviving {
     pub(super) is_busy: bool,
     /// The started event of a running workflow task. Signals that are buffered behind it are not in the history yet.
     pub(super) started_task: Option<i64>,
+    /// The types of the last events of an open run, for a message.
+    pub(super) last_events: String,
     pub(super) is_nondeterministic: bool,
     pub(super) longest_pause: Duration,
     /// In a scenario with a `rewind`: the events of each chain, oldest first. The chain of the current run comes first.
@@ -137,6 +139,9 @@ impl Surviving {
         let is_idle =
             matches!(last.event_type(), EventType::WorkflowTaskCompleted | EventType::WorkflowExecutionUpdateCompleted);
         self.is_busy = is_built_in && !(is_idle && workflow::replay(key, events, 0) == Progress::NeedsInput);
+        let latest = &events[events.len().saturating_sub(NAMED_EVENTS)..];
+        self.last_events =
+            Vec::from_iter(latest.iter().map(|it| format!("{} {:?}", it.event_id, it.event_type()))).join(", ");
         self.started_task = (last.event_type() == EventType::WorkflowTaskStarted).then_some(last.event_id);
     }
 
@@ -180,4 +185,5 @@ impl Surviving {
     }
 }
 
+const NAMED_EVENTS: usize = 5;
 const CONCURRENT_READS: usize = 32;

@@ -142,7 +142,12 @@ mod tests {
             );
             snapshot.surviving.insert(
                 key.clone(),
-                Surviving { inputs: Some(input).zip(times).into_iter().collect(), is_busy, ..Surviving::default() },
+                Surviving {
+                    inputs: Some(input).zip(times).into_iter().collect(),
+                    is_busy,
+                    last_events: "5 TimerStarted".into(),
+                    ..Surviving::default()
+                },
             );
             snapshot.conflicts.insert(key, vec![Conflict { discarded_inputs, ..Conflict::default() }]);
             Vec::from_iter(violations(&snapshot).into_iter().map(|it| it.found)).concat()
@@ -151,6 +156,6 @@ mod tests {
         assert_eq!(violated(None, false, 1), "");
         assert_eq!(violated(None, false, 0), "one lacks 1");
         assert_eq!(violated(Some(2), false, 0), "one has Signal(\"pay\") twice");
-        assert_eq!(violated(Some(1), true, 0), "one does not go on");
+        assert_eq!(violated(Some(1), true, 0), "one does not go on after 5 TimerStarted");
     }
 }

@@ -1,4 +1,4 @@
-# A cluster goes on from a snapshot, and writes events again. One such run is not reported as damaged.
+# A cluster goes on from a snapshot, and writes events again. Only the peer that has the original can notice.
 clusters:
   a: {processes: 1, shards: 2}
   b: {processes: 1, shards: 2}

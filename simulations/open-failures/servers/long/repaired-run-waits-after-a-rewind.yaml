@@ -1,4 +1,4 @@
-# A damaged run has two branches of one version after the documents have gone back.
+# A run that was rolled back, terminated and rewound waits for good.
 clusters:
   a: {processes: 1, shards: 4}
   b: {processes: 1, shards: 2}

@@ -1,4 +1,4 @@
-# A run that is damaged everywhere keeps `cluster add` from ending, and no advice finishes it afterwards.
+# A run that is damaged everywhere holds `cluster add` up, until the operator has followed the advice.
 clusters:
   a: {processes: 1, shards: 2}
   b: {processes: 1, shards: 4}
@@ -28,6 +28,7 @@ steps:
   - {at: 21.889s, meridian: evacuate b, mayFail: true, via: c, optional: true}
   - {at: 22s, switchDatabase: b, optional: true}
 finally:
+  - {followAdvice: b, mayFail: true}
   - {after: 4s, meridian: failover shop --to b, mayFail: true, via: b}
   - {after: 4s, meridian: placement shop --coalesce, mayFail: true, via: b}
   - {after: 4s, meridian: cluster add @d, mayFail: true, via: b}

@@ -1,4 +1,4 @@
-# A replica that has lost its runs reports those that have since expired, and no remedy removes the finding.
+# A replica loses runs that then expire in its peer. The operator discards what is left of them.
 clusters:
   a: {processes: 1, shards: 2}
   b: {processes: 1, shards: 2}

@@ -1,4 +1,4 @@
-# After an older copy of a table is put back, a run stays behind in the replica, which never enters the in-sync set again.
+# After an older copy of the runs is put back, a caller waits for good for its Nexus operation.
 clusters:
   a: {processes: 1, shards: 2}
   b: {processes: 2, shards: 2}

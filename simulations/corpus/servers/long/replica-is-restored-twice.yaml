@@ -1,4 +1,4 @@
-# A replica is restored twice within seconds, and lacks a write while the log names it.
+# A replica confirms a write, and is restored again before the caller has repeated its call.
 clusters:
   a: {processes: 3, shards: 2}
   b: {processes: 1, shards: 2}

@@ -1,4 +1,4 @@
-# The advised repair of a run with damaged events fails with every remedy.
+# Events of a run are damaged before the replica has them. The remedies of the guide end the finding.
 clusters:
   a: {processes: 1, shards: 4}
   b: {processes: 1, shards: 1}
@@ -16,7 +16,6 @@ duration: 32s
 steps:
   - {at: 3.664s, backup: a, optional: true}
   - {at: 4.623s, meridian: failover shop --to b --percent 40 --force --yes, mayFail: true, via: b, optional: true}
-  - {at: 9.633s, rewind: 5.88s, namespace: shop, mayFail: true, optional: true}
   - {at: 14.266s, cut: [b, a], for: 8.792s, optional: true}
   - {at: 14.354s, cut: [b, a], for: 1.769s, optional: true}
   - {at: 14.409s, damageTable: a, table: visibility, how: dropRows, optional: true}
