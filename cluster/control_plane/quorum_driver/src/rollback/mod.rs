@@ -157,8 +157,11 @@ impl RollbackDetector {
                 let (next, decisions) = (Instant::now() + INTERVAL, quorum.decisions());
                 let is_synchronous = decisions.namespaces.values().any(|governed| governed.policy.is_synchronous());
                 self.shared.is_synchronous.store(is_synchronous, Ordering::Relaxed);
-                let members = decisions.members.values().map(|it| (it.name.to_string(), it.address.clone()));
-                let mut contacts = BTreeMap::from_iter(members);
+                // While a store replaces another, both are members. The name belongs to the one that has joined last.
+                let mut members = Vec::from_iter(decisions.members.values());
+                members.sort_by_key(|it| it.joined);
+                let mut contacts = BTreeMap::new();
+                contacts.extend(members.into_iter().map(|it| (it.name.to_string(), it.address.clone())));
                 if let Some(view) = metadata.as_ref().map(|metadata| metadata.clusters().view()) {
                     let peers = view.peers.values().filter(|peer| peer.temporal.is_none());
                     contacts.extend(peers.map(|peer| (peer.name.to_string(), peer.address.clone())));
