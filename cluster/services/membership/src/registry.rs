@@ -44,7 +44,7 @@ pub(crate) struct Registered {
 }
 
 impl Registry {
-    /// Moves this host's start behind that of an earlier process at its address, whose clock may have been ahead. Gossip would otherwise
+    /// Makes this host's start later than its predecessor's at the same address, whose clock may have been ahead. Gossip would otherwise
     /// take this host for the older of the two, and declare it dead again and again.
     pub(crate) async fn follow_predecessor(&mut self) -> Result<(), Unavailable> {
         let rows = self.rows.members().await?.into_iter();
@@ -125,7 +125,7 @@ impl Registry {
         }
     }
 
-    /// Whether this host's start is still in the future, by its own clock or by those of all other hosts.
+    /// Whether this host's start is still in the future, by its own clock or by the heartbeats of all other hosts.
     async fn has_started_ahead(&self) -> Result<bool, Unavailable> {
         let others = self.rows.members().await?.into_iter().filter(|row| row.id != self.me.id);
         let their_time = others.map(|row| row.heartbeat + self.heartbeat * RECENT_HEARTBEATS).max();

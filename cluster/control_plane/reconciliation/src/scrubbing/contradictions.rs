@@ -80,7 +80,7 @@ impl Reconciler {
             let sent = Vec::from_iter(tasks.iter().copied().filter(|it| Some(it.from.cluster) == sender));
             match (self.original(&own, &copy).await.map_err(Status::unavailable)?, &copy.state) {
                 (Some(Original::Theirs), _) => return repair_run(self, comparison).await.map(drop),
-                // The peer has the later events, and nothing else shows it that.
+                // The peer has the later events, and cannot notice the contradiction by itself.
                 (Some(Original::Own), _) => copy.request_repair(comparison.clone()).await?,
                 (None, Some(theirs)) if sent.iter().any(|it| it.reason == WRITTEN_AGAIN) => {
                     // The tasks were sent before this copy was read, so the copy has whichever of their events still count.

@@ -246,7 +246,7 @@ impl Case<'_> {
             found.branches = own.local.replaced_branches;
             return Ok(self.write(fault, found, None));
         }
-        // New tasks end the doubt about a run that executes here. In a standby they would change nothing.
+        // `--accept` keeps the run by giving it new tasks. A standby that has its tasks would gain nothing from that write.
         if eraser.is_some() && !(self.remedy == Remedy::Accept && (lacks_tasks || is_active)) {
             return Ok(Plan::Over(fault));
         }
