@@ -91,8 +91,9 @@ pub fn resolve(run: &Run, versions: &VersionHistory, batches: &[HistoryBatch]) -
     Ok(if wins { Resolution::Switch(target) } else { Resolution::Backfill(target) })
 }
 
-/// Whether a batch has the id and the version of a stored event, and is another event. That happens if the writer's copy of the run has
-/// gone back in time. The task ids of one version only rise, so a true duplicate is not newer than the last event of its version.
+/// Whether a batch and the stored events come from two histories that share a version. That happens if the writer's copy of the run has gone
+/// back in time. The task ids of one version only rise. So a true duplicate is not newer than the last event of its version, and a true
+/// successor is not older.
 #[must_use]
 pub fn is_written_again(state: &MutableState, versions: &VersionHistory, batches: &[HistoryBatch]) -> bool {
     let stored = &state.histories.current().versions;
@@ -103,7 +104,14 @@ pub fn is_written_again(state: &MutableState, versions: &VersionHistory, batches
             && batch.last() <= stored.last().event_id
             && state.last_event_task_id < clock.task
     };
-    !state.is_imported() && batches.iter().any(is_newer_duplicate)
+    let is_older_successor = |batch: &HistoryBatch| {
+        let clock = RunClock::after_batch(batch);
+        clock.version == stored.last().version
+            && versions.contains(stored.last())
+            && stored.last().event_id < batch.first()
+            && clock.task < state.last_event_task_id
+    };
+    !state.is_imported() && batches.iter().any(|batch| is_newer_duplicate(batch) || is_older_successor(batch))
 }
 
 /// Why a task is quarantined if [`is_written_again`].

@@ -248,11 +248,9 @@ impl AntiEntropy {
         ours: Option<&RunDigest>,
         theirs: &RunDigest,
     ) -> Option<Outcome> {
-        let channel = self.here.metadata.clusters().view().peers.get(peer)?.channel.clone();
-        let repair_there =
-            || async { VerificationServiceClient::new(channel.clone()).repair_run(request.clone()).await };
+        let repair_there = || self.here.repair_in(peer, request);
         if !theirs.damage.is_empty() {
-            let is_repaired = repair_there().await.is_ok_and(|it| it.get_ref().damage.iter().all(is_repaired));
+            let is_repaired = repair_there().await.is_ok_and(|it| it.damage.iter().all(is_repaired));
             return Some(if is_repaired { Outcome::Equal } else { Outcome::Different });
         }
         let Ok(mut response) = scrubbing::repair_run(&self.here, request.clone()).await else {
@@ -260,7 +258,7 @@ impl AntiEntropy {
         };
         // The run is open there, and this cluster has had it. A peer that executes the run and finds it whole shows that rows were
         // lost here. Any other peer has been rolled back, and now reports that.
-        if response.is_over && ours.is_none() && repair_there().await.is_ok_and(|it| it.get_ref().damage.is_none()) {
+        if response.is_over && ours.is_none() && repair_there().await.is_ok_and(|it| it.damage.is_none()) {
             let accept = RepairRunRequest { remedy: Remedy::Accept.into(), ..request.clone() };
             response = scrubbing::repair_run(&self.here, accept).await.unwrap_or(response);
         }

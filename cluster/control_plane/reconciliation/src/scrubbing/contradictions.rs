@@ -81,7 +81,7 @@ impl Reconciler {
             match (self.original(&own, &copy).await.map_err(Status::unavailable)?, &copy.state) {
                 (Some(Original::Theirs), _) => return repair_run(self, comparison).await.map(drop),
                 // The peer has the later events, and cannot notice the contradiction by itself.
-                (Some(Original::Own), _) => copy.request_repair(comparison.clone()).await?,
+                (Some(Original::Own), _) => self.repair_in(&copy.peer, &comparison).await.map(drop)?,
                 (None, Some(theirs)) if sent.iter().any(|it| it.reason == WRITTEN_AGAIN) => {
                     // The tasks were sent before this copy was read, so the copy has whichever of their events still count.
                     let branches = theirs.histories.all().iter().map(|it| it.versions.to_string()).collect();

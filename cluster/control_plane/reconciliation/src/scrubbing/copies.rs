@@ -10,8 +10,8 @@ use multi_host::{
     workflow_routes::host_response,
 };
 use proto::meridian::verification::v1::{
-    ReadEventsRequest, ReadEventsResponse, ReadRunRequest, ReadRunResponse, RepairRunRequest, RunName,
-    read_run_response::Item, verification_service_client::VerificationServiceClient,
+    ReadEventsRequest, ReadEventsResponse, ReadRunRequest, ReadRunResponse, RepairRunRequest, RepairRunResponse,
+    RunName, read_run_response::Item, verification_service_client::VerificationServiceClient,
 };
 use replicator::{
     history::{Branch, HistoryBatch, content},
@@ -40,14 +40,6 @@ pub(super) struct PeerCopy {
     pub(super) has_had_start: bool,
 }
 
-impl PeerCopy {
-    /// Has the peer look at its copy. The peer records what it finds.
-    pub(super) async fn request_repair(&self, request: RepairRunRequest) -> Result<(), Status> {
-        let response = timeout(PEER_TIMEOUT, self.client.clone().repair_run(request)).await;
-        response.map_err(|_| Status::unavailable(format!("cluster {} does not respond", self.peer)))?.map(drop)
-    }
-}
-
 impl Reconciler {
     /// The intact copies of the namespace's other Meridian clusters, and a clause about each cluster that has given none.
     pub(super) async fn copies(
@@ -66,6 +58,17 @@ impl Reconciler {
             }
         }
         (copies, problems)
+    }
+
+    /// Has a peer inspect its copy of a run, and repair that copy if it can. The peer records what it finds.
+    pub(crate) async fn repair_in(
+        &self,
+        peer: &ClusterName,
+        request: &RepairRunRequest,
+    ) -> Result<RepairRunResponse, Status> {
+        let channel = self.metadata.clusters().view().peers.get(peer).map(|it| it.channel.clone());
+        let channel = channel.ok_or_else(|| Status::unavailable(format!("cluster {peer} is not connected")))?;
+        Ok(VerificationServiceClient::new(channel).repair_run(request.clone()).await?.into_inner())
     }
 
     async fn copy_of(
@@ -145,6 +148,29 @@ impl Reconciler {
             events.push(result?);
         }
         Ok(events)
+    }
+
+    /// The batches of this cluster's current branch that a copy lacks, without those that cannot be read.
+    pub(super) async fn intact_batches_beyond(
+        &self,
+        own: &MutableState,
+        copy: &MutableState,
+    ) -> Result<Vec<HistoryBatch>, Status> {
+        let (history, workflow) = (own.histories.current(), &own.run.workflow);
+        let shared = history.versions.lowest_common_ancestor(&copy.histories.current().versions);
+        let (mut batches, mut next) = (Vec::new(), shared.map_or(EventId::FIRST, |it| it.event_id.next()));
+        let (shard, end) = (self.history.shard_of(workflow), history.versions.last().event_id.next());
+        while next < end {
+            let batch = match self.scrubbing.store.read_history(shard, workflow, &history.branch, next, end, 1).await {
+                Ok(page) => page.batches.into_iter().next().and_then(|it| HistoryBatch::from_bytes(it.events).ok()),
+                Err(HistoryError::NotFound | HistoryError::DataLoss(_)) => None,
+                Err(HistoryError::Unavailable(cause)) => return Err(Status::unavailable(cause.0)),
+            };
+            // Nothing says where a lost batch ends, so each later event is tried as the beginning of a batch.
+            next = batch.as_ref().map_or(next, HistoryBatch::last).next();
+            batches.extend(batch);
+        }
+        Ok(batches)
     }
 
     async fn read_branch(

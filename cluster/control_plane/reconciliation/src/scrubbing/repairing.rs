@@ -27,6 +27,7 @@ use replicator::{
     ndc::RunClock,
     probes::{Probe, reach},
     task::{Category, TaskKey},
+    version::Topology,
     workflow::{
         MutableState,
         copies::{Answers, Candidate, Original, Remains},
@@ -291,18 +292,24 @@ impl Case<'_> {
         own: MutableState,
         peers: &Peers,
     ) -> Result<Plan, Status> {
-        let end = |state: &MutableState| (state.last_write_version(), state.next_event_id());
-        let longest = peers.states().max_by_key(|(_, state)| end(state));
-        let Some((copy, state)) = longest.filter(|_| self.remedy == Remedy::Accept) else {
+        let Some((copy, state)) = self.best_copy(peers).filter(|_| self.remedy == Remedy::Accept) else {
             return Ok(Plan::Refuse(fault, obstacle));
         };
         let found = Found {
             tasks: [self.stored_tasks().await?, own.outstanding().collect()].concat(),
-            given_up: Some(Vec::new()),
+            given_up: Some(self.here.intact_batches_beyond(&own, state).await?),
             branches: own.local.replaced_branches,
             ..found
         };
         self.take_copy(fault, found, copy, state, peers).await
+    }
+
+    fn best_copy<'p>(&self, peers: &'p Peers) -> Option<(&'p PeerCopy, &'p MutableState)> {
+        let view = self.here.metadata.clusters().view();
+        let topology = &view.federation.topology;
+        let candidates = peers.candidates(topology);
+        let answers = Answers::new((&candidates, &[]), &self.run.workflow.workflow, self.namespace, topology);
+        peers.states().nth(answers.best()?)
     }
 
     /// The record or the items are damaged or missing.
@@ -313,8 +320,7 @@ impl Case<'_> {
         let fault = if seen.faults.is_empty() { Fault::Missing.to_string() } else { describe(&seen.faults) };
         let view = self.here.metadata.clusters().view();
         let topology = &view.federation.topology;
-        let candidates = peers.states().map(|(it, state)| Candidate::of(&it.peer, state, it.has_every_write, topology));
-        let candidates = Vec::from_iter(candidates);
+        let candidates = peers.candidates(topology);
         let lacking = Vec::from_iter(peers.copies.iter().filter(|it| it.state.is_none()).map(|it| &it.peer));
         let answers = Answers::new((&candidates, &lacking), &self.run.workflow.workflow, self.namespace, topology);
         let best = answers.best().and_then(|index| Some((peers.states().nth(index)?, &candidates[index])));
@@ -528,6 +534,11 @@ struct Peers {
 impl Peers {
     fn states(&self) -> impl Iterator<Item = (&PeerCopy, &MutableState)> {
         self.copies.iter().filter_map(|copy| Some((copy, copy.state.as_ref()?)))
+    }
+
+    /// The copies, in the order of [`Self::states`].
+    fn candidates<'a>(&'a self, topology: &'a Topology) -> Vec<Candidate<'a>> {
+        self.states().map(|(it, state)| Candidate::of(&it.peer, state, it.has_every_write, topology)).collect()
     }
 
     /// Why there is no copy, as a clause.
