@@ -47,8 +47,8 @@ impl Registry {
     /// Makes this host's start later than its predecessor's at the same address, whose clock may have been ahead. Gossip would otherwise
     /// take this host for the older of the two, and declare it dead again and again.
     pub(crate) async fn follow_predecessor(&mut self) -> Result<(), Unavailable> {
-        let rows = self.rows.members().await?.into_iter();
-        let members = rows.filter_map(|row| member_from_wire(wire::Member::decode(row.record).ok()?).ok());
+        let rows = self.rows.members().await?;
+        let members = rows.iter().filter_map(member_in);
         let starts = members.filter(|it| it.gossip == self.me.gossip).map(|it| it.started + Duration::from_nanos(1));
         self.me.started = starts.fold(self.me.started, Timestamp::max);
         Ok(())
@@ -66,8 +66,7 @@ impl Registry {
         let mut others = Vec::new();
         let mut expired = Vec::new();
         for row in self.rows.members().await?.into_iter().filter(|row| row.id != self.me.id) {
-            let member = wire::Member::decode(row.record).ok().and_then(|member| member_from_wire(member).ok());
-            match member.filter(|member| member.id == row.id) {
+            match member_in(&row).filter(|member| member.id == row.id) {
                 // The row of an earlier process at this address.
                 Some(member) if member.gossip == self.me.gossip => expired.push(row.id),
                 _ if now.since(row.heartbeat) > ROW_TTL => expired.push(row.id),
@@ -86,7 +85,7 @@ impl Registry {
     pub(crate) async fn recent(&self) -> Result<Vec<Member>, Unavailable> {
         let rows = self.rows.members().await?.into_iter();
         let recent = rows.filter(|row| (self.clock)().since(row.heartbeat) < self.heartbeat * RECENT_HEARTBEATS);
-        Ok(recent.filter_map(|row| member_from_wire(wire::Member::decode(row.record).ok()?).ok()).collect())
+        Ok(recent.filter_map(|row| member_in(&row)).collect())
     }
 
     /// Whether a row is recent enough that its host is probably running.
@@ -131,6 +130,10 @@ impl Registry {
         let their_time = others.map(|row| row.heartbeat + self.heartbeat * RECENT_HEARTBEATS).max();
         Ok(their_time.into_iter().chain([(self.clock)()]).any(|time| time < self.me.started))
     }
+}
+
+fn member_in(row: &MemberRecord) -> Option<Member> {
+    member_from_wire(wire::Member::decode(row.record.clone()).ok()?).ok()
 }
 
 /// A host that has missed this many heartbeats is not taken into account.
