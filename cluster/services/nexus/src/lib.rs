@@ -10,7 +10,7 @@ mod headers;
 
 pub mod callback_token;
 pub mod failures;
-mod links;
+pub mod links;
 mod payloads;
 
 pub mod tasks;

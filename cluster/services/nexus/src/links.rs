@@ -16,7 +16,8 @@ use proto::temporal::api::{
 use crate::headers::{LINK, escaped, parameter, parts};
 
 /// Converts a link to a URL, if its kind has one.
-pub(crate) fn write(link: &Link) -> Option<api::Link> {
+#[must_use]
+pub fn write(link: &Link) -> Option<api::Link> {
     let (kind, [namespace, list, id, run], end) = match link.variant.as_ref()? {
         Variant::WorkflowEvent(to) => (
             "WorkflowEvent",

@@ -45,7 +45,7 @@ pub trait Testbed: Send + Sync {
         None
     }
 
-    /// Whether a fault has removed rows of a workflow, or put older ones back. Its cluster cannot know that before it compares.
+    /// Whether a fault has taken an acknowledged write out of a workflow's rows. A cluster notices such a loss only when it compares.
     fn has_lost_rows(&self, _namespace: &str, _workflow_id: &str) -> bool {
         false
     }

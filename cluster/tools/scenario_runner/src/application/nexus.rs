@@ -76,8 +76,10 @@ pub(crate) async fn handle(client: &Client, namespace: &str, request: nexus::Req
         }),
         ..Default::default()
     };
-    client.execute(&start).await.ok()?;
-    let started = start_operation_response::Async { operation_token: operation.operation, ..Default::default() };
+    let response: api::StartWorkflowExecutionResponse = client.call(&start).await.ok()?;
+    // As in the SDKs. A cluster follows this link if a failover may have lost the workflow or its completion.
+    let links = Vec::from_iter(response.link.as_ref().and_then(::nexus::links::write));
+    let started = start_operation_response::Async { operation_token: operation.operation, links, ..Default::default() };
     let started =
         nexus::StartOperationResponse { variant: Some(start_operation_response::Variant::AsyncSuccess(started)) };
     Some(nexus::Response { variant: Some(nexus::response::Variant::StartOperation(started)) })

@@ -1,4 +1,4 @@
-# After an older copy of the runs is put back, a caller waits for good for its Nexus operation.
+# An older copy of the runs is put back in the active cluster, while callers wait for Nexus operations.
 clusters:
   a: {processes: 1, shards: 2}
   b: {processes: 2, shards: 2}

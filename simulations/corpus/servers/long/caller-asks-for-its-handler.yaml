@@ -1,4 +1,4 @@
-# The active cluster loses its database while its peer recovers. After the forced failback, a caller waits for a Nexus handler that has completed.
+# The active cluster loses its database while its peer recovers. After the forced failback, a caller gets the outcome of its Nexus handler again.
 clusters:
   a: {processes: 1, shards: 4}
   b: {processes: 1, shards: 2}
