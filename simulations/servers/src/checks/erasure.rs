@@ -7,7 +7,7 @@ use std::{
 
 use replicator::{
     clock_trust::CLOCK_TOLERANCE,
-    ids::{RunKey, WorkflowKey},
+    ids::{RunId, RunKey, WorkflowKey},
     io::Transaction,
     workflow::{MutableState, state::execution::Phase},
 };
@@ -28,6 +28,8 @@ pub(super) struct Erasures {
     closed: BTreeMap<RunKey, Instant>,
     /// The closed runs that each cluster has written since the last fault of its database.
     kept: BTreeSet<(usize, RunKey)>,
+    /// The history tree of each run. The runs of one tree share events.
+    trees: BTreeMap<RunKey, RunId>,
 }
 
 impl Erasures {
@@ -43,6 +45,7 @@ impl Erasures {
             deleted: deleted.collect(),
             closed: BTreeMap::new(),
             kept: BTreeSet::new(),
+            trees: BTreeMap::new(),
         }
     }
 
@@ -61,15 +64,18 @@ impl Checks {
     pub(super) fn check_erasures(&mut self, member: usize, transaction: &Transaction, store: &Store) {
         for run in transaction.runs.iter().map(|write| &write.run) {
             let was_kept = self.erasures.kept.remove(&(member, run.clone()));
-            match store.run(run).map(MutableState::decode) {
+            let state = store.run(run).map(MutableState::decode);
+            let tree = state.iter().flatten().map(|state| (run.clone(), state.histories.current().branch.tree));
+            self.erasures.trees.extend(tree);
+            let shares_tree = |other: &RunKey| self.erasures.trees.get(other) == self.erasures.trees.get(run);
+            let may_be_damaged = store.damage.ever.keys().any(shares_tree);
+            match state {
                 Some(Ok(state)) if matches!(state.execution.phase, Phase::Closed(_)) => {
                     self.erasures.closed.entry(run.clone()).or_insert_with(Instant::now);
                     self.erasures.kept.insert((member, run.clone()));
                 }
                 // An operator discards a damaged run that no cluster can repair, and the runs that share its events after a reset.
-                None if was_kept && store.damage.ever.keys().all(|it| it.workflow != run.workflow) => {
-                    self.check_erasure(member, run)
-                }
+                None if was_kept && !may_be_damaged => self.check_erasure(member, run),
                 _ => {}
             }
         }

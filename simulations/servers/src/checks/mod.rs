@@ -162,10 +162,6 @@ impl Checks {
         self.members.iter().filter_map(|it| it.harmed_at).chain(self.recovered_at).any(|at| at.elapsed() < time)
     }
 
-    pub(crate) fn is_tainted(&self, workflow: &WorkflowKey) -> bool {
-        self.tainted.contains(workflow)
-    }
-
     /// Keeps workflows from the checkers of stores.
     pub(crate) fn taint<'a>(&mut self, runs: impl Iterator<Item = &'a RunKey>) {
         for run in runs {

@@ -18,6 +18,8 @@ pub(super) struct Writes {
     pub(super) by_workflow: BTreeMap<WorkflowKey, BTreeMap<Write, Record>>,
     /// The workflows of which a cluster has erased a run. A late answer may speak of that run.
     erased: BTreeSet<WorkflowKey>,
+    /// The workflows from whose rows a fault has taken an acknowledged write, in some cluster.
+    with_lost_rows: BTreeSet<WorkflowKey>,
     /// What each cluster stored when its database was last replaced. A caller may be told of such a write later, when it repeats its call.
     replaced: BTreeMap<(usize, WorkflowKey), BTreeSet<Write>>,
 }
@@ -66,6 +68,10 @@ impl Checks {
         let is_listed = |holder: &usize| clusters.contains(&self.members[*holder].name);
         let mut records = self.writes.by_workflow.get(workflow).into_iter().flat_map(BTreeMap::values);
         records.any(|it| !it.holders.iter().any(is_listed) && (!it.taken.is_empty() || !it.holders.is_empty()))
+    }
+
+    pub(crate) fn has_lost_rows(&self, workflow: &WorkflowKey) -> bool {
+        self.writes.with_lost_rows.contains(workflow)
     }
 
     /// Describes a write that `from` has made and acknowledged before a time, and that `to` has never got.
@@ -181,6 +187,7 @@ impl Checks {
                     record.taken.remove(&member);
                 } else if record.holders.remove(&member) {
                     record.taken.insert(member, taken);
+                    self.writes.with_lost_rows.extend((loss == Loss::Rows).then(|| workflow.clone()));
                 }
             }
         }

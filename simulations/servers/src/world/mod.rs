@@ -220,7 +220,7 @@ impl Testbed for World {
         let checks = lock(&self.checks);
         let workflow =
             checks.namespace_id(namespace).map(|namespace| WorkflowKey { namespace, workflow: workflow_id.into() });
-        workflow.is_some_and(|it| checks.is_tainted(&it))
+        workflow.is_some_and(|it| checks.has_lost_rows(&it))
     }
 
     fn run_command<'a>(&'a self, via: &'a str, line: &'a CommandLine) -> LocalBoxFuture<'a, Result<String, String>> {
