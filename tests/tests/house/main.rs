@@ -301,7 +301,7 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
     ("scenario", &["config", "replicator-types"]),
     (
         "scenario-runner",
-        &["config", "failover-client", "proto", "replicator-types", "reports", "scenario", "workflow-picture"],
+        &["config", "failover-client", "nexus", "proto", "replicator-types", "reports", "scenario", "workflow-picture"],
     ),
     (
         "local-testbed",
