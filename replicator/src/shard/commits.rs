@@ -163,7 +163,7 @@ impl Shard {
         self.tombstones.on_tombstone_removal_failed(&in_flight.completed);
         if let Some(gaps) = in_flight.record_gaps.take() {
             self.receiver.requeue_gaps(gaps);
-            self.sender.on_truncation_failed();
+            self.sender.on_record_failed();
             self.timers.set_if_unset(Timer::Record, now + RETRY_DELAY);
         }
         if let Some(rejected) = in_flight.quarantined.take() {

@@ -266,7 +266,9 @@ impl Shard {
         }
         let replication_tasks = closed.tasks.iter().filter(|task| task.kind.category() == Category::Replication);
         let carried = replication_tasks.map(|task| task.key.id).max();
-        if carried.is_some() && self.sender.lacks_witness(now) {
+        if carried.is_some() && !self.sender.has_anchor() {
+            self.timers.set(Timer::Record, now);
+        } else if carried.is_some() && self.sender.lacks_witness(now) {
             self.timers.write_record_soon(now, &self.meta);
         }
         // The shard record piggybacks on a write that happens anyway.

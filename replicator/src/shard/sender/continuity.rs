@@ -75,6 +75,12 @@ impl Sender {
         self.queue.written.terms().contains(position)
     }
 
+    /// Whether the stored record makes each stream of the next owner read a row. Otherwise nobody would notice that the queue has lost
+    /// its newest rows, so the next task must be written together with the record.
+    pub(crate) fn has_anchor(&self) -> bool {
+        self.has_anchor
+    }
+
     /// Whether only the queue would know of a task that is written now. A peer that receives the task would notice its loss.
     pub(crate) fn lacks_witness(&self, now: Timestamp) -> bool {
         let is_unheard = self.unacknowledged_since.is_some_and(|since| MAX_UNWITNESSED <= now.since(since));

@@ -47,6 +47,8 @@ pub(crate) struct Sender {
     sources: BTreeMap<StreamKey, Source>,
     /// Since when tasks have been written while no peer has acknowledged any.
     unacknowledged_since: Option<Timestamp>,
+    /// Whether the stored record names a task, and shows no stream as having acknowledged that task.
+    has_anchor: bool,
     /// When replication tasks were last sent.
     last_send_tick: Timestamp,
     /// The resyncs that peer shards have requested.
@@ -135,6 +137,7 @@ impl Sender {
     /// the in-memory state has nothing newer than the record.
     pub(crate) fn restore(&mut self, record: &ShardRecord, end: TaskId, is_first: bool) {
         self.queue.restore(record);
+        self.has_anchor = false;
         self.frontier.on_written(end);
         if is_first {
             self.memberships = Memberships::from_record(record);
@@ -178,6 +181,8 @@ impl Sender {
         meta: &Metadata,
     ) {
         record.written = self.queue.written.to_stored(carried);
+        let newest = carried.or(self.queue.written.terms().ends().last());
+        self.has_anchor = newest.is_some_and(|task| self.sources.values().all(|it| it.scan.resumes_after() < task));
         record.readers = self.sources.values().map(shard_record_reader).collect();
         for (source, reader) in self.sources.values_mut().zip(&mut record.readers) {
             if record.written.is_some() {
@@ -209,8 +214,9 @@ impl Sender {
         self.queue.discard_through(next);
     }
 
-    /// Handles a write that was to truncate the queue and failed or has an unknown outcome.
-    pub(crate) fn on_truncation_failed(&mut self) {
+    /// Handles a write that was to store the record and truncate the queue, and failed or has an unknown outcome.
+    pub(crate) fn on_record_failed(&mut self) {
+        self.has_anchor = false;
         self.queue.on_deletion_failed();
     }
 

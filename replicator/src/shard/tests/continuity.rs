@@ -63,6 +63,21 @@ fn a_peer_is_not_caught_up_before_it_has_the_writes_of_lost_tasks() {
 }
 
 #[test]
+fn a_queue_that_is_emptied_in_a_crash_is_noticed_before_the_stream_is_known_to_be_cut() {
+    for signals in 1..=3 {
+        let (mut world, run) = replicated_run();
+        (0..signals).for_each(|number| world.signal(A, &format!("s{number}")));
+        cut(&mut world, B);
+        world.clusters[A].store.tasks.retain(|(category, _), _| *category != Category::Replication);
+        world.restart(A);
+        reconnect(&mut world, B);
+        settle(&mut world);
+        assert!(is_b_caught_up(&world));
+        assert_eq!(world.signals(B, run), world.signals(A, run));
+    }
+}
+
+#[test]
 fn a_shard_stops_when_it_would_use_task_ids_again() {
     for restarts in 1..=3 {
         for is_peer_away in [false, true] {

@@ -1,4 +1,4 @@
-# A cluster that is cut off crashes, and loses queue rows that its shard record has not counted. The replica confirms a write that it lacks.
+# A cluster that is cut off crashes, and loses queue rows that its shard record had not counted. The replica confirmed a write that it lacked.
 clusters:
   a: {processes: 1, shards: 1}
   b: {processes: 1, shards: 2}
