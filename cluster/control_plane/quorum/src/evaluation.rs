@@ -12,7 +12,7 @@ use crate::{
     governed::{Governed, Ownership, Share, describe},
     observed::Observed,
     policy::Mode,
-    reports::{ClusterFault, NamespaceStatus, Report, Reports},
+    reports::{ClusterFault, NamespaceStatus, Obstacle, Report, Reports},
     timing::MonotonicTime,
 };
 
@@ -338,7 +338,12 @@ impl Evaluator<'_> {
         if self.decisions.has_lost_share(governed, cluster) {
             return Some("it was restored from a backup, and its own share has not left it yet".into());
         }
-        self.replica_problem(namespace, governed, cluster)
+        // A policy that accepts a loss must not keep every workflow down for the sake of the few in quarantine.
+        let accepts_loss = !governed.policy.is_lossless() && self.active_fault(member).is_some_and(|(_, is_down)| is_down);
+        match self.problem(namespace, governed, cluster)? {
+            Obstacle::Quarantine(_) if accepts_loss => None,
+            obstacle => Some(obstacle.to_string()),
+        }
     }
 
     /// The latest evacuation or failback counts. The last report of an active cluster that is lost may be from before a failback.
@@ -356,15 +361,19 @@ impl Evaluator<'_> {
         governed: &Governed,
         cluster: &ClusterName,
     ) -> Option<String> {
+        self.problem(namespace, governed, cluster).map(|obstacle| obstacle.to_string())
+    }
+
+    fn problem(&self, namespace: NamespaceId, governed: &Governed, cluster: &ClusterName) -> Option<Obstacle> {
         if let Some(ineligibility) = self.ineligibility(governed, cluster) {
-            return Some(ineligibility);
+            return Some(Obstacle::Namespace(ineligibility));
         }
-        let report = self.reports.fresh(self.decisions.cluster(cluster)?.id, self.now)?;
+        let report = self.report_of(cluster)?;
         if let Some(fault) = &report.fault {
-            return Some(fault.text.clone());
+            return Some(Obstacle::Namespace(fault.text.clone()));
         }
         match report.statuses.get(&namespace) {
-            None => Some("it does not know the namespace".into()),
+            None => Some(Obstacle::Namespace("it does not know the namespace".into())),
             Some(status) => status.obstacle.clone(),
         }
     }

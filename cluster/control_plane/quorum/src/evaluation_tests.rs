@@ -11,7 +11,7 @@ use replicator_types::{
 };
 
 use crate::{
-    Action, ClusterFault, Command, Decisions, MemberId, Mode, MonotonicTime, NamespaceStatus, Ownership, Peer, Policy,
+    Action, ClusterFault, Command, Decisions, MemberId, Mode, MonotonicTime, NamespaceStatus, Obstacle, Ownership, Peer, Policy,
     Report, Rules, evaluation::Evaluator, observed::Observed, peer::Versions, reports::Reports,
 };
 
@@ -73,7 +73,7 @@ fn findings_after(
 
 fn grouped(number: u8, obstacle: bool) -> NamespaceStatus {
     let group = Some(GroupMembership { group: "g".into(), position: number.into() });
-    NamespaceStatus { group, obstacle: obstacle.then(|| "it lags".into()), ..NamespaceStatus::default() }
+    NamespaceStatus { group, obstacle: obstacle.then(|| Obstacle::Namespace("it lags".into())), ..NamespaceStatus::default() }
 }
 
 #[test]
@@ -114,6 +114,28 @@ fn an_evacuated_replica_takes_over_if_only_the_loss_has_kept_another_cluster_fro
     assert_eq!(
         findings_after("b", "bc", a_is_evacuated, a_is_the_replica),
         ["n0 stays: a: it is evacuated; c: it may lack acknowledged writes"]
+    );
+}
+
+#[test]
+fn quarantined_tasks_keep_a_namespace_down_only_if_its_policy_accepts_no_loss() {
+    let has_quarantine =
+        |_, _| NamespaceStatus { obstacle: Some(Obstacle::Quarantine("it has some".into())), ..Default::default() };
+    let with_durability = |durability| {
+        move |decisions: &mut Decisions, _: &mut Reports| {
+            let governed = decisions.namespaces.values_mut().next().unwrap();
+            governed.policy.durability = durability;
+            let share = governed.shares.values_mut().next().unwrap();
+            (share.sync_replica, share.in_sync) = (Some("a".into()), [MemberId(1), MemberId(2)].into());
+            NOW
+        }
+    };
+    let [local, remote] = [crate::Durability::Local, crate::Durability::Remote].map(with_durability);
+    assert_eq!(findings_after("b", "b", has_quarantine, local), ["n0 by force to a"]);
+    assert_eq!(findings_after("b", "", has_quarantine, local), [""; 0], "a failback can wait");
+    assert_eq!(
+        findings_after("b", "b", has_quarantine, remote),
+        ["n0 stays: a: it has some; c: it may lack acknowledged writes"]
     );
 }
 

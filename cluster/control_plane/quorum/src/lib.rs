@@ -89,7 +89,7 @@ pub use crate::{
     policy::{Durability, Mode, Policy},
     protection::Unprotected,
     rebuilding::{Founder, Remains},
-    reports::{ClusterFault, NamespaceStatus, Report},
+    reports::{ClusterFault, NamespaceStatus, Obstacle, Report},
     stored::{StoredLog, belonged_to_group, forgotten_state},
     timing::MonotonicTime,
     wire::Malformed,

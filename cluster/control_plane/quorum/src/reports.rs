@@ -52,7 +52,7 @@ pub struct ClusterFault {
 #[derive(Clone, Debug, Default, Eq, PartialEq)]
 pub struct NamespaceStatus {
     /// What prevents the cluster from taking over the namespace.
-    pub obstacle: Option<String>,
+    pub obstacle: Option<Obstacle>,
     /// The clusters that the namespace is kept from, because an operator has evacuated them.
     pub evacuated: Vec<ClusterName>,
     /// For each cluster, the number of the latest evacuation or failback that the reporting cluster knows.
@@ -82,12 +82,29 @@ pub struct NamespaceStatus {
     pub nearly_caught_up: BTreeSet<ClusterName>,
 }
 
+/// Why a cluster should not take a namespace over, as a clause.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub enum Obstacle {
+    /// The cluster lacks writes of the runs that have tasks in its quarantine, and of no others.
+    Quarantine(String),
+    /// Any workflow of the namespace may be affected.
+    Namespace(String),
+}
+
+impl std::fmt::Display for Obstacle {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let (Self::Quarantine(clause) | Self::Namespace(clause)) = self;
+        f.write_str(clause)
+    }
+}
+
 impl From<&Report> for wire::Report {
     fn from(report: &Report) -> Self {
         let ClusterFault { text, lasted, is_down } = report.fault.clone().unwrap_or_default();
         let status = |(id, status): (&NamespaceId, &NamespaceStatus)| wire::Standing {
             namespace_id: namespace_bytes(*id),
-            obstacle: status.obstacle.clone().unwrap_or_default(),
+            obstacle: status.obstacle.as_ref().map(ToString::to_string).unwrap_or_default(),
+            is_obstacle_quarantine: matches!(status.obstacle, Some(Obstacle::Quarantine(_))),
             evacuated: status.evacuated.iter().map(ToString::to_string).collect(),
             evacuation_numbers: status.evacuation_numbers.iter().map(|(name, it)| (name.to_string(), *it)).collect(),
             group: status.group.as_ref().map(|it| it.group.clone()).unwrap_or_default(),
@@ -126,7 +143,8 @@ impl TryFrom<&wire::Report> for Report {
             statuses.insert(
                 namespace_of(&status.namespace_id)?,
                 NamespaceStatus {
-                    obstacle: given(&status.obstacle),
+                    obstacle: given(&status.obstacle)
+                        .map(if status.is_obstacle_quarantine { Obstacle::Quarantine } else { Obstacle::Namespace }),
                     evacuated: names(&status.evacuated),
                     evacuation_numbers: BTreeMap::from_iter(
                         status.evacuation_numbers.iter().map(|(name, it)| (name.as_str().into(), *it)),

@@ -15,7 +15,7 @@ use proto::meridian::internal::v1::{
     self as internal, GetHealthRequest, GetHealthResponse, NamespaceHealth,
     member_host_service_client::MemberHostServiceClient,
 };
-use quorum::{ClusterFault, Decisions, Enforced, Governed, NamespaceStatus, Share};
+use quorum::{ClusterFault, Decisions, Enforced, Governed, NamespaceStatus, Obstacle, Share};
 use replicator::{
     ids::NamespaceId,
     namespace::GroupMembership,
@@ -63,11 +63,11 @@ pub(super) fn start(member: LocalMember, parts: &Parts, shards: AllShards, docum
             for (id, status) in &mut statuses {
                 let Some(record) = metadata.namespaces().get_by_id(*id) else { continue };
                 if !record.is_on(&me) {
-                    status.obstacle = Some("it is not in the namespace's list of clusters".into());
+                    status.obstacle = Some(Obstacle::Namespace("it is not in the namespace's list of clusters".into()));
                 }
                 status.has_withdrawn = has_pending_sacrifice(&documents.scrubs.get(), me.as_str(), &record.name);
                 if status.has_withdrawn {
-                    status.obstacle = Some("it has given up writes of a damaged run".into());
+                    status.obstacle = Some(Obstacle::Namespace("it has given up writes of a damaged run".into()));
                 }
                 let known = documents.evacuations.get();
                 status.evacuated = evacuated_clusters(&known, &record.name);
@@ -271,8 +271,8 @@ fn statuses(
         let all = owners.map(|host| host.namespaces[number].clone()).reduce(merge).unwrap_or_default();
         let obstacle = match (all.quarantined_tasks, all.shards_needing_resync) {
             (0, 0) => None,
-            (0, shards) => Some(format!("it still needs a resync in {shards} shards")),
-            (quarantined, _) => Some(format!("it has {quarantined} quarantined tasks of the namespace")),
+            (tasks, 0) => Some(Obstacle::Quarantine(format!("it has {tasks} quarantined tasks of the namespace"))),
+            (_, shards) => Some(Obstacle::Namespace(format!("it still needs a resync in {shards} shards"))),
         };
         let is_late = |it: &NamespaceHealth| replica_timeout < duration(it.oldest_wait.as_ref());
         let is_replica_late = health.iter().any(|host| is_late(&host.namespaces[number]));

@@ -1,4 +1,4 @@
-# After repairs of damaged runs, reports call a namespace protected, and its standby does not take over.
+# After repairs of damaged runs, a task in quarantine kept the standby from taking over, although the policy accepts a loss.
 clusters:
   a: {processes: 1, shards: 4}
   b: {processes: 1, shards: 2}
