@@ -85,6 +85,9 @@ impl Observations {
             }
             (Some(reason), _) => (Availability::NotServed, reason),
             (None, Some(reason)) => (Availability::Unspecified, reason.clone()),
+            (None, None) if namespace.replication_state.pause().is_some() => {
+                (Availability::Unspecified, "a graceful failover has paused writes".into())
+            }
             (None, None) if self.report(active).is_some() => (Availability::Served, String::new()),
             (None, None) => {
                 (Availability::Unspecified, format!("cluster {active} answers, but does not report its health"))

@@ -1,4 +1,4 @@
-# A standby calls a namespace served during a handover of ten seconds, and during the cut that follows.
+# A standby called a namespace served during a handover of ten seconds, and during the cut that followed.
 clusters:
   a: {processes: 1, shards: 1}
   b: {processes: 1, shards: 4}
