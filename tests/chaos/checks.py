@@ -33,7 +33,7 @@ def check_input(
 ) -> str | None:
     if one.is_refused:
         return "a refused input was applied" if surviving else None
-    if len(surviving) > 1 and not is_retried_update(one, surviving):
+    if len(surviving) > 1:
         return DOUBLED
     if one.acknowledged is None:
         return None
@@ -44,16 +44,6 @@ def check_input(
     if evidence.promise == "replicated" and (surviving[0].reapplied or 0) > one.acknowledged:
         return "an input was acknowledged before the winner had it"
     return None
-
-
-def is_retried_update(one: Input, events: Sequence[InputEvent]) -> bool:
-    """Whether each repetition is the client's own retry in a later run. For clients, an update ID belongs to a run."""
-    return (
-        not one.is_signal
-        and len(events) <= len(one.attempts)
-        and len(events) == len({event.run_id for event in events})
-        and all(event.reapplied is None for event in events[1:])
-    )
 
 
 def check_result(name: str, ledger: Ledger) -> Iterator[Violation]:

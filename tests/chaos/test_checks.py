@@ -52,12 +52,9 @@ class Inputs(unittest.TestCase):
     def test_a_retried_signal_counts_once_in_any_run(self):
         self.assertEqual(check([signal(), signal("next")], attempts=2), [DOUBLED])
 
-    def test_only_a_retry_in_a_later_run_may_repeat_an_update(self):
-        self.assertEqual(check([update(), update("next")], attempts=2), [])
-        self.assertEqual(check([update(reapplied=1), update("next")], attempts=2), [])
-        self.assertEqual(check([update(), update("next")]), [DOUBLED])
+    def test_a_retried_update_counts_once_in_any_run(self):
+        self.assertEqual(check([update(), update("next")], attempts=2), [DOUBLED])
         self.assertEqual(check([update(), update()], attempts=2), [DOUBLED])
-        self.assertEqual(check([update(), update("next", reapplied=1)], attempts=2), [DOUBLED])
 
 
 class Workflows(unittest.TestCase):

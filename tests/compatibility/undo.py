@@ -38,7 +38,7 @@ def rewind(a: Cluster) -> None:
     workflow.signal("note", "reapplied")
     workflow.wait_until_idle().call("TerminateWorkflowExecution", reason="a mistake")
     eventually("the run in lists", lambda: listed(a, REWOUND, "ExecutionStatus = 'Terminated'"))
-    a.meridian("rewind", REWOUND, "--to", before_the_mistake, "--yes")
+    a.meridian("rewind", REWOUND, "--to", before_the_mistake, "--query", "ExecutionStatus = 'Terminated'", "--yes")
     workflow.wait_until_idle()
     eventually("the new run in lists", lambda: listed(a, REWOUND, "ExecutionStatus = 'Running'"))
 

@@ -25,9 +25,10 @@ use crate::{
     task::ExpiredBranch,
     version::FailoverVersion,
     workflow::{
-        chains::reset,
+        chains::reset::{self, ResetParams},
         conflicts::{activity_outcomes, reapplied::is_input},
         request,
+        resets::{chain::Chain, selection::Selection},
         state::{execution::Phase, mutable_state::Hidden},
         transaction::{
             changes::ChangeKind,
@@ -314,23 +315,10 @@ fn reset_if_closed(draft: &mut Draft<'_>, loser: &Loser<'_>, inputs: &[HistoryEv
     if !run.changes.batches.is_empty() || !run.changes.events.is_empty() {
         return Ok(false);
     }
-    let range = reset::required_range(run);
-    if !draft.loaded_ranges.contains_key(&range) {
-        return Err(Need::Events(range));
-    }
-    let id = draft.entropy.run_id_at(draft.now);
-    let order = reset::ResetParams {
-        base: current,
-        finish_event,
-        reason: crate::workflow::conflicts::reapplied::RESET_REASON,
-        request_id: "",
-    };
+    let chain = Chain::of_one_run(draft, current, finish_event, &Selection::AFTER_CONFLICT)?;
+    let order = ResetParams { reason: crate::workflow::conflicts::reapplied::RESET_REASON, request_id: "" };
     // A run that cannot be reset stays closed, and its discarded inputs are reported.
-    if reset::reset(draft, order, id).is_ok() {
-        reset::reapply_events(draft, id, &[(current, range)], finish_event, |event| {
-            is_message(event) || event.attributes.as_ref().and_then(event::operation_event).is_some()
-        });
-    }
+    _ = reset::reset(draft, &chain, order);
     Ok(true)
 }
 

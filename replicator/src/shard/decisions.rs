@@ -28,6 +28,8 @@ pub(super) struct WorkingSet {
     pub(super) absent: BTreeSet<RunId>,
     /// The event ranges that were read for the next work item.
     pub(super) loaded_ranges: LoadedRanges,
+    /// The scans that were made for it.
+    pub(super) scans: crate::workflow::resets::scan::Scans,
     /// For each run, the gap of the last completed fetch.
     pub(super) fetched: BTreeMap<RunId, Gap>,
 }

@@ -96,16 +96,20 @@ impl Shard {
         match outcome {
             ReadOutcome::Ready => self.advance(now, key),
             ReadOutcome::Incomplete(load) => self.load_slot(key, load),
-            ReadOutcome::RangeUnreadable(work, problem) => {
+            ReadOutcome::RangeDamaged(Some(Work::Request(id, _)), problem) => {
+                self.storage.fail_request(id, Failure::Damaged(format!("the history could not be read: {problem}")));
+                self.advance(now, key);
+            }
+            ReadOutcome::RangeUnreadable(work, problem) | ReadOutcome::RangeDamaged(work, problem) => {
                 work.into_iter().for_each(|work| self.fail_work(now, key, work, BRANCH_UNREADABLE, &problem));
                 self.advance(now, key);
             }
             ReadOutcome::Corrupt(work, run, problem) => {
                 self.storage.report(Report::Damaged { run });
                 work.into_iter().for_each(|work| self.fail_work(now, key, work, RUN_DAMAGED, &problem));
-                self.on_slot_unreadable(now, key, &problem);
+                self.on_slot_unreadable(now, key, Failure::Damaged, &problem);
             }
-            ReadOutcome::Failed(problem) => self.on_slot_unreadable(now, key, &problem),
+            ReadOutcome::Failed(problem) => self.on_slot_unreadable(now, key, Failure::Unavailable, &problem),
         }
     }
 
@@ -125,9 +129,15 @@ impl Shard {
         }
     }
 
-    fn on_slot_unreadable(&mut self, now: Timestamp, key: &WorkflowKey, problem: &str) {
+    fn on_slot_unreadable(
+        &mut self,
+        now: Timestamp,
+        key: &WorkflowKey,
+        failure: fn(alloc::string::String) -> Failure,
+        problem: &str,
+    ) {
         for id in self.workflows.on_read_failed(now, key) {
-            self.storage.fail_request(id, Failure::Unavailable(format!("the workflow could not be read: {problem}")));
+            self.storage.fail_request(id, failure(format!("the workflow could not be read: {problem}")));
         }
         self.sync_speculative_tasks(key);
     }

@@ -98,6 +98,7 @@ impl Shard {
             routing: Routing::of(&self.routings, key.namespace),
             backlogs: self.queues.backlogs(),
             loaded_ranges: &set.loaded_ranges,
+            scans: &set.scans,
             absent: &set.absent,
             version_floor: self.recoveries.version_floor(namespace, &self.meta),
             horizon,

@@ -162,7 +162,9 @@ impl ImportedRun {
         };
         let start_request_id = self.start_request_id.clone();
         let chain_record = self.stored.as_ref().map(|stored| stored.chain_record.clone()).unwrap_or_default();
-        let meridian = Some(TaskExtension { start_request_id, chain_record, ..TaskExtension::default() });
+        let reset_request_id = self.stored.as_ref().map(|stored| stored.reset_request_id.clone()).unwrap_or_default();
+        let meridian =
+            Some(TaskExtension { start_request_id, reset_request_id, chain_record, ..TaskExtension::default() });
         let task = task(Task::HistoryTaskAttributes(HistoryTaskAttributes {
             namespace_id: self.run.workflow.namespace.to_string(),
             workflow_id: self.run.workflow.workflow.to_string(),

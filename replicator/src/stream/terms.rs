@@ -119,6 +119,12 @@ impl Terms {
         self.ends.iter().map(|end| end.task)
     }
 
+    /// The last task of all.
+    #[must_use]
+    pub fn newest(&self) -> Option<TaskId> {
+        self.ends.last().map(|end| end.task)
+    }
+
     fn end_of_range(&self, task: TaskId) -> Option<Position> {
         self.ends.iter().copied().find(|end| TaskIds::range_of(end.task) == TaskIds::range_of(task))
     }

@@ -22,6 +22,7 @@ pub mod failure;
 pub(crate) mod identity;
 pub mod repair;
 pub mod request;
+pub mod resets;
 pub mod retry;
 
 pub use kinds::ExecutionKind;

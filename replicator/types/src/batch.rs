@@ -22,18 +22,24 @@ pub fn workflow_id(job: &str) -> String {
     format!("{PREFIX}{job}")
 }
 
-/// The request id of a reset that a rewind to the time `to` makes. `task_time`: when the workflow task at the reset point was
-/// scheduled. The new run keeps the id, in every cluster.
+/// The request id of a reset that a rewind to the time `to` makes. `cut_time`: when the last event that the reset keeps was
+/// written. The new run keeps the id, in every cluster.
 #[must_use]
-pub fn rewind_request_id(task_time: Timestamp, to: Timestamp) -> String {
-    format!("{REWIND_PREFIX}{}:{}", task_time.0, to.0)
+pub fn rewind_request_id(cut_time: Timestamp, to: Timestamp) -> String {
+    format!("{REWIND_PREFIX}{}:{}", cut_time.0, to.0)
 }
 
-/// The `task_time` of [`rewind_request_id`]; `None` for any other request id.
+/// The `cut_time` of [`rewind_request_id`]; `None` for any other request id.
 #[must_use]
 pub fn rewound_to(request_id: &str) -> Option<Timestamp> {
-    let (task_time, _) = request_id.strip_prefix(REWIND_PREFIX)?.split_once(':')?;
-    task_time.parse().ok().map(Timestamp)
+    let (cut_time, _) = request_id.strip_prefix(REWIND_PREFIX)?.split_once(':')?;
+    cut_time.parse().ok().map(Timestamp)
+}
+
+/// How the reasons of a rewind's resets and terminations begin. A history therefore shows that its workflow was rewound to this time.
+#[must_use]
+pub fn rewind_reason_prefix(to: Timestamp) -> String {
+    format!("rewind to {}: ", to.to_rfc3339())
 }
 
 const REWIND_PREFIX: &str = "meridian-rewind:";

@@ -77,7 +77,12 @@ impl World {
         match reply {
             // Shards learn of a failover one after the other. A host of the new active cluster gets the job, too.
             None
-            | Some(Err(Failure::Unavailable(_) | Failure::ResourceExhausted { .. } | Failure::NotActive { .. })) => {
+            | Some(Err(
+                Failure::Unavailable(_)
+                | Failure::Damaged(_)
+                | Failure::ResourceExhausted { .. }
+                | Failure::NotActive { .. },
+            )) => {
                 self.after(RETRY_DELAY, Event::Offer(offer));
             }
             // A missing workflow counts as done.

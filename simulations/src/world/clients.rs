@@ -207,7 +207,7 @@ impl World {
                 let max_backoff = 50 * u64::from(self.clients[number].tries.min(20));
                 self.retry(number, Range::millis(1, max_backoff));
             }
-            None | Some(Err(Failure::Unavailable(_) | Failure::ResourceExhausted { .. })) => {
+            None | Some(Err(Failure::Unavailable(_) | Failure::Damaged(_) | Failure::ResourceExhausted { .. })) => {
                 self.clients[number].to = self.random.clients.index(self.clusters.len());
                 let max_backoff = 100 * u64::from(self.clients[number].tries.min(10));
                 self.retry(number, Range::millis(20, max_backoff));

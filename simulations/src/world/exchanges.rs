@@ -80,7 +80,10 @@ impl World {
         let (here, request, before) = (&self.clusters[cluster], &arrived.request, arrived.before.as_deref());
         let is_retryable = matches!(
             reply,
-            Err(Failure::NotActive { .. } | Failure::Unavailable(_) | Failure::ResourceExhausted { .. })
+            Err(Failure::NotActive { .. }
+                | Failure::Unavailable(_)
+                | Failure::Damaged(_)
+                | Failure::ResourceExhausted { .. })
         );
         let is_removed =
             self.namespace_number(request.workflow.namespace).is_none_or(|number| self.namespaces[number].is_removed);

@@ -146,7 +146,7 @@ impl World {
             return;
         }
         match reply {
-            None | Some(Err(Failure::Unavailable(_) | Failure::ResourceExhausted { .. })) => {
+            None | Some(Err(Failure::Unavailable(_) | Failure::Damaged(_) | Failure::ResourceExhausted { .. })) => {
                 self.after(RETRY_DELAY, Event::Offer(offer));
             }
             Some(Err(_)) if here.matching.take_renewal(run, scheduled, ticket) => {
@@ -412,7 +412,7 @@ impl World {
                 job.to = (0..self.clusters.len()).find(|cluster| name(*cluster) == active).expect("a known cluster");
                 Range::millis(1, 50)
             }
-            None | Some(Err(Failure::Unavailable(_) | Failure::ResourceExhausted { .. })) => {
+            None | Some(Err(Failure::Unavailable(_) | Failure::Damaged(_) | Failure::ResourceExhausted { .. })) => {
                 job.to = self.random.workers.index(self.clusters.len());
                 Range::millis(20, 400)
             }

@@ -63,7 +63,10 @@ fn needed(service: &str, method: &str) -> (Scope, Role) {
         ("meridian.divergence.v1.DivergenceService" | "meridian.verification.v1.VerificationService", _) => {
             (Namespace, Read)
         }
-        ("meridian.rewind.v1.RewindService", "PlanRewind" | "DescribeRewind") => (Namespace, Read),
+        (
+            "meridian.rewind.v1.RewindService",
+            "PlanRewind" | "PlanWorkflowRewind" | "DescribeRewind" | "ListRewoundWorkflows",
+        ) => (Namespace, Read),
         ("meridian.rewind.v1.RewindService", _) => (Namespace, Write),
         ("meridian.nexus.v1.NexusService", "DispatchNexusTask" | "CompleteNexusOperation") => (Namespace, Write),
         ("meridian.doctor.v1.DoctorService", _) | ("meridian.evacuation.v1.EvacuationService", "PlanEvacuation") => {

@@ -84,6 +84,7 @@ const MAY_DEPEND_ON: &[(&str, &[&str])] = &[
             "matching",
             "membership",
             "metadata",
+            "nexus",
             "proto",
             "replicator",
             "store",

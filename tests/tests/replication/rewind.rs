@@ -164,6 +164,12 @@ fn assert_same_effects(plan: &Value, report: &Value) {
     for part in ["workflows", "activities", "late_starts", "failures"] {
         assert_eq!(plan[part], report[part], "{part}");
     }
+    let by_workflow = |report: &Value| {
+        let mut details = report["details"].as_array().expect("details").clone();
+        details.sort_by_key(|it| it["workflow_id"].to_string());
+        details
+    };
+    assert_eq!(by_workflow(plan), by_workflow(report));
 }
 
 /// The counts of a plan or report that are not zero.
@@ -246,9 +252,19 @@ fn a_chain_goes_back_to_the_run_that_was_open_and_receives_the_later_inputs() {
     shop.terminate(&order);
     wait::until_eq(&2, || shop.count_of("Terminated"));
 
-    let plan = shop.rewind_as_planned(&["--to", &to]);
+    assert_eq!(
+        counts(&shop.rewind_as_planned(&["--to", &to])),
+        json!({"stopped": 2}),
+        "the termination stays in force"
+    );
+    let plan = shop.rewind_as_planned(&["--to", &to, "--reapply-exclude", "termination"]);
     assert_eq!(counts(&plan), json!({"affected": 2, "reset": 2, "reopened": 2}));
-    assert_eq!(plan["activities"], json!({"label": {"finished": 1, "unfinished": 0}}));
+    assert_eq!(plan["activities"], json!({"label": {"finished": 1, "unfinished": 0, "scheduled_earlier": 0}}));
+    let named = &plan["details"][1];
+    assert_eq!(
+        (&named["workflow_id"], &named["activities"][0]["activity_type"]),
+        (&json!(shipment.id), &json!("label"))
+    );
     wait::until("the inputs", || {
         Some(shipment.query("items")).filter(|all| all.as_array().is_some_and(|all| all.len() == 6)).ok_or(())
     });
@@ -278,7 +294,7 @@ fn a_parent_goes_back_with_a_child_whose_result_it_has_taken() {
 
     let plan = shop.rewind_as_planned(&["--to", &to, "-q", "WorkflowType = 'Shipment'", "--reapply-exclude", "signal"]);
     assert_eq!(counts(&plan), json!({"affected": 4, "reset": 3, "reopened": 2, "discarded": 1}));
-    assert_eq!(plan["activities"], json!({"label": {"finished": 3, "unfinished": 0}}));
+    assert_eq!(plan["activities"], json!({"label": {"finished": 3, "unfinished": 0, "scheduled_earlier": 0}}));
     // The gift's ID may not be used twice, except after a rewind.
     send(&done, &["gift"]);
     for run in [&its_shipment, &gift, &open_shipment] {
@@ -332,7 +348,8 @@ fn workflows_that_started_later_are_listed_restarted_or_terminated() {
     shop.terminate(&reused);
     send(&shop.shipment("reused"), &["second"]);
     for (how, code) in [("--plan", 3), ("--yes", 1)] {
-        let refused = shop.rewind(&["--to", &to, "-q", "WorkflowId = 'reused'", how]);
+        let refused =
+            shop.rewind(&["--to", &to, "-q", "WorkflowId = 'reused' AND ExecutionStatus = 'Terminated'", how]);
         assert_eq!(refused.code, Some(code), "{refused:?}");
         assert!(refused.out.contains("reused: a later workflow has its ID"), "{refused:?}");
     }
@@ -380,7 +397,7 @@ fn a_job_reaches_the_other_share_without_the_token_of_its_author() {
     let to = meridian(&reader, "rewind default --to 0s --plan -o json").json()["to"].take();
     WORKFLOWS.iter().for_each(|id| drop(temporal(&format!("workflow terminate -w {id}"))));
 
-    let rewind = format!("rewind default --to {} -o json", to.as_str().expect("a time"));
+    let rewind = format!("rewind default --to {} --reapply-exclude termination -o json", to.as_str().expect("a time"));
     let plan = meridian(&reader, &format!("{rewind} --plan")).json();
     assert_eq!(counts(&plan), json!({"affected": 2, "reset": 2, "reopened": 2}));
     assert!(meridian(&reader, &format!("{rewind} --yes")).refused().contains("requires the role write"));

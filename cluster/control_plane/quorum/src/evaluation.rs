@@ -339,7 +339,8 @@ impl Evaluator<'_> {
             return Some("it was restored from a backup, and its own share has not left it yet".into());
         }
         // A policy that accepts a loss must not keep every workflow down for the sake of the few in quarantine.
-        let accepts_loss = !governed.policy.is_lossless() && self.active_fault(member).is_some_and(|(_, is_down)| is_down);
+        let accepts_loss =
+            !governed.policy.is_lossless() && self.active_fault(member).is_some_and(|(_, is_down)| is_down);
         match self.problem(namespace, governed, cluster)? {
             Obstacle::Quarantine(_) if accepts_loss => None,
             obstacle => Some(obstacle.to_string()),

@@ -11,8 +11,8 @@ use replicator_types::{
 };
 
 use crate::{
-    Action, ClusterFault, Command, Decisions, MemberId, Mode, MonotonicTime, NamespaceStatus, Obstacle, Ownership, Peer, Policy,
-    Report, Rules, evaluation::Evaluator, observed::Observed, peer::Versions, reports::Reports,
+    Action, ClusterFault, Command, Decisions, MemberId, Mode, MonotonicTime, NamespaceStatus, Obstacle, Ownership,
+    Peer, Policy, Report, Rules, evaluation::Evaluator, observed::Observed, peer::Versions, reports::Reports,
 };
 
 /// When the reports arrive: an hour after the namespaces became active.
@@ -73,7 +73,11 @@ fn findings_after(
 
 fn grouped(number: u8, obstacle: bool) -> NamespaceStatus {
     let group = Some(GroupMembership { group: "g".into(), position: number.into() });
-    NamespaceStatus { group, obstacle: obstacle.then(|| Obstacle::Namespace("it lags".into())), ..NamespaceStatus::default() }
+    NamespaceStatus {
+        group,
+        obstacle: obstacle.then(|| Obstacle::Namespace("it lags".into())),
+        ..NamespaceStatus::default()
+    }
 }
 
 #[test]

@@ -143,8 +143,11 @@ impl TryFrom<&wire::Report> for Report {
             statuses.insert(
                 namespace_of(&status.namespace_id)?,
                 NamespaceStatus {
-                    obstacle: given(&status.obstacle)
-                        .map(if status.is_obstacle_quarantine { Obstacle::Quarantine } else { Obstacle::Namespace }),
+                    obstacle: given(&status.obstacle).map(if status.is_obstacle_quarantine {
+                        Obstacle::Quarantine
+                    } else {
+                        Obstacle::Namespace
+                    }),
                     evacuated: names(&status.evacuated),
                     evacuation_numbers: BTreeMap::from_iter(
                         status.evacuation_numbers.iter().map(|(name, it)| (name.as_str().into(), *it)),

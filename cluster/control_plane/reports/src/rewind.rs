@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, fmt};
 
-use proto::meridian::rewind::v1::{DescribeRewindResponse, Effects, Rewind, State};
+use proto::meridian::rewind::v1::{DescribeRewindResponse, Effect, Effects, Rewind, State, Workflow};
 use replicator_types::time::Timestamp;
 use serde::Serialize;
 
@@ -26,6 +26,8 @@ pub struct Report {
     pub workflows: Counts,
     /// The activities that run again, by type.
     activities: BTreeMap<Text, Activities>,
+    /// The first of the workflows that are changed or stay stopped.
+    details: Vec<Detail>,
     /// The first of the workflows that started after the time.
     late_starts: Vec<Text>,
     /// The first of the workflows that cannot be rewound.
@@ -53,10 +55,13 @@ pub struct Counts {
     terminated: i64,
     kept: i64,
     discarded: i64,
+    stopped: i64,
     already_rewound: i64,
     /// Those that cannot be rewound.
     pub failed: i64,
     reopened: i64,
+    cancelled: i64,
+    paused: i64,
     foreign_children: i64,
     /// Those of the page in progress, of which any may have been changed.
     in_progress: i64,
@@ -66,6 +71,36 @@ pub struct Counts {
 struct Activities {
     finished: i64,
     unfinished: i64,
+    scheduled_earlier: i64,
+}
+
+#[derive(Debug, Serialize)]
+struct Detail {
+    workflow_id: Text,
+    effect: Outcome,
+    /// The first of its activities that run again.
+    activities: Vec<Activity>,
+    more_activities: i64,
+}
+
+/// The count that a workflow is in.
+#[derive(Clone, Copy, Debug, Eq, PartialEq, Serialize)]
+#[serde(rename_all = "snake_case")]
+enum Outcome {
+    Reset,
+    Restarted,
+    Terminated,
+    Discarded,
+    Stopped,
+}
+
+#[derive(Debug, Serialize)]
+struct Activity {
+    run_id: Text,
+    activity_id: Text,
+    activity_type: Text,
+    finished: bool,
+    scheduled_earlier: bool,
 }
 
 #[derive(Debug, Serialize)]
@@ -85,6 +120,7 @@ impl Report {
             query: rewind.query.as_str().into(),
             workflows: Counts::default(),
             activities: BTreeMap::new(),
+            details: Vec::new(),
             late_starts: Vec::new(),
             failures: Vec::new(),
         }
@@ -115,6 +151,9 @@ impl Report {
         add(&mut counts.kept, effects.kept);
         add(&mut counts.discarded, effects.discarded);
         add(&mut counts.already_rewound, effects.already_rewound);
+        add(&mut counts.stopped, effects.stopped);
+        add(&mut counts.cancelled, effects.cancelled);
+        add(&mut counts.paused, effects.paused);
         add(&mut counts.failed, effects.failed);
         add(&mut counts.reopened, effects.reopened);
         add(&mut counts.foreign_children, effects.foreign_children);
@@ -125,7 +164,9 @@ impl Report {
             let sum = self.activities.entry(name).or_default();
             add(&mut sum.finished, more.finished);
             add(&mut sum.unfinished, more.unfinished);
+            add(&mut sum.scheduled_earlier, more.scheduled_earlier);
         }
+        self.add_workflows(effects.workflows);
         self.late_starts.extend(effects.late_starts.into_iter().map(Text::from));
         self.late_starts.truncate(MAX_NAMES);
         let failures = effects.failures.into_iter();
@@ -134,18 +175,24 @@ impl Report {
         self.failures.truncate(MAX_NAMES);
     }
 
+    /// Adds workflows whose effects are counted already.
+    pub fn add_workflows(&mut self, workflows: Vec<Workflow>) {
+        let room = MAX_NAMES.saturating_sub(self.details.len());
+        self.details.extend(workflows.into_iter().take(room).map(Detail::from));
+    }
+
     fn write_counts(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let counts = &self.workflows;
         let rows = [
-            (counts.reset, "reset to the last workflow task before that time"),
+            (counts.reset, "reset to that time"),
             (counts.restarted, "started later: reset to the first workflow task"),
             (counts.reopened, "  of those, had closed"),
-            (
-                counts.discarded,
-                "children started after the parent's reset point: terminated if open, for the parent to start again",
-            ),
+            (counts.cancelled, "  of those, keep a later cancellation request"),
+            (counts.paused, "  of those, stay paused"),
+            (counts.discarded, "children started later: terminated if open, for the parent to start again"),
             (counts.terminated, "started later: terminated"),
             (counts.kept, "started later: left alone"),
+            (counts.stopped, "cancelled or terminated since then: left alone"),
             (counts.already_rewound, "already rewound to this time: left alone"),
             (counts.foreign_children, "children in other namespaces: left alone"),
             (counts.failed, "cannot be rewound"),
@@ -161,14 +208,50 @@ impl Report {
         if self.activities.is_empty() {
             return if self.workflows.affected == 0 { Ok(()) } else { writeln!(f, "\nNo activity runs again.") };
         }
-        let mut table = Table::new(&["ACTIVITY TYPE", "FINISHED", "UNFINISHED"]);
-        for (name, Activities { finished, unfinished }) in &self.activities {
-            table.row([name.cell(), finished.to_string(), unfinished.to_string()]);
+        let mut table = Table::new(&["ACTIVITY TYPE", "FINISHED", "UNFINISHED", "SCHEDULED BEFORE THAT TIME"]);
+        for (name, Activities { finished, unfinished, scheduled_earlier }) in &self.activities {
+            table.row([name.cell(), finished.to_string(), unfinished.to_string(), scheduled_earlier.to_string()]);
         }
-        write!(f, "\nActivities that run again, if the workflows take the same path:\n{table}")
+        write!(f, "\nActivities that run again, if the workflows take the same path:\n{table}")?;
+        let repeating = Vec::from_iter(self.details.iter().filter(|it| !it.activities.is_empty()));
+        let mut table = Table::new(&["WORKFLOW", "ACTIVITIES"]);
+        for Detail { workflow_id, activities, more_activities, .. } in repeating.iter().take(MAX_SHOWN) {
+            let types = Vec::from_iter(activities.iter().take(MAX_SHOWN).map(|it| it.activity_type.clone()));
+            let rest = if types.len() < activities.len() || 0 < *more_activities { ", and more" } else { "" };
+            table.row([workflow_id.cell(), Text::cells(&types, ", ") + rest]);
+        }
+        match repeating.len() {
+            0 => Ok(()),
+            1..=MAX_SHOWN => write!(f, "\n{table}"),
+            _ => writeln!(f, "\n{table}and more, which --output json lists"),
+        }
+    }
+
+    /// A reset terminates the open run, and an SDK that waits for a result follows only retries and continue-as-new.
+    fn write_callers(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Counts { reset, restarted, reopened, .. } = self.workflows;
+        if reset.saturating_add(restarted) <= reopened {
+            return Ok(());
+        }
+        writeln!(
+            f,
+            "\nA client that waits for the result of an open workflow gets a termination with the reason \"rewind to {}: ...\".\n\
+             The workflow goes on, and the client can wait again by its ID. Parents and Nexus callers go on waiting.",
+            self.to
+        )
     }
 
     fn write_names(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let stopped = self.details.iter().filter(|it| it.effect == Outcome::Stopped).take(MAX_SHOWN);
+        let stopped = Vec::from_iter(stopped.map(|it| it.workflow_id.clone()));
+        if !stopped.is_empty() {
+            let rest = if (stopped.len() as i64) < self.workflows.stopped { ", and more" } else { "" };
+            writeln!(f, "\nCancelled or terminated since then: {}{rest}", Text::cells(&stopped, ", "))?;
+            writeln!(
+                f,
+                "To bring them back, add --reapply-exclude cancellation,termination, or select them by their status."
+            )?;
+        }
         if !self.late_starts.is_empty() {
             let Counts { restarted, terminated, kept, .. } = self.workflows;
             let shown = &self.late_starts[..self.late_starts.len().min(MAX_SHOWN)];
@@ -208,7 +291,29 @@ impl fmt::Display for Report {
         }
         self.write_counts(f)?;
         self.write_activities(f)?;
+        self.write_callers(f)?;
         self.write_names(f)
+    }
+}
+
+impl From<Workflow> for Detail {
+    fn from(workflow: Workflow) -> Self {
+        let effect = match workflow.effect() {
+            Effect::Reset | Effect::Unspecified => Outcome::Reset,
+            Effect::Restarted => Outcome::Restarted,
+            Effect::Terminated => Outcome::Terminated,
+            Effect::Discarded => Outcome::Discarded,
+            Effect::Stopped => Outcome::Stopped,
+        };
+        let activities = workflow.activities.into_iter().map(|it| Activity {
+            run_id: it.run_id.into(),
+            activity_id: it.activity_id.into(),
+            activity_type: it.activity_type.into(),
+            finished: it.is_finished,
+            scheduled_earlier: it.was_scheduled_earlier,
+        });
+        let (workflow_id, more_activities) = (workflow.workflow_id.into(), workflow.more_activities);
+        Self { workflow_id, effect, activities: activities.collect(), more_activities }
     }
 }
 
@@ -230,9 +335,19 @@ mod tests {
     fn a_plan_is_the_sum_of_its_pages() {
         let page = |late: &str| Effects {
             reset: 2,
-            reopened: 1,
+            reopened: 2,
             kept: 1,
-            activities: vec![wire::Activities { activity_type: "charge".into(), finished: 2, unfinished: 1 }],
+            workflows: vec![wire::Workflow {
+                workflow_id: "order-1".into(),
+                activities: vec![wire::RepeatedActivity { activity_type: "charge".into(), ..Default::default() }],
+                ..Default::default()
+            }],
+            activities: vec![wire::Activities {
+                activity_type: "charge".into(),
+                finished: 2,
+                unfinished: 1,
+                scheduled_earlier: 1,
+            }],
             late_starts: vec![late.into()],
             ..Effects::default()
         };
@@ -242,13 +357,17 @@ mod tests {
         let expected = r"A rewind of namespace shop to 1970-01-01T00:00:01Z would affect 4 workflows.
 
 WORKFLOWS  EFFECT
-4          reset to the last workflow task before that time
-2            of those, had closed
+4          reset to that time
+4            of those, had closed
 2          started later: left alone
 
 Activities that run again, if the workflows take the same path:
-ACTIVITY TYPE  FINISHED  UNFINISHED
-charge         4         2
+ACTIVITY TYPE  FINISHED  UNFINISHED  SCHEDULED BEFORE THAT TIME
+charge         4         2           2
+
+WORKFLOW  ACTIVITIES
+order-1   charge
+order-1   charge
 
 Started later: order-7, order\n8
 ";

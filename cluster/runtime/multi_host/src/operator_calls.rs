@@ -32,7 +32,7 @@ pub fn failure_status(failure: Failure) -> Status {
         Failure::NotFound(text) => Status::not_found(text),
         Failure::InvalidArgument(text) => Status::invalid_argument(text),
         Failure::ShardMoved => workflow_routes::moved(),
-        Failure::Unavailable(text) => Status::unavailable(text),
+        Failure::Unavailable(text) | Failure::Damaged(text) => Status::unavailable(text),
         failure => Status::unavailable(format!("{failure:?}")),
     }
 }

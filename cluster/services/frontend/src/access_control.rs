@@ -155,6 +155,7 @@ mod tests {
             "UpdateNexusEndpoint",
             "DeleteNexusEndpoint",
             "StartRewind",
+            "RewindWorkflow",
             "StopRewind",
             "DispatchNexusTask",
             "CompleteNexusOperation",

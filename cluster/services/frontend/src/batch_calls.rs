@@ -10,9 +10,6 @@ pub(crate) const BATCH_HEADER: &str = "meridian-batch-job";
 pub(crate) fn is_step(rpc: &Rpc) -> bool {
     matches!(
         rpc.name,
-        "DescribeWorkflowExecution"
-            | "GetWorkflowExecutionHistory"
-            | "ResetWorkflowExecution"
-            | "TerminateWorkflowExecution"
+        "DescribeWorkflowExecution" | "PlanWorkflowRewind" | "RewindWorkflow" | "TerminateWorkflowExecution"
     )
 }

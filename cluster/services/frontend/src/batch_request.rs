@@ -48,6 +48,17 @@ pub(crate) fn rewind_query(namespace: &Namespace, rewind: &Rewind, until: Timest
     Ok(Query { condition: Some(Condition::All(all.collect())), ..Query::default() })
 }
 
+/// Whether a condition asks for runs by this status. It may ask for others too.
+pub(crate) fn selects_status(condition: &Condition, status: WorkflowExecutionStatus) -> bool {
+    let wanted = Value::Number(i32::from(status).into());
+    match condition {
+        Condition::All(parts) | Condition::Any(parts) => parts.iter().any(|part| selects_status(part, status)),
+        Condition::Compare(Attribute::Column(Column::ExecutionStatus), Comparison::Equal, value) => *value == wanted,
+        Condition::In(Attribute::Column(Column::ExecutionStatus), values) => values.contains(&wanted),
+        _ => false,
+    }
+}
+
 fn applies_to_closed_runs(request: &StartBatchOperationRequest) -> bool {
     matches!(
         request.operation,

@@ -238,6 +238,9 @@ fn failure_status(failure: Failure) -> Status {
         Failure::UpdateRejected(failure) => multi_operation_status([None, Some(failure_status(*failure))]),
         Failure::ShardMoved => moved(),
         Failure::Unavailable(message) => plain(Code::Unavailable, message),
+        Failure::Damaged(message) => {
+            status(Code::Unavailable, message, &proto::meridian::batch::v1::DamagedWorkflowFailure {})
+        }
         Failure::Unimplemented(message) => plain(Code::Unimplemented, message),
     }
 }

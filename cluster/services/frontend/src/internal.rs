@@ -33,7 +33,9 @@ impl Frontend {
         let outcome = match self.start_by_kind(&run, &request).await? {
             Ok(response) => Outcome::Response(response),
             Err(Failure::ShardMoved) => return Err(Error::Refused(Failure::ShardMoved).into()),
-            Err(Failure::Unavailable(_) | Failure::ResourceExhausted { .. }) => Outcome::IsBusy(true),
+            Err(Failure::Unavailable(_) | Failure::Damaged(_) | Failure::ResourceExhausted { .. }) => {
+                Outcome::IsBusy(true)
+            }
             Err(Failure::NotFound(_) | Failure::NotActive { .. }) => Outcome::IsStale(true),
             Err(failure) => {
                 crate::handlers::poll::log_start_failure(&run, failure);

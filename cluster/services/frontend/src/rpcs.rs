@@ -377,6 +377,11 @@ pub(crate) static OTHERS: [Service; 23] = {
                     rpc("PlanRewind", Always, Home, Field(1), Any, READ).by(handler!(rewind::plan)),
                     rpc("StartRewind", Always, OneId, Creates(1), Batch(2), WRITE).by(handler!(rewind::start)),
                     rpc("DescribeRewind", Always, OneId, Field(1), Batch(2), READ).by(handler!(rewind::describe)),
+                    rpc("ListRewoundWorkflows", Always, OneId, Field(1), Batch(2), READ).by(handler!(rewind::list)),
+                    rpc("PlanWorkflowRewind", Always, OneId, Field(1), HostRouting::Workflow(&[2, 1]), READ)
+                        .by(handler!(rewind::plan_workflow)),
+                    rpc("RewindWorkflow", Always, OneId, Field(1), HostRouting::Workflow(&[2, 1]), WRITE)
+                        .by(handler!(rewind::rewind_workflow)),
                     rpc("StopRewind", Always, OneId, Field(1), Batch(2), WRITE).by(handler!(rewind::stop)),
                 ]
             },

@@ -461,7 +461,7 @@ pub(crate) fn lock(recent: &Mutex<RecentBatches>) -> MutexGuard<'_, RecentBatche
 fn failure(error: HistoryError) -> Failure {
     match error {
         HistoryError::NotFound => Failure::NotFound("the history of the run no longer exists".into()),
-        HistoryError::DataLoss(what) => Failure::Unavailable(format!("history cannot be read: {what}")),
+        HistoryError::DataLoss(what) => Failure::Damaged(format!("history cannot be read: {what}")),
         HistoryError::Unavailable(why) => Failure::Unavailable(why.0),
     }
 }

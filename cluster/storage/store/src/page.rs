@@ -61,7 +61,7 @@ pub fn loaded(page: Result<HistoryPage, HistoryError>) -> Result<Loaded, Unavail
             next: page.next,
         }),
         Err(HistoryError::NotFound) => Err(Unavailable("there is no such range of history events".into())),
-        Err(HistoryError::DataLoss(text)) => Err(Unavailable(text)),
+        Err(HistoryError::DataLoss(text)) => Ok(Loaded::Damaged(text)),
         Err(HistoryError::Unavailable(cause)) => Err(cause),
     }
 }

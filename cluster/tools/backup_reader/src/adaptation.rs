@@ -76,7 +76,8 @@ pub(super) fn request(
             is_current,
             attempts,
             buffered_events,
-            chain_record: consumed_inputs(state).encode_to_vec().into(),
+            chain_record: chain_record(state).encode_to_vec().into(),
+            reset_request_id: state.reset_request_id.clone(),
         }),
         ..ImportRunRequest::default()
     }
@@ -103,12 +104,13 @@ fn abandon_child(initiated: &mut HistoryEvent) {
     }
 }
 
-/// The part of a run's chain record that deduplicates signals, which the copy of a closed run sends again. The rest orders
-/// runs by the versions and task ids of the original.
-fn consumed_inputs(state: &MutableState) -> ChainRecord {
-    let mut inputs = ChainRecord::decode(state.chain.encode()).unwrap_or_default().inputs;
+/// The parts of a run's chain record that deduplicate requests and spare a reopened child. The copy of a closed run sends its
+/// requests again. The rest orders runs by the versions and task ids of the original.
+fn chain_record(state: &MutableState) -> ChainRecord {
+    let ChainRecord { mut inputs, resets, reopen_time, .. } =
+        ChainRecord::decode(state.chain.encode()).unwrap_or_default();
     inputs.iter_mut().for_each(|group| group.version = 0);
-    ChainRecord { inputs, ..ChainRecord::default() }
+    ChainRecord { inputs, resets, reopen_time, is_from_backup: true, ..ChainRecord::default() }
 }
 
 /// The events that were acknowledged, but are not in the history yet. A standby has them as its peer's.

@@ -137,6 +137,9 @@ fn read(form: &PageRequest, now: Timestamp) -> Result<Rewind, Status> {
         late_starts: late_starts.into(),
         excludes_signals: form.field("without_signals") == "yes",
         excludes_updates: form.field("without_updates") == "yes",
+        excludes_cancellations: form.field("without_stops") == "yes",
+        excludes_terminations: form.field("without_stops") == "yes",
+        excludes_pauses: form.field("without_stops") == "yes",
     })
 }
 

@@ -62,6 +62,8 @@ pub enum BatchAction {
     Cancel,
     /// Terminates it.
     Terminate,
+    /// Resets it to its last workflow task.
+    Reset,
 }
 
 /// The workflow IDs that a failover moves: all, unless it is narrowed.
@@ -227,8 +229,12 @@ impl Request {
             "batch" => {
                 let namespace = deployment.namespace(fields);
                 let query = fields.require("matching", "\"WorkflowId STARTS_WITH 'order'\"").text("matching");
-                let is_cancel = fields.parsed(key, |action| choose(action, ["cancel", "terminate"]))? == "cancel";
-                let action = if is_cancel { BatchAction::Cancel } else { BatchAction::Terminate };
+                let action =
+                    match fields.parsed(key, |action| choose(action, ["cancel", "terminate", "reset"]))?.as_str() {
+                        "cancel" => BatchAction::Cancel,
+                        "terminate" => BatchAction::Terminate,
+                        _ => BatchAction::Reset,
+                    };
                 Self::Batch { namespace, action, query: query? }
             }
             _ => {
@@ -301,7 +307,11 @@ impl fmt::Display for Operation {
                 write!(f, "rewind: {}{query}, namespace: {}", time(*ago), text(namespace))?
             }
             Request::Batch { namespace, action, query } => {
-                let action = if *action == BatchAction::Cancel { "cancel" } else { "terminate" };
+                let action = match action {
+                    BatchAction::Cancel => "cancel",
+                    BatchAction::Terminate => "terminate",
+                    BatchAction::Reset => "reset",
+                };
                 write!(f, "batch: {action}, matching: {}, namespace: {}", text(query), text(namespace))?
             }
             Request::Workflow { namespace, id, call } => {

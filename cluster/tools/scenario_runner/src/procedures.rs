@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use proto::meridian::doctor::v1::{Availability, DiagnoseRequest, doctor_service_client::DoctorServiceClient};
 use proto::temporal::api::{
-    batch::v1::{BatchOperationCancellation, BatchOperationTermination},
+    batch::v1::{BatchOperationCancellation, BatchOperationReset, BatchOperationTermination},
+    common::v1::{ResetOptions, reset_options::Target},
     enums::v1::BatchOperationState,
     replication::v1::{ClusterReplicationConfig, NamespaceReplicationConfig},
     workflowservice::v1::{
@@ -117,13 +118,17 @@ pub(crate) async fn run_batch(
         BatchAction::Terminate => {
             Operation::TerminationOperation(BatchOperationTermination { identity: NAME.into(), ..Default::default() })
         }
+        BatchAction::Reset => {
+            let options = Some(ResetOptions { target: Some(Target::LastWorkflowTask(())), ..Default::default() });
+            Operation::ResetOperation(BatchOperationReset { options, ..Default::default() })
+        }
     };
     let (namespace, job_id) = (namespace.to_owned(), job_id.to_owned());
     let start = StartBatchOperationRequest {
         namespace: namespace.clone(),
         job_id: job_id.clone(),
         visibility_query: query.into(),
-        reason: "a step of a scenario".into(),
+        reason: format!("{BATCH_REASON}{job_id}"),
         operation: Some(operation),
         ..Default::default()
     };
@@ -148,6 +153,9 @@ pub(crate) async fn run_batch(
     })?;
     Ok(String::new())
 }
+
+/// How the reason of a batch job begins. The job's ID follows.
+pub(crate) const BATCH_REASON: &str = "the batch job of a scenario: ";
 
 /// How long a procedure may make no progress.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(120);

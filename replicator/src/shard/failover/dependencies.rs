@@ -49,7 +49,9 @@ impl Dependency {
     pub(super) fn of_reply(self, reply: &Reply) -> Option<Self> {
         match reply {
             // These say nothing about the workflow.
-            Err(Failure::Unavailable(_) | Failure::NotActive { .. } | Failure::ShardMoved) => None,
+            Err(Failure::Unavailable(_) | Failure::Damaged(_) | Failure::NotActive { .. } | Failure::ShardMoved) => {
+                None
+            }
             Err(Failure::NotFound(_)) => Some(Self::Absence),
             Err(_) => Some(Self::Writes),
             // SDKs cancel an activity whose heartbeat hangs.

@@ -181,7 +181,7 @@ impl Sender {
         meta: &Metadata,
     ) {
         record.written = self.queue.written.to_stored(carried);
-        let newest = carried.or(self.queue.written.terms().ends().last());
+        let newest = carried.or(self.queue.written.terms().newest());
         self.has_anchor = newest.is_some_and(|task| self.sources.values().all(|it| it.scan.resumes_after() < task));
         record.readers = self.sources.values().map(shard_record_reader).collect();
         for (source, reader) in self.sources.values_mut().zip(&mut record.readers) {

@@ -1,5 +1,6 @@
 //! A workflow starts a child, signals it, and is notified of its close: exactly once, despite failures.
 
+mod rewind_contract;
 mod rewinds;
 
 use std::{format, string::String, vec, vec::Vec};

@@ -28,7 +28,7 @@ fn wait(stage: Stage) -> Option<WaitPolicy> {
 }
 
 /// Sends an update. The reply comes once a worker has accepted it.
-fn update(world: &mut World, cluster: usize, id: &str) -> RequestId {
+pub(super) fn update(world: &mut World, cluster: usize, id: &str) -> RequestId {
     update_until(world, cluster, id, Stage::Accepted)
 }
 
@@ -54,7 +54,7 @@ fn stage(world: &mut World, cluster: usize, id: &str) -> Option<UpdateStage> {
 }
 
 /// A worker accepts the updates that come with its task, and completes them if `completes`. Returns their ids.
-fn work(world: &mut World, cluster: usize, completes: bool) -> String {
+pub(super) fn work(world: &mut World, cluster: usize, completes: bool) -> String {
     let task = world.poll(cluster);
     let ids = updates_in(world, cluster, &task);
     accept_updates(world, cluster, &task, completes).expect("the completion is taken");
@@ -91,6 +91,23 @@ fn accept_updates(world: &mut World, cluster: usize, task: &StartedWorkflowTask,
     let completion = api::RespondWorkflowTaskCompletedRequest { messages, ..Default::default() };
     let call = Call::CompleteWorkflowTask(task.claim.clone(), completion.into());
     world.call(cluster, Some(task.view.run.run), call)
+}
+
+#[test]
+fn a_repeat_of_an_update_gets_its_first_result_after_many_runs_and_a_failover() {
+    let (mut world, first) = idle(2);
+    update(&mut world, A, "charge");
+    assert_eq!(work(&mut world, A, true), "charge");
+    for number in 0..40 {
+        world.signal(A, &format!("s{number}"));
+        world.tick(1_100);
+        world.work(A, vec![continue_as_new()]);
+    }
+    world.deliver_all();
+    world.failover(B, &[A, B]);
+    let repeat = update_until(&mut world, B, "charge", Stage::Completed);
+    let Some(Ok(Response::Updated(updated))) = world.reply(B, repeat) else { panic!("the update runs again") };
+    assert_eq!((updated.run, updated.stage), (first, UpdateStage::Completed));
 }
 
 /// `clusters` clusters with a workflow that has completed its first task. It is active in `a`.

@@ -31,6 +31,8 @@ pub(crate) enum ReadOutcome {
     Incomplete(Load),
     /// An event range cannot be read. Only the work that needs it is affected, and has left the slot.
     RangeUnreadable(Option<Work>, String),
+    /// The same, and retrying does not help.
+    RangeDamaged(Option<Work>, String),
     /// The stored state is corrupt, so that retrying does not help. The work of replication has left the slot, so that it
     /// blocks nothing else.
     Corrupt(VecDeque<Work>, RunKey, String),
@@ -81,12 +83,15 @@ impl Slot {
             Loaded::Branch { batches, next } => match self.continue_range_read(&batches, next) {
                 Ok(None) => None,
                 Ok(Some(load)) => return ReadOutcome::Incomplete(load),
-                Err(problem) => return self.on_range_unreadable(problem),
+                Err(problem) => return ReadOutcome::RangeDamaged(self.abandon_range_read(), problem),
             },
-            Loaded::Failed(problem) if self.range_read.is_some() => {
-                return self.on_range_unreadable(problem);
+            Loaded::Damaged(problem) if self.range_read.is_some() => {
+                return ReadOutcome::RangeDamaged(self.abandon_range_read(), problem);
             }
-            Loaded::Failed(problem) => Some(problem),
+            Loaded::Failed(problem) if self.range_read.is_some() => {
+                return ReadOutcome::RangeUnreadable(self.abandon_range_read(), problem);
+            }
+            Loaded::Failed(problem) | Loaded::Damaged(problem) => Some(problem),
             Loaded::Shard { .. }
             | Loaded::Tasks(_)
             | Loaded::Runs(_)
@@ -101,9 +106,11 @@ impl Slot {
         ReadOutcome::Ready
     }
 
-    fn on_range_unreadable(&mut self, problem: String) -> ReadOutcome {
+    /// Returns the work that needed the range.
+    fn abandon_range_read(&mut self) -> Option<Work> {
         (self.phase, self.range_read) = (Phase::Ready, None);
-        ReadOutcome::RangeUnreadable(self.parked.pop_front(), problem)
+        self.scans.clear();
+        self.parked.pop_front()
     }
 
     fn on_corrupt(&mut self, (run, problem): (RunKey, String)) -> ReadOutcome {

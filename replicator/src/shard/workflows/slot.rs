@@ -18,7 +18,10 @@ use crate::{
     shard::work::{InboundOrigin, InboundTask, Work},
     task::HistoryTask,
     version::Gap,
-    workflow::transaction::draft::Run,
+    workflow::{
+        resets::scan::{Scan, Scanned, Scans},
+        transaction::draft::Run,
+    },
 };
 
 /// A cached workflow. Only a ready slot decides; work that arrives meanwhile is parked and decided as a batch.
@@ -47,6 +50,8 @@ pub(crate) struct Slot {
     pub(super) range_read: Option<RangeRead>,
     /// The event ranges that were read for the next work item.
     pub(super) loaded_ranges: LoadedRanges,
+    /// The scans that were made for it.
+    pub(super) scans: Scans,
     /// Whether a read or write failed, and the parked work waits for its time in the shard's retry list.
     pub(super) is_backing_off: bool,
     /// Whether the write in flight is a repair, after which nothing is loaded.
@@ -77,6 +82,7 @@ impl Slot {
         self.current = None;
         self.range_read = None;
         self.loaded_ranges.clear();
+        self.scans.clear();
     }
 
     /// The slot's estimated size in bytes, including its cache entry. Parked work and fetched events are not counted:
@@ -125,8 +131,17 @@ impl Slot {
 
     /// Starts reading an event range, and returns its first read.
     pub(crate) fn begin_range_read(&mut self, workflow: &WorkflowKey, range: EventRange) -> Load {
+        self.begin_reading(workflow, range, Reader::Batches(Vec::new()))
+    }
+
+    /// Starts a scan, and returns its first read.
+    pub(crate) fn begin_scan(&mut self, workflow: &WorkflowKey, scan: Scan) -> Load {
+        self.begin_reading(workflow, scan.range.clone(), Reader::Scan(Box::new(Scanned::new(workflow, scan))))
+    }
+
+    fn begin_reading(&mut self, workflow: &WorkflowKey, range: EventRange, reader: Reader) -> Load {
         let load = range_load(workflow, &range, range.first);
-        self.range_read = Some(RangeRead { workflow: workflow.clone(), range, batches: Vec::new() });
+        self.range_read = Some(RangeRead { workflow: workflow.clone(), next: range.first, range, reader });
         load
     }
 
@@ -139,21 +154,27 @@ impl Slot {
         let reading = self.range_read.as_mut().ok_or("an answer to another question")?;
         for bytes in batches {
             let batch = HistoryBatch::from_bytes(bytes.clone()).map_err(|_| "events are no batch")?;
-            let expected = reading.batches.last().map_or(reading.range.first, |last| last.last().next());
-            if batch.first() != expected {
-                return Err(format!("events from {expected} are missing"));
+            if batch.first() != reading.next {
+                return Err(format!("events from {} are missing", reading.next));
             }
-            reading.batches.push(batch);
+            reading.next = batch.last().next();
+            match &mut reading.reader {
+                Reader::Batches(batches) => batches.push(batch),
+                Reader::Scan(scanned) => scanned.add_batch(&batch),
+            }
         }
-        let end = reading.batches.last().map_or(reading.range.first, |last| last.last().next());
+        let end = reading.next;
         match next {
             Some(next) if next == end && !batches.is_empty() && end < reading.range.end => {
                 Ok(Some(range_load(&reading.workflow, &reading.range, next)))
             }
             _ if end != reading.range.end => Err(format!("events from {end} are missing")),
             _ => {
-                let RangeRead { range, batches, .. } = self.range_read.take().expect("checked above");
-                self.loaded_ranges.insert(range, batches);
+                let RangeRead { range, reader, .. } = self.range_read.take().expect("checked above");
+                match reader {
+                    Reader::Batches(batches) => drop(self.loaded_ranges.insert(range, batches)),
+                    Reader::Scan(scanned) => drop(self.scans.insert(scanned.scan().clone(), scanned)),
+                }
                 Ok(None)
             }
         }
@@ -255,8 +276,18 @@ pub(super) struct RangeRead {
     pub(super) workflow: WorkflowKey,
     /// The whole range.
     range: EventRange,
-    /// The batches read so far.
-    pub(super) batches: Vec<HistoryBatch>,
+    /// The first event that has not been read.
+    next: EventId,
+    reader: Reader,
+}
+
+/// What becomes of the batches of a range.
+#[derive(Debug)]
+enum Reader {
+    /// All are kept.
+    Batches(Vec<HistoryBatch>),
+    /// Each is dropped once the scan has seen it.
+    Scan(Box<Scanned>),
 }
 
 /// What a slot is waiting for.

@@ -78,6 +78,7 @@ impl Slot {
             current: self.current,
             absent: core::mem::take(&mut self.absent),
             loaded_ranges: core::mem::take(&mut self.loaded_ranges),
+            scans: core::mem::take(&mut self.scans),
             fetched: core::mem::take(&mut self.fetched),
         }
     }
@@ -116,7 +117,7 @@ impl Slot {
             self.absent = set.absent;
         }
         if matches!(stop, Some(StopReason::Postponed(..))) {
-            self.loaded_ranges = set.loaded_ranges;
+            (self.loaded_ranges, self.scans) = (set.loaded_ranges, set.scans);
         }
     }
 
@@ -137,6 +138,7 @@ impl Slot {
                     _ if self.phase != Phase::Ready => {}
                     Need::Run(run) => self.needed_run = Some(run),
                     Need::Events(range) => return Some(FollowUp::Read(self.begin_range_read(key, range))),
+                    Need::Scan(scan) => return Some(FollowUp::Read(self.begin_scan(key, *scan))),
                 }
             }
             StopReason::MissingEvents(inbound, gap) => {

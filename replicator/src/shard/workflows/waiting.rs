@@ -94,7 +94,9 @@ impl Workflows {
     /// Removes a parked request. Returns whether there was one. A reset may be parked between its steps, and stays.
     pub(crate) fn withdraw(&mut self, key: &WorkflowKey, id: RequestId) -> bool {
         let Some(slot) = self.get_mut(key) else { return false };
-        let must_stay = |call: &Call| call.is_from_worker() || matches!(call, Call::Reset(_));
+        let must_stay = |call: &Call| {
+            call.is_from_worker() || matches!(call, Call::Reset(_) | Call::PlanRewind(_) | Call::Rewind(_))
+        };
         let before = slot.parked.len();
         slot.parked
             .retain(|work| !matches!(work, Work::Request(of, request) if *of == id && !must_stay(&request.call)));

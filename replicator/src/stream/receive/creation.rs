@@ -3,7 +3,7 @@
 use alloc::{format, string::String};
 
 use crate::{
-    history::{Branch, EventRange, HistoryBatch},
+    history::{Branch, EventRange},
     ids::{EventId, RunId, RunKey},
     ndc::{placement, resolution},
     stream::incoming::{IncomingHistory, IncomingRun},
@@ -11,6 +11,7 @@ use crate::{
     workflow::{
         MutableState,
         chains::reset,
+        resets::scan::Prefix,
         transaction::{
             changes::TransactionPolicy,
             draft::{Draft, Run},
@@ -105,9 +106,9 @@ pub(super) fn create_reset_run(
     id: RunId,
     history: &IncomingHistory,
     ResetBase { base, branch, .. }: &ResetBase<'_>,
-    shared_events: &[HistoryBatch],
+    shared: &Prefix,
 ) -> Result<(), String> {
-    let mut run = reset::fork(&draft.runs[&base.run].state, *branch, base.last, id, shared_events, draft.entropy)?;
+    let mut run = reset::fork(&draft.runs[&base.run].state, *branch, base.last, id, shared, draft.entropy)?;
     run.state.reset_request_id = base.request_id.clone();
     run.state.chain.apply_reset(&history.chain);
     resolution::extend(&mut run, &history.batches)?;

@@ -120,8 +120,8 @@ fn receive_unknown_run(draft: &mut Draft<'_>, task: &PeerEvents<'_>) -> Result<A
     require_rivals_untouched(draft, task)?;
     require_close_of_predecessor(draft, task)?;
     if let Some(base) = reset_base {
-        let shared_events = draft.events(&base.shared)?;
-        creation::create_reset_run(draft, id, history, &base, shared_events).map_err(Obstacle::Refused)?;
+        let shared = draft.scanned(crate::workflow::resets::scan::Scan::of_shared_events(base.shared.clone()))?;
+        creation::create_reset_run(draft, id, history, &base, shared.prefix()).map_err(Obstacle::Refused)?;
     } else {
         creation::create_run(draft, id, history).map_err(Obstacle::Refused)?;
         if has_returned_after_erasure(draft, &history.versions) {

@@ -2,7 +2,9 @@
 
 use alloc::vec::Vec;
 
-use super::record::{ChainRecord, Contribution, InputId, StartClock};
+use proto::meridian::replication::v1::ResetRequest;
+
+use super::record::{ChainRecord, Contribution, InputId, StartClock, reset_request};
 use crate::{
     ids::{EventId, RunId, TaskId},
     time::Timestamp,
@@ -104,7 +106,21 @@ impl MutableState {
         };
         let mut record = self.chain.extended(&run, now);
         record.set_replaced(self.replaced_runs());
+        record.set_resets(self.known_resets());
         record
+    }
+
+    /// The run that a reset with this request id has created: this run, or an earlier one of its workflow.
+    #[must_use]
+    pub fn run_of_reset(&self, request_id: &str) -> Option<RunId> {
+        let id = InputId::reset(request_id).0;
+        crate::workflow::state::encoding::run_id(&self.known_resets().iter().rfind(|reset| reset.id == id)?.run)
+    }
+
+    /// The latest resets of the workflow that had a request id, oldest first.
+    pub(in crate::workflow) fn known_resets(&self) -> Vec<ResetRequest> {
+        let own = (!self.reset_request_id.is_empty()).then(|| reset_request(&self.reset_request_id, self.run.run));
+        self.chain.resets().iter().cloned().chain(own).collect()
     }
 
     /// What can be derived of the record of `successor`, if this run has continued as that run: the consumed inputs.

@@ -15,7 +15,12 @@ use bytes::Bytes;
 use prost::{DecodeError, Message};
 use proto::meridian::replication::v1::{self as wire, ConsumedInputs, RunStart, SettingVersions};
 
-use crate::{ids::TaskId, time::Timestamp, version::FailoverVersion, workflow::comparison::digest::Digest};
+use crate::{
+    ids::{RunId, TaskId},
+    time::Timestamp,
+    version::FailoverVersion,
+    workflow::comparison::digest::Digest,
+};
 
 /// The version and task id of the event that created a run.
 pub type StartClock = (FailoverVersion, TaskId);
@@ -58,6 +63,12 @@ impl InputId {
     #[must_use]
     pub fn unpause(request_id: &str) -> Self {
         Self(Digest::new("unpause").text(request_id).finish())
+    }
+
+    /// The id of a reset.
+    #[must_use]
+    pub fn reset(request_id: &str) -> Self {
+        Self(Digest::new("reset").text(request_id).finish())
     }
 
     /// The id of an update.
@@ -150,6 +161,26 @@ impl ChainRecord {
     pub fn apply_reset(&mut self, received: &Self) {
         self.set_reopen_time(received.reopen_time());
         self.set_replaced(received.replaced());
+        self.set_resets(received.resets().to_vec());
+    }
+
+    /// The latest resets of the workflow, apart from the one that has created this run. Oldest first.
+    pub(in crate::workflow) fn resets(&self) -> &[wire::ResetRequest] {
+        self.0.as_ref().map_or(&[], |record| &record.resets)
+    }
+
+    /// Sets [`Self::resets`] for a new run.
+    pub(in crate::workflow) fn set_resets(&mut self, mut resets: Vec<wire::ResetRequest>) {
+        resets.drain(..resets.len().saturating_sub(MAX_RESETS));
+        if resets != self.resets() {
+            Arc::make_mut(self.0.get_or_insert_default()).resets = resets;
+        }
+    }
+
+    /// Whether the run was imported from a backup.
+    #[must_use]
+    pub fn is_from_backup(&self) -> bool {
+        self.0.as_ref().is_some_and(|record| record.is_from_backup)
     }
 
     /// A record that knows only which inputs this one has consumed.
@@ -185,6 +216,7 @@ impl ChainRecord {
             add_input(&mut record.inputs, *version, *input, now);
         }
         drop_oldest(&mut record.inputs);
+        record.is_from_backup = false;
         record.settings = Some(run.settings).filter(|settings| *settings != SettingVersions::default());
         Self(Some(Arc::new(record)))
     }
@@ -221,6 +253,13 @@ pub(in crate::workflow) fn run_start((version, task): StartClock) -> RunStart {
     RunStart { version: version.0, task_id: task.0 }
 }
 
+/// A reset in the stored form.
+pub(in crate::workflow) fn reset_request(request_id: &str, run: RunId) -> wire::ResetRequest {
+    wire::ResetRequest { id: InputId::reset(request_id).0, run: Bytes::copy_from_slice(run.as_bytes()) }
+}
+
+/// The number of resets whose requests a record holds.
+const MAX_RESETS: usize = 16;
 /// The number of inputs that a record holds, at eight bytes each.
 pub const MAX_INPUTS: usize = 1000;
 /// How long after its run has closed an input is still passed on to new runs.

@@ -92,6 +92,7 @@ pub(super) fn restart(draft: &mut Draft<'_>, id: RunId, initiated: EventId) -> R
     let run = &draft.runs[&id];
     let has_failed_over = |external: &PendingExternal| {
         external.version < draft.assignment.version
+            || run.state.chain.is_from_backup()
             || matches!(&external.kind, ExternalKind::Child(child)
                 if may_have_lost(draft, &child.attributes, external.version))
     };

@@ -333,11 +333,18 @@ impl PendingExternals {
         })
     }
 
-    /// Remove the entries of events, because another run of the workflow takes them over.
-    pub(in crate::workflow) fn clear(&mut self) {
+    /// Remove the entries of events, because another run of the workflow takes them over. The children from `first_own_child` on stay.
+    pub(in crate::workflow) fn hand_over(&mut self, first_own_child: Option<EventId>) {
         for key in Vec::from_iter(self.initiating_events()) {
-            self.table.remove(&key);
+            if self.child(key).is_none() || first_own_child.is_none_or(|first| key < first) {
+                self.table.remove(&key);
+            }
         }
+    }
+
+    /// The events that initiated the pending children.
+    pub(in crate::workflow) fn children(&self) -> impl Iterator<Item = EventId> {
+        self.initiating_events().filter(|initiated| self.child(*initiated).is_some())
     }
 }
 

@@ -10,7 +10,7 @@ use proto::meridian::errand::v1::Sender;
 use crate::{batch, ids::EventId, time::Timestamp, workflow::MutableState};
 
 impl MutableState {
-    /// If a rewind has created this run: when the workflow task at its reset point was scheduled.
+    /// If a rewind has created this run: when the last event that the rewind has kept was written.
     #[must_use]
     pub fn rewound_to(&self) -> Option<Timestamp> {
         batch::rewound_to(&self.reset_request_id)
@@ -19,11 +19,16 @@ impl MutableState {
     /// Whether a rewind has created this run, and it waits for the child that an event of the closed run initiated. The closed run's
     /// parent close policy no longer applies to that child.
     pub(in crate::workflow) fn has_taken_over_child(&self, closed: &Self, initiated: EventId) -> bool {
-        let writer = |state: &Self| state.lineage.original_run(state.run.run, initiated);
         self.rewound_to().is_some()
             && self.execution.is_running()
             && self.pending_externals.child(initiated).is_some()
-            && writer(self) == writer(closed)
+            && self.shares_event(closed, initiated)
+    }
+
+    /// Whether one run wrote the event with this ID for both runs.
+    pub(in crate::workflow) fn shares_event(&self, other: &Self, event: EventId) -> bool {
+        let writer = |state: &Self| state.lineage.original_run(state.run.run, event);
+        writer(self) == writer(other)
     }
 
     /// Whether this child was rewound so recently that the parent's turn may yet come. A rewind resets the children first.

@@ -13,7 +13,7 @@ use proto::{
         persistence::v1::Compensation,
     },
     temporal::api::{
-        common::v1::{link, link::workflow_event::Reference},
+        common::v1::{Link, link, link::workflow_event::Reference},
         enums::v1::EventType,
         failure::v1::{ServerFailureInfo, failure::FailureInfo},
     },
@@ -44,14 +44,20 @@ pub fn has_handlers(state: &MutableState) -> bool {
     state.operations.open().any(|(_, operation)| handler_of(operation).is_some())
 }
 
-fn handler_of(operation: &Operation) -> Option<&link::WorkflowEvent> {
-    operation.start.as_ref()?.links.iter().find_map(|link| match &link.variant {
+pub(in crate::workflow) fn handler_of(operation: &Operation) -> Option<&link::WorkflowEvent> {
+    linked_handler(&operation.start.as_ref()?.links)
+}
+
+/// The workflow that the links of an operation's event name as its handler.
+pub(in crate::workflow) fn linked_handler(links: &[Link]) -> Option<&link::WorkflowEvent> {
+    links.iter().find_map(|link| match &link.variant {
         Some(link::Variant::WorkflowEvent(handler)) if RunId::parse(&handler.run_id).is_ok() => Some(handler),
         _ => None,
     })
 }
 
-/// Ask for the handlers of a run's operations, if a failover may have lost them or their completions.
+/// Ask for the handlers of a run's operations, if a failover may have lost them or their completions. A rewound run always
+/// asks, because its handlers may have reported while no run was waiting.
 pub fn recheck(draft: &mut Draft<'_>, id: RunId) {
     let Some(state) = draft.runs.get(&id).map(|run| &run.state).filter(|state| state.execution.is_running()) else {
         return;
@@ -59,7 +65,7 @@ pub fn recheck(draft: &mut Draft<'_>, id: RunId) {
     let ask = |(scheduled, operation): (EventId, &Operation)| {
         let handler = handler_of(operation).filter(|_| !operation.is_restarting)?;
         let target = draft.namespaces.values().find(|namespace| namespace.name == handler.namespace)?;
-        if !draft.may_have_lost(target, &handler.workflow_id, operation.version) {
+        if state.rewound_to().is_none() && !draft.may_have_lost(target, &handler.workflow_id, operation.version) {
             return None;
         }
         let attached_request_id = match &handler.reference {

@@ -10,7 +10,7 @@ use crate::{
     io::{Failure, Request, Response},
     time::Timestamp,
     version::{FailoverVersion, VersionHistoryItem},
-    workflow::{conflicts::failover, transaction::draft::Draft},
+    workflow::{conflicts::failover, nexus::lost_handlers, transaction::draft::Draft},
 };
 
 pub(super) fn handle(
@@ -36,7 +36,12 @@ pub(super) fn handle(
     // The completion may arrive before the response to the start request.
     let since = completion.start_time.map_or(transition.now, Timestamp::from);
     transition.start_operation(scheduled, completion.operation_token.clone(), completion.links.clone(), since);
-    transition.end_operation(scheduled, completion.outcome.clone().unwrap_or_default(), Vec::new());
+    // A rewind must find the workflow whose outcome this is, also if the handler's response did not name it.
+    let operation = transition.run.state.operations.get(scheduled);
+    let names_handler = operation.is_some_and(|it| it.start.is_none() || lost_handlers::handler_of(it).is_some());
+    let is_link_needed = !names_handler && lost_handlers::linked_handler(&completion.links).is_some();
+    let links = if is_link_needed { completion.links.clone() } else { Vec::new() };
+    transition.end_operation(scheduled, completion.outcome.clone().unwrap_or_default(), links);
     Ok(Response::Done)
 }
 

@@ -25,10 +25,10 @@ mod operate_activity;
 mod pause;
 mod queries;
 mod query;
-mod reapplied_updates;
+mod repeated_updates;
 mod reset;
-mod reset_chain;
 mod reset_sticky;
+mod rewind;
 mod savepoint;
 pub(super) mod signal;
 mod signal_with_start;
@@ -113,6 +113,7 @@ pub fn handle(draft: &mut Draft<'_>, id: RequestId, request: &Request) -> Result
             return Ok(Handled::Postponed(Postponed::AfterWrite));
         }
         Call::View | Call::UnconfirmedView => return view::handle(draft, request).map(Handled::Replied),
+        Call::PlanRewind(params) => return rewind::plan(draft, request, params),
         Call::Divergence => return divergence::handle(draft, request).map(Handled::Replied),
         Call::InputOutcomes(inputs) => return divergence::input_outcomes(draft, request, inputs).map(Handled::Replied),
         Call::Describe => {
@@ -166,6 +167,7 @@ pub(crate) fn release_callers(draft: &mut Draft<'_>, run: RunId) {
 fn change(draft: &mut Draft<'_>, id: RequestId, request: &Request) -> Result<Handled, Failure> {
     let response = match &request.call {
         Call::Reset(params) => return reset::handle(draft, request, params),
+        Call::Rewind(params) => return rewind::handle(draft, request, params),
         Call::ExternalRequest(external) => return external_request::handle(draft, request, external),
         Call::Update(update) => return update::handle(draft, id, request, update),
         Call::UpdateWithStart(start, update) => return update_with_start::handle(draft, id, start, update),
@@ -229,6 +231,7 @@ fn change(draft: &mut Draft<'_>, id: RequestId, request: &Request) -> Result<Han
         | Call::Describe
         | Call::DescribeActivityExecution
         | Call::DescribeOperation
+        | Call::PlanRewind(_)
         | Call::Divergence
         | Call::InputOutcomes(_) => unreachable!("these calls were handled above"),
     };

@@ -10,17 +10,16 @@ use proto::temporal::api::{
     },
 };
 
-use super::{
-    Handled, find,
-    reset_chain::{Obstacle, chain},
-    signal, update_options,
-};
+use super::{Handled, find, signal, update_options};
 use crate::{
-    history::event::{self, Attributes, HistoryEvent},
     ids::{EventId, RunId},
     io::{Failure, Request, Response},
     workflow::{
         chains::reset::{self, ResetParams},
+        resets::{
+            chain::{Chain, Obstacle},
+            selection::Selection,
+        },
         transaction::draft::Draft,
     },
 };
@@ -31,16 +30,15 @@ pub(super) fn handle(
     params: &ResetWorkflowExecutionRequest,
 ) -> Result<Handled, Failure> {
     let overrides = check_operations(&params.post_reset_operations)?;
+    // If the last run was deleted there is no current run, and the new run becomes current.
+    if let Some(run) =
+        draft.resolve(None).and_then(|current| draft.runs[&current].state.run_of_reset(&params.request_id))
+    {
+        return Ok(Handled::Replied(response(run)));
+    }
     let base = find::run(draft, request)?;
     for given in &overrides {
         draft.check_override(Some(given), draft.runs[&base].state.execution.start.task_queue())?;
-    }
-    // If the last run was deleted there is no current run, and the new run becomes current.
-    let is_retry = |run: &RunId| draft.runs[run].state.reset_request_id == params.request_id;
-    if !params.request_id.is_empty()
-        && let Some(current) = draft.resolve(None).filter(is_retry)
-    {
-        return Ok(Handled::Replied(response(current)));
     }
     let finish_event = EventId(params.workflow_task_finish_event_id);
     if finish_event <= EventId::FIRST || finish_event >= draft.runs[&base].state.next_event_id() {
@@ -48,17 +46,12 @@ pub(super) fn handle(
             "Workflow task finish ID must be > 1 && <= workflow last event ID.".into(),
         ));
     }
-    let excluded = excluded(params)?;
-    let chain = match chain(draft, base, !(excluded.signals && excluded.updates)) {
+    let chain = match Chain::from_base(draft, base, finish_event, &selection(params)?) {
         Ok(chain) => chain,
         Err(Obstacle::Postponed(until)) => return Ok(Handled::Postponed(until)),
-        Err(Obstacle::Refused(failure)) => return Err(failure),
+        Err(Obstacle::Refused(reason)) => return Err(Failure::FailedPrecondition(reason)),
     };
-    let id = draft.entropy.run_id_at(draft.now);
-    let order = ResetParams { base, finish_event, reason: &params.reason, request_id: &params.request_id };
-    reset::reset(draft, order, id)?;
-
-    reset::reapply_events(draft, id, &chain, finish_event, |event| excluded.allows(event));
+    let id = reset::reset(draft, &chain, ResetParams { reason: &params.reason, request_id: &params.request_id })?;
     for operation in &params.post_reset_operations {
         operate(draft, id, operation, &params.identity)?;
     }
@@ -66,43 +59,26 @@ pub(super) fn handle(
     Ok(Handled::Replied(response(id)))
 }
 
-/// The kinds of event that the caller excludes from reapplication. Cancellation requests are never reapplied: a reset
-/// is meant to make the workflow run.
-#[derive(Clone, Copy, Debug)]
-struct Excluded {
-    signals: bool,
-    updates: bool,
-    operations: bool,
-}
-
-impl Excluded {
-    /// Whether this event is reapplied to the new run.
-    fn allows(self, event: &HistoryEvent) -> bool {
-        event.attributes.as_ref().is_some_and(|attributes| match event::delivered_update_id(attributes) {
-            Some(_) => !self.updates,
-            None if event::operation_event(attributes).is_some() => !self.operations,
-            None if matches!(attributes, Attributes::WorkflowExecutionOptionsUpdatedEventAttributes(_)) => true,
-            None => !self.signals && event::is_message(attributes),
-        })
-    }
-}
-
-fn excluded(params: &ResetWorkflowExecutionRequest) -> Result<Excluded, Failure> {
+/// What the caller has not excluded from reapplication. Cancellation requests are never reapplied: a reset is meant to make the
+/// workflow run.
+fn selection(params: &ResetWorkflowExecutionRequest) -> Result<Selection, Failure> {
     let unknown = |field: &str| Failure::InvalidArgument(format!("{field} has a value that is not known"));
     #[expect(deprecated, reason = "callers still use it")]
     let reapply = ResetReapplyType::try_from(params.reset_reapply_type).map_err(|_| unknown("reset_reapply_type"))?;
-    let mut excluded = Excluded {
-        signals: reapply == ResetReapplyType::None,
-        updates: matches!(reapply, ResetReapplyType::None | ResetReapplyType::Signal),
-        operations: false,
+    let mut selection = Selection {
+        signals: reapply != ResetReapplyType::None,
+        updates: !matches!(reapply, ResetReapplyType::None | ResetReapplyType::Signal),
+        operations: true,
+        options: true,
+        rewind: None,
     };
     for kind in &params.reset_reapply_exclude_types {
         let kind = ResetReapplyExcludeType::try_from(*kind).map_err(|_| unknown("reset_reapply_exclude_types"))?;
-        excluded.signals |= kind == ResetReapplyExcludeType::Signal;
-        excluded.updates |= kind == ResetReapplyExcludeType::Update;
-        excluded.operations |= kind == ResetReapplyExcludeType::Nexus;
+        selection.signals &= kind != ResetReapplyExcludeType::Signal;
+        selection.updates &= kind != ResetReapplyExcludeType::Update;
+        selection.operations &= kind != ResetReapplyExcludeType::Nexus;
     }
-    Ok(excluded)
+    Ok(selection)
 }
 
 /// Reject post-reset operations that could not be executed. Returns the versioning overrides that they set.

@@ -16,7 +16,7 @@ use proto::temporal::api::{
     },
 };
 
-use super::{Handled, find, pause, queries::FAILING_ATTEMPT, reapplied_updates, updates};
+use super::{Handled, find, pause, queries::FAILING_ATTEMPT, repeated_updates, updates};
 use crate::{
     history::event::Attributes,
     ids::RunId,
@@ -42,7 +42,7 @@ pub(super) fn handle(
     let run = find::run_of_chain(draft, request, &params.first_execution_run_id)?;
     let update = update_request(params)?;
     if updates::status(&draft.runs[&run], id_of(update)).is_none() {
-        match reapplied_updates::find(draft, run, update) {
+        match repeated_updates::find(draft, run, update) {
             Err(until) => return Ok(Handled::Postponed(until)),
             Ok(Some(earlier)) => return wait(draft, id, earlier, params, None),
             Ok(None) => {}

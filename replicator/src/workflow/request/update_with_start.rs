@@ -10,7 +10,7 @@ use proto::temporal::api::{
 };
 
 use super::{
-    Handled, reapplied_updates,
+    Handled, repeated_updates,
     start::{self, Plan},
     update, updates,
 };
@@ -56,8 +56,11 @@ pub(super) fn handle(
         update::repeat(draft, run, asked).map_err(update_error)?;
         return update::wait(draft, id, run, params, Some(response)).map_err(update_error);
     }
-    let running = draft.resolve(None).filter(|run| draft.runs[run].state.execution.is_running());
-    match running.map_or(Ok(None), |run| reapplied_updates::find(draft, run, asked)) {
+    let is_addressed = |run: &RunId| {
+        let execution = &draft.runs[run].state.execution;
+        execution.is_running() || execution.start.request_id == start.request_id
+    };
+    match draft.resolve(None).filter(is_addressed).map_or(Ok(None), |run| repeated_updates::find(draft, run, asked)) {
         Err(until) => return Ok(Handled::Postponed(until)),
         Ok(Some(earlier)) => {
             let StartWorkflowExecutionResponse { run_id, status, .. } = start::start_response(draft, earlier, false);

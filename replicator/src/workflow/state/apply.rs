@@ -18,7 +18,7 @@ use crate::{
     version::VersionHistoryItem,
     workflow::{
         MutableState,
-        chains::lineage::Reset,
+        chains::{lineage::Reset, reset},
         conflicts::reapplied,
         external::{
             pending::{Child, ExternalKind},
@@ -134,7 +134,7 @@ impl MutableState {
             A::WorkflowExecutionCanceledEventAttributes(_) => self.close_run(at, Status::Canceled, ""),
             A::WorkflowExecutionTerminatedEventAttributes(a) => {
                 if a.identity == RESETTER {
-                    self.pending_externals.clear();
+                    self.pending_externals.hand_over(reset::first_own_child(&event.links));
                 }
                 let ended = self.close_run(at, Status::Terminated, "");
                 if let Phase::Closed(close) = &mut self.execution.phase {
@@ -228,6 +228,7 @@ impl MutableState {
             }
             attributes if event::external_event(attributes).is_some() => {
                 self.pending_externals.apply(at, attributes).map(|ended| {
+                    self.recheck_imported_child(event, attributes);
                     if let Some(child) = ended {
                         self.update_orphans_of(&child.attributes, at.time);
                     }
@@ -260,6 +261,16 @@ impl MutableState {
             _ => return Err(None),
         }
         .map_err(Some)
+    }
+
+    /// A backup may have the start of a child, and lack the child.
+    fn recheck_imported_child(&mut self, event: &HistoryEvent, attributes: &Attributes) {
+        let is_from_backup = event.task_id < 0 && self.chain.is_from_backup();
+        if is_from_backup
+            && let Some((initiated, event::ExternalEvent::ChildStarted)) = event::external_event(attributes)
+        {
+            self.pending_externals.recheck_child(initiated);
+        }
     }
 
     /// Notify the parent again that the run closed with this event. Returns whether the run has a parent to notify.

@@ -124,6 +124,7 @@ impl Cluster {
             routing: crate::routing::Routing::NONE,
             backlogs: &self.backlogs,
             loaded_ranges: &self.read,
+            scans: const { &BTreeMap::new() },
             absent: const { &BTreeSet::new() },
             version_floor: VersionFloor::At(Default::default()),
             horizon: crate::stability::Horizon::Untracked,

@@ -38,7 +38,12 @@ use crate::{
     task::HistoryTask,
     time::Timestamp,
     version::{FailoverVersion, Feature, Topology},
-    workflow::{MutableState, messages::updates_in_memory::UpdatesInMemory, state::size::StoredRows},
+    workflow::{
+        MutableState,
+        messages::updates_in_memory::UpdatesInMemory,
+        resets::scan::{Scan, Scanned, Scans},
+        state::size::StoredRows,
+    },
 };
 
 /// A transaction on one workflow, under construction.
@@ -90,6 +95,8 @@ pub struct Draft<'a> {
     pub pending: PendingWork<'a>,
     /// The event ranges that were read for this draft.
     pub loaded_ranges: &'a LoadedRanges,
+    /// The scans that were made for this draft.
+    pub scans: &'a Scans,
     /// Replies to earlier requests that this transaction completes (buffered queries).
     pub replies: Vec<(RequestId, Reply)>,
     /// Reports for operators.
@@ -208,6 +215,15 @@ impl<'a> Draft<'a> {
     /// The range must be read first.
     pub fn events(&self, range: &EventRange) -> Result<&'a [HistoryBatch], Need> {
         self.loaded_ranges.get(range).map(Vec::as_slice).ok_or_else(|| Need::Events(range.clone()))
+    }
+
+    /// The result of a scan.
+    ///
+    /// # Errors
+    ///
+    /// The scan must be made first.
+    pub fn scanned(&self, scan: Scan) -> Result<&'a Scanned, Need> {
+        self.scans.get(&scan).map(AsRef::as_ref).ok_or_else(|| Need::Scan(Box::new(scan)))
     }
 
     /// Requires that those of these runs that are loaded are as they are stored.

@@ -3,7 +3,9 @@
 //! The core does no I/O. Work that needs a read or a write first returns [`Postponed`], and the shard decides the work again
 //! afterwards.
 
-use crate::{history::EventRange, ids::RunId};
+use alloc::boxed::Box;
+
+use crate::{history::EventRange, ids::RunId, workflow::resets::scan::Scan};
 
 /// What must happen before the work can be decided.
 #[derive(Clone, Debug, PartialEq)]
@@ -21,6 +23,8 @@ pub enum Need {
     Run(RunId),
     /// An event range.
     Events(EventRange),
+    /// An event range that is too long to be held in memory.
+    Scan(Box<Scan>),
 }
 
 impl From<Need> for Postponed {

@@ -240,6 +240,12 @@ impl Transition<'_> {
                 return;
             }
         }
+        self.record_task_scheduled();
+    }
+
+    /// Record a scheduled workflow task, although the run may be paused. None must be pending.
+    pub(in crate::workflow) fn record_task_scheduled(&mut self) {
+        let state = &self.run.state;
         let attempt = state.workflow_task.next_attempt.max(1);
         let normal = state.execution.start.task_queue().to_string();
         let task_queue = match state.local.sticky.as_ref().filter(|_| attempt == 1) {

@@ -119,6 +119,10 @@ pub enum Call {
     Delete,
     /// Reset a run to an earlier event, creating a new run.
     Reset(Box<api::ResetWorkflowExecutionRequest>),
+    /// Say what [`Call::Rewind`] would do.
+    PlanRewind(Box<proto::meridian::rewind::v1::WorkflowRewind>),
+    /// Reset the run's chain to where it was at an earlier time.
+    Rewind(Box<proto::meridian::rewind::v1::WorkflowRewind>),
 
     /// A worker starts a workflow task.
     StartWorkflowTask {
@@ -277,6 +281,8 @@ pub enum Response {
     Updated(Box<Updated>),
     /// To [`Call::Reset`].
     Reset(api::ResetWorkflowExecutionResponse),
+    /// To [`Call::PlanRewind`] and [`Call::Rewind`].
+    RewindPlan(Box<proto::meridian::rewind::v1::WorkflowPlan>),
     /// To [`Call::StartWorkflowTask`].
     WorkflowTask(Box<StartedWorkflowTask>),
     /// To [`Call::CompleteWorkflowTask`].
@@ -515,6 +521,8 @@ pub enum Failure {
     ShardMoved,
     /// The request is valid; retry it. Also returned when the outcome of a write is unknown.
     Unavailable(String),
+    /// The workflow's stored data is damaged. Callers see that as [`Self::Unavailable`], because a repair may follow.
+    Damaged(String),
     /// The call is not implemented. The text names it.
     Unimplemented(String),
 }

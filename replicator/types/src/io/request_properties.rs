@@ -31,6 +31,7 @@ impl Request {
             Call::Terminate(request) => request.encoded_len(),
             Call::ExternalRequest(errand) => errand.encoded_len(),
             Call::Reset(request) => request.encoded_len(),
+            Call::PlanRewind(request) | Call::Rewind(request) => request.encoded_len(),
             Call::StartWorkflowTask { poll, .. } => poll.encoded_len(),
             Call::CompleteWorkflowTask(_, request) => request.encoded_len(),
             Call::FailWorkflowTask(_, request) => request.encoded_len(),
@@ -87,6 +88,7 @@ impl Call {
                 | Self::Describe
                 | Self::DescribeActivityExecution
                 | Self::DescribeOperation
+                | Self::PlanRewind(_)
                 | Self::Divergence
                 | Self::InputOutcomes(_)
         )
@@ -137,6 +139,8 @@ impl Call {
             | Self::UpdateActivityOptions(_)
             | Self::Delete
             | Self::Reset(_)
+            | Self::PlanRewind(_)
+            | Self::Rewind(_)
             | Self::Query { .. }
             | Self::View
             | Self::UnconfirmedView

@@ -348,6 +348,8 @@ pub enum Loaded {
     PeerHistory(Box<admin::GetWorkflowExecutionRawHistoryV2Response>),
     /// The peer reports that it has no such run. That alone does not prove that the run was removed.
     PeerNotFound,
+    /// To [`Load::Branch`]: the stored events are damaged.
+    Damaged(String),
     /// The read failed and may be retried.
     Failed(String),
 }

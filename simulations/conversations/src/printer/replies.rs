@@ -39,6 +39,7 @@ impl Printer {
             Response::Updated(updated) => self.updated(updated),
             Response::Options(options) => format!("options {}", show(&**options)),
             Response::Reset(reset) => show(reset),
+            Response::RewindPlan(plan) => show(&**plan),
             Response::Queried(result) => format!("queried {}", show(&**result)),
             Response::QueryDirectly(query) => {
                 format!("ask a worker of {}: sticky {:?}, {:?}", query.task_queue, query.sticky, query.affinity)

@@ -282,7 +282,10 @@ impl PendingRequest {
         let (here, Request { workflow, call, .. }) = (&testbed.clusters[self.at], &self.request);
         let is_deferred = matches!(
             reply,
-            Err(Failure::NotActive { .. } | Failure::Unavailable(_) | Failure::ResourceExhausted { .. })
+            Err(Failure::NotActive { .. }
+                | Failure::Unavailable(_)
+                | Failure::Damaged(_)
+                | Failure::ResourceExhausted { .. })
         );
         let record = here
             .records

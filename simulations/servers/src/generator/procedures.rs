@@ -255,7 +255,8 @@ impl Script<'_> {
         self.sequence(at, steps);
     }
 
-    /// As the guide says after a bad deployment, or after a wrong batch job. A second rewind may go further back.
+    /// As the guide says after a bad deployment, or after a wrong batch job. A second rewind may go further back, and a failover
+    /// may come during the job.
     fn add_rewinds(&mut self, at: u64) {
         let at = at.max(8_000);
         let mut steps = Vec::new();
@@ -267,6 +268,9 @@ impl Script<'_> {
                 steps.push(after(300, &may_fail("start: reused, steps: []")));
             }
             steps.push(after(1_000, &may_fail("rewind: 2s, matching: \"ExecutionStatus = 'Terminated'\"")));
+        } else if self.one_in(5) {
+            // The query finds every run of a workflow that has continued as new.
+            steps.push(may_fail("batch: reset, matching: \"WorkflowId STARTS_WITH 'load-1-'\""));
         } else {
             steps.push(may_fail(&format!("rewind: {}ms", self.within(1_000..at))));
         }
@@ -275,6 +279,10 @@ impl Script<'_> {
             steps.push(after(pause, &may_fail(&format!("rewind: {ago}ms"))));
         }
         self.sequence(at, steps);
+        if self.one_in(2) {
+            let (to, delay) = (self.cluster(), self.within(0..1_500));
+            self.sequence(at + delay, [command(to, &format!("failover {NAMESPACE} --to {to}"))]);
+        }
         if self.has(Coin::Interruption) && self.one_in(2) {
             let (via, delay) = (self.cluster(), self.within(50..1_500));
             self.sequence(at + delay, [command(via, &format!("rewind {NAMESPACE} --stop"))]);

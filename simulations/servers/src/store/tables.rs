@@ -109,7 +109,7 @@ impl Tables {
                         next: page.next,
                     },
                     Err(HistoryError::NotFound) => Loaded::Failed("there is no such range of history events".into()),
-                    Err(HistoryError::DataLoss(text)) => Loaded::Failed(text),
+                    Err(HistoryError::DataLoss(text)) => Loaded::Damaged(text),
                     Err(HistoryError::Unavailable(cause)) => Loaded::Failed(cause.0),
                 }
             }

@@ -195,7 +195,7 @@ fn waits_for_losing_run(exchange: &Exchange<'_>, holder: &MutableState) -> bool 
     let Some((from, parent)) = external.from.as_ref().zip(start.parent_workflow_execution.as_ref()) else {
         return false;
     };
-    matches!(exchange.reply, Err(Failure::Unavailable(_)))
+    matches!(exchange.reply, Err(Failure::Unavailable(_) | Failure::Damaged(_)))
         && is_running(holder)
         && from.execution.as_ref().is_some_and(|it| it.workflow_id == parent.workflow_id && it.run_id != parent.run_id)
         && start.parent_initiated_event_version < from.version

@@ -123,7 +123,7 @@ impl Case<'_> {
                         None
                     }
                     Err(Failure::FailedPrecondition(obstacle)) => Some((Some(fault), obstacle, false)),
-                    Err(Failure::Unavailable(_)) => {
+                    Err(Failure::Unavailable(_) | Failure::Damaged(_)) => {
                         sleep(RETRY_DELAY).await;
                         None
                     }

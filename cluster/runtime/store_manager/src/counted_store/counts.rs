@@ -136,7 +136,7 @@ pub(crate) fn commit_error_type(result: &Result<CommitOutcome, Unavailable>) -> 
 pub(crate) fn load_error_type(result: &Loaded) -> Option<&'static str> {
     match result {
         Loaded::Current(None) | Loaded::NoRuns | Loaded::Run(None) => Some(NOT_FOUND),
-        Loaded::Failed(_) => Some(UNAVAILABLE),
+        Loaded::Failed(_) | Loaded::Damaged(_) => Some(UNAVAILABLE),
         _ => None,
     }
 }

@@ -14,7 +14,7 @@ use futures_util::{
     stream::FuturesUnordered,
 };
 use proto::{
-    meridian::batch::v1::Progress,
+    meridian::{batch::v1::Progress, rewind::v1::Failure as Trouble},
     temporal::api::{
         common::v1::WorkflowExecution,
         enums::v1::{ExecutionType, WorkflowExecutionStatus as Status},
@@ -38,7 +38,7 @@ use tokio::{select, sync::mpsc, time::sleep};
 
 use self::{
     pace::{pause_after, per_second},
-    setback::Setback,
+    setback::{Setback, TROUBLE_PATIENCE},
 };
 use crate::{
     batch_request::{explicit_targets, target_query, target_type},
@@ -67,6 +67,8 @@ enum Step {
 enum Outcome {
     Complete,
     Failed,
+    /// It has failed for a reason that Temporal's jobs do not know, so the job names it.
+    LeftOut(Trouble),
 }
 
 impl Frontend {
@@ -148,12 +150,16 @@ impl Frontend {
             }
             let mut work = Vec::new();
             for target in chunk {
-                work.push(self.process_target(key, &job.request, target).boxed());
+                work.push(self.process_target(key, &job, target).boxed());
             }
             for outcome in join_all(work).await {
                 match outcome? {
                     Outcome::Complete => progress.complete += 1,
                     Outcome::Failed => progress.failed += 1,
+                    Outcome::LeftOut(trouble) => {
+                        progress.failed += 1;
+                        progress.troubled.extend((progress.troubled.len() < MAX_TROUBLED).then_some(trouble));
+                    }
                 }
             }
             sleep(pause).await;
@@ -201,7 +207,7 @@ impl Frontend {
         // A run keeps its position in this order when it closes, so it is listed exactly once.
         let by = |column| Order { attribute: Attribute::Column(column), descending: true };
         query.order_by = [Column::StartTime, Column::RunId].map(by).into();
-        // No index has this order, so a fast job reads larger pages.
+        // A fast job has large pages, so that its history stays short.
         let size = (2.0 * per_second(&job.request)) as usize;
         let page = self
             .visibility
@@ -222,30 +228,30 @@ impl Frontend {
     /// Applies the job's operation to one workflow. A workflow that is not found counts as complete.
     ///
     /// The error means that this host no longer executes the job.
-    async fn process_target(
-        &self,
-        job: &WorkflowKey,
-        request: &StartBatchOperationRequest,
-        target: &WorkflowExecution,
-    ) -> Result<Outcome, Error> {
-        let mut backoff = RETRY_INTERVAL / 10;
+    async fn process_target(&self, key: &WorkflowKey, job: &Job, target: &WorkflowExecution) -> Result<Outcome, Error> {
+        let (mut backoff, mut troubled_for) = (RETRY_INTERVAL / 10, Duration::ZERO);
         loop {
-            let is_active = |it: &Arc<Namespace>| it.is_active_for(&job.workflow, &self.cluster_info.cluster);
-            let namespace = self.namespaces.by_id(job.namespace).filter(is_active);
+            let is_active = |it: &Arc<Namespace>| it.is_active_for(&key.workflow, &self.cluster_info.cluster);
+            let namespace = self.namespaces.by_id(key.namespace).filter(is_active);
             let namespace =
                 namespace.ok_or_else(|| Failure::Unavailable("the job has moved to another cluster".into()))?;
-            let Err(error) = self.apply_batch_operation(&namespace, request, target).await else {
+            let Err(error) = self.apply_batch_operation(&namespace, &job.request, job.start_time, target).await else {
                 return Ok(Outcome::Complete);
             };
             let status = tonic::Status::from(error);
             match Setback::of(&status) {
                 Setback::RunNotFound => return Ok(Outcome::Complete),
                 Setback::RunRefused => return Ok(Outcome::Failed),
+                Setback::RunTroubled if TROUBLE_PATIENCE <= troubled_for => {
+                    let (workflow_id, reason) = (target.workflow_id.clone(), status.message().into());
+                    return Ok(Outcome::LeftOut(Trouble { workflow_id, reason }));
+                }
+                Setback::RunTroubled => troubled_for += backoff,
                 Setback::Transient => {}
             }
             sleep(backoff).await;
             backoff = RETRY_INTERVAL.min(2 * backoff);
-            if self.is_stopping() || self.open_job(job).await?.is_none() {
+            if self.is_stopping() || self.open_job(key).await?.is_none() {
                 return Err(status.into());
             }
         }
@@ -254,6 +260,9 @@ impl Frontend {
 
 /// Minimum page size: the number of workflows processed between two progress reports.
 const MIN_PAGE_SIZE: usize = 200;
+
+/// The number of workflows that a job names as left out.
+const MAX_TROUBLED: usize = 20;
 
 /// How often per second a fast job checks whether it was stopped.
 const STOP_CHECKS_PER_SECOND: f64 = 50.0;

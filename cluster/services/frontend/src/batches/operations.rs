@@ -14,12 +14,12 @@ use proto::temporal::api::{
         unpause_activity_request, update_activity_options_request,
     },
 };
-use replicator::namespace::Namespace;
+use replicator::{namespace::Namespace, time::Timestamp};
 use tonic::metadata::{MetadataMap, MetadataValue};
 
 use crate::{
     access_control::Origin, batch_calls::BATCH_HEADER, batch_request::reset_options, caller::Caller, errors::Error,
-    frontend::Frontend, rpcs::WORKFLOW,
+    frontend::Frontend, rpcs::handled,
 };
 
 impl Frontend {
@@ -27,6 +27,7 @@ impl Frontend {
         &self,
         namespace: &Arc<Namespace>,
         job: &StartBatchOperationRequest,
+        start_time: Timestamp,
         target: &WorkflowExecution,
     ) -> Result<(), Error> {
         let name = || namespace.name.clone();
@@ -84,7 +85,8 @@ impl Frontend {
                         workflow_execution: execution,
                         reason,
                         workflow_task_finish_event_id: event,
-                        request_id,
+                        // The query may find several runs of a workflow. The newest comes first, and the others are then repeats.
+                        request_id: format!("batch job started at {}", start_time.0),
                         reset_reapply_type: options.reset_reapply_type,
                         reset_reapply_exclude_types: options.reset_reapply_exclude_types,
                         post_reset_operations: operation.post_reset_operations.clone(),
@@ -197,7 +199,7 @@ impl Frontend {
         method: &str,
         request: Bytes,
     ) -> Result<Bytes, Error> {
-        let rpc = WORKFLOW.find(method).ok_or_else(|| Error::Internal(format!("{method} is not implemented")))?;
+        let rpc = handled(method).ok_or_else(|| Error::Internal(format!("{method} is not implemented")))?;
         let (mut headers, origin) = (MetadataMap::new(), Origin { is_peer: true, ..Origin::default() });
         headers.insert(BATCH_HEADER, MetadataValue::from_static("true"));
         let deadline = Some(self.now() + CALL_TIMEOUT);

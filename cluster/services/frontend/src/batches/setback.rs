@@ -1,28 +1,41 @@
 //! What the failure of a call about one run means to a batch job.
 
+use std::time::Duration;
+
 use prost::{Message, Name};
 use proto::{
     google::rpc,
-    temporal::api::errordetails::v1::{
-        NamespaceInvalidStateFailure, NamespaceNotActiveFailure, NamespaceNotFoundFailure,
+    meridian::batch::v1::DamagedWorkflowFailure,
+    temporal::api::{
+        enums::v1::ResourceExhaustedCause,
+        errordetails::v1::{
+            NamespaceInvalidStateFailure, NamespaceNotActiveFailure, NamespaceNotFoundFailure, ResourceExhaustedFailure,
+        },
     },
 };
 use tonic::{Code, Status};
 
-/// Only a refusal that concerns the run counts as a failure of the job.
+/// Only what concerns the run counts as a failure of the job.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub(super) enum Setback {
     RunNotFound,
     /// A failover, an outage, overload or a soft deletion. The job waits, for however long it lasts.
     Transient,
+    /// The workflow is damaged or busy. The job waits for [`TROUBLE_PATIENCE`], and then goes on without it.
+    RunTroubled,
     RunRefused,
 }
+
+/// Long enough for a repair from a peer, and for a workflow task to end.
+pub(super) const TROUBLE_PATIENCE: Duration = Duration::from_secs(5);
 
 impl Setback {
     /// The status may be that of another share.
     pub(super) fn of(status: &Status) -> Self {
+        let details = rpc::Status::decode(status.details()).unwrap_or_default().details;
         match status.code() {
-            _ if concerns_namespace(status) => Self::Transient,
+            _ if details.iter().any(concerns_namespace) => Self::Transient,
+            _ if details.iter().any(concerns_one_workflow) => Self::RunTroubled,
             Code::NotFound => Self::RunNotFound,
             Code::Unavailable | Code::ResourceExhausted | Code::DeadlineExceeded | Code::Cancelled => Self::Transient,
             _ => Self::RunRefused,
@@ -30,14 +43,18 @@ impl Setback {
     }
 }
 
-fn concerns_namespace(status: &Status) -> bool {
+fn concerns_namespace(detail: &prost_types::Any) -> bool {
     let of_namespace = [
         NamespaceNotActiveFailure::type_url(),
         NamespaceNotFoundFailure::type_url(),
         NamespaceInvalidStateFailure::type_url(),
     ];
-    let details = rpc::Status::decode(status.details()).unwrap_or_default().details;
-    details.iter().any(|detail| of_namespace.contains(&detail.type_url))
+    of_namespace.contains(&detail.type_url)
+}
+
+fn concerns_one_workflow(detail: &prost_types::Any) -> bool {
+    let is_busy = |exhausted: ResourceExhaustedFailure| exhausted.cause() == ResourceExhaustedCause::BusyWorkflow;
+    detail.type_url == DamagedWorkflowFailure::type_url() || detail.to_msg().is_ok_and(is_busy)
 }
 
 #[cfg(test)]
@@ -61,5 +78,19 @@ mod tests {
         }
         assert_eq!(Setback::of(&Status::not_found("no such run")), Setback::RunNotFound);
         assert_eq!(Setback::of(&Status::failed_precondition("the run is paused")), Setback::RunRefused);
+    }
+
+    #[test]
+    fn only_the_trouble_of_one_workflow_is_not_waited_out() {
+        let exhausted =
+            |cause: ResourceExhaustedCause| Failure::ResourceExhausted { message: "no".into(), cause: cause.into() };
+        for (failure, expected) in [
+            (Failure::Damaged("a batch".into()), Setback::RunTroubled),
+            (exhausted(ResourceExhaustedCause::BusyWorkflow), Setback::RunTroubled),
+            (exhausted(ResourceExhaustedCause::SystemOverloaded), Setback::Transient),
+            (Failure::Unavailable("the store".into()), Setback::Transient),
+        ] {
+            assert_eq!(Setback::of(&Error::from(failure.clone()).into()), expected, "{failure:?}");
+        }
     }
 }

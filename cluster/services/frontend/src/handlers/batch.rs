@@ -180,7 +180,10 @@ pub(crate) async fn describe(
         failure_operation_count: progress.failed,
         identity: batch::identity(&start_request).to_owned(),
         executions: executions.collect(),
-        reason: start_request.reason,
+        // Temporal's API has no other place for them.
+        reason: progress.troubled.iter().fold(start_request.reason, |reason, failure| {
+            format!("{reason} (left out {}: {})", failure.workflow_id, failure.reason)
+        }),
         query: start_request.visibility_query,
     })
 }

@@ -415,7 +415,7 @@ pub(super) fn merged(response: &Bytes, rest: &impl Message) -> Bytes {
 pub(super) fn handle_start_failure(task: MatchedTask, failure: Failure) {
     match failure {
         // The shard is busy or unavailable. The task is still valid.
-        Failure::ShardMoved | Failure::Unavailable(_) | Failure::ResourceExhausted { .. } => {
+        Failure::ShardMoved | Failure::Unavailable(_) | Failure::Damaged(_) | Failure::ResourceExhausted { .. } => {
             task.defer(BUSY_SHARD_DELAY)
         }
         // The task is finished, started by another worker or rescheduled, or its namespace is active elsewhere. If the

@@ -4,9 +4,9 @@ use proto::{
     meridian::{
         batch::v1::Progress,
         rewind::v1::{
-            Checkpoint, DescribeRewindRequest, DescribeRewindResponse, LateStarts, PlanRewindRequest,
-            PlanRewindResponse, Rewind, StartRewindRequest, StartRewindResponse, State, StopRewindRequest,
-            StopRewindResponse,
+            Checkpoint, DescribeRewindRequest, DescribeRewindResponse, LateStarts, ListRewoundWorkflowsRequest,
+            ListRewoundWorkflowsResponse, PlanRewindRequest, PlanRewindResponse, Rewind, StartRewindRequest,
+            StartRewindResponse, State, StopRewindRequest, StopRewindResponse, WorkflowPlan, WorkflowRewind,
         },
     },
     temporal::api::{
@@ -29,6 +29,7 @@ use crate::{
     batch_request::rewind_query,
     errors::Error,
     frontend::{Frontend, unexpected},
+    validation,
 };
 
 pub(crate) async fn plan(
@@ -108,6 +109,46 @@ pub(crate) async fn describe(
         identity: replicator::batch::identity(&job).to_owned(),
         reason: job.reason,
     })
+}
+
+pub(crate) async fn list(
+    frontend: &Frontend,
+    call: Call<'_>,
+    request: ListRewoundWorkflowsRequest,
+) -> Result<ListRewoundWorkflowsResponse, Error> {
+    let job = batch::job(call, &request.job_id)?;
+    frontend.rewound_workflows(call.namespace, &job, request.next_page_token).await
+}
+
+pub(crate) async fn plan_workflow(
+    frontend: &Frontend,
+    call: Call<'_>,
+    request: WorkflowRewind,
+) -> Result<WorkflowPlan, Error> {
+    ask_shard(frontend, call, request, io::Call::PlanRewind).await
+}
+
+pub(crate) async fn rewind_workflow(
+    frontend: &Frontend,
+    call: Call<'_>,
+    request: WorkflowRewind,
+) -> Result<WorkflowPlan, Error> {
+    check_length("reason", &request.reason, MAX_TEXT_LENGTH)?;
+    ask_shard(frontend, call, request, io::Call::Rewind).await
+}
+
+async fn ask_shard(
+    frontend: &Frontend,
+    call: Call<'_>,
+    request: WorkflowRewind,
+    step: fn(Box<WorkflowRewind>) -> io::Call,
+) -> Result<WorkflowPlan, Error> {
+    let (workflow, run) = validation::execution(call.id(), request.execution.as_ref())?;
+    request.rewind.as_ref().and_then(|rewind| rewind.to).ok_or_else(|| Error::invalid("rewind.to is not set"))?;
+    match frontend.call_shard(workflow, run, step(Box::new(request))).await? {
+        Response::RewindPlan(plan) => Ok(*plan),
+        other => Err(unexpected(&other)),
+    }
 }
 
 pub(crate) async fn stop(

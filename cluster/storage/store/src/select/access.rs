@@ -6,7 +6,7 @@
 use replicator_types::ids::NamespaceId;
 
 use super::{Dialect, Select, Statement, conditions, field};
-use crate::visibility::filter::{Attribute, Column, Comparison, Condition, Query};
+use crate::visibility::filter::{Attribute, Column, Comparison, Condition, Order, Query};
 
 /// What a query is for.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -75,13 +75,24 @@ pub(super) fn default_driver(dialect: &Dialect, conditions: &[&Condition], purpo
 }
 
 /// The index of `visibility` that a statement reads. `None`: any that has all the columns which the statement needs.
-pub(super) fn index_for(conditions: &[&Condition], driver: Option<usize>, purpose: Purpose) -> Option<&'static str> {
+pub(super) fn index_for(
+    query: &Query,
+    conditions: &[&Condition],
+    driver: Option<usize>,
+    purpose: Purpose,
+) -> Option<&'static str> {
     let is_covered = |condition: &&Condition| index_of(condition).is_some_and(|index| index != BY_START);
     match driver {
         Some(at) => index_of(conditions[at]),
         None if purpose == Purpose::Count && conditions.iter().all(is_covered) => None,
+        None if purpose == Purpose::List && order_by_start(query).is_some() => Some(BY_START),
         None => Some(PRIMARY_KEY),
     }
+}
+
+/// The first order of a query, if it is by start time.
+pub(super) fn order_by_start(query: &Query) -> Option<&Order> {
+    query.order_by.first().filter(|order| order.attribute == Attribute::Column(Column::StartTime))
 }
 
 /// Whether a statement without a driver passes over many runs only to compare their times. It then reads [`BY_STATUS`],

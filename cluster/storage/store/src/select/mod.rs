@@ -198,7 +198,7 @@ impl Select {
             (None, None) if driver.is_none() && access::scans_times(self.dialect, query, &conditions, purpose) => {
                 self.by_status(namespace);
             }
-            (None, None) => self.visibility(namespace, access::index_for(&conditions, driver, purpose)),
+            (None, None) => self.visibility(namespace, access::index_for(query, &conditions, driver, purpose)),
         }
         conditions.into_iter().for_each(|condition| self.and(condition));
     }
@@ -217,6 +217,11 @@ impl Select {
     /// Append the position, the order and the limit of a page.
     fn page(&mut self, query: &Query, page_size: usize, after: Option<&After>) {
         if let Some(after) = after {
+            // The whole condition has an OR, so no database would begin at the position in the index.
+            if let Some((order, key)) = access::order_by_start(query).zip(after.keys.first()) {
+                self.text.push_str(if order.descending { " AND v.started <= " } else { " AND v.started >= " });
+                self.value(key);
+            }
             self.text.push_str(" AND ");
             self.after(query, after, 0);
         }
@@ -405,7 +410,9 @@ impl Select {
     fn sort_key(&mut self, order: &Order) {
         let attribute = &order.attribute;
         match attribute {
+            // These are never null, and an index has their order.
             Attribute::Column(Column::CloseTime) => self.text.push_str("v.closed"),
+            Attribute::Column(Column::StartTime) => self.text.push_str("v.started"),
             Attribute::Column(column) => {
                 let lowest = if attribute.is_text() { "''" } else { "-9223372036854775807 - 1" };
                 let key = format!("coalesce({}, {lowest})", self.column(*column));

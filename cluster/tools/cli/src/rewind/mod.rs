@@ -5,8 +5,8 @@ use std::{process::ExitCode, time::Duration};
 use os::Failed;
 use proto::{
     meridian::rewind::v1::{
-        self as wire, DescribeRewindRequest, DescribeRewindResponse, PlanRewindRequest, StartRewindRequest, State,
-        StopRewindRequest, rewind_service_client::RewindServiceClient,
+        self as wire, DescribeRewindRequest, DescribeRewindResponse, ListRewoundWorkflowsRequest, PlanRewindRequest,
+        StartRewindRequest, State, StopRewindRequest, rewind_service_client::RewindServiceClient,
     },
     temporal::api::workflowservice::v1::{ListBatchOperationsRequest, workflow_service_client::WorkflowServiceClient},
 };
@@ -29,8 +29,9 @@ use crate::{
     terminal::{self, Signals},
 };
 
-/// Reset every workflow in which something has happened since a time to its last workflow task before that time, together with its
-/// children. Workflows that have closed since then run again. Later signals and updates are reapplied.
+/// Reset every workflow in which something has happened since a time to where it was at that time, together with its children.
+/// Workflows that have completed or failed since then run again. Later signals and updates are reapplied. Later cancellations,
+/// terminations and pauses stay in force, unless --reapply-exclude names them or the query selects runs by that status.
 ///
 /// First shows the plan, and asks for confirmation. Any cluster can be asked. The servers carry it out as a batch job, so Ctrl-C only
 /// stops watching. Exits with 1 if a workflow cannot be rewound.
@@ -48,7 +49,7 @@ pub struct Rewind {
     /// What becomes of workflows that started after that time, unless their parent is rewound.
     #[arg(long, value_enum, value_name = "ACTION", default_value_t = LateStarts::Keep)]
     late_starts: LateStarts,
-    /// Do not reapply these inputs. May be repeated.
+    /// Undo these inputs, if they came after that time. May be repeated.
     #[arg(long, value_enum, value_name = "KIND", value_delimiter = ',')]
     reapply_exclude: Vec<Input>,
     /// Only show what would happen. Exits with 3 if a workflow cannot be rewound.
@@ -92,6 +93,9 @@ enum LateStarts {
 enum Input {
     Signal,
     Update,
+    Cancellation,
+    Termination,
+    Pause,
 }
 
 type Client = RewindServiceClient<Connection>;
@@ -144,6 +148,9 @@ impl Rewind {
             late_starts: late_starts.into(),
             excludes_signals: self.reapply_exclude.contains(&Input::Signal),
             excludes_updates: self.reapply_exclude.contains(&Input::Update),
+            excludes_cancellations: self.reapply_exclude.contains(&Input::Cancellation),
+            excludes_terminations: self.reapply_exclude.contains(&Input::Termination),
+            excludes_pauses: self.reapply_exclude.contains(&Input::Pause),
         }
     }
 
@@ -203,7 +210,8 @@ impl Rewind {
         let request = StopRewindRequest { namespace, job_id: job_id.clone(), reason, identity };
         let stopped = session.call(async |it| Client::new(it).stop_rewind(request.clone()).await).await;
         stopped.map_err(|status| self.address.failed("stop the rewind", &status))?;
-        Report::of_job(&self.namespace, &job_id, self.describe(session, &job_id).await?).write(output)?;
+        let job = self.describe(session, &job_id).await?;
+        self.report(session, &job_id, job).await?.write(output)?;
         Ok(ExitCode::SUCCESS)
     }
 
@@ -236,9 +244,28 @@ impl Rewind {
             job = self.follow(session, job_id, job) => job.map_err(|failed| going_on(&failed.0))?,
             () = signals.stop_requested() => return Err(going_on("interrupted")),
         };
-        let report = Report::of_job(&self.namespace, job_id, job);
+        let report = self.report(session, job_id, job).await?;
         report.write(output)?;
         Self::conclude(&report)
+    }
+
+    async fn report(
+        &self,
+        session: &mut Session<'_>,
+        job_id: &str,
+        job: DescribeRewindResponse,
+    ) -> Result<Report, Failed> {
+        let (namespace, mut report) = (self.namespace.clone(), Report::of_job(&self.namespace, job_id, job));
+        let mut request = ListRewoundWorkflowsRequest { namespace, job_id: job_id.into(), ..Default::default() };
+        loop {
+            let page = session.call(async |it| Client::new(it).list_rewound_workflows(request.clone()).await).await;
+            let page = page.map_err(|status| self.address.failed("list the workflows of the rewind", &status))?;
+            report.add_workflows(page.workflows);
+            if page.next_page_token.is_empty() {
+                return Ok(report);
+            }
+            request.next_page_token = page.next_page_token;
+        }
     }
 
     /// Returns the job once it has ended.

@@ -3,7 +3,10 @@
 //! A chain is *rewound* if it has a reset that no caller has asked for. The chains that such resets have replaced still show
 //! what the workflow had before.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use proto::temporal::api::{
     enums::v1::{EventType, WorkflowTaskFailedCause},
@@ -11,10 +14,11 @@ use proto::temporal::api::{
 };
 use replicator_types::time::Timestamp;
 
-use super::snapshot::Snapshot;
+use super::{snapshot::Snapshot, surviving::Surviving};
 use crate::{
     application::workflow::NAME,
     outcome::Failure,
+    procedures::BATCH_REASON,
     rewind::{Rewind, Selection},
     traffic::{Input, Seen, WorkflowKey},
 };
@@ -40,7 +44,10 @@ struct Workflow<'a> {
 }
 
 pub(crate) fn violations(snapshot: &Snapshot, rewinds: &[Rewind], clocks: Clocks) -> Vec<Failure> {
-    let judged = snapshot.seen.iter().filter(|(key, seen)| !seen.may_be_reset && !snapshot.destroyed.contains(key));
+    let is_reset_by_batch = |key| resets(&snapshot.surviving[key]).any(|(reason, _)| reason.starts_with(BATCH_REASON));
+    let is_judged =
+        |key, seen: &Seen| !seen.may_be_reset && !is_reset_by_batch(key) && !snapshot.destroyed.contains(key);
+    let judged = snapshot.seen.iter().filter(|(key, seen)| is_judged(*key, seen));
     let workflows = BTreeMap::from_iter(judged.filter_map(|(key, seen)| {
         let (current, replaced) = snapshot.surviving[key].chains.split_first()?;
         let rewinds = Vec::from_iter(rewinds.iter().filter(|it| it.namespace == key.namespace));
@@ -48,10 +55,13 @@ pub(crate) fn violations(snapshot: &Snapshot, rewinds: &[Rewind], clocks: Clocks
         let has_conflict = snapshot.conflicts.contains_key(key);
         Some((key, Workflow { key, seen, current, replaced, rewinds, origin, has_conflict }))
     }));
-    let mut failures = Vec::new();
+    let mut failures = Vec::from_iter(repeated_resets(snapshot));
     for workflow in workflows.values() {
         let findings = match workflow.is_rewound() {
-            false => vec![("a rewind resets the workflows that have gone on since its time", workflow.missed_rewind())],
+            false => vec![(
+                "a rewind resets the workflows that have gone on since its time",
+                workflow.missed_rewind().filter(|_| !workflow.stays_stopped(&workflows)),
+            )],
             true => vec![
                 ("a rewind keeps every acknowledged signal and update", workflow.lost_input()),
                 ("a rewind keeps a cancellation from before its time", workflow.lost_cancellation(Order::Before)),
@@ -68,6 +78,31 @@ pub(crate) fn violations(snapshot: &Snapshot, rewinds: &[Rewind], clocks: Clocks
         failures.extend(findings.into_iter().filter_map(failure));
     }
     failures
+}
+
+/// Each job has a reason of its own. After a forced failover, the job may have reset a workflow in both clusters.
+fn repeated_resets(snapshot: &Snapshot) -> impl Iterator<Item = Failure> {
+    let judged = snapshot.surviving.iter().filter(|(key, _)| !snapshot.conflicts.contains_key(key));
+    judged.filter_map(|(key, surviving)| {
+        let mut runs_by_job = BTreeMap::<_, BTreeSet<_>>::new();
+        let is_of_job = |reason: &str| reason.starts_with("rewind to ") || reason.starts_with(BATCH_REASON);
+        for (reason, run) in resets(surviving).filter(|(reason, _)| is_of_job(reason)) {
+            runs_by_job.entry(reason).or_default().insert(run);
+        }
+        let (reason, runs) = runs_by_job.into_iter().find(|(_, runs)| 1 < runs.len())?;
+        let found = format!("{} was reset {} times with the reason {reason:?}", key.id, runs.len());
+        Some(Failure::invariant("no workflow is reset twice by one job", found))
+    })
+}
+
+/// The reason and the new run of each reset in any chain of a workflow.
+fn resets(surviving: &Surviving) -> impl Iterator<Item = (&str, &str)> {
+    surviving.chains.iter().flatten().filter_map(|event| match event.attributes.as_ref()? {
+        Attributes::WorkflowTaskFailedEventAttributes(it) if it.cause() == WorkflowTaskFailedCause::ResetWorkflow => {
+            Some((it.failure.as_ref()?.message.as_str(), it.new_run_id.as_str()))
+        }
+        _ => None,
+    })
 }
 
 /// Whether something came before the times of all rewinds.
@@ -95,6 +130,19 @@ impl Workflow<'_> {
         let mut binding = self.rewinds.iter().filter(|it| it.must_have_effect && it.selection == Selection::All);
         let missed = binding.find(is_concerned).filter(|_| !self.has_conflict)?;
         Some(format!("has completed a workflow task since {:?}, and was not reset", missed.to))
+    }
+
+    /// Whether a caller has cancelled or terminated it, or the parent that it would report to.
+    fn stays_stopped(&self, all: &BTreeMap<&WorkflowKey, Self>) -> bool {
+        let is_stopped = self.current.last().is_some_and(|last| {
+            last.event_type() == EventType::WorkflowExecutionCanceled || termination(last) == Some(NAME)
+        });
+        let parent = self.current.first().and_then(|first| match first.attributes.as_ref()? {
+            Attributes::WorkflowExecutionStartedEventAttributes(it) => it.parent_workflow_execution.as_ref(),
+            _ => None,
+        });
+        let parent = parent.and_then(|it| all.get(&WorkflowKey { id: it.workflow_id.clone(), ..self.key.clone() }));
+        is_stopped || parent.is_some_and(|parent| parent.stays_stopped(all))
     }
 
     fn lost_input(&self) -> Option<String> {

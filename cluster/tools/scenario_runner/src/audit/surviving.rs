@@ -45,7 +45,7 @@ pub(crate) struct Surviving {
     pub(super) last_events: String,
     pub(super) is_nondeterministic: bool,
     pub(super) longest_pause: Duration,
-    /// In a scenario with a `rewind`: the events of each chain, oldest first. The chain of the current run comes first.
+    /// In a scenario with a `rewind` or a batch reset: the events of each chain, oldest first. The chain of the current run comes first.
     pub(super) chains: Vec<Vec<HistoryEvent>>,
 }
 
@@ -69,7 +69,12 @@ async fn read(context: &Context, key: &WorkflowKey, seen_runs: &[String]) -> Res
     surviving.is_open = described.as_ref().is_some_and(|it| it.close_time.is_none());
     let current = described.and_then(|it| it.execution).map(|it| it.run_id);
     surviving.has_current_run = current.is_some();
-    let has_rewind = context.scenario.requests().any(|it| matches!(it, scenario::Request::Rewind { .. }));
+    let has_rewind = context.scenario.requests().any(|it| {
+        matches!(
+            it,
+            scenario::Request::Rewind { .. } | scenario::Request::Batch { action: scenario::BatchAction::Reset, .. }
+        )
+    });
     for head in current.iter().chain(seen_runs.iter().rev()) {
         if surviving.inputs.contains_key(&Input::Start(head.clone())) {
             continue;

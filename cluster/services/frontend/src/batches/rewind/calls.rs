@@ -1,19 +1,23 @@
 //! The calls that a rewind makes, as a client would. They reach a workflow on any host and in any share.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
-use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, future::BoxFuture, stream};
 use prost::Message;
 use proto::{
-    meridian::rewind::v1::Rewind,
-    temporal::api::{common::v1::WorkflowExecution, enums::v1::ResetReapplyExcludeType, workflowservice::v1 as api},
+    meridian::rewind::v1::{Rewind, WorkflowPlan, WorkflowRewind},
+    temporal::api::{common::v1::WorkflowExecution, enums::v1::WorkflowExecutionStatus, workflowservice::v1 as api},
 };
 use replicator::{batch, namespace::Namespace, time::Timestamp};
-use tonic::{Code, Status};
+use tokio::{sync::Semaphore, time::sleep};
+use tonic::Status;
 
-use super::history::{History, ResetPoint};
-use crate::{batches::setback::Setback, errors::Error, frontend::Frontend};
+use crate::{
+    batch_request::{rewind_query, selects_status},
+    batches::setback::{Setback, TROUBLE_PATIENCE},
+    errors::Error,
+    frontend::Frontend,
+};
 
 /// A rewind that is being planned or carried out.
 pub(super) struct Rewinder<'a> {
@@ -22,6 +26,10 @@ pub(super) struct Rewinder<'a> {
     pub(super) rewind: &'a Rewind,
     /// When the plan or the job began. What has happened since then selects no workflow.
     pub(super) until: Timestamp,
+    /// The rewind as a shard needs it: without the query, and with the exclusions that the query implies.
+    for_shards: Rewind,
+    /// The KiB that the shards may use for its calls.
+    memory: Semaphore,
 }
 
 /// Why a call has failed.
@@ -40,35 +48,51 @@ pub(super) struct Author<'a> {
     pub(super) reason: &'a str,
 }
 
-impl Rewinder<'_> {
+impl<'a> Rewinder<'a> {
+    pub(super) fn new(
+        frontend: &'a Frontend,
+        namespace: &'a Arc<Namespace>,
+        rewind: &'a Rewind,
+        until: Timestamp,
+    ) -> Result<Self, Error> {
+        let condition = rewind_query(namespace, rewind, until)?.condition;
+        let selects = |status| condition.as_ref().is_some_and(|condition| selects_status(condition, status));
+        let for_shards = Rewind {
+            query: String::new(),
+            excludes_cancellations: rewind.excludes_cancellations || selects(WorkflowExecutionStatus::Canceled),
+            excludes_terminations: rewind.excludes_terminations || selects(WorkflowExecutionStatus::Terminated),
+            excludes_pauses: rewind.excludes_pauses || selects(WorkflowExecutionStatus::Paused),
+            ..rewind.clone()
+        };
+        Ok(Self { frontend, namespace, rewind, until, for_shards, memory: Semaphore::new(MEMORY_KIB as usize) })
+    }
+
     pub(super) fn to(&self) -> Timestamp {
         self.rewind.to.map_or(Timestamp::ZERO, Timestamp::from)
     }
 
-    /// How the reasons of its resets begin. A history therefore shows that its workflow was rewound to this time.
-    pub(super) fn reason_prefix(&self) -> String {
-        format!("rewind to {}: ", self.to().to_rfc3339())
+    /// The request about the chain of a run or, with an empty `run_id`, about the current chain.
+    pub(super) fn request(&self, workflow_id: &str, run_id: &str, to: Timestamp) -> WorkflowRewind {
+        WorkflowRewind {
+            namespace: self.namespace.name.clone(),
+            execution: Some(execution(workflow_id, run_id)),
+            rewind: Some(Rewind { to: Some(to.into()), ..self.for_shards.clone() }),
+            ..WorkflowRewind::default()
+        }
     }
 
-    /// The history of a run or, with an empty `run_id`, of the current run.
-    pub(super) async fn history(&self, workflow_id: &str, run_id: &str) -> Result<Option<History>, Problem> {
-        let (mut history, mut next_page_token) = (History::default(), Bytes::new());
-        loop {
-            let request = api::GetWorkflowExecutionHistoryRequest {
-                namespace: self.namespace.name.clone(),
-                execution: Some(execution(workflow_id, run_id)),
-                next_page_token,
-                skip_archival: true,
-                ..Default::default()
-            };
-            let page = self.call::<api::GetWorkflowExecutionHistoryResponse>("GetWorkflowExecutionHistory", request);
-            let Some(page) = page.await? else { return Ok(None) };
-            page.history.unwrap_or_default().events.into_iter().for_each(|event| history.push(event));
-            next_page_token = page.next_page_token;
-            if next_page_token.is_empty() {
-                return Ok(Some(history));
-            }
-        }
+    /// `None` if the chain is not stored.
+    pub(super) async fn plan(&self, request: WorkflowRewind) -> Result<Option<WorkflowPlan>, Problem> {
+        let _memory = self.memory.acquire_many(PLAN_KIB).await;
+        self.call("PlanWorkflowRewind", request).await
+    }
+
+    /// `memory_bytes` are those of its plan.
+    pub(super) async fn reset(&self, request: WorkflowRewind, memory_bytes: i64) -> Result<(), Problem> {
+        let kib = u32::try_from(memory_bytes >> 10).unwrap_or(MEMORY_KIB);
+        let _memory = self.memory.acquire_many(kib.min(MEMORY_KIB)).await;
+        let response = self.call::<WorkflowPlan>("RewindWorkflow", request).await?;
+        response.map(drop).ok_or_else(|| Problem::Refused(Status::not_found("the run was removed meanwhile").into()))
     }
 
     pub(super) async fn describe(
@@ -83,41 +107,6 @@ impl Rewinder<'_> {
         .await
     }
 
-    pub(super) async fn reset(&self, workflow_id: &str, point: &ResetPoint, author: Author<'_>) -> Result<(), Problem> {
-        let mut outcome = self.reset_at(workflow_id, point, point.finish_event, author).await;
-        for event in &point.alternatives {
-            if matches!(&outcome, Err(Problem::Refused(status)) if status.code() == Code::InvalidArgument) {
-                outcome = self.reset_at(workflow_id, point, *event, author).await;
-            }
-        }
-        outcome
-    }
-
-    async fn reset_at(
-        &self,
-        workflow_id: &str,
-        point: &ResetPoint,
-        finish_event: i64,
-        author: Author<'_>,
-    ) -> Result<(), Problem> {
-        let excluded = [
-            self.rewind.excludes_signals.then_some(ResetReapplyExcludeType::Signal),
-            self.rewind.excludes_updates.then_some(ResetReapplyExcludeType::Update),
-        ];
-        let request = api::ResetWorkflowExecutionRequest {
-            namespace: self.namespace.name.clone(),
-            workflow_execution: Some(execution(workflow_id, &point.run_id)),
-            reason: self.reason_prefix() + author.reason,
-            workflow_task_finish_event_id: finish_event,
-            request_id: batch::rewind_request_id(point.task_time, self.to()),
-            reset_reapply_exclude_types: excluded.into_iter().flatten().map(Into::into).collect(),
-            identity: author.identity.into(),
-            ..Default::default()
-        };
-        let response = self.call::<api::ResetWorkflowExecutionResponse>("ResetWorkflowExecution", request).await?;
-        response.map(drop).ok_or_else(|| Problem::Refused(Status::not_found("the run was removed meanwhile").into()))
-    }
-
     /// Terminates a chain, unless it has closed or another one has its workflow ID.
     pub(super) async fn terminate(
         &self,
@@ -129,7 +118,7 @@ impl Rewinder<'_> {
             namespace: self.namespace.name.clone(),
             workflow_execution: Some(execution(workflow_id, "")),
             first_execution_run_id: first_run_id.into(),
-            reason: self.reason_prefix() + author.reason,
+            reason: batch::rewind_reason_prefix(self.to()) + author.reason,
             identity: author.identity.into(),
             ..Default::default()
         };
@@ -138,17 +127,23 @@ impl Rewinder<'_> {
 
     /// `None`: the run was not found.
     async fn call<R: Message + Default>(&self, method: &str, request: impl Message) -> Result<Option<R>, Problem> {
-        let response = Box::pin(self.frontend.call_as_client(self.namespace, method, request.encode_to_vec().into()));
-        let error = match response.await.map(R::decode) {
-            Ok(Ok(response)) => return Ok(Some(response)),
-            Ok(Err(cause)) => Error::Internal(format!("cannot decode the response to {method}: {cause}")),
-            Err(error) => error,
-        };
-        let status = Status::from(error);
-        match Setback::of(&status) {
-            Setback::RunNotFound => Ok(None),
-            Setback::Transient => Err(Problem::Transient(status.into())),
-            Setback::RunRefused => Err(Problem::Refused(status.into())),
+        let mut troubled_for = Duration::ZERO;
+        loop {
+            let response =
+                Box::pin(self.frontend.call_as_client(self.namespace, method, request.encode_to_vec().into()));
+            let error = match response.await.map(R::decode) {
+                Ok(Ok(response)) => return Ok(Some(response)),
+                Ok(Err(cause)) => Error::Internal(format!("cannot decode the response to {method}: {cause}")),
+                Err(error) => error,
+            };
+            let status = Status::from(error);
+            match Setback::of(&status) {
+                Setback::RunNotFound => return Ok(None),
+                Setback::Transient => return Err(Problem::Transient(status.into())),
+                Setback::RunTroubled if troubled_for < TROUBLE_PATIENCE => troubled_for += RETRY_INTERVAL,
+                Setback::RunTroubled | Setback::RunRefused => return Err(Problem::Refused(status.into())),
+            }
+            sleep(RETRY_INTERVAL).await;
         }
     }
 }
@@ -165,3 +160,11 @@ pub(super) fn execution(workflow_id: &str, run_id: &str) -> WorkflowExecution {
 /// How many trees are read or changed at a time, and how many workflows of each.
 pub(super) const CONCURRENT_TREES: usize = 16;
 pub(super) const CONCURRENT_WORKFLOWS: usize = 4;
+
+/// An eighth of the smallest memory limit. A reset that needs more runs alone.
+const MEMORY_KIB: u32 = 32 << 10;
+
+/// A plan holds one page of a history. Most pages are far smaller than the largest.
+const PLAN_KIB: u32 = 2 << 10;
+
+const RETRY_INTERVAL: Duration = Duration::from_secs(1);

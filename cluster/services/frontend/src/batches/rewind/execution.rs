@@ -1,7 +1,7 @@
 //! Carries out the rewind of one tree. Every step can be repeated, and a repetition skips what is done.
 
 use futures_util::FutureExt;
-use proto::meridian::rewind::v1::{Effects, Failure, Tree};
+use proto::meridian::rewind::v1::{Effects, Failure, Tree, WorkflowRewind};
 use replicator::{
     defects::{Defect, planted},
     probes::{Probe, reach_if},
@@ -36,7 +36,7 @@ impl Rewinder<'_> {
             let mut remaining = Vec::from_iter(nodes.iter().zip(&actions).filter(|(node, it)| it.changes(&node.chain)));
             let planned = remaining.len();
             let failure = match actions::obstacle(&nodes, &actions) {
-                None => self.change(&mut remaining, author).await?,
+                None => self.change((&nodes, &actions), &mut remaining, author).await?,
                 // A workflow that is removed during the job needs no rewind.
                 obstacle => obstacle.filter(|_| !nodes[0].chain.run_ids.is_empty()),
             };
@@ -57,6 +57,7 @@ impl Rewinder<'_> {
     /// because a parent's new run asks at once whether they have closed.
     async fn change(
         &self,
+        tree: (&[Node], &[Action]),
         remaining: &mut Vec<(&Node, &Action)>,
         author: Author<'_>,
     ) -> Result<Option<Failure>, Error> {
@@ -68,7 +69,7 @@ impl Rewinder<'_> {
             let steps = Vec::from_iter(remaining.extract_if(.., |step| stage(step) == next));
             let mut work = Vec::new();
             for (node, action) in &steps {
-                work.push(self.step(node, **action, author).boxed());
+                work.push(self.step(tree, node, **action, author).boxed());
             }
             let mut first_failure = None;
             for (step, failure) in steps.iter().zip(concurrently(work, CONCURRENT_WORKFLOWS).await?) {
@@ -82,14 +83,20 @@ impl Rewinder<'_> {
         Ok(None)
     }
 
-    async fn step(&self, node: &Node, action: Action, author: Author<'_>) -> Result<Option<Failure>, Error> {
+    async fn step(
+        &self,
+        tree: (&[Node], &[Action]),
+        node: &Node,
+        action: Action,
+        author: Author<'_>,
+    ) -> Result<Option<Failure>, Error> {
         let chain = &node.chain;
         reach_if(action == Action::Reset, Probe::RewindResets);
         reach_if(action == Action::Discard, Probe::RewindDiscardsChild);
-        let outcome = match chain.point.as_ref().filter(|_| action == Action::Reset) {
-            Some(_) if planted(Defect::RewindDoesNothing) => Ok(()),
-            Some(point) => self.reset(&chain.workflow_id, point, author).await,
-            None => self.terminate(&chain.workflow_id, &chain.first_run_id, author).await,
+        let outcome = match action {
+            Action::Reset if planted(Defect::RewindDoesNothing) => Ok(()),
+            Action::Reset => self.reset(self.request_in(tree, node, author), chain.memory_bytes).await,
+            _ => self.terminate(&chain.workflow_id, &chain.first_run_id, author).await,
         };
         match outcome {
             Ok(()) => Ok(None),
@@ -97,6 +104,18 @@ impl Rewinder<'_> {
             Err(Problem::Refused(status)) => {
                 Ok(Some(Failure { workflow_id: chain.workflow_id.clone(), reason: status.message().into() }))
             }
+        }
+    }
+
+    /// The reset of a node, with what its shard cannot know: which of its relatives go back too.
+    fn request_in(&self, (nodes, actions): (&[Node], &[Action]), node: &Node, author: Author<'_>) -> WorkflowRewind {
+        let chain = &node.chain;
+        WorkflowRewind {
+            reason: author.reason.into(),
+            parent_cut: actions::parent_cut(nodes, actions, node).unwrap_or(0),
+            rewound_operations: actions::rewound_operations(nodes, actions, node),
+            repeats: chain.rewound_at.map(Into::into),
+            ..self.request(&chain.workflow_id, &chain.first_run_id, self.to())
         }
     }
 }

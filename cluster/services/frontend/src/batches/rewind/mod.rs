@@ -2,8 +2,6 @@
 //!
 //! A job plans a page, stores that plan in its run, and only then carries it out. The modules are in reading order.
 
-mod history;
-
 mod calls;
 mod effects;
 
@@ -13,6 +11,7 @@ mod tree;
 mod actions;
 
 mod execution;
+mod listing;
 mod plan;
 
 use std::{sync::Arc, time::Duration};
@@ -51,7 +50,7 @@ impl Frontend {
         until: Timestamp,
         token: &[u8],
     ) -> Result<PlanRewindResponse, Error> {
-        let rewinder = Rewinder { frontend: self, namespace, rewind, until };
+        let rewinder = Rewinder::new(self, namespace, rewind, until)?;
         let (page, next_page_token) = Box::pin(rewinder.plan_page(token, MAX_PAGE_SIZE, Purpose::Preview)).await?;
         let plan_time = Some(until.into());
         Ok(PlanRewindResponse { effects: page.effects, next_page_token, plan_time, runs: page.runs, total_runs: 0 })
@@ -65,11 +64,15 @@ impl Frontend {
         job: Job<'_>,
         mut progress: Progress,
     ) -> Result<Option<(Progress, bool)>, Error> {
-        let Checkpoint { rewind, pages, effects, page } = *progress.rewind.take().unwrap_or_default();
+        let Checkpoint { rewind, pages, effects, page, mut listed_bytes, .. } =
+            *progress.rewind.take().unwrap_or_default();
         let (rewind, mut sum) = (rewind.unwrap_or_default(), effects.unwrap_or_default());
-        let rewinder = Rewinder { frontend: self, namespace, rewind: &rewind, until: job.start_time };
+        let rewinder = Rewinder::new(self, namespace, &rewind, job.start_time)?;
+        let mut workflows = Vec::new();
         if let Some(page) = &page {
-            let Some(done) = Box::pin(self.carry_out(&rewinder, &job, page)).await? else { return Ok(None) };
+            let Some(mut done) = Box::pin(self.carry_out(&rewinder, &job, page)).await? else { return Ok(None) };
+            workflows = std::mem::take(&mut done.workflows);
+            listed_bytes += i64::try_from(effects::size_of_list(&workflows)).unwrap_or(MAX_LISTED_BYTES);
             effects::add(&mut sum, &done, Purpose::Execution.max_names());
             // Temporal's API counts runs.
             progress.failed += done.failed.min(page.runs);
@@ -79,11 +82,21 @@ impl Frontend {
         let mut page = None;
         if !is_done {
             let size = page_size(per_second(job.request), progress.total);
-            let (planned, next) = Box::pin(rewinder.plan_page(&progress.next_page, size, Purpose::Execution)).await?;
+            let (mut planned, next) =
+                Box::pin(rewinder.plan_page(&progress.next_page, size, Purpose::Execution)).await?;
+            if MAX_LISTED_BYTES <= listed_bytes {
+                planned.effects.iter_mut().for_each(|effects| effects.workflows.clear());
+            }
             (page, progress.next_page) = (Some(planned), next);
         }
-        progress.rewind =
-            Some(Box::new(Checkpoint { rewind: Some(rewind), pages: pages + 1, effects: Some(sum), page }));
+        progress.rewind = Some(Box::new(Checkpoint {
+            rewind: Some(rewind),
+            pages: pages + 1,
+            effects: Some(sum),
+            page,
+            workflows,
+            listed_bytes,
+        }));
         Ok(Some((progress, is_done)))
     }
 
@@ -122,3 +135,6 @@ fn page_size(per_second: f64, total: i64) -> usize {
 const MIN_PAGE_SIZE: usize = 20;
 const MAX_PAGE_SIZE: usize = 250;
 const MAX_PAGES: i64 = 1_000;
+
+/// The job's history has each list of workflows twice, as planned and as done, and must stay within its limit.
+const MAX_LISTED_BYTES: i64 = 4 << 20;

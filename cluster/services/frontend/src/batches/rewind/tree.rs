@@ -3,13 +3,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::FutureExt;
-use proto::temporal::api::{common::v1::WorkflowExecution, workflowservice::v1::DescribeWorkflowExecutionResponse};
+use proto::{
+    meridian::rewind::v1::{Callee, Relation},
+    temporal::api::{
+        common::v1::{WorkflowExecution, callback::Variant},
+        workflowservice::v1::DescribeWorkflowExecutionResponse,
+    },
+};
 use replicator::time::Timestamp;
 
 use super::{
     calls::{CONCURRENT_TREES, CONCURRENT_WORKFLOWS, Problem, Rewinder, concurrently, execution},
-    chain::{Chain, MAX_TREE_SIZE, Wanted},
-    history::{Child, Ending, Relation},
+    chain::Chain,
 };
 use crate::errors::Error;
 
@@ -19,16 +24,16 @@ pub(super) struct Node {
     pub(super) chain: Chain,
     pub(super) depth: usize,
     pub(super) parent: Option<Parent>,
-    /// A child that has reported its close after the reset point, and is no longer stored.
+    /// A child that has reported its close after the cut, and is no longer stored.
     pub(super) removed_child: Option<String>,
 }
 
-/// How a node hangs on its parent.
-#[derive(Clone, Copy, Debug)]
+/// How a node hangs on its parent. The caller of a Nexus handler counts as the handler's parent.
+#[derive(Clone, Debug)]
 pub(super) struct Parent {
     pub(super) index: usize,
-    pub(super) relation: Relation,
-    pub(super) ending: Option<Ending>,
+    /// The node, as its parent knows it.
+    pub(super) callee: Callee,
 }
 
 /// A chain.
@@ -38,13 +43,13 @@ pub(super) struct ChainId {
     pub(super) first_run_id: String,
 }
 
-/// A chain with the workflow ID and run ID of its parent, if that is in the same namespace.
+/// A chain with the workflow ID and run ID of its parent or caller, if that is in the same namespace.
 type Descendant = (ChainId, Option<(String, String)>);
 
 impl Rewinder<'_> {
     /// Reads the first node of a tree.
     pub(super) async fn root(&self, root: &ChainId) -> Result<Node, Error> {
-        let chain = Box::pin(self.chain(&root.workflow_id, Wanted::FirstRun(&root.first_run_id), self.to())).await?;
+        let chain = Box::pin(self.chain(&root.workflow_id, &root.first_run_id, self.to())).await?;
         let chain = chain.unwrap_or_else(|| Chain {
             workflow_id: root.workflow_id.clone(),
             obstacle: Some("it is no longer stored, or a later workflow has its ID".into()),
@@ -59,7 +64,7 @@ impl Rewinder<'_> {
         while level_start < nodes.len() {
             let mut children = Vec::new();
             for (index, node) in nodes.iter_mut().enumerate().skip(level_start) {
-                children.extend(std::mem::take(&mut node.chain.children).into_iter().map(|child| (index, child)));
+                children.extend(std::mem::take(&mut node.chain.callees).into_iter().map(|child| (index, child)));
             }
             level_start = nodes.len();
             if MAX_TREE_SIZE < nodes.len() + children.len() {
@@ -67,28 +72,35 @@ impl Rewinder<'_> {
                 break;
             }
             let mut reads = Vec::new();
-            for (index, child) in &children {
-                reads.push(self.child(&nodes[*index].chain.workflow_id, child).boxed());
+            for (_, child) in &children {
+                reads.push(self.child(child).boxed());
             }
             let chains = concurrently(reads, CONCURRENT_WORKFLOWS).await?;
-            for ((index, child), chain) in children.into_iter().zip(chains) {
-                let Child { relation, ending, .. } = child;
-                if let Some(chain) = chain {
-                    let (depth, parent) = (nodes[index].depth + 1, Some(Parent { index, relation, ending }));
-                    nodes.push(Node { chain, depth, parent, removed_child: None });
-                } else if relation == Relation::Inherited && matches!(ending, Some(Ending::Reported(_))) {
-                    nodes[index].removed_child = Some(child.workflow_id);
+            for ((index, callee), chain) in children.into_iter().zip(chains) {
+                match chain {
+                    Some(chain) if callee.relation() == Relation::Handler && is_above(&nodes, index, &chain) => {}
+                    Some(chain) => {
+                        let (depth, parent) = (nodes[index].depth + 1, Some(Parent { index, callee }));
+                        nodes.push(Node { chain, depth, parent, removed_child: None });
+                    }
+                    None if callee.relation() == Relation::Inherited && callee.report_time.is_some() => {
+                        nodes[index].removed_child = Some(callee.workflow_id);
+                    }
+                    None => {}
                 }
             }
         }
         Ok(nodes)
     }
 
-    async fn child(&self, parent: &str, child: &Child) -> Result<Option<Chain>, Error> {
-        let wanted = child.first_run_id.as_deref().map_or(Wanted::ChildOf(parent, child), Wanted::FirstRun);
+    async fn child(&self, callee: &Callee) -> Result<Option<Chain>, Error> {
         // A discarded child is undone from its start, even if that was just before the time.
-        let time = if child.relation == Relation::Discarded { Timestamp::ZERO } else { self.to() };
-        Box::pin(self.chain(&child.workflow_id, wanted, time)).await
+        let is_discarded = matches!(callee.relation(), Relation::Discarded | Relation::Replaced);
+        let time = if is_discarded { Timestamp::ZERO } else { self.to() };
+        let chain = Box::pin(self.chain(&callee.workflow_id, &callee.run_id, time)).await?;
+        // Without the child's start, the parent does not know whether the current chain is that child.
+        let initiator = Some((callee.caller_run_id.clone(), callee.event_id));
+        Ok(chain.filter(|chain| !callee.run_id.is_empty() || chain.obstacle.is_some() || chain.initiator == initiator))
     }
 
     /// The roots of the trees to which these runs belong.
@@ -135,9 +147,7 @@ impl Rewinder<'_> {
         };
         let parent = described.filter(|it| !has_ended_by(it, self.to())).map(|it| self.descendant(&it));
         let chain = match &parent {
-            Some((id, _)) => {
-                Box::pin(self.chain(&id.workflow_id, Wanted::FirstRun(&id.first_run_id), self.to())).await?
-            }
+            Some((id, _)) => Box::pin(self.chain(&id.workflow_id, &id.first_run_id, self.to())).await?,
             None => None,
         };
         let (in_tree, roots): (Vec<_>, Vec<_>) =
@@ -147,11 +157,26 @@ impl Rewinder<'_> {
     }
 
     fn descendant(&self, described: &DescribeWorkflowExecutionResponse) -> Descendant {
-        let info = described.workflow_execution_info.clone().unwrap_or_default();
+        let (info, own) =
+            (described.workflow_execution_info.clone().unwrap_or_default(), self.namespace.id.to_string());
         let workflow_id = info.execution.unwrap_or_default().workflow_id;
-        let parent = info.parent_execution.filter(|_| info.parent_namespace_id == self.namespace.id.to_string());
-        (ChainId { workflow_id, first_run_id: info.first_run_id }, parent.map(|it| (it.workflow_id, it.run_id)))
+        let parent = info.parent_execution.filter(|_| info.parent_namespace_id == own);
+        let mut callers = described.callbacks.iter().filter_map(|it| match it.callback.as_ref()?.variant.as_ref()? {
+            Variant::Nexus(callback) => nexus::tasks::reference(&callback.header).ok(),
+            _ => None,
+        });
+        let caller = callers.find(|caller| caller.namespace_id == own).map(|it| (it.workflow_id, it.run_id));
+        (
+            ChainId { workflow_id, first_run_id: info.first_run_id },
+            parent.map(|it| (it.workflow_id, it.run_id)).or(caller),
+        )
     }
+}
+
+/// Whether a chain is the node at `index` or one of its ancestors. Workflows can handle each other's operations.
+fn is_above(nodes: &[Node], index: usize, chain: &Chain) -> bool {
+    let mut path = std::iter::successors(Some(&nodes[index]), |node| Some(&nodes[node.parent.as_ref()?.index]));
+    path.any(|node| node.chain.first_run_id == chain.first_run_id)
 }
 
 /// Whether a run had closed by `time`, and no reset has passed its children on.
@@ -162,12 +187,15 @@ fn has_ended_by(run: &DescribeWorkflowExecutionResponse, time: Timestamp) -> boo
 }
 
 fn is_in_tree(child: &ChainId, parent: &Chain) -> bool {
-    let is_child = |known: &Child| {
-        known.workflow_id == child.workflow_id && known.first_run_id.as_ref().is_none_or(|id| *id == child.first_run_id)
+    let is_child = |known: &Callee| {
+        let names_other_run = !known.run_id.is_empty() && known.run_id != child.first_run_id;
+        known.workflow_id == child.workflow_id && (!names_other_run || known.relation() == Relation::Handler)
     };
-    // A child that the parent has started since its rewind must not count as a late start.
-    parent.rewound_at.is_some() || parent.obstacle.is_some() || parent.children.iter().any(is_child)
+    parent.obstacle.is_some() || parent.callees.iter().any(is_child)
 }
+
+/// The largest number of workflows in a tree.
+const MAX_TREE_SIZE: usize = 20_000;
 
 /// The number of ancestors that are followed upwards.
 const MAX_DEPTH: usize = 1_000;

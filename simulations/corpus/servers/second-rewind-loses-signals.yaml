@@ -1,4 +1,4 @@
-# The signals between two rewinds are gone.
+# A second rewind keeps the signals between the two rewinds.
 clusters: {a: {shards: 2}, b: {shards: 2}}
 namespaces: [shop]
 duration: 15s

@@ -1,18 +1,21 @@
-//! Finds the earlier run of a chain to which an update was reapplied.
+//! Finds the earlier run of a chain that has executed an update.
 //!
-//! An update's id belongs to one run. But a caller whose request was accepted by the losing side of a failover, and who got
-//! no response, retries at the winner. If the update was reapplied there and the run has continued as new since, the retry
-//! must get that result.
+//! A caller that has got no response sends its update again, and the workflow may have continued as new meanwhile. The repeat must get
+//! the first result. Programs may also use an update ID again in each run, so only the same ID, name and arguments make a repeat.
 
 use proto::temporal::api::{common::v1::Payloads, update::v1::Request as UpdateRequest};
 
 use crate::{
-    divergence::Origin,
-    history::event::{Attributes, HistoryEvent},
+    history::event::Attributes,
     ids::RunId,
     workflow::{
         chains::{record::InputId, reset},
         messages::{update::Progress, updates_in_memory::id_of},
+        resets::{
+            chain::MAX_RUNS,
+            scan::{Cut, Purpose, Scan},
+            selection::Selection,
+        },
         transaction::{
             draft::{Draft, Run},
             postponed::{Need, Postponed},
@@ -20,7 +23,7 @@ use crate::{
     },
 };
 
-/// The latest run before `run` that has an update of this id, if it executed the same request as a reapplied one.
+/// The latest run before `run` that has an update of this id, if it has accepted the same request.
 ///
 /// # Errors
 ///
@@ -33,10 +36,7 @@ pub(super) fn find(draft: &Draft<'_>, run: RunId, update: &UpdateRequest) -> Res
 
 fn search(draft: &Draft<'_>, run: RunId, update: &UpdateRequest) -> Result<Option<RunId>, Need> {
     let (mut later, id) = (&draft.runs[&run].state, id_of(update));
-    if !draft.namespace.is_global {
-        return Ok(None);
-    }
-    for _ in 0..MAX_PREDECESSORS {
+    for _ in 0..MAX_RUNS {
         let before = RunId::parse(&later.execution.start.attributes.continued_execution_run_id).ok();
         let before = before.filter(|_| later.chain.consumed_under(InputId::update(id)).is_some());
         let Some(before) = before.filter(|before| !draft.absent.contains(before)) else { break };
@@ -45,7 +45,7 @@ fn search(draft: &Draft<'_>, run: RunId, update: &UpdateRequest) -> Result<Optio
             None => later = &earlier.state,
             Some(Progress::Admitted { .. }) => break,
             Some(Progress::Accepted | Progress::Completed { .. }) => {
-                return Ok(was_reapplied(draft, earlier, update)?.then_some(before));
+                return Ok(has_received(draft, earlier, update)?.then_some(before));
             }
         }
     }
@@ -57,21 +57,16 @@ fn call(update: &UpdateRequest) -> Option<(&str, Option<&Payloads>)> {
     update.input.as_ref().map(|input| (input.name.as_str(), input.args.as_ref()))
 }
 
-fn was_reapplied(draft: &Draft<'_>, run: &Run, update: &UpdateRequest) -> Result<bool, Need> {
-    if run.state.reapplied.table.is_empty() || run.state.is_open() || !run.state.is_visible() {
+fn has_received(draft: &Draft<'_>, run: &Run, update: &UpdateRequest) -> Result<bool, Need> {
+    if run.state.is_open() || !run.state.is_visible() {
         return Ok(false);
     }
-    let range = reset::required_range(run);
-    let Some(batches) = draft.loaded_ranges.get(&range) else { return Err(Need::Events(range)) };
-    let is_copy = |event: &HistoryEvent| match &event.attributes {
-        Some(Attributes::WorkflowExecutionUpdateAdmittedEventAttributes(admitted)) => {
-            let is_same = |copy: &UpdateRequest| id_of(copy) == id_of(update) && call(copy) == call(update);
-            Origin::from_links(event).is_some() && admitted.request.as_ref().is_some_and(is_same)
-        }
-        _ => false,
-    };
-    Ok(batches.iter().flat_map(|batch| batch.events()).any(is_copy))
+    let selection = Selection { updates: true, ..Selection::NOTHING };
+    let scan = Scan { range: reset::required_range(run), cut: Cut::AtStart, selection, purpose: Purpose::Use };
+    let mut requests = draft.scanned(scan)?.inputs().filter_map(|event| match event.attributes? {
+        Attributes::WorkflowExecutionUpdateAdmittedEventAttributes(admitted) => admitted.request,
+        Attributes::WorkflowExecutionUpdateAcceptedEventAttributes(accepted) => accepted.accepted_request,
+        _ => None,
+    });
+    Ok(requests.any(|earlier| id_of(&earlier) == id_of(update) && call(&earlier) == call(update)))
 }
-
-/// The number of earlier runs that are searched.
-const MAX_PREDECESSORS: usize = 16;

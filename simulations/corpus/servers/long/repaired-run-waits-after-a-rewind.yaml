@@ -1,4 +1,4 @@
-# A run that was rolled back, terminated and rewound waits for good.
+# A run that was rolled back, terminated and rewound waited for good.
 clusters:
   a: {processes: 1, shards: 4}
   b: {processes: 1, shards: 2}

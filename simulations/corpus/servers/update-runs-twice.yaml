@@ -1,4 +1,4 @@
-# An update whose answer is lost is applied again, because its workflow has continued as new.
+# An update whose answer is lost is applied once, although its workflow has continued as new.
 clusters: {a: {shards: 2}, b: {shards: 2}}
 witnesses: [w]
 namespaces:

@@ -1,4 +1,4 @@
-# A cancelled workflow runs again after a rewind.
+# A cancelled workflow stays cancelled after a rewind.
 clusters: {a: {shards: 2}, b: {shards: 2}}
 namespaces: [shop]
 load: [{rate: 1/s, steps: [activity, cancel], interval: 3s}]
