@@ -56,7 +56,11 @@ impl Shard {
     /// Which runs of a namespace may be erased.
     pub(super) fn horizon(&self, now: Timestamp, namespace: &Namespace) -> Horizon {
         let members = Members::new(&self.meta, &self.sender, self.receiver.resyncs(), &self.recoveries);
-        if members.are_awaited(namespace) { self.stability.horizon(now, namespace.id) } else { Horizon::Untracked }
+        if members.are_awaited(namespace) {
+            self.stability.horizon(now, namespace.id, &self.meta.clock_trust)
+        } else {
+            Horizon::Untracked
+        }
     }
 
     /// Sends the requests and responses that are due.

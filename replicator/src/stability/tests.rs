@@ -7,6 +7,7 @@ use proto::meridian::{persistence::v1::ShardRecord, replication::v1::BarrierRequ
 
 use super::{Backup, Barriers, Gaps, ShardAddress, StabilityTracker, VersionVector, WriterPosition};
 use crate::{
+    clock_trust::{ClockTrust, Skew},
     ids::{ClusterId, NamespaceId, ShardId, StoreIncarnation, TaskId, WorkflowKey},
     io::TransactionId,
     namespace::{Namespace, NamespaceSnapshot},
@@ -71,7 +72,7 @@ fn pass_barrier(tracker: &mut StabilityTracker) -> bool {
 }
 
 fn is_stable(tracker: &StabilityTracker, changed_below: i64) -> bool {
-    tracker.horizon(NOW, id()).wait_for(TaskId(changed_below)).is_none()
+    tracker.horizon(NOW, id(), &ClockTrust::FULL).wait_for(TaskId(changed_below)).is_none()
 }
 
 #[test]
@@ -85,6 +86,16 @@ fn a_round_counts_after_two_barriers_and_a_durable_record() {
     assert!(!is_stable(&tracker, 50));
     tracker.on_saved();
     assert!(is_stable(&tracker, 50) && !is_stable(&tracker, 51));
+}
+
+#[test]
+fn the_correction_of_a_clock_does_not_lengthen_the_backoff() {
+    let (tracker, hour, wait) = (waiting_tracker(), Duration::from_secs(3600), Duration::from_secs(8));
+    let backoff = |clock: &ClockTrust| tracker.horizon(NOW + hour + wait, id(), clock).wait_for(TaskId(1));
+    assert_eq!(backoff(&ClockTrust::FULL), Some(hour + wait), "an hour has passed");
+    let corrected = ClockTrust { skews: [Skew { until: NOW, by: hour }].into(), ..ClockTrust::FULL };
+    assert_eq!(backoff(&corrected), Some(wait), "the clock was an hour behind");
+    assert_eq!(backoff(&ClockTrust::NONE), Some(Duration::from_secs(1)), "nobody knows yet");
 }
 
 #[test]

@@ -21,6 +21,7 @@ use super::{
     vector::{VersionVector, WriterPosition},
 };
 use crate::{
+    clock_trust::ClockTrust,
     defects::{Defect, planted},
     ids::{ClusterId, NamespaceId, ShardId, StoreIncarnation, TaskId},
     namespace::{Namespace, NamespaceSnapshot},
@@ -101,8 +102,9 @@ struct Attempt {
 impl StabilityTracker {
     /// The horizon of a namespace whose members all know barriers. The longer a round takes, the rarer the retries.
     #[must_use]
-    pub fn horizon(&self, now: Timestamp, id: NamespaceId) -> Horizon {
-        let waited = self.demands.get(&id).map_or(Duration::ZERO, |demand| now.since(demand.waiting.since));
+    pub fn horizon(&self, now: Timestamp, id: NamespaceId, clock: &ClockTrust) -> Horizon {
+        let since = self.demands.get(&id).map(|demand| demand.waiting.since);
+        let waited = since.map_or(Duration::ZERO, |since| clock.least_time_since(since, now));
         let stable_below = self.namespaces.get(&id).and_then(|progress| progress.durable);
         Horizon::Tracked { stable_below, retry_after: waited.clamp(MIN_RETRY_DELAY, MAX_RETRY_DELAY) }
     }

@@ -67,6 +67,12 @@ impl ClockTrust {
         !self.doubts(now) && end + self.error_of(stamp, now) <= now
     }
 
+    /// How much time has surely passed since a stamp. The correction of a clock does not count.
+    #[must_use]
+    pub fn least_time_since(&self, stamp: Timestamp, now: Timestamp) -> Duration {
+        now.min(self.limit).max(stamp).since(stamp + self.error_of(stamp, now))
+    }
+
     /// Until when to wait, if a stamp that has just arrived is so old that its clock may be behind, and nobody has noticed yet.
     #[must_use]
     pub fn wait_for_detection(&self, stamp: Timestamp, now: Timestamp) -> Option<Timestamp> {
