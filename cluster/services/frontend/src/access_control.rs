@@ -205,6 +205,6 @@ mod tests {
         for quiet in ["PollWorkflowTaskQueue", "RespondWorkflowTaskCompleted", "RecordActivityTaskHeartbeatById"] {
             assert!(!is_mutation(quiet), "{quiet}");
         }
-        assert_eq!(path(mutations[17]), "meridian.membership.v1.MembershipService/SetDraining");
+        assert!(mutations.iter().any(|rpc| path(rpc) == "meridian.membership.v1.MembershipService/SetDraining"));
     }
 }

@@ -24,7 +24,7 @@ pub(super) struct Store {
     /// How often the store has been restored from a backup.
     pub(super) restored: i64,
     pub(super) current: BTreeMap<WorkflowKey, RunId>,
-    runs: BTreeMap<RunKey, (RecordVersion, Bytes, BTreeMap<ItemKey, Bytes>)>,
+    pub(super) runs: BTreeMap<RunKey, (RecordVersion, Bytes, BTreeMap<ItemKey, Bytes>)>,
     pub(super) tasks: BTreeMap<(Category, TaskKey), HistoryTask>,
     nodes: BTreeMap<(BranchId, EventId, TaskId), Node>,
     /// Whether history reads fail, after `reads_before_damage` more have succeeded.

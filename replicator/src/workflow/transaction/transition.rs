@@ -4,8 +4,11 @@ use alloc::{collections::BTreeMap, string::ToString, vec::Vec};
 
 use prost::Message;
 use proto::temporal::api::{
-    common::v1::Link, enums::v1::TaskQueueKind, history::v1::WorkflowTaskScheduledEventAttributes,
-    sdk::v1::UserMetadata, taskqueue::v1::TaskQueue,
+    common::v1::Link,
+    enums::v1::{TaskQueueKind, WorkflowTaskFailedCause},
+    history::v1::WorkflowTaskScheduledEventAttributes,
+    sdk::v1::UserMetadata,
+    taskqueue::v1::TaskQueue,
 };
 
 use super::{
@@ -67,7 +70,7 @@ impl Transition<'_> {
     fn record_event(&mut self, time: Timestamp, attributes: Attributes, meta: EventMeta) -> EventId {
         let state = &mut self.run.state;
         let changes = &mut self.run.changes;
-        if changes.events.last().is_some_and(|last| ends_batch(last) || last.version != self.version.0) {
+        if changes.events.last().is_some_and(|last| ends_batch(last, &attributes) || last.version != self.version.0) {
             changes.finish_batch();
         }
         let closes_run = event::closes_run(&attributes);
@@ -439,10 +442,14 @@ fn triggers_workflow_task(attributes: &Attributes) -> bool {
     }
 }
 
-/// Whether the next event starts a new batch. A batch ends after a workflow task started event, because that is where
+/// Whether the `next` event starts a new batch. A batch ends after a workflow task started event, because that is where
 /// histories can be forked and runs reset.
-fn ends_batch(event: &HistoryEvent) -> bool {
-    event.event_type == i32::from(EventType::WorkflowTaskStarted)
+///
+/// A reset's failure of the task stays in the new run's first batch, as in Temporal. A peer creates the run from that batch. Without the
+/// failure, the peer would take the run for a rival of the runs that it has replaced.
+fn ends_batch(last: &HistoryEvent, next: &Attributes) -> bool {
+    let is_reset = matches!(next, Attributes::WorkflowTaskFailedEventAttributes(failed) if failed.cause() == WorkflowTaskFailedCause::ResetWorkflow && !failed.new_run_id.is_empty());
+    last.event_type == i32::from(EventType::WorkflowTaskStarted) && !is_reset
 }
 
 /// Maximum number of buffered events.

@@ -1,7 +1,7 @@
 //! The surviving history of a workflow: the current branches of its runs, without the runs that have lost a conflict.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     time::Duration,
 };
 
@@ -61,7 +61,7 @@ pub(super) async fn read_all(
     stream::iter(reads).buffer_unordered(CONCURRENT_READS).try_collect().boxed().await
 }
 
-/// Follows the chain of the current run backwards, and then that of each other run that the application has seen.
+/// Follows the chain of the current run backwards, and then that of each other run that the application has seen, or that was reset.
 async fn read(context: &Context, key: &WorkflowKey, seen_runs: &[String]) -> Result<Surviving, Status> {
     let cluster = context.namespaces.placement(&key.namespace).get(&key.id.as_str().into()).cluster.to_string();
     let (client, mut surviving) = (Client::observer(&context.gateway, &cluster), Surviving::default());
@@ -75,7 +75,8 @@ async fn read(context: &Context, key: &WorkflowKey, seen_runs: &[String]) -> Res
             scenario::Request::Rewind { .. } | scenario::Request::Batch { action: scenario::BatchAction::Reset, .. }
         )
     });
-    for head in current.iter().chain(seen_runs.iter().rev()) {
+    let mut heads = VecDeque::from_iter(current.iter().chain(seen_runs.iter().rev()).cloned());
+    while let Some(head) = &heads.pop_front() {
         if surviving.inputs.contains_key(&Input::Start(head.clone())) {
             continue;
         }
@@ -92,6 +93,8 @@ async fn read(context: &Context, key: &WorkflowKey, seen_runs: &[String]) -> Res
             if current.as_ref() == Some(&run) && surviving.is_open {
                 surviving.add_open_run(key, &events);
             }
+            // No worker may have had a task of the run that a reset has replaced.
+            heads.extend(events.iter().filter_map(base_run));
             next = surviving.add_run(&run, &events, &mut chain);
             chain_events.splice(..0, events);
         }
@@ -103,6 +106,14 @@ async fn read(context: &Context, key: &WorkflowKey, seen_runs: &[String]) -> Res
         }
     }
     Ok(surviving)
+}
+
+/// The run from which a reset has forked, if the event records a reset.
+fn base_run(event: &HistoryEvent) -> Option<String> {
+    match event.attributes.as_ref()? {
+        Attributes::WorkflowTaskFailedEventAttributes(it) => Some(it.base_run_id.clone()).filter(|run| !run.is_empty()),
+        _ => None,
+    }
 }
 
 async fn lost_run(context: &Context, cluster: &str, key: &WorkflowKey, run: &str) -> Result<Option<LostRun>, Status> {
