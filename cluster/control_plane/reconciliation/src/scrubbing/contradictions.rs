@@ -19,11 +19,12 @@ use replicator::{
     probes::{Probe, reach},
     workflow::{MutableState, copies::Original, state::checked::Outline},
 };
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 use tonic::Status;
 use tracing::{info, warn};
 
 use super::{
+    copies::ACKNOWLEDGEMENT_TIMEOUT,
     copies::{PeerCopy, name_of},
     repair_run,
 };
@@ -75,7 +76,7 @@ impl Reconciler {
         let (name, view) = (name_of(run), self.metadata.clusters().view());
         let comparison =
             RepairRunRequest { namespace: namespace.name.clone(), run: Some(name.clone()), compare: true, remedy: 0 };
-        for copy in self.copies(&namespace, run, None).await.0 {
+        for copy in self.copies(&namespace, run, None, Instant::now() + ACKNOWLEDGEMENT_TIMEOUT).await.0 {
             let sender = view.federation.topology.id_of(&copy.peer);
             let sent = Vec::from_iter(tasks.iter().copied().filter(|it| Some(it.from.cluster) == sender));
             match (self.original(&own, &copy).await.map_err(Status::unavailable)?, &copy.state) {

@@ -18,7 +18,7 @@ use replicator::{
     ids::{EventId, RecordVersion, RunKey, TaskId, WorkflowKey},
     io::{ItemKey, ItemKind, StoredRun},
     namespace::Namespace,
-    version::{ClusterName, FailoverVersion, VersionHistory},
+    version::{ClusterName, FailoverVersion, VersionHistories, VersionHistory},
     workflow::{MutableState, chains::record::StartClock, state::checked::Outline},
 };
 use store::{HistoryError, Store};
@@ -42,16 +42,18 @@ pub(super) struct PeerCopy {
 
 impl Reconciler {
     /// The intact copies of the namespace's other Meridian clusters, and a clause about each cluster that has given none.
+    /// Until `deadline`, a peer that lacks writes of this cluster is waited for.
     pub(super) async fn copies(
         &self,
         namespace: &Namespace,
         run: &RunKey,
         start: Option<StartClock>,
+        deadline: Instant,
     ) -> (Vec<PeerCopy>, Vec<String>) {
         let (view, mut copies, mut problems) = (self.metadata.clusters().view(), Vec::new(), Vec::new());
         for peer in view.peers.values().filter(|peer| namespace.is_on(&peer.name) && peer.temporal.is_none()) {
             let client = VerificationServiceClient::new(peer.channel.clone()).max_decoding_message_size(usize::MAX);
-            let copy = timeout(PEER_TIMEOUT, self.copy_of(&peer.name, client, run, start)).await;
+            let copy = timeout(PEER_TIMEOUT, self.copy_of(&peer.name, client, run, start, deadline)).await;
             match copy.unwrap_or_else(|_| Err("does not respond".into())) {
                 Ok(copy) => copies.push(copy),
                 Err(problem) => problems.push(format!("cluster {} {problem}", peer.name)),
@@ -77,8 +79,9 @@ impl Reconciler {
         mut client: VerificationServiceClient<PeerChannel>,
         run: &RunKey,
         start: Option<StartClock>,
+        deadline: Instant,
     ) -> Result<PeerCopy, String> {
-        let has_acknowledged = self.wait_for_acknowledgement(peer, &run.workflow).await;
+        let has_acknowledged = self.wait_for_acknowledgement(peer, &run.workflow, deadline).await;
         let (version, task) = start.unwrap_or((FailoverVersion::EMPTY, TaskId(0)));
         let request = ReadRunRequest {
             namespace: run.workflow.namespace.to_string(),
@@ -100,8 +103,8 @@ impl Reconciler {
     }
 
     /// Waits briefly until a peer has acknowledged all that this cluster has written so far in a workflow's namespace.
-    async fn wait_for_acknowledgement(&self, peer: &ClusterName, workflow: &WorkflowKey) -> bool {
-        let (asked_at, deadline) = ((self.now)(), Instant::now() + ACKNOWLEDGEMENT_TIMEOUT);
+    async fn wait_for_acknowledgement(&self, peer: &ClusterName, workflow: &WorkflowKey, deadline: Instant) -> bool {
+        let asked_at = (self.now)();
         loop {
             let lags = self.lags.by_peer().await;
             let Some(lag) = lags.get(peer.as_str()).filter(|lag| lag.is_connected) else { return false };
@@ -153,10 +156,10 @@ impl Reconciler {
     /// The batches of this cluster's current branch that a copy lacks, without those that cannot be read.
     pub(super) async fn intact_batches_beyond(
         &self,
-        own: &MutableState,
+        own: &VersionHistories,
         copy: &MutableState,
     ) -> Result<Vec<HistoryBatch>, Status> {
-        let (history, workflow) = (own.histories.current(), &own.run.workflow);
+        let (history, workflow) = (own.current(), &copy.run.workflow);
         let shared = history.versions.lowest_common_ancestor(&copy.histories.current().versions);
         let (mut batches, mut next) = (Vec::new(), shared.map_or(EventId::FIRST, |it| it.event_id.next()));
         let (shard, end) = (self.history.shard_of(workflow), history.versions.last().event_id.next());
@@ -295,5 +298,6 @@ pub(super) fn name_of(run: &RunKey) -> RunName {
 const NO_MATCH: &str = "no cluster has events that match its checksum";
 const PAGE_EVENTS: i32 = 1_000;
 const PEER_TIMEOUT: Duration = Duration::from_secs(15);
-const ACKNOWLEDGEMENT_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long one request waits for peers that lag, over all peers and all its rounds. An operator's command waits twice as long.
+pub(super) const ACKNOWLEDGEMENT_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);

@@ -36,11 +36,14 @@ use replicator::{
     },
 };
 use store::{HistoryError, Store as _, Unavailable};
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 use tonic::Status;
 use tracing::{error, warn};
 
-use super::{copies::PeerCopy, sacrifices::time_after};
+use super::{
+    copies::{ACKNOWLEDGEMENT_TIMEOUT, PeerCopy},
+    sacrifices::time_after,
+};
 use crate::Reconciler;
 
 /// Serves `RepairRun`, on the host that owns the run.
@@ -49,7 +52,15 @@ pub(crate) async fn repair_run(here: &Reconciler, request: RepairRunRequest) -> 
     let remedy = Remedy::try_from(request.remedy).map_err(|_| Status::invalid_argument("remedy is not known"))?;
     let shard = here.history.shard_of(&run.workflow);
     let compares = request.compare || remedy != Remedy::Unspecified;
-    let case = Case { here, namespace: &namespace, run: &run, shard, remedy, compares };
+    let case = Case {
+        here,
+        namespace: &namespace,
+        run: &run,
+        shard,
+        remedy,
+        compares,
+        deadline: Instant::now() + ACKNOWLEDGEMENT_TIMEOUT,
+    };
     let mut route = here.route_to(&run.workflow);
     loop {
         let response = match route.next().await? {
@@ -74,6 +85,8 @@ struct Case<'a> {
     remedy: Remedy,
     /// Whether the peers are asked even if the run matches its checksums, or is not here.
     compares: bool,
+    /// Until when peers that lag are waited for.
+    deadline: Instant,
 }
 
 /// What is to be done about a run. The strings are clauses: what is wrong, and why that is not repaired.
@@ -177,7 +190,9 @@ impl Case<'_> {
         let needs_peers = !(self.remedy == Remedy::Discard && seen.state.is_none());
         let (copies, problems) = match needs_peers {
             true => {
-                self.here.copies(self.namespace, self.run, seen.state.as_ref().map(MutableState::start_clock)).await
+                self.here
+                    .copies(self.namespace, self.run, seen.state.as_ref().map(MutableState::start_clock), self.deadline)
+                    .await
             }
             false => Default::default(),
         };
@@ -297,7 +312,7 @@ impl Case<'_> {
         };
         let found = Found {
             tasks: [self.stored_tasks().await?, own.outstanding().collect()].concat(),
-            given_up: Some(self.here.intact_batches_beyond(&own, state).await?),
+            given_up: Some(self.here.intact_batches_beyond(&own.histories, state).await?),
             branches: own.local.replaced_branches,
             ..found
         };
@@ -351,9 +366,12 @@ impl Case<'_> {
             if let Some(objection) = answers.objection(candidate, remains) {
                 return Ok(Plan::Refuse(fault, format!("cluster {} {objection}", copy.peer)));
             }
-        } else if found.outline.as_ref().is_some_and(|own| !Outline::of(state).has_all_events_of(own)) {
+        } else if let Some(own) = found.outline.as_ref().filter(|own| !Outline::of(state).has_all_events_of(own)) {
             // The operator gives up the events that only this cluster has.
-            found.outline = None;
+            found.given_up = Some(self.here.intact_batches_beyond(&own.histories, state).await?);
+        } else if found.outline.is_none() && self.has_batch_at(&found.branches, candidate.end()).await? {
+            // No record says where those events end.
+            found.given_up = Some(Vec::new());
         } else if let Some(own) = found.outline.as_mut().filter(|own| !own.has_all_events_of(&Outline::of(state))) {
             // Likewise the events that this cluster had buffered when the peer took the run over.
             own.buffered.clear();
