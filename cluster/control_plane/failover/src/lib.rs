@@ -220,6 +220,9 @@ impl Failovers {
         }
         let to = ClusterName::from(request.to_cluster.as_str());
         let view = self.driver.metadata.clusters().view();
+        if let Some(doubt) = self.doubt_after_restore() {
+            return Err(Status::unavailable(doubt));
+        }
         let checked = change::check(&namespace, &ids, &to, &view.federation);
         checked.map_err(|refusal| Status::failed_precondition(refusal.to_string()))?;
         let without = lost_clusters(&namespace, &request)?;

@@ -35,7 +35,7 @@ impl Failovers {
         for cluster in [view.current(), to].into_iter().filter(|it| namespace.is_on(it)) {
             blockers.extend(self.problem(cluster).await);
         }
-        let loss = self.loss_by_restore(namespace, ids);
+        let loss = self.doubt_after_restore().or_else(|| self.loss_by_restore(namespace, ids));
         blockers.extend(loss.clone());
         blockers.extend(self.damage_in(to, namespace, ids));
         let per_shard = MAX_COUNTED_TASKS / self.driver.shards.local.shard_count() as usize;
@@ -89,6 +89,14 @@ impl Failovers {
         });
         let (first, runs) = (damaged.next()?, reports::text::plural(1 + damaged.count(), "damaged run"));
         Some(format!("cluster {cluster} has {runs}, such as one of workflow {:?}: {}", first.workflow_id, first.fault))
+    }
+
+    /// Why this cluster may not hand anything over yet, if its store was just restored.
+    pub(super) fn doubt_after_restore(&self) -> Option<String> {
+        self.driver.quorum.is_awaiting_readmission().then(|| {
+            let view = self.driver.metadata.clusters().view();
+            format!("cluster {} was restored from a backup, and may lack acknowledged writes: it awaits readmission to the quorum", view.current())
+        })
     }
 
     /// Why no cluster is known to have all writes of some IDs, if a restore has replaced their only current copy. The restored

@@ -280,6 +280,12 @@ impl Quorum {
         lease_state.decisions.namespaces.get(&namespace).is_some_and(|governed| governed.policy.mode == Mode::Automatic)
     }
 
+    /// Whether this cluster's store was restored, and the quorum has not readmitted it yet. Until then the cluster knows no decision, so it
+    /// cannot tell which namespaces the quorum governs, or whether another cluster has the writes that the backup lacks.
+    pub fn is_awaiting_readmission(&self) -> bool {
+        self.lease_state.borrow().is_awaiting_readmission
+    }
+
     /// Whether this cluster serves a namespace after a failover without the quorum.
     pub(crate) fn is_forced(&self, namespace: NamespaceId) -> bool {
         self.lease_state.borrow().forced.contains_key(&namespace)

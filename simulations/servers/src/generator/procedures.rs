@@ -32,6 +32,8 @@ impl Script<'_> {
             Coin::VoterRemoval => {
                 let (voter, who) =
                     self.witness.map_or((to, to.into()), |witness| (witness, format!("--witness @{witness}")));
+                // A quorum that has lost its majority takes no member before it is rebuilt.
+                self.finally(may_fail(&format!("followAdvice: {from}")));
                 self.add_and_undo(at, (from, format!("quorum remove {voter}")), (from, format!("quorum add {who}")));
             }
             Coin::ClusterList => self.add_cluster_list(at, to),
