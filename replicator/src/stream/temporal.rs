@@ -284,7 +284,7 @@ fn control(info: &ActivityInfo) -> ActivityControl {
         }),
         ..ActivityOptions::default()
     };
-    let reset = ActivityReset { is_told: true, forgets_progress: info.reset_heartbeats, is_deferred: false };
+    let reset = ActivityReset { is_told: true, forgets_progress: info.reset_heartbeats, ..ActivityReset::default() };
     ActivityControl {
         changes: info.stamp,
         pause: info.paused.then_some(pause),

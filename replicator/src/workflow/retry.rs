@@ -56,18 +56,20 @@ impl Attempt<'_> {
         if policy.maximum_attempts > 0 && self.number >= policy.maximum_attempts {
             return Decision::GiveUp(RetryState::MaximumAttemptsReached);
         }
-        let delay = match requested_delay(self.failure) {
-            Some(delay) => delay,
-            None => match interval(policy, self.number) {
-                Some(delay) => delay,
-                None => return Decision::GiveUp(RetryState::Timeout),
-            },
+        let Some(delay) = delay(policy, self.number, self.failure) else {
+            return Decision::GiveUp(RetryState::Timeout);
         };
         match self.expiration {
             Some(expiration) if self.now + delay > expiration => Decision::GiveUp(RetryState::Timeout),
             _ => Decision::Retry(delay),
         }
     }
+}
+
+/// The delay after attempt `number` has failed: the one that the failure requests, or else the policy's [`interval`].
+#[must_use]
+pub fn delay(policy: &RetryPolicy, number: i32, failure: &Failure) -> Option<Duration> {
+    requested_delay(failure).or_else(|| interval(policy, number))
 }
 
 /// The backoff after attempt `number`: `initial · coefficient^(number-1)`, capped at the maximum. `None` when that

@@ -14,7 +14,11 @@ use super::{
     activity::Activity,
     control_state::{Pause, Reset},
 };
-use crate::{ids::EventId, time::Timestamp, workflow::transaction::draft::Transition};
+use crate::{
+    ids::EventId,
+    time::Timestamp,
+    workflow::{retry, transaction::draft::Transition},
+};
 
 /// How an activity restarts after a reset or an unpause.
 #[derive(Clone, Copy, Debug, Default)]
@@ -23,6 +27,16 @@ pub(in crate::workflow) struct RestartOptions {
     pub(in crate::workflow) delay: Duration,
     /// Whether to clear the heartbeat details of earlier attempts.
     pub(in crate::workflow) resets_heartbeat: bool,
+}
+
+/// What becomes of the backoff after the last failure, when a command derives the time of the next attempt.
+#[derive(Clone, Copy, Debug)]
+enum Backoff {
+    Skipped,
+    /// It is the interval of the present retry policy.
+    ByPolicy,
+    /// It is the delay that the worker has requested, or else that interval.
+    AsRequested,
 }
 
 impl Activity {
@@ -67,10 +81,13 @@ impl Activity {
             changes: control.changes,
             pause: control.pause.as_deref().map(Pause::to_wire),
             passed: control.attempt_offset,
-            reset: control.reset.map(|Reset { notifies_worker, resets_heartbeat, is_deferred }| wire::ActivityReset {
-                is_told: notifies_worker,
-                forgets_progress: resets_heartbeat,
-                is_deferred,
+            reset: control.reset.map(|Reset { notifies_worker, resets_heartbeat, is_deferred, restores_options }| {
+                wire::ActivityReset {
+                    is_told: notifies_worker,
+                    forgets_progress: resets_heartbeat,
+                    is_deferred,
+                    restores_options,
+                }
             }),
             options: control.original_options.as_ref().map(|_| options_of(&self.attributes)),
             reported_options: None,
@@ -105,19 +122,21 @@ impl Activity {
         self.control.changes = control.changes;
         self.control.pause = control.pause.map(|pause| Box::new(Pause::from_wire(pause)));
         self.control.attempt_offset = control.passed;
-        self.control.reset =
-            control.reset.map(
-                |wire::ActivityReset { is_told: notifies_worker, forgets_progress: resets_heartbeat, is_deferred }| {
-                    Reset { notifies_worker, resets_heartbeat, is_deferred }
-                },
-            );
+        self.control.reset = control.reset.map(
+            |wire::ActivityReset {
+                 is_told: notifies_worker,
+                 forgets_progress: resets_heartbeat,
+                 is_deferred,
+                 restores_options,
+             }| { Reset { notifies_worker, resets_heartbeat, is_deferred, restores_options } },
+        );
     }
 
     /// Reset the attempt count. The running attempt, or else the next one, becomes the first.
     fn reset_attempts(&mut self, now: Timestamp, notifies_worker: bool, restart: RestartOptions) {
         if self.started.is_some() {
             self.control.reset =
-                Some(Reset { notifies_worker, resets_heartbeat: restart.resets_heartbeat, is_deferred: false });
+                Some(Reset { notifies_worker, resets_heartbeat: restart.resets_heartbeat, ..Reset::default() });
         } else {
             self.attempt = self.attempt.saturating_add(1);
             self.make_ready(now, restart);
@@ -130,14 +149,38 @@ impl Activity {
         self.heartbeat = self.heartbeat.take().filter(|_| !restart.resets_heartbeat);
         if self.control.pause.is_none() {
             self.last_failure = None;
-            self.scheduled_time = self.first_scheduled_time.max(now + restart.delay);
         }
+        self.reschedule(now + restart.delay, Backoff::Skipped);
+    }
+
+    /// Derive the time of the next attempt, after a command that can change it. The attempt is not due before `earliest`, before the
+    /// activity's start delay is over, or before the end of its backoff.
+    fn reschedule(&mut self, earliest: Timestamp, backoff: Backoff) {
+        if self.waits_for_worker() {
+            let earliest = earliest.max(self.first_scheduled_time);
+            self.scheduled_time = self.backoff_end(backoff).map_or(earliest, |end| end.max(earliest));
+        }
+    }
+
+    /// When the backoff after the last failure ends. A reset leaves no backoff, and neither does a command that has cleared the failure.
+    fn backoff_end(&self, backoff: Backoff) -> Option<Timestamp> {
+        let (policy, failure) = self.attributes.retry_policy.as_ref().zip(self.last_failure.as_deref())?;
+        let failed_attempt = Some(self.attempt_number() - 1).filter(|number| 0 < *number)?;
+        let delay = match backoff {
+            Backoff::Skipped => None,
+            Backoff::ByPolicy => retry::interval(policy, failed_attempt),
+            Backoff::AsRequested => retry::delay(policy, failed_attempt, failure),
+        };
+        Some(self.last_attempt_complete_time? + delay?)
     }
 
     /// Complete a pending reset: the running attempt has ended and the next one is scheduled.
     pub(in crate::workflow) fn end_reset(&mut self) {
         let Some(reset) = self.control.reset.take() else { return };
         self.control.changes += 1;
+        if reset.restores_options {
+            self.change_options(None);
+        }
         if reset.is_deferred {
             (self.control.attempt_offset, self.last_failure) = (self.attempt - 1, None);
         }
@@ -151,18 +194,21 @@ impl Transition<'_> {
         self.control_activity(scheduled, |activity| activity.control.pause = Some(Box::new(pause)));
     }
 
-    /// Unpause the activity. With `resets_attempts`, the attempt count is reset too.
+    /// Unpause the activity. With `resets_attempts`, the attempt count is reset too. As in Temporal, a standalone activity keeps
+    /// its backoff, and a workflow's activity does not.
     pub(in crate::workflow) fn unpause_activity(
         &mut self,
         scheduled: EventId,
         resets_attempts: bool,
         restart: RestartOptions,
     ) {
-        let now = self.now;
+        let (now, is_standalone) = (self.now, self.run.state.is_activity());
         self.control_activity(scheduled, |activity| {
             activity.control.pause = None;
             if resets_attempts {
                 activity.reset_attempts(now, false, restart);
+            } else if is_standalone {
+                activity.reschedule(now + restart.delay, Backoff::AsRequested);
             } else if activity.started.is_none() {
                 activity.make_ready(now, restart);
             }
@@ -179,16 +225,17 @@ impl Transition<'_> {
     ) {
         let (now, is_standalone) = (self.now, self.run.state.is_activity());
         self.control_activity(scheduled, |activity| {
-            if restores_options {
-                activity.change_options(None);
-            }
             if !keeps_paused {
                 activity.control.pause = None;
             }
             if is_standalone && activity.started.is_some() {
                 let resets_heartbeat = restart.resets_heartbeat;
-                activity.control.reset = Some(Reset { notifies_worker: true, resets_heartbeat, is_deferred: true });
+                activity.control.reset =
+                    Some(Reset { notifies_worker: true, resets_heartbeat, is_deferred: true, restores_options });
             } else {
+                if restores_options {
+                    activity.change_options(None);
+                }
                 activity.reset_attempts(now, true, restart);
             }
         });
@@ -200,7 +247,16 @@ impl Transition<'_> {
         scheduled: EventId,
         options: Option<&ActivityOptions>,
     ) {
-        self.control_activity(scheduled, |activity| activity.change_options(options));
+        // As in Temporal, the change overrides the worker's request only for a workflow's activity.
+        let (now, backoff) =
+            (self.now, if self.run.state.is_activity() { Backoff::AsRequested } else { Backoff::ByPolicy });
+        self.control_activity(scheduled, |activity| {
+            activity.change_options(options);
+            let stays_due = activity.scheduled_time <= now && activity.backoff_end(backoff) <= Some(now);
+            if activity.last_failure.is_some() && !stays_due {
+                activity.reschedule(now, backoff);
+            }
+        });
     }
 
     fn control_activity(&mut self, scheduled: EventId, change: impl FnOnce(&mut Activity)) {

@@ -72,4 +72,6 @@ pub struct Reset {
     /// Whether the running attempt keeps its number and the next one is the first, as in a standalone activity.
     /// Otherwise the running attempt counts as the first.
     pub is_deferred: bool,
+    /// Whether the next attempt gets the original options. The running attempt of a deferred reset keeps its own.
+    pub restores_options: bool,
 }

@@ -80,11 +80,11 @@ pub(super) fn activity(transition: &Transition<'_>, claim: &ActivityClaim) -> Re
     }
 }
 
-/// Like `activity`, but a standalone activity that has not started is not found by its id.
+/// Like `activity`, but for a report about an attempt: an activity without a running attempt is not found.
 pub(super) fn started_activity(transition: &Transition<'_>, claim: &ActivityClaim) -> Result<EventId, Failure> {
     let scheduled = activity(transition, claim)?;
     let waits = transition.activity(scheduled).is_some_and(|activity| activity.started.is_none());
-    if waits && transition.run.state.is_activity() { Err(no_activity()) } else { Ok(scheduled) }
+    if waits { Err(no_activity()) } else { Ok(scheduled) }
 }
 
 /// The error for a run that does not exist.

@@ -16,11 +16,8 @@ pub(super) fn handle(
 ) -> Result<Response, Failure> {
     let run = find::open_run(draft, request)?;
     let transition = draft.transition(run).expect("the run is loaded");
-    let scheduled = find::activity(&transition, claim)?;
+    let scheduled = find::started_activity(&transition, claim)?;
     let activity = transition.activity(scheduled).expect("a pending activity");
-    if activity.started.is_none() {
-        return Err(find::no_activity());
-    }
     let response = Response::Heartbeat {
         cancel_requested: activity.cancel_requested.is_some(),
         is_paused: activity.control.pause.is_some(),

@@ -26,6 +26,7 @@ use crate::{
         },
         api_values::normal_queue,
         command::normalized_activity,
+        kinds::standalone_activities,
         state::options::change_priority,
         transaction::draft::{Draft, Transition},
     },
@@ -58,6 +59,9 @@ fn find<'d>(
 ) -> Result<(Transition<'d>, Vec<EventId>), Failure> {
     let text = "Either Activity.Id or Activity.Type should be set on request.";
     let selector = selector.ok_or_else(|| Failure::InvalidArgument(text.into()))?;
+    if let Some(standalone) = find::run(draft, request).ok().filter(|run| draft.runs[run].state.is_activity()) {
+        standalone_activities::requests::require_open(draft, standalone)?;
+    }
     let run = find::open_run(draft, request)?;
     let transition = draft.transition(run).expect("the run is loaded");
     let activities = transition.run.state.activities.table.iter();
@@ -184,6 +188,11 @@ pub(super) fn change_options(
     // Validate all activities before changing any.
     let mut changes = Vec::new();
     for scheduled in selected {
+        if transition.activity(scheduled).and_then(|it| it.control.reset).is_some_and(|reset| reset.is_deferred) {
+            return Err(Failure::FailedPrecondition(
+                "the options cannot be updated while a reset waits for the running attempt".into(),
+            ));
+        }
         let options = match (&params.activity_options, paths) {
             (Some(requested), Some(paths)) if !params.restore_original => {
                 let activity = transition.activity(scheduled).expect("a pending activity");

@@ -170,7 +170,7 @@ fn find_activity(draft: &Draft<'_>, request: &Request) -> Result<RunId, Failure>
     })
 }
 
-fn require_open(draft: &Draft<'_>, run: RunId) -> Result<(), Failure> {
+pub(in crate::workflow) fn require_open(draft: &Draft<'_>, run: RunId) -> Result<(), Failure> {
     let state = &draft.runs[&run].state;
     if state.execution.is_running() {
         return Ok(());
