@@ -13,7 +13,10 @@ use prometheus::{GaugeVec, HistogramOpts, HistogramVec, IntCounterVec, IntGaugeV
 use proto::temporal::api::enums::v1::{TaskQueueType, TimeoutType, WorkflowExecutionStatus};
 use replicator::io::Milestone;
 
-use crate::metrics::{Metrics, counter, float_gauge, gauge};
+use crate::{
+    metrics::{Metrics, counter, float_gauge, gauge},
+    schedules::ScheduleMetrics,
+};
 
 /// The metrics of the workflows that this process decides. Clones share them.
 #[derive(Clone)]
@@ -25,6 +28,7 @@ struct Families {
     schedule_to_start: HistogramVec,
     backlog_count: IntGaugeVec,
     backlog_age: GaugeVec,
+    schedules: ScheduleMetrics,
     /// The namespaces and task queues that have series of their own.
     queues: Admitted<2>,
     /// The same, with a workflow type.
@@ -78,6 +82,7 @@ impl WorkflowMetrics {
                 "Age of the oldest waiting task",
                 &queue,
             ),
+            schedules: ScheduleMetrics::new(registry),
             queues: Admitted::new(MAX_QUEUES),
             workflow_types: Admitted::new(MAX_WORKFLOW_TYPES),
         }))
@@ -108,6 +113,7 @@ impl WorkflowMetrics {
                     family.with_label_values(&labels).inc();
                 }
             }
+            Milestone::ScheduleActed(tally) => families.schedules.count(namespace, tally),
         }
     }
 

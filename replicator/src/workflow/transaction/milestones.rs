@@ -9,7 +9,7 @@ use proto::temporal::api::enums::v1::{TaskQueueType, TimeoutType};
 use super::draft::Transition;
 use crate::{
     ids::EventId,
-    io::{Milestone, Report},
+    io::{Milestone, Report, ScheduleTally},
     time::Timestamp,
     workflow::ExecutionKind,
 };
@@ -45,6 +45,11 @@ impl Transition<'_> {
     /// Notes that the current attempt of an activity has timed out.
     pub(in crate::workflow) fn note_activity_timeout(&mut self, scheduled: EventId, timeout: TimeoutType) {
         self.note_of_activity(scheduled, Milestone::TaskTimedOut { kind: TaskQueueType::Activity, timeout });
+    }
+
+    /// Notes what a decision of a schedule has done with actions.
+    pub(in crate::workflow) fn note_schedule_actions(&mut self, tally: ScheduleTally) {
+        self.note(String::new(), Milestone::ScheduleActed(tally));
     }
 
     /// Schedules, batch jobs and the other kinds of execution are no workflows of the application.

@@ -18,7 +18,7 @@ pub use call::{CallId, CallOutcome, RefusalReason};
 pub use not_active::active_cluster_in;
 pub use outbound::{Delivery, Outbound, OutboundId, Purpose};
 pub use output::{Dispatch, HandoverProgress, Lag, Limit, Notification, Output, QuarantinedTask, StoredBacklog};
-pub use report::{Measure, Milestone, Report};
+pub use report::{Measure, Milestone, Report, ScheduleTally};
 pub use request::{
     ActivityClaim, Call, Consistency, DirectQuery, Failure, QueryResults, Reply, Request, RequestId, Response, RunView,
     SerializationContext, StartedActivity, StartedWorkflowTask, TaskClaim, UpdateOutcome, UpdateStage, Updated,

@@ -1,6 +1,6 @@
 //! Events that a shard reports about itself.
 
-use alloc::string::String;
+use alloc::{string::String, vec::Vec};
 use core::time::Duration;
 
 use proto::temporal::api::enums::v1::{TaskQueueType, TimeoutType, WorkflowExecutionStatus};
@@ -219,7 +219,7 @@ pub enum Report {
     },
 }
 
-/// A step of a workflow or of one of its tasks.
+/// A step of a workflow, of one of its tasks, or of a schedule.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Milestone {
     /// A run has closed.
@@ -243,6 +243,25 @@ pub enum Milestone {
         /// Which timeout has expired.
         timeout: TimeoutType,
     },
+    /// A schedule has dealt with actions.
+    ScheduleActed(ScheduleTally),
+}
+
+/// What has become of actions in one decision of a schedule.
+#[derive(Clone, Debug, Default, Eq, PartialEq)]
+pub struct ScheduleTally {
+    /// Their workflow has started.
+    pub started: u64,
+    /// Their workflow could not be started.
+    pub refused: u64,
+    /// They were later than the catch-up window allows.
+    pub missed: u64,
+    /// The overlap policy has dropped them.
+    pub skipped: u64,
+    /// The buffer was full.
+    pub dropped: u64,
+    /// How late each automatic action has started.
+    pub delays: Vec<Duration>,
 }
 
 /// One of the two measures of a history.

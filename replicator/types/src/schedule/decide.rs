@@ -88,14 +88,21 @@ pub fn overlap_policy(schedule: &Schedule) -> Overlap {
     }
 }
 
-/// The next times of the schedule's spec, whether or not it is paused.
+/// The times of the schedule's next automatic actions. As in Temporal, a paused schedule shows those that an unpause would allow.
 #[must_use]
 pub fn future_times(schedule: &Schedule, state: &State, seed: u64, now: Timestamp, limit: usize) -> Vec<Timestamp> {
     let spec = schedule.spec.clone().unwrap_or_default();
     let times = Times::new(&spec, seed);
     let processed_until = state.looked.as_ref().map_or(now, Timestamp::from);
     let due = times.between(processed_until, Timestamp::MAX).map(|time| time.due).filter(|due| *due > now);
-    due.take(limit).collect()
+    due.take(actions_left(state).map_or(limit, |left| left.min(limit))).collect()
+}
+
+/// How many more actions may be buffered, if their number is limited. Buffered actions are already counted.
+fn actions_left(state: &State) -> Option<usize> {
+    let limits = state.state.as_ref().filter(|state| state.limited_actions)?;
+    let waiting = state.waiting.iter().filter(|action| !action.is_manual).count();
+    Some(usize::try_from(limits.remaining_actions).unwrap_or(0).saturating_sub(waiting))
 }
 
 impl Decision<'_> {
@@ -112,6 +119,8 @@ impl Decision<'_> {
         let is_behind = self.buffer_backfills() || is_behind;
         self.start_actions(&mut plan);
         self.forget_ended();
+        let has_jitter = self.schedule.spec.as_ref().is_some_and(|spec| spec.jitter.is_some());
+        self.state.jitter_seed = has_jitter.then_some(self.seed);
         self.info().buffer_size = i64::try_from(self.state.waiting.len()).unwrap_or(i64::MAX);
         plan.wake = if is_behind { Some(self.now) } else { self.next_time() };
         if plan.wake.is_none() && !self.is_paused() && self.is_idle() {
@@ -136,14 +145,7 @@ impl Decision<'_> {
 
     /// Whether the schedule may buffer another automatic action.
     fn may_act(&self) -> bool {
-        !self.is_paused() && self.actions_left().is_none_or(|left| left > 0)
-    }
-
-    /// How many more actions may be buffered, if their number is limited. Buffered actions are already counted.
-    fn actions_left(&self) -> Option<usize> {
-        let limits = self.state.state.as_ref().filter(|state| state.limited_actions)?;
-        let waiting = self.state.waiting.iter().filter(|action| !action.is_manual).count();
-        Some(usize::try_from(limits.remaining_actions).unwrap_or(0).saturating_sub(waiting))
+        !self.is_paused() && actions_left(self.state).is_none_or(|left| left > 0)
     }
 
     fn times(&self) -> Times {
@@ -185,7 +187,7 @@ impl Decision<'_> {
             self.skip_times(self.times().waiting(self.processed_until(), self.now));
             return false;
         }
-        let left = self.actions_left().map_or(MAX_TIMES_PER_TURN, |left| left.min(MAX_TIMES_PER_TURN));
+        let left = actions_left(self.state).map_or(MAX_TIMES_PER_TURN, |left| left.min(MAX_TIMES_PER_TURN));
         let window = self.catchup_window();
         let due: Vec<_> = self.times().between(self.processed_until(), self.now).take(left).collect();
         let policy = overlap_policy(self.schedule);
@@ -238,6 +240,8 @@ impl Decision<'_> {
                 self.state.conflict_token += 1;
                 self.skip_times(waiting.and_then(|time| self.times().at(time.nominal)));
                 self.info().update_time = Some(self.now.into());
+                #[allow(deprecated, reason = "a stored schedule may have it")]
+                self.info().invalid_schedule_error.clear();
             }
             ScheduleInput::Started(workflow) => self.started(workflow),
             ScheduleInput::Refused(workflow) => {
@@ -248,12 +252,6 @@ impl Decision<'_> {
                     limits.remaining_actions += i64::from(limits.limited_actions);
                 } else {
                     self.state.refused += 1;
-                    let nominal = action.nominal.map_or(Timestamp::ZERO, Timestamp::from);
-                    let time = format_time(nominal);
-                    #[allow(deprecated, reason = "callers read errors from this field")]
-                    let problem = &mut self.info().invalid_schedule_error;
-                    *problem =
-                        format!("the action of {time} was not started: {workflow} is in use, or cannot be started");
                 }
             }
             ScheduleInput::Closed(closed) => self.closed(*closed),
@@ -302,10 +300,12 @@ impl Decision<'_> {
         let Some(action) = self.no_longer_starting(&workflow.workflow_id) else { return };
         let now = self.now.into();
         let is_watched = action.overlap_policy() != Overlap::AllowAll;
+        let is_trigger = action.is_manual && action.part == 0;
+        let in_spec = action.nominal.filter(|_| !is_trigger).and_then(|nominal| self.times().at(nominal.into()));
         let info = self.info();
         info.action_count += 1;
         info.recent_actions.push(ScheduleActionResult {
-            schedule_time: action.nominal,
+            schedule_time: in_spec.map(|time| time.due.into()).or(action.nominal),
             actual_time: Some(now),
             start_workflow_result: Some(workflow.clone()),
             start_workflow_status: Status::Running.into(),
@@ -377,7 +377,7 @@ impl Decision<'_> {
         }
     }
 
-    /// Pauses the schedule if the workflow failed or timed out, and the schedule's policy says so.
+    /// Pauses the schedule if the workflow failed or timed out, and the schedule's policy says so. A paused schedule keeps its note.
     pub fn pause_on_failure(&mut self, closed: &Closed) {
         let id = closed.execution.as_ref().map_or("", |workflow| &workflow.workflow_id);
         let message = closed.failure.as_ref().map_or("", |failure| &failure.message);
@@ -386,7 +386,7 @@ impl Decision<'_> {
             Status::TimedOut => format!("paused due to workflow timeout: {id}"),
             _ => return,
         };
-        if self.schedule.policies.as_ref().is_some_and(|policies| policies.pause_on_failure) {
+        if self.schedule.policies.as_ref().is_some_and(|policies| policies.pause_on_failure) && !self.is_paused() {
             let limits = self.limits();
             (limits.notes, limits.paused) = (notes, true);
             self.state.conflict_token += 1;
@@ -406,7 +406,7 @@ impl Decision<'_> {
                 break;
             }
             let processed_until = backfill.looked.as_ref().map_or(Timestamp::ZERO, Timestamp::from);
-            let end = backfill.end.as_ref().map_or(Timestamp::ZERO, Timestamp::from).min(self.now);
+            let end = backfill.end.as_ref().map_or(Timestamp::ZERO, Timestamp::from);
             let policy = or(backfill.overlap_policy(), default);
             let due: Vec<_> = core::iter::successors(times.next(processed_until), |time| times.next(time.nominal))
                 .take_while(|time| time.nominal <= end)
@@ -443,7 +443,7 @@ impl Decision<'_> {
             } else if is_free {
                 self.start(action, plan);
             } else if policy == Overlap::BufferAll
-                || policy == Overlap::BufferOne && !left.iter().any(|waits| waits.overlap_policy() == policy)
+                || policy == Overlap::BufferOne && left.iter().all(|waits| waits.overlap_policy() == Overlap::AllowAll)
             {
                 left.push(action);
             } else if matches!(policy, Overlap::CancelOther | Overlap::TerminateOther) {

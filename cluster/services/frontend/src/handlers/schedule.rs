@@ -270,10 +270,7 @@ fn entry(record: VisibilityRecord, call: Call<'_>, now: Timestamp) -> ScheduleLi
 
 fn list_info(memo: &Memo, now: Timestamp) -> Option<ScheduleListInfo> {
     let SchedulerState { schedule, state } = SchedulerState::decode(&memo.fields)?;
-    // A visibility record lacks the first run id, which seeds the jitter. So the nominal times are reported.
-    let spec = ScheduleSpec { jitter: None, ..schedule.spec.clone().unwrap_or_default() };
-    let plain = Schedule { spec: Some(spec), ..schedule.clone() };
-    let future = decide::future_times(&plain, &state, 0, now, LISTED_ACTIONS);
+    let future = decide::future_times(&schedule, &state, state.jitter_seed(), now, LISTED_ACTIONS);
     let info = state.info.unwrap_or_default();
     let limits = state.state.unwrap_or_default();
     let Action::StartWorkflow(workflow) = schedule.action?.action?;

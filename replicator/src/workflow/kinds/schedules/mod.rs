@@ -10,6 +10,7 @@ pub(crate) mod requests;
 mod settings;
 mod signals;
 pub(super) mod state;
+mod tally;
 pub mod temporal;
 pub mod temporal_history;
 mod temporal_payload;
@@ -137,6 +138,9 @@ fn decide(transition: &mut Transition<'_>) -> Option<Successor> {
     let plan = decision.decide_with(|decision| {
         events.iter().for_each(|event| inputs::apply(decision, event, &mut effects));
     });
+    if let Some(tally) = tally::between(&before.state, &after.state) {
+        transition.note_schedule_actions(tally);
+    }
     after.state.unclaimed.get_or_insert_default();
     // The first decision of an adopted schedule cannot tell that by the version.
     let is_unchecked = transition.run.state.is_on_system_queue() && before.state.unclaimed.is_none();

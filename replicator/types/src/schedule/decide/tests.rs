@@ -1,4 +1,4 @@
-use std::{string::String, vec::Vec};
+use std::vec::Vec;
 
 use proto::temporal::api::{
     schedule::v1::{
@@ -200,13 +200,11 @@ fn times_outside_the_catchup_window_are_skipped_over_several_turns() {
 }
 
 #[test]
-fn an_action_that_cannot_start_is_reported_and_blocks_nothing() {
+fn an_action_that_cannot_start_is_counted_and_blocks_nothing() {
     let mut example = Example::new(Overlap::Skip);
     let workflow = example.decide(10, Vec::new()).starts[0].workflow_id.clone();
     example.decide(11, [ScheduleInput::Refused(workflow)].into());
-    #[allow(deprecated, reason = "it is where callers look for what went wrong")]
-    let problem: &String = &example.info().invalid_schedule_error;
-    assert!(problem.starts_with("the action of 1970-01-01T00:00:10Z was not started"), "{problem}");
+    assert_eq!(example.state.refused, 1);
     assert_eq!(example.act(20, Vec::new()), [20]);
 }
 
@@ -271,4 +269,49 @@ fn an_interrupted_search_continues_later() {
     let backfill_request = [BackfillRequest { start_time, end_time, ..BackfillRequest::default() }].into();
     let backfill = ScheduleInput::Patched(SchedulePatch { backfill_request, ..SchedulePatch::default() });
     assert_eq!(first(begun(february + 1), february + 1, [backfill].into()), february);
+}
+
+fn backfill(from: i64, to: i64, policy: Overlap) -> ScheduleInput {
+    let [start_time, end_time] = [from, to].map(|second| Some(Timestamp::from_millis(1000 * second).into()));
+    let backfill_request = [BackfillRequest { start_time, end_time, overlap_policy: policy.into() }].into();
+    ScheduleInput::Patched(SchedulePatch { backfill_request, ..SchedulePatch::default() })
+}
+
+#[test]
+fn a_backfill_reaches_into_the_future() {
+    let mut example = Example::new(Overlap::AllowAll);
+    assert_eq!(example.act(1, [backfill(0, 30, Overlap::AllowAll)].into()), [0, 10, 20, 30]);
+}
+
+#[test]
+fn buffer_one_skips_an_action_if_any_other_waits() {
+    let mut example = Example::new(Overlap::Skip);
+    example.act(1, [backfill(100, 110, Overlap::BufferAll), backfill(120, 120, Overlap::BufferOne)].into());
+    assert_eq!((example.info().buffer_size, example.info().overlap_skipped), (1, 1));
+}
+
+#[test]
+fn the_actions_that_are_announced_are_those_that_are_taken() {
+    let mut example = Example::new(Overlap::AllowAll);
+    example.schedule.spec.as_mut().unwrap().jitter = Some(prost_types::Duration { seconds: 9, nanos: 0 });
+    example.state.state =
+        Some(ScheduleState { limited_actions: true, remaining_actions: 2, ..ScheduleState::default() });
+    example.decide(0, Vec::new());
+    let announce =
+        |it: &Example| future_times(&it.schedule, &it.state, it.state.jitter_seed.unwrap(), Timestamp::ZERO, 10);
+    let announced = announce(&example);
+    assert_eq!(example.act(100, Vec::new()), [10, 20]);
+    let taken = example.info().recent_actions.iter().map(|action| Timestamp::from(action.schedule_time.unwrap()));
+    assert_eq!(Vec::from_iter(taken), announced);
+    assert_eq!(announce(&example), []);
+}
+
+#[test]
+fn a_failure_keeps_the_note_of_a_pause() {
+    let mut example = Example::new(Overlap::Skip);
+    example.schedule.policies.as_mut().unwrap().pause_on_failure = true;
+    example.act(10, Vec::new());
+    let pause = ScheduleInput::Patched(SchedulePatch { pause: "maintenance".into(), ..SchedulePatch::default() });
+    example.decide(11, [pause, closed(10, Status::Failed)].into());
+    assert_eq!(example.state.state.unwrap().notes, "maintenance");
 }
