@@ -172,6 +172,38 @@ pub enum Setting {
     MinGlobalRetention,
     /// Minimum retention of a local namespace, in milliseconds.
     MinLocalRetention,
+    /// Worker deployments of a namespace.
+    Deployments,
+    /// Versions of a worker deployment.
+    DeploymentVersions,
+    /// Task queues of a deployment version.
+    VersionQueues,
+    /// Build ID assignment rules of a task queue.
+    AssignmentRules,
+    /// Build ID redirect rules of a task queue.
+    RedirectRules,
+    /// Build IDs in the version sets of a task queue.
+    BuildsInSets,
+    /// Build IDs in a query for reachability.
+    ReachabilityBuilds,
+    /// Task queues that a query for reachability examines for each build ID.
+    ReachabilityQueues,
+    /// Fairness weight overrides of a task queue.
+    WeightOverrides,
+    /// Workflow rules of a namespace.
+    WorkflowRuleCount,
+    /// Batch jobs that a namespace runs at a time.
+    OpenBatchJobs,
+    /// Events in a page of a history, if the caller asks for no fewer.
+    HistoryPageSize,
+    /// Links of a request.
+    Links,
+    /// Bytes of a link.
+    LinkSize,
+    /// Bytes of a callback's URL.
+    CallbackUrlLength,
+    /// Bytes of a callback's headers.
+    CallbackHeaderSize,
 }
 
 impl Setting {
@@ -185,7 +217,11 @@ impl Setting {
             Self::Forwarding | Self::LongPollTimeout => true,
             Self::ConnectionAge | Self::DrainTime | Self::HistoryTasks | Self::ScanRps | Self::ScrubRps => false,
             Self::ReplicationBandwidth | Self::MinGlobalRetention | Self::MinLocalRetention => false,
-            Self::RepairDamage => false,
+            Self::RepairDamage | Self::ReachabilityBuilds | Self::ReachabilityQueues => false,
+            Self::Deployments | Self::DeploymentVersions | Self::VersionQueues | Self::AssignmentRules => true,
+            Self::RedirectRules | Self::BuildsInSets | Self::WeightOverrides | Self::WorkflowRuleCount => true,
+            Self::OpenBatchJobs | Self::HistoryPageSize | Self::Links | Self::LinkSize => true,
+            Self::CallbackUrlLength | Self::CallbackHeaderSize => true,
             Self::GlobalNamespaceRps => true,
             Self::GlobalRps | Self::HistoryRps | Self::HistoryQps | Self::FrontendQps | Self::MatchingQps => false,
             Self::TaskTimeout | Self::Signals | Self::InFlightUpdates | Self::Updates => true,
@@ -480,7 +516,7 @@ fn read_constraints(
 }
 
 /// The keys of the settings. They are case-insensitive.
-const SETTINGS: [(&str, Setting); 57] = [
+const SETTINGS: [(&str, Setting); 73] = [
     ("frontend.rps", Setting::Rps),
     ("frontend.namespaceRPS", Setting::NamespaceRps),
     ("frontend.namespaceRPS.visibility", Setting::VisibilityRps),
@@ -538,6 +574,22 @@ const SETTINGS: [(&str, Setting); 57] = [
     ("frontend.shutdownDrainDuration", Setting::DrainTime),
     ("system.namespaceMinRetentionGlobal", Setting::MinGlobalRetention),
     ("system.namespaceMinRetentionLocal", Setting::MinLocalRetention),
+    ("matching.maxDeployments", Setting::Deployments),
+    ("matching.maxVersionsInDeployment", Setting::DeploymentVersions),
+    ("matching.maxTaskQueuesInDeploymentVersion", Setting::VersionQueues),
+    ("limit.wv.AssignmentRuleLimitPerQueue", Setting::AssignmentRules),
+    ("limit.wv.RedirectRuleLimitPerQueue", Setting::RedirectRules),
+    ("limit.versionBuildIdLimitPerQueue", Setting::BuildsInSets),
+    ("limit.reachabilityQueryBuildIds", Setting::ReachabilityBuilds),
+    ("limit.reachabilityTaskQueueScan", Setting::ReachabilityQueues),
+    ("matching.maxFairnessKeyWeightOverrides", Setting::WeightOverrides),
+    ("frontend.maxWorkflowRulesPerNamespace", Setting::WorkflowRuleCount),
+    ("frontend.MaxConcurrentBatchOperationPerNamespace", Setting::OpenBatchJobs),
+    ("frontend.historyMaxPageSize", Setting::HistoryPageSize),
+    ("frontend.maxlinksPerRequest", Setting::Links),
+    ("frontend.linkMaxSize", Setting::LinkSize),
+    ("frontend.callbackURLMaxLength", Setting::CallbackUrlLength),
+    ("frontend.callbackHeaderMaxLength", Setting::CallbackHeaderSize),
 ];
 
 /// The longest id that every database can store, in bytes. The limit is the same for all, because namespaces are

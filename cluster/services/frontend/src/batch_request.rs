@@ -8,7 +8,7 @@ use proto::temporal::api::{
     workflowservice::v1::{StartBatchOperationRequest, start_batch_operation_request::Operation},
 };
 use replicator::{namespace::Namespace, search::Names, time::Timestamp};
-use store::visibility::filter::{self, Attribute, Column, Comparison, Condition, Query, Value};
+use store::visibility::filter::{self, Attribute, Blank, Column, Comparison, Condition, Query, Value};
 
 use crate::errors::Error;
 
@@ -29,11 +29,25 @@ pub(crate) fn target_query(request: &StartBatchOperationRequest, names: Names<'_
     Ok(parsed)
 }
 
+/// Refuses the query of a job if an empty value makes it select everything. Such a value usually comes from a script's empty variable.
+pub(crate) fn check_selective(query: &str) -> Result<(), Error> {
+    match filter::find_blank(query).map_err(Error::invalid)? {
+        None => Ok(()),
+        Some(Blank::Condition) => Err(Error::invalid("the query of a batch job has no condition")),
+        Some(Blank::Prefix) => {
+            Err(Error::invalid("the query of a batch job has STARTS_WITH '', which matches every value"))
+        }
+    }
+}
+
 /// The runs that select the workflows of a rewind: those that match its query, and were open between its time and `until`.
 pub(crate) fn rewind_query(namespace: &Namespace, rewind: &Rewind, until: Timestamp) -> Result<Query, Error> {
     let names = Names::new(&namespace.extra_config.search_attribute_aliases).at(until);
     let given =
         filter::parse(&rewind.query, names).map_err(|problem| Error::invalid(format!("rewind.query: {problem}")))?;
+    if !rewind.query.is_empty() {
+        check_selective(&rewind.query)?;
+    }
     if given.group_by.is_some() || !given.order_by.is_empty() {
         return Err(Error::invalid("rewind.query must have neither GROUP BY nor ORDER BY"));
     }

@@ -47,6 +47,7 @@ mod frontend;
 mod long_polls;
 pub mod metrics;
 mod polled_queues;
+mod quotas;
 mod rates;
 mod refused_workers;
 

@@ -116,7 +116,9 @@ fn started_event(run: &Run) -> Option<EventId> {
 fn reply(result: &WorkflowQueryResult, size_limit: usize) -> Reply {
     let size = result.answer.as_ref().map_or(0, prost::Message::encoded_len);
     if size_limit < size {
-        let message = alloc::format!("query result size ({size}) exceeds limit ({size_limit})");
+        let message = alloc::format!(
+            "Blob data size exceeds limit. The query result has {size} bytes, and {size_limit} are allowed."
+        );
         return Err(Failure::QueryFailed { message, failure: None });
     }
     if result.result_type() == QueryResultType::Answered {

@@ -235,7 +235,7 @@ impl Frontend {
             let namespace = self.namespaces.by_id(key.namespace).filter(is_active);
             let namespace =
                 namespace.ok_or_else(|| Failure::Unavailable("the job has moved to another cluster".into()))?;
-            let Err(error) = self.apply_batch_operation(&namespace, &job.request, job.start_time, target).await else {
+            let Err(error) = self.apply_batch_operation(&namespace, job, target).await else {
                 return Ok(Outcome::Complete);
             };
             let status = tonic::Status::from(error);

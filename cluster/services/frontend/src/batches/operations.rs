@@ -1,5 +1,5 @@
 //! Applies a batch job's operation to one workflow, by making the call that a client would make. The request id is
-//! derived from the job and the run, so the calls of a repeated page are deduplicated.
+//! derived from the job, so the calls of a repeated page are deduplicated.
 
 use std::sync::Arc;
 
@@ -10,29 +10,44 @@ use proto::temporal::api::{
     enums::v1::EventType,
     history::v1::HistoryEvent,
     workflowservice::v1::{
-        self as api, StartBatchOperationRequest, reset_activity_request, start_batch_operation_request::Operation,
-        unpause_activity_request, update_activity_options_request,
+        self as api, reset_activity_request, start_batch_operation_request::Operation, unpause_activity_request,
+        update_activity_options_request,
     },
 };
-use replicator::{namespace::Namespace, time::Timestamp};
+use replicator::{namespace::Namespace, workflow::comparison::digest};
 use tonic::metadata::{MetadataMap, MetadataValue};
 
+use super::Job;
 use crate::{
     access_control::Origin, batch_calls::BATCH_HEADER, batch_request::reset_options, caller::Caller, errors::Error,
-    frontend::Frontend, rpcs::handled,
+    frontend::Frontend, rpcs::handled, validation::SizeLimits,
 };
+
+impl Job {
+    /// A request ID that does not grow with any other ID. The start time tells apart two jobs that have had the same job ID.
+    fn fixed_request_id(&self) -> String {
+        format!("{:016x}-{:016x}", digest::of_message(&self.request.job_id), self.start_time.0)
+    }
+
+    /// The request ID of the call for one run. It is the same in every process that may repeat the call.
+    fn request_id(&self, target: &WorkflowExecution, max_length: usize) -> String {
+        let joined = format!("{} {} {}", self.request.job_id, target.workflow_id, target.run_id);
+        if self.progress.has_fixed_request_ids || max_length < joined.len() { self.fixed_request_id() } else { joined }
+    }
+}
 
 impl Frontend {
     pub(super) async fn apply_batch_operation(
         &self,
         namespace: &Arc<Namespace>,
-        job: &StartBatchOperationRequest,
-        start_time: Timestamp,
+        job: &Job,
         target: &WorkflowExecution,
     ) -> Result<(), Error> {
+        let max_id_length = SizeLimits::for_namespace(&self.limits, &namespace.name).id;
+        let (request_id, fixed_request_id) = (job.request_id(target, max_id_length), job.fixed_request_id());
+        let job = &job.request;
         let name = || namespace.name.clone();
         let execution = Some(target.clone());
-        let request_id = format!("{} {} {}", job.job_id, target.workflow_id, target.run_id);
         let reason = job.reason.clone();
         let (method, request) =
             match job.operation.as_ref().ok_or_else(|| Error::invalid("the batch job has no operation"))? {
@@ -86,7 +101,7 @@ impl Frontend {
                         reason,
                         workflow_task_finish_event_id: event,
                         // The query may find several runs of a workflow. The newest comes first, and the others are then repeats.
-                        request_id: format!("batch job started at {}", start_time.0),
+                        request_id: fixed_request_id,
                         reset_reapply_type: options.reset_reapply_type,
                         reset_reapply_exclude_types: options.reset_reapply_exclude_types,
                         post_reset_operations: operation.post_reset_operations.clone(),
@@ -255,3 +270,25 @@ impl Frontend {
 
 /// Timeout of a single call.
 const CALL_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(10);
+
+#[cfg(test)]
+mod tests {
+    use proto::meridian::batch::v1::Progress;
+    use replicator::time::Timestamp;
+
+    use super::*;
+
+    #[test]
+    fn a_request_id_fits_the_limit_and_stays_the_same_during_an_upgrade() {
+        let job = |started, has_fixed_request_ids| Job {
+            request: api::StartBatchOperationRequest { job_id: "job".into(), ..Default::default() },
+            progress: Progress { has_fixed_request_ids, ..Progress::default() },
+            start_time: Timestamp::from_millis(started),
+        };
+        let target = |length| WorkflowExecution { workflow_id: "w".repeat(length), run_id: "run".into() };
+        assert_eq!(job(1, false).request_id(&target(1), 255), "job w run", "as the previous release sends it");
+        assert_eq!(job(1, false).request_id(&target(250), 255).len(), 33);
+        assert_eq!(job(1, true).request_id(&target(1), 255).len(), 33);
+        assert_ne!(job(1, true).request_id(&target(1), 255), job(2, true).request_id(&target(1), 255));
+    }
+}

@@ -66,9 +66,6 @@ pub(crate) fn change(ids: &mut BuildIds, operation: Operation, now: Timestamp) -
 
 /// Rejects inconsistent rules and version sets.
 pub(crate) fn check(ids: &BuildIds) -> Result<(), Error> {
-    if MAX_RULES < ids.assignments.len().max(ids.redirects.len()) {
-        return Err(failed_precondition(format!("a task queue may have at most {MAX_RULES} rules of each kind")));
-    }
     let targets = assignments(ids).map(|rule| rule.target_build_id.as_str());
     let mut named = redirects(ids).flat_map(<[&str; 2]>::from).chain(targets);
     if let Some(build) = named.find(|build| set_index(ids, build).is_some()) {
@@ -121,5 +118,3 @@ fn remove_redirect(ids: &mut BuildIds, build: &str) -> Result<(), Error> {
     ids.redirects.remove(at.ok_or_else(|| Error::not_found("no redirect rule has this source_build_id"))?);
     Ok(())
 }
-
-const MAX_RULES: usize = 100;

@@ -9,7 +9,6 @@ use proto::{
 };
 use replicator::routing::build_ids::set_index;
 
-use super::changes::failed_precondition;
 use crate::{errors::Error, validation};
 
 /// Applies an operation. Operations are idempotent.
@@ -62,12 +61,5 @@ fn check_new(ids: &BuildIds, build: &str) -> Result<(), Error> {
     if set_index(ids, build).is_some() {
         return Err(Error::invalid(format!("build {build:?} is already in a version set")));
     }
-    if MAX_BUILDS <= ids.sets.iter().map(|set| set.build_ids.len()).sum() {
-        return Err(failed_precondition(format!(
-            "the version sets of a task queue may have at most {MAX_BUILDS} builds"
-        )));
-    }
     Ok(())
 }
-
-const MAX_BUILDS: usize = 1000;

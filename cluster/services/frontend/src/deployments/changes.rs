@@ -22,6 +22,17 @@ pub(crate) struct Author {
     /// The conflict token of the deployment as the author read it. If empty, it is not checked.
     pub(crate) token: Bytes,
     pub(crate) now: Timestamp,
+    pub(crate) capacity: Capacity,
+}
+
+/// How much a namespace's deployments may hold.
+#[derive(Clone, Copy)]
+pub(crate) struct Capacity {
+    pub(crate) deployments: usize,
+    /// Of each deployment.
+    pub(crate) versions: usize,
+    /// Of each version.
+    pub(crate) queues: usize,
 }
 
 /// The routing role to which a version is promoted.
@@ -59,24 +70,34 @@ pub(crate) fn build<'r>(record: &'r mut Record, version: &Version) -> Result<&'r
 }
 
 /// Rejects an addition if `count` has reached the limit.
-fn check_capacity(count: usize, what: &str) -> Result<(), Error> {
+fn check_capacity(count: usize, limit: usize, what: &str) -> Result<(), Error> {
     let cause = ResourceExhaustedCause::WorkerDeploymentLimits.into();
-    let full =
-        || Failure::ResourceExhausted { message: format!("there may be at most {MAX_ENTRIES} {what}"), cause }.into();
-    if count < MAX_ENTRIES { Ok(()) } else { Err(full()) }
+    let full = || Failure::ResourceExhausted { message: format!("there may be at most {limit} {what}"), cause }.into();
+    if count < limit { Ok(()) } else { Err(full()) }
 }
 
 /// Creates a deployment and one of its builds, unless they exist.
-pub(crate) fn ensure_exists(record: &mut Record, name: &str, build: Option<&str>, now: Timestamp) -> Result<(), Error> {
+pub(crate) fn ensure_exists(
+    record: &mut Record,
+    name: &str,
+    build: Option<&str>,
+    capacity: Capacity,
+    now: Timestamp,
+) -> Result<(), Error> {
     if deployment(record, name).is_err() {
         check_capacity(
             record.deployments.values().filter(|found| found.exists()).count(),
+            capacity.deployments,
             "deployments in a namespace",
         )?;
     }
     let builds = &mut record.deployments.entry(name.into()).or_default().create(now).builds;
     if let Some(id) = build.filter(|id| !builds.get(*id).is_some_and(Entry::exists)) {
-        check_capacity(builds.values().filter(|found| found.exists()).count(), "versions of a deployment")?;
+        check_capacity(
+            builds.values().filter(|found| found.exists()).count(),
+            capacity.versions,
+            "versions of a deployment",
+        )?;
         builds.entry(id.into()).or_default().create(now);
     }
     Ok(())
@@ -88,12 +109,13 @@ pub(crate) fn register_poller(
     version: &Version,
     kind: TaskQueueType,
     queue: &str,
+    capacity: Capacity,
     now: Timestamp,
 ) -> Result<(), Error> {
-    ensure_exists(record, version.deployment(), Some(version.build()), now)?;
+    ensure_exists(record, version.deployment(), Some(version.build()), capacity, now)?;
     let queues = &build(record, version)?.queues;
     if !queues.contains_key(queue) {
-        check_capacity(queues.len(), "task queues in a version")?;
+        check_capacity(queues.len(), capacity.queues, "task queues in a version")?;
     }
     version.register_poller(record, kind, queue, now);
     Ok(())
@@ -144,7 +166,7 @@ impl Author {
         match deployment(record, name) {
             Ok(known) if known.request_id == request_id && !request_id.is_empty() => return Ok(conflict_token(known)),
             Ok(_) => return Err(Status::already_exists(format!("Worker Deployment {name:?} already exists")).into()),
-            Err(_) => ensure_exists(record, name, None, self.now)?,
+            Err(_) => ensure_exists(record, name, None, self.capacity, self.now)?,
         }
         let created = deployment(record, name)?;
         created.request_id = request_id.into();
@@ -157,7 +179,7 @@ impl Author {
         match build(record, version) {
             Ok(known) if known.request_id == request_id => return Ok(()),
             Ok(_) => return Err(Status::already_exists(format!("version '{version}' already exists")).into()),
-            Err(_) => ensure_exists(record, version.deployment(), Some(version.build()), self.now)?,
+            Err(_) => ensure_exists(record, version.deployment(), Some(version.build()), self.capacity, self.now)?,
         }
         let created = build(record, version)?;
         created.request_id = request_id.into();
@@ -217,6 +239,3 @@ impl Author {
         Ok(())
     }
 }
-
-/// Maximum number of deployments per namespace, versions per deployment, and task queues per version.
-pub(crate) const MAX_ENTRIES: usize = 100;

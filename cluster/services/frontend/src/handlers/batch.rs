@@ -31,9 +31,10 @@ use super::{
     visibility::{names, visibility_error},
 };
 use crate::{
-    batch_request::{explicit_targets, reset_options, target_query, target_type},
+    batch_request::{check_selective, explicit_targets, reset_options, target_query, target_type},
     errors::Error,
     frontend::{Frontend, unexpected},
+    quotas::OPEN_BATCH_JOBS,
 };
 
 pub(super) fn job(call: Call<'_>, id: &str) -> Result<WorkflowKey, Error> {
@@ -72,6 +73,7 @@ pub(crate) async fn start(
         return Err(Error::invalid(format!("target_executions[{index}].type must be {required} for this operation")));
     }
     let total = if targets.is_empty() {
+        check_selective(&request.visibility_query)?;
         frontend
             .visibility
             .count(call.id(), &target_query(&request, names(call).at(frontend.now()))?)
@@ -81,20 +83,20 @@ pub(crate) async fn start(
     } else {
         i64::try_from(targets.len()).unwrap_or(i64::MAX)
     };
-    begin(frontend, job, request, Progress { total, ..Progress::default() }).await?;
+    begin(frontend, call, job, request, Progress { total, ..Progress::default() }).await?;
     Ok(StartBatchOperationResponse::default())
 }
 
 /// Creates the run of a job that was validated.
 pub(super) async fn begin(
     frontend: &Frontend,
+    call: Call<'_>,
     job: WorkflowKey,
     request: StartBatchOperationRequest,
     progress: Progress,
 ) -> Result<(), Error> {
-    if frontend.visibility.count(job.namespace, &filter::batches(true)).await.map_err(visibility_error)?.total
-        >= MAX_OPEN_JOBS
-    {
+    let open = frontend.visibility.count(job.namespace, &filter::batches(true)).await.map_err(visibility_error)?.total;
+    if call.limit(frontend, OPEN_BATCH_JOBS) <= usize::try_from(open).unwrap_or(0) {
         let cause = ResourceExhaustedCause::ConcurrentLimit.into();
         return Err(
             Failure::ResourceExhausted { message: "Max concurrent batch operations is reached".into(), cause }.into()
@@ -126,8 +128,35 @@ fn check(operation: Option<&Operation>) -> Result<(), Error> {
         Some(Operation::UpdateWorkflowOptionsOperation(change)) if change.workflow_execution_options.is_none() => {
             Err(Error::invalid("must provide UpdateOptions"))
         }
+        Some(operation) if selects_no_activity(operation) => {
+            Err(Error::invalid("Either activity type must be set, or match all should be set to true"))
+        }
         _ => Ok(()),
     }
+}
+
+/// Whether an operation on the activities of workflows names neither a type nor all of them.
+fn selects_no_activity(operation: &Operation) -> bool {
+    use proto::temporal::api::batch::v1::{
+        batch_operation_reset_activities::Activity as Reset, batch_operation_unpause_activities::Activity as Unpause,
+        batch_operation_update_activity_options::Activity as Update,
+    };
+    let selects = match operation {
+        Operation::UnpauseActivitiesOperation(unpause) => unpause.activity.as_ref().map(|activity| match activity {
+            Unpause::Type(name) => !name.is_empty(),
+            Unpause::MatchAll(all) => *all,
+        }),
+        Operation::ResetActivitiesOperation(reset) => reset.activity.as_ref().map(|activity| match activity {
+            Reset::Type(name) => !name.is_empty(),
+            Reset::MatchAll(all) => *all,
+        }),
+        Operation::UpdateActivityOptionsOperation(update) => update.activity.as_ref().map(|activity| match activity {
+            Update::Type(name) => !name.is_empty(),
+            Update::MatchAll(all) => *all,
+        }),
+        _ => return false,
+    };
+    selects != Some(true)
 }
 
 fn is_by_build(reset: &proto::temporal::api::batch::v1::BatchOperationReset) -> bool {
@@ -237,6 +266,3 @@ fn kind(request: &StartBatchOperationRequest) -> Kind {
         Some(Operation::DeleteActivitiesOperation(_)) => Kind::DeleteActivity,
     }
 }
-
-/// Maximum number of concurrently open jobs per namespace.
-const MAX_OPEN_JOBS: i64 = 1;

@@ -19,6 +19,7 @@ use crate::{
     deployments::{build_rules, build_sets, changes::failed_precondition},
     errors::Error,
     frontend::Frontend,
+    quotas::{ASSIGNMENT_RULES, BUILDS_IN_SETS, REDIRECT_RULES},
 };
 
 pub(crate) async fn rules(
@@ -114,10 +115,26 @@ async fn change(
 ) -> Result<BuildIds, Error> {
     queue_build_ids(frontend, call, &queue)?;
     let (now, grace_start) = (frontend.now(), grace_period_start(frontend, call));
+    let quotas = [
+        ("assignment rules", ASSIGNMENT_RULES),
+        ("redirect rules", REDIRECT_RULES),
+        ("builds in version sets", BUILDS_IN_SETS),
+    ];
+    let limits = quotas.map(|(what, quota)| (what, call.limit(frontend, quota)));
+    let counts = |ids: &BuildIds| {
+        [ids.assignments.len(), ids.redirects.len(), ids.sets.iter().map(|set| set.build_ids.len()).sum()]
+    };
     let decide = move |record: &mut Record| {
         let ids = record.queues.entry(queue.clone()).or_default().build_ids.get_or_insert_default();
         let active: Vec<_> = build_ids::active(ids).into_iter().map(|build| (build.to_owned(), now.0)).collect();
+        let before = counts(ids);
         update(ids)?;
+        // A task queue that exceeds a lowered limit can still be changed, and shrink.
+        for (((what, limit), before), after) in limits.into_iter().zip(before).zip(counts(ids)) {
+            if limit.max(before) < after {
+                return Err(failed_precondition(format!("a task queue may have at most {limit} {what}")));
+            }
+        }
         build_rules::check(ids)?;
         ids.retired.retain(|_, until| grace_start.0 < *until);
         ids.retired.extend(active);

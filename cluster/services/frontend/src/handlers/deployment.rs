@@ -23,11 +23,12 @@ use super::{
 use crate::{
     deployments::{
         UNVERSIONED,
-        changes::{self, Author, Role, failed_precondition},
+        changes::{self, Author, Capacity, Role, failed_precondition},
         views,
     },
     errors::Error,
     frontend::Frontend,
+    quotas::{DEPLOYMENT_VERSIONS, DEPLOYMENTS, VERSION_QUEUES},
     validation,
 };
 
@@ -49,7 +50,13 @@ pub(super) async fn change<T: Send + 'static>(
 
 fn author(frontend: &Frontend, call: Call<'_>, identity: String, token: Bytes) -> Result<Author, Error> {
     validation::identity(&identity, call.sizes)?;
-    Ok(Author { identity, token, now: frontend.now() })
+    Ok(Author { identity, token, now: frontend.now(), capacity: capacity(frontend, call) })
+}
+
+fn capacity(frontend: &Frontend, call: Call<'_>) -> Capacity {
+    let [deployments, versions, queues] =
+        [DEPLOYMENTS, DEPLOYMENT_VERSIONS, VERSION_QUEUES].map(|quota| call.limit(frontend, quota));
+    Capacity { deployments, versions, queues }
 }
 
 /// Registers a worker's poll. The first poll creates the deployment and the version.
@@ -64,8 +71,8 @@ pub(super) async fn register_poller(
         return Ok(());
     }
     evict_unused_version(frontend, call, version).await?;
-    let (version, queue, now) = (version.clone(), queue.to_owned(), frontend.now());
-    change(frontend, call, move |record| changes::register_poller(record, &version, kind, &queue, now)).await
+    let (version, queue, capacity, now) = (version.clone(), queue.to_owned(), capacity(frontend, call), frontend.now());
+    change(frontend, call, move |record| changes::register_poller(record, &version, kind, &queue, capacity, now)).await
 }
 
 /// If a deployment is at its version limit, deletes the oldest unused version.
@@ -75,7 +82,7 @@ async fn evict_unused_version(frontend: &Frontend, call: Call<'_>, new: &Version
         return Ok(());
     };
     let all = views::versions(new.deployment(), deployment);
-    if all.len() < changes::MAX_ENTRIES {
+    if all.len() < call.limit(frontend, DEPLOYMENT_VERSIONS) {
         return Ok(());
     }
     for old in all.into_iter().rev() {
@@ -310,7 +317,13 @@ impl Promotion {
         }
         let promote = move |record: &mut Record| {
             if self.allow_no_pollers {
-                changes::ensure_exists(record, &self.name, self.version.as_ref().map(Version::build), self.author.now)?;
+                changes::ensure_exists(
+                    record,
+                    &self.name,
+                    self.version.as_ref().map(Version::build),
+                    self.author.capacity,
+                    self.author.now,
+                )?;
             } else if let Some(version) = &self.version {
                 changes::build(record, version)?;
             }

@@ -28,6 +28,7 @@ use super::{Call, close_event};
 use crate::{
     errors::Error,
     frontend::Frontend,
+    quotas::HISTORY_PAGE_SIZE,
     response::{HistoryPage, RawHistory},
     tokens::{Direction, HistoryToken, Malformed},
     validation,
@@ -45,7 +46,13 @@ pub(super) async fn forward(
     if request.history_event_filter_type() == Filter::CloseEvent {
         reader.close_event(run).await
     } else {
-        reader.all_events(run, token, validation::page_size(request.maximum_page_size)).await
+        reader
+            .all_events(
+                run,
+                token,
+                validation::page_size_within(request.maximum_page_size, call.limit(frontend, HISTORY_PAGE_SIZE)),
+            )
+            .await
     }
 }
 
@@ -64,7 +71,7 @@ pub(crate) async fn reverse(
             (view, end)
         }
     };
-    let size = validation::page_size(request.maximum_page_size);
+    let size = validation::page_size_within(request.maximum_page_size, call.limit(frontend, HISTORY_PAGE_SIZE));
     let page = frontend.shards.events_reverse(&view, end, size).await?;
     let mut events = Vec::new();
     for batch in &page.batches {

@@ -50,7 +50,9 @@ use bytes::Bytes;
 use prost::Message;
 use replicator::{ids::NamespaceId, namespace::Namespace};
 
-use crate::{caller::Caller, claim::undecodable, errors::Error, frontend::Frontend, validation::SizeLimits};
+use crate::{
+    caller::Caller, claim::undecodable, errors::Error, frontend::Frontend, quotas::Quota, validation::SizeLimits,
+};
 
 /// A call on a namespace.
 #[derive(Clone, Copy)]
@@ -64,6 +66,11 @@ pub(crate) struct Call<'a> {
 impl Call<'_> {
     fn id(&self) -> NamespaceId {
         self.namespace.id
+    }
+
+    /// The present value of a limit for the call's namespace.
+    fn limit(&self, frontend: &Frontend, quota: Quota) -> usize {
+        quota.of(&frontend.limits, &self.namespace.name)
     }
 
     /// How long a client's long poll may wait.

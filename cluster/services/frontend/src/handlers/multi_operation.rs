@@ -18,7 +18,12 @@ pub(crate) async fn execute(
     request: ExecuteMultiOperationRequest,
 ) -> Result<ExecuteMultiOperationResponse, Error> {
     let (mut start, mut update_request) = validation::update_with_start(request, &call.namespace.name, call.sizes)?;
-    validation::callbacks(&mut start.completion_callbacks, &frontend.allowed_destinations, &call.namespace.name)?;
+    validation::callbacks(
+        &mut start.completion_callbacks,
+        &frontend.allowed_destinations,
+        &call.namespace.name,
+        call.sizes,
+    )?;
     if start.request_id.is_empty() {
         start.request_id = frontend.fresh_id();
     }

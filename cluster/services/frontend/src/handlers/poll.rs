@@ -58,10 +58,14 @@ pub(super) fn deadline(frontend: &Frontend, call: Call<'_>) -> Result<Timestamp,
     if deadline.since(now) < MIN_POLL_TIMEOUT {
         return Err(Failure::FailedPrecondition("Context timeout is too short.".into()).into());
     }
+    Ok((now + max_wait(frontend, call)).min(deadline - DEADLINE_MARGIN))
+}
+
+/// How long a poll waits at most.
+pub(super) fn max_wait(frontend: &Frontend, call: Call<'_>) -> Duration {
     let configured =
         (frontend.limits)(config::Setting::LongPollTimeout, &call.namespace.name).filter(|millis| *millis > 0);
-    let timeout = configured.map_or(DEFAULT_POLL_TIMEOUT, |millis| Duration::from_millis(millis.into()));
-    Ok((now + timeout).min(deadline - DEADLINE_MARGIN))
+    configured.map_or(DEFAULT_POLL_TIMEOUT, |millis| Duration::from_millis(millis.into()))
 }
 
 /// Waits for a task.

@@ -11,7 +11,7 @@ use proto::{
         Kind, QueryRequest, QueryResponse, host_service_client::HostServiceClient, query_response::Outcome,
     },
     temporal::api::{
-        enums::v1::QueryResultType,
+        enums::v1::{QueryResultType, TaskQueueType, VersionDrainageStatus},
         query::v1::WorkflowQuery,
         workflowservice::v1::{
             QueryWorkflowRequest, QueryWorkflowResponse, RespondQueryTaskCompletedRequest,
@@ -21,14 +21,18 @@ use proto::{
 };
 use replicator::{
     io::{self, Consistency, DirectQuery, Failure, Response},
+    routing::Version,
     time::{Timestamp, proto_duration},
 };
 use tokio::{select, time::sleep};
 use tonic::transport::Channel;
 
-use super::{Call, poll_workflow_task::encode_query_task};
+use super::{
+    Call, describe_deployment::drainage, poll, poll_workflow_task::encode_query_task, task_queue::describe_version,
+};
 use crate::{
     claim::undecodable,
+    deployments::{changes::failed_precondition, views},
     errors::Error,
     frontend::{Frontend, unexpected},
     tokens::{Malformed, QueryToken, TaskToken},
@@ -92,8 +96,18 @@ async fn query_directly(
             }
         }
     }
-    let queue = QueueKey::new(call.id(), QueueKind::Workflow, direct.task_queue.as_str()).for_version(version);
-    match dispatch(frontend, queue, &query, &direct, deadline).await? {
+    let queue = QueueKey::new(call.id(), QueueKind::Workflow, direct.task_queue.as_str()).for_version(version.clone());
+    let answer = select! {
+        biased;
+        answer = dispatch(frontend, queue, &query, &direct, deadline) => answer?,
+        Some(version) = abandoned_version(frontend, call, &direct, version) => {
+            return Err(failed_precondition(format!(
+                "the workflow is pinned to the worker deployment version '{version}', which is drained and has no pollers: start a \
+                 worker of that version, or override the workflow's version"
+            )));
+        }
+    };
+    match answer {
         Ok(answer) => to_response(answer),
         Err(QueryError::Timeout | QueryError::Moved) => Err(Error::DeadlineExceeded),
         Err(QueryError::NoPoller) => {
@@ -101,6 +115,29 @@ async fn query_directly(
             Err(Failure::FailedPrecondition(message.into()).into())
         }
     }
+}
+
+/// The version of a closed run's query, if no worker of that version will come: the version is drained, and nobody polls it.
+async fn abandoned_version(
+    frontend: &Frontend,
+    call: Call<'_>,
+    direct: &DirectQuery,
+    version: Option<Version>,
+) -> Option<Version> {
+    let version = version.filter(|_| !direct.view.is_open)?;
+    // A query that a worker answers soon costs no lookups.
+    sleep(WORKER_GRACE_PERIOD).await;
+    let routing = frontend.namespaces.routing(call.id());
+    let deployment =
+        routing.deployment(version.deployment()).filter(|it| !views::active(it).contains(&Some(version.clone())))?;
+    let is_drained =
+        drainage(frontend, call, deployment, &version).await.ok()??.status() == VersionDrainageStatus::Drained;
+    let queue = describe_version(frontend, call, TaskQueueType::Workflow, &direct.task_queue, &version).await.ok()?;
+    // A worker is seen when its poll begins.
+    let seen_since = frontend.now() - poll::max_wait(frontend, call) - POLL_GAP;
+    let is_polled =
+        queue.pollers.iter().any(|poller| poller.last_access_time.is_some_and(|time| seen_since < time.into()));
+    (is_drained && !is_polled).then_some(version)
 }
 
 /// Sends the query to the workers of a queue, on whichever host owns the queue. A query may be sent twice, because it
@@ -231,12 +268,16 @@ fn enforce_size_limit(mut request: RespondQueryTaskCompletedRequest, sizes: Size
     if limit < size {
         request.query_result = None;
         request.set_completed_type(QueryResultType::Failed);
-        request.error_message = format!("query result size ({size}) exceeds limit ({limit})");
+        request.error_message =
+            format!("Blob data size exceeds limit. The query result has {size} bytes, and {limit} are allowed.");
     }
     Box::new(request)
 }
 
 const WORKER_GRACE_PERIOD: Duration = Duration::from_millis(500);
+
+/// The longest time between two polls of a live worker.
+const POLL_GAP: Duration = Duration::from_secs(10);
 
 /// Delay before a query is sent to its queue's new host.
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
@@ -271,7 +312,7 @@ mod tests {
             ..Default::default()
         };
         check(answer(1), Ok(Some(1)));
-        let too_large = "query result size (2097162) exceeds limit (2097152)";
+        let too_large = "Blob data size exceeds limit. The query result has 2097162 bytes, and 2097152 are allowed.";
         check(answer(SizeLimits::default().blob), Err((Code::InvalidArgument, too_large)));
         let failed = RespondQueryTaskCompletedRequest {
             completed_type: QueryResultType::Failed.into(),

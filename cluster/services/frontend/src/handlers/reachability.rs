@@ -12,7 +12,11 @@ use replicator::{
 use store::visibility::filter::{Attribute, Column, Comparison, Condition, Field, Query, Value};
 
 use super::{Call, build_id_state, visibility::visibility_error};
-use crate::{errors::Error, frontend::Frontend};
+use crate::{
+    errors::Error,
+    frontend::Frontend,
+    quotas::{REACHABILITY_BUILDS, REACHABILITY_QUEUES},
+};
 
 /// Which runs of a task queue can reach a build.
 #[derive(Default)]
@@ -70,8 +74,10 @@ pub(crate) async fn get(
     request: api::GetWorkerTaskReachabilityRequest,
 ) -> Result<api::GetWorkerTaskReachabilityResponse, Error> {
     build_id_state::SETS.require(frontend, call)?;
-    if !(1..=MAX_BUILDS).contains(&request.build_ids.len()) {
-        return Err(Error::invalid(format!("build_ids must have 1 to {MAX_BUILDS} entries")));
+    let (max_builds, max_queues) =
+        (call.limit(frontend, REACHABILITY_BUILDS), call.limit(frontend, REACHABILITY_QUEUES));
+    if !(1..=max_builds).contains(&request.build_ids.len()) {
+        return Err(Error::invalid(format!("build_ids must have 1 to {max_builds} entries")));
     }
     if request.task_queues.is_empty() && request.build_ids.iter().any(String::is_empty) {
         return Err(Error::invalid("task_queues must be set to query the reachability of unversioned workers"));
@@ -88,7 +94,9 @@ pub(crate) async fn get(
         let mut task_queue_reachability = Vec::new();
         for task_queue in queues {
             let reachability = match task_queue_reachability.len() {
-                ..MAX_QUEUES => compute(frontend, call, &task_queue, build).await?.to_api(request.reachability()),
+                examined if examined < max_queues => {
+                    compute(frontend, call, &task_queue, build).await?.to_api(request.reachability())
+                }
                 _ => vec![TaskReachability::Unspecified.into()],
             };
             task_queue_reachability.push(TaskQueueReachability { task_queue, reachability });
@@ -109,7 +117,3 @@ impl Reachability {
         self.new.then_some(TaskReachability::NewWorkflows).into_iter().chain(existing).map(Into::into).collect()
     }
 }
-
-/// Maximum number of builds per call, and of task queues checked per build.
-const MAX_BUILDS: usize = 5;
-const MAX_QUEUES: usize = 20;

@@ -74,7 +74,7 @@ pub(crate) async fn start(
         ..StartBatchOperationRequest::default()
     };
     let rewind = Some(Box::new(Checkpoint { rewind: Some(rewind), ..Checkpoint::default() }));
-    batch::begin(frontend, job, request, Progress { total, rewind, ..Progress::default() }).await?;
+    batch::begin(frontend, call, job, request, Progress { total, rewind, ..Progress::default() }).await?;
     Ok(StartRewindResponse {})
 }
 

@@ -43,7 +43,12 @@ pub(crate) async fn start(
     mut request: StartActivityExecutionRequest,
 ) -> Result<StartActivityExecutionResponse, Error> {
     validation::standalone_activity(&request, call.sizes)?;
-    validation::callbacks(&mut request.completion_callbacks, &frontend.allowed_destinations, &call.namespace.name)?;
+    validation::callbacks(
+        &mut request.completion_callbacks,
+        &frontend.allowed_destinations,
+        &call.namespace.name,
+        call.sizes,
+    )?;
     if request.request_id.is_empty() {
         request.request_id = frontend.fresh_id();
     }

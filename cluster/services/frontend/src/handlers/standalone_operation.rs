@@ -42,7 +42,12 @@ pub(crate) async fn start(
 ) -> Result<api::StartNexusOperationExecutionResponse, Error> {
     let (workflow, _) = target_run(call, &request.operation_id, "")?;
     validation::standalone_operation(&request, call.sizes)?;
-    validation::callbacks(&mut request.completion_callbacks, &frontend.allowed_destinations, &call.namespace.name)?;
+    validation::callbacks(
+        &mut request.completion_callbacks,
+        &frontend.allowed_destinations,
+        &call.namespace.name,
+        call.sizes,
+    )?;
     let request = io::Call::StartOperation(Box::new(request));
     let started = standalone::start(frontend, workflow, request, Error::for_operation).await?;
     Ok(api::StartNexusOperationExecutionResponse { run_id: started.run_id, started: started.started })

@@ -32,7 +32,12 @@ pub(crate) async fn start(
     validation::start(&mut request, call.sizes)?;
     request.request_eager_execution = request.request_eager_execution
         && may_execute_eagerly(frontend, call, &request.identity, request.task_queue.as_ref());
-    validation::callbacks(&mut request.completion_callbacks, &frontend.allowed_destinations, &call.namespace.name)?;
+    validation::callbacks(
+        &mut request.completion_callbacks,
+        &frontend.allowed_destinations,
+        &call.namespace.name,
+        call.sizes,
+    )?;
     // SDKs send a callback's links twice, for servers that read only one of the two fields.
     request.links.retain(|link| !request.completion_callbacks.iter().any(|callback| callback.links.contains(link)));
     if request.request_id.is_empty() {

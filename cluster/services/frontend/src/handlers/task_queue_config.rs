@@ -12,7 +12,7 @@ use proto::{
 use replicator::routing::next_change_time;
 
 use super::{Call, deployment::change};
-use crate::{errors::Error, frontend::Frontend, validation};
+use crate::{errors::Error, frontend::Frontend, quotas::WEIGHT_OVERRIDES, validation};
 
 pub(crate) async fn update(
     frontend: &Frontend,
@@ -21,6 +21,7 @@ pub(crate) async fn update(
 ) -> Result<api::UpdateTaskQueueConfigResponse, Error> {
     let (kind, now) = (TaskQueueType::from(QueueKind::from(request.task_queue_type())), frontend.now());
     check(call, kind, &request)?;
+    let max_overrides = call.limit(frontend, WEIGHT_OVERRIDES);
     let update = move |record: &mut Record| {
         let queue = record.queues.entry(request.task_queue.clone()).or_default().types.entry(kind.into()).or_default();
         queue.changed = next_change_time(queue.changed, now);
@@ -38,13 +39,14 @@ pub(crate) async fn update(
             *limit = Some(RateLimitConfig { rate_limit: update.rate_limit, metadata: Some(metadata) });
         }
         let weights = &mut config.fairness_weight_overrides;
+        let known = weights.len();
         weights.extend(request.set_fairness_weight_overrides.clone());
         for key in &request.unset_fairness_weight_overrides {
             weights.remove(key);
         }
-        if MAX_WEIGHT_OVERRIDES < weights.len() {
+        if max_overrides.max(known) < weights.len() {
             return Err(Error::invalid(format!(
-                "a task queue may have at most {MAX_WEIGHT_OVERRIDES} fairness weight overrides"
+                "a task queue may have at most {max_overrides} fairness weight overrides"
             )));
         }
         Ok(api::UpdateTaskQueueConfigResponse { config: queue.config.clone() })
@@ -80,5 +82,3 @@ fn check(call: Call<'_>, kind: TaskQueueType, request: &api::UpdateTaskQueueConf
         None => Ok(()),
     }
 }
-
-const MAX_WEIGHT_OVERRIDES: usize = 1000;

@@ -79,7 +79,12 @@ pub(super) fn prepare(
     if meta.update_id.is_empty() {
         meta.update_id = frontend.fresh_id();
     }
-    validation::callbacks(&mut inner.completion_callbacks, &frontend.allowed_destinations, &call.namespace.name)
+    validation::callbacks(
+        &mut inner.completion_callbacks,
+        &frontend.allowed_destinations,
+        &call.namespace.name,
+        call.sizes,
+    )
 }
 
 /// The update id and the request id that a caller gave.

@@ -15,7 +15,7 @@ use replicator::{
 };
 
 use super::{Call, deployment::change};
-use crate::{errors::Error, frontend::Frontend, rule_compiler};
+use crate::{errors::Error, frontend::Frontend, quotas::WORKFLOW_RULES, rule_compiler};
 
 pub(crate) async fn create(
     frontend: &Frontend,
@@ -40,6 +40,7 @@ pub(crate) async fn create(
         description: request.description,
     });
     let new = Rule { changed: 0, rule, test, request_id: request.request_id };
+    let max_rules = call.limit(frontend, WORKFLOW_RULES);
     let create = move |record: &mut Record| {
         for expired in record.rules.values_mut().filter(|entry| entry.rule.is_some() && !is_in_force(entry, now)) {
             *expired = Rule { changed: next_change_time(expired.changed, now), ..Rule::default() };
@@ -49,8 +50,8 @@ pub(crate) async fn create(
         match entry.rule {
             Some(_) if !new.request_id.is_empty() && entry.request_id == new.request_id => {}
             Some(_) => return Err(Error::invalid("a workflow rule with this spec.id already exists")),
-            None if MAX_RULES <= count => {
-                return Err(Error::invalid(format!("a namespace may have at most {MAX_RULES} workflow rules")));
+            None if max_rules <= count => {
+                return Err(Error::invalid(format!("a namespace may have at most {max_rules} workflow rules")));
             }
             None => *entry = Rule { changed: next_change_time(entry.changed, now), ..new.clone() },
         }
@@ -124,9 +125,6 @@ fn require_enabled(frontend: &Frontend, call: Call<'_>) -> Result<(), Error> {
     let method = call.caller.rpc.name;
     Err(Failure::Unimplemented(format!("{method} is disabled: set frontend.workflowRulesAPIsEnabled")).into())
 }
-
-/// Maximum number of rules per namespace.
-const MAX_RULES: usize = 10;
 
 /// Maximum size of a rule, in bytes.
 const MAX_RULE_SIZE: usize = 8 << 10;

@@ -73,7 +73,7 @@ pub(crate) fn standalone_activity(request: &StartActivityExecutionRequest, sizes
         return refuse(format!("unsupported ID conflict policy: {}", request.id_conflict_policy));
     }
     priority(request.priority.as_ref())?;
-    links(&request.links)?;
+    links(&request.links, sizes)?;
     super::limits::serialization_context(request.propagated_nexus_serialization_context.as_ref(), sizes)?;
     blob(request.input.as_ref(), sizes)?;
     blob(request.header.as_ref(), sizes)

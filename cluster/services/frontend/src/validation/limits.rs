@@ -2,11 +2,18 @@
 
 use config::Setting;
 use prost::Message;
-use proto::temporal::api::common::v1::{Link, Memo, link::Variant};
+use proto::temporal::api::common::v1::{
+    Link, Memo,
+    link::{Variant, workflow_event::Reference},
+};
+use proto::temporal::api::enums::v1::EventType;
 use proto::temporal::api::nexus::v1::PropagatedSerializationContext;
 
 use super::{Check, refuse};
-use crate::rates::Limits;
+use crate::{
+    quotas::{CALLBACK_HEADER_SIZE, CALLBACK_URL_LENGTH, LINK_SIZE, LINKS},
+    rates::Limits,
+};
 
 /// Size limits for the parts of a request, in bytes.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
@@ -21,11 +28,29 @@ pub(crate) struct SizeLimits {
     pub(crate) memo: usize,
     /// Memo size above which a warning is logged.
     pub(crate) memo_warning: usize,
+    /// The number of links.
+    pub(crate) links: usize,
+    /// One link.
+    pub(crate) link: usize,
+    /// The URL of a callback.
+    pub(crate) callback_url: usize,
+    /// The headers of a callback.
+    pub(crate) callback_headers: usize,
 }
 
 impl Default for SizeLimits {
     fn default() -> Self {
-        Self { id: MAX_ID, blob: MAX_BLOB, blob_warning: usize::MAX, memo: MAX_BLOB, memo_warning: usize::MAX }
+        Self {
+            id: MAX_ID,
+            blob: MAX_BLOB,
+            blob_warning: usize::MAX,
+            memo: MAX_BLOB,
+            memo_warning: usize::MAX,
+            links: LINKS.default,
+            link: LINK_SIZE.default,
+            callback_url: CALLBACK_URL_LENGTH.default,
+            callback_headers: CALLBACK_HEADER_SIZE.default,
+        }
     }
 }
 
@@ -40,6 +65,10 @@ impl SizeLimits {
             blob_warning: configured(Setting::BlobWarning, defaults.blob_warning),
             memo: configured(Setting::MemoSize, defaults.memo),
             memo_warning: configured(Setting::MemoWarning, defaults.memo_warning),
+            links: LINKS.of(limits, namespace),
+            link: LINK_SIZE.of(limits, namespace),
+            callback_url: CALLBACK_URL_LENGTH.of(limits, namespace),
+            callback_headers: CALLBACK_HEADER_SIZE.of(limits, namespace),
         }
     }
 }
@@ -52,10 +81,6 @@ const MAX_BLOB: usize = 2 * 1024 * 1024;
 
 /// Maximum and default number of events or runs per page.
 const MAX_PAGE_SIZE: usize = 256;
-
-const MAX_LINKS: usize = 10;
-
-const MAX_LINK: usize = 4000;
 
 /// The context that a Nexus handler passes on with a start or an update.
 pub(super) fn serialization_context(context: Option<&PropagatedSerializationContext>, sizes: SizeLimits) -> Check {
@@ -108,14 +133,15 @@ pub(super) fn memo(memo: Option<&Memo>, sizes: SizeLimits) -> Check {
 }
 
 /// The links attached to a request.
-pub(super) fn links(links: &[Link]) -> Check {
-    if MAX_LINKS < links.len() {
-        return refuse(format!("cannot attach more than {MAX_LINKS} links per request, got {}", links.len()));
+pub(super) fn links(links: &[Link], sizes: SizeLimits) -> Check {
+    let (max_count, max_size) = (sizes.links, sizes.link);
+    if max_count < links.len() {
+        return refuse(format!("cannot attach more than {max_count} links per request, got {}", links.len()));
     }
     for link in links {
         let len = link.encoded_len();
-        if MAX_LINK < len {
-            return refuse(format!("link exceeds allowed size of {MAX_LINK}, got {len}"));
+        if max_size < len {
+            return refuse(format!("link exceeds allowed size of {max_size}, got {len}"));
         }
         let missing = match &link.variant {
             Some(Variant::WorkflowEvent(event)) => [
@@ -134,16 +160,25 @@ pub(super) fn links(links: &[Link]) -> Check {
         if let Some((link, field, _)) = missing {
             return refuse(format!("{link} link must not have an empty {field} field"));
         }
+        if let Some(Variant::WorkflowEvent(event)) = &link.variant
+            && let Some(Reference::EventRef(reference)) = &event.reference
+            && reference.event_id != 0
+            && reference.event_type() == EventType::Unspecified
+        {
+            return refuse("workflow event link ref cannot have an unspecified event type and a non-zero event ID");
+        }
     }
     Ok(())
 }
 
 /// The effective page size. Any requested number is accepted.
 pub(crate) fn page_size(requested: i32) -> usize {
-    match usize::try_from(requested) {
-        Ok(size @ 1..=MAX_PAGE_SIZE) => size,
-        _ => MAX_PAGE_SIZE,
-    }
+    page_size_within(requested, MAX_PAGE_SIZE)
+}
+
+/// Like [`page_size`], with another maximum and default.
+pub(crate) fn page_size_within(requested: i32, max: usize) -> usize {
+    usize::try_from(requested).ok().filter(|size| (1..=max).contains(size)).unwrap_or(max)
 }
 
 #[cfg(test)]
@@ -209,7 +244,7 @@ mod tests {
             })),
         };
         let check = |link: Link, count, expected: Option<&str>| {
-            assert_eq!(text(links(&vec![link; count])).as_deref(), expected);
+            assert_eq!(text(links(&vec![link; count], defaults())).as_deref(), expected);
         };
         check(event("n", "w", "r"), 10, None);
         check(event("n", "w", "r"), 11, Some("cannot attach more than 10 links per request, got 11"));

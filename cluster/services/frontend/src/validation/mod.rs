@@ -26,7 +26,7 @@ pub(crate) use crate::validation::{
         fail_too_large, shrink, standalone_activity,
     },
     execution::{chain, execution},
-    limits::{SizeLimits, blob, identity, page_size, request_id},
+    limits::{SizeLimits, blob, identity, page_size, page_size_within, request_id},
     nexus::{callbacks, operation_id, operation_token, standalone_operation},
     pause::{pause, pause_texts},
     poll::{build_id, deployment, deployment_name, poll},

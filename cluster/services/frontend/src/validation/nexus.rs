@@ -16,22 +16,28 @@ use super::{
 use crate::frontend::AllowedDestinations;
 
 /// Validates callbacks for a namespace, and lowercases their header names.
-pub(crate) fn callbacks(callbacks: &mut [Callback], allowed: &AllowedDestinations, namespace: &str) -> Check {
+pub(crate) fn callbacks(
+    callbacks: &mut [Callback],
+    allowed: &AllowedDestinations,
+    namespace: &str,
+    sizes: SizeLimits,
+) -> Check {
+    let (max_url, max_headers) = (sizes.callback_url, sizes.callback_headers);
     for callback in callbacks {
-        links(&callback.links)?;
+        links(&callback.links, sizes)?;
         let Some(Variant::Nexus(to)) = &mut callback.variant else {
             return refuse("completion_callbacks: only the variant nexus is supported, not internal or nexus_handler");
         };
-        if MAX_URL_LENGTH < to.url.len() {
-            return refuse(format!("invalid url: url length longer than max length allowed of {MAX_URL_LENGTH}"));
+        if max_url < to.url.len() {
+            return refuse(format!("invalid url: url length longer than max length allowed of {max_url}"));
         }
         if to.url != SYSTEM_URL
             && let Err(reason) = allowed().check_url(namespace, &to.url)
         {
             return refuse(format!("invalid url: {reason}"));
         }
-        if MAX_HEADER_SIZE < to.header.iter().map(|(name, value)| name.len() + value.len()).sum() {
-            return refuse(format!("invalid header: header size longer than max allowed size of {MAX_HEADER_SIZE}"));
+        if max_headers < to.header.iter().map(|(name, value)| name.len() + value.len()).sum() {
+            return refuse(format!("invalid header: header size longer than max allowed size of {max_headers}"));
         }
         to.header =
             std::mem::take(&mut to.header).into_iter().map(|(name, value)| (name.to_lowercase(), value)).collect();
@@ -80,10 +86,6 @@ pub(crate) fn standalone_operation(request: &StartNexusOperationExecutionRequest
             }
         }
     }
-    links(&request.links)?;
+    links(&request.links, sizes)?;
     blob(request.input.as_ref(), sizes)
 }
-
-/// Maximum size of a callback's URL, and of all its headers, in bytes.
-const MAX_URL_LENGTH: usize = 1000;
-const MAX_HEADER_SIZE: usize = 8192;

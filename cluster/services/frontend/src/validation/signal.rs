@@ -18,7 +18,7 @@ pub(crate) fn signal(request: &SignalWorkflowExecutionRequest, sizes: SizeLimits
     }
     request_id(&request.request_id, sizes)?;
     blob(request.input.as_ref(), sizes)?;
-    links(&request.links)
+    links(&request.links, sizes)
 }
 
 #[cfg(test)]

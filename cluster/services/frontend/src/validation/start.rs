@@ -43,7 +43,7 @@ pub(crate) fn start(request: &mut StartWorkflowExecutionRequest, sizes: SizeLimi
         return refuse("attaching request ID is required for attaching completion callbacks");
     }
     priority(request.priority.as_ref())?;
-    links(&request.links)?;
+    links(&request.links, sizes)?;
     serialization_context(request.propagated_nexus_serialization_context.as_ref(), sizes)?;
     blob(request.input.as_ref(), sizes)?;
     memo(request.memo.as_ref(), sizes)?;
@@ -79,7 +79,7 @@ pub(crate) fn signal_with_start(request: &mut SignalWithStartWorkflowExecutionRe
     }
     policies(Conflict::UseExisting, &mut request.workflow_id_reuse_policy, &mut request.workflow_id_conflict_policy)?;
     priority(request.priority.as_ref())?;
-    links(&request.links)?;
+    links(&request.links, sizes)?;
     blob(request.input.as_ref(), sizes)?;
     blob(request.signal_input.as_ref(), sizes)?;
     memo(request.memo.as_ref(), sizes)?;

@@ -27,7 +27,7 @@ pub(crate) fn update(request: &mut UpdateWorkflowExecutionRequest, sizes: SizeLi
     if !inner.completion_callbacks.is_empty() && inner.request_id.is_empty() {
         return refuse("invalid *update.Request: request_id is required when completion_callbacks are set");
     }
-    links(&inner.links)?;
+    links(&inner.links, sizes)?;
     serialization_context(inner.propagated_nexus_serialization_context.as_ref(), sizes)?;
     blob(input.args.as_ref(), sizes)?;
     let policy = request.wait_policy.get_or_insert_default();

@@ -44,7 +44,7 @@ pub struct Rewind {
     #[arg(long, value_name = "TIME", required_unless_present = "job")]
     to: Option<Moment>,
     /// Only the workflows with a run that matches this visibility query, and was open since that time.
-    #[arg(long, short, value_name = "QUERY")]
+    #[arg(long, short, value_name = "QUERY", value_parser = clap::builder::NonEmptyStringValueParser::new())]
     query: Option<String>,
     /// What becomes of workflows that started after that time, unless their parent is rewound.
     #[arg(long, value_enum, value_name = "ACTION", default_value_t = LateStarts::Keep)]

@@ -46,7 +46,8 @@ pub(in crate::workflow) fn begin(
     if progress.rewind.is_some() {
         draft.require_feature(Feature::Rewind)?;
     }
-    let job = BatchJobState { request: params.clone(), progress: progress.clone() };
+    let progress = Progress { has_fixed_request_ids: draft.topology.is_finalized(), ..progress.clone() };
+    let job = BatchJobState { request: params.clone(), progress };
     let request = StartWorkflowExecutionRequest {
         workflow_id: batch::workflow_id(&params.job_id),
         workflow_type: Some(WorkflowType { name: batch::TYPE.into() }),

@@ -32,7 +32,7 @@ use replicator_types::{io::VisibilityRecord, time::Timestamp};
 
 pub use self::{
     attribute::{Attribute, Column},
-    parser::parse,
+    parser::{Blank, find_blank, parse},
     schedules::{batches, only_workflows, parse_activities, parse_operations, parse_schedules},
 };
 pub use crate::visibility::index::Field;

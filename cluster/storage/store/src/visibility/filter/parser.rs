@@ -34,6 +34,33 @@ pub fn parse(query: &str, names: Names<'_>) -> Result<Query, String> {
     parse_tokens(tokenize(query)?, names)
 }
 
+/// A part of a query that is empty, and therefore matches everything.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Blank {
+    /// There is no condition.
+    Condition,
+    /// `STARTS_WITH` has an empty prefix.
+    Prefix,
+}
+
+/// Find the blank part of a query on any kind of execution.
+///
+/// # Errors
+///
+/// A message that names the offending token.
+pub fn find_blank(query: &str) -> Result<Option<Blank>, String> {
+    let tokens = tokenize(query)?;
+    let is = |token: &Token, word| matches!(&token.kind, TokenKind::Word(found) if found.eq_ignore_ascii_case(word));
+    if tokens[0].kind == TokenKind::End || is(&tokens[0], "ORDER") || is(&tokens[0], "GROUP") {
+        return Ok(Some(Blank::Condition));
+    }
+    let is_empty = |token: &Token| matches!(&token.kind, TokenKind::Text(text) if text.is_empty());
+    Ok(tokens
+        .array_windows()
+        .any(|[operator, value]| is(operator, "STARTS_WITH") && is_empty(value))
+        .then_some(Blank::Prefix))
+}
+
 /// Check the length of a query and tokenize it.
 pub(super) fn tokenize(query: &str) -> Result<Vec<Token>, String> {
     if query.len() > MAX_LENGTH {
@@ -242,8 +269,12 @@ impl Parser<'_> {
         match (attribute.public_type(), &value) {
             (Type::Text, Value::Text(text)) => {
                 let words: Vec<_> = words(text).into_iter().map(Value::Text).collect();
-                // A string without words matches nothing.
-                let words = if words.is_empty() { vec![Value::Text(" ".into())] } else { words };
+                if words.is_empty() {
+                    return Err(format!(
+                        "invalid expression: the value for the Text attribute {} has no words",
+                        attribute.name()
+                    ));
+                }
                 Ok(negate(is_negated, Condition::In(attribute, words)))
             }
             (Type::KeywordList, _) => Ok(negate(is_negated, Condition::Compare(attribute, Comparison::Equal, value))),

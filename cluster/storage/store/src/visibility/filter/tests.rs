@@ -208,3 +208,18 @@ const WORDS: &[&str] = &[
     "-",
     ".",
 ];
+
+#[test]
+fn an_empty_value_is_refused_or_found() {
+    for query in ["Note = ' '", "Note != ''", "NOT Note = '...'"] {
+        assert!(parse(query).unwrap_err().ends_with("has no words"), "{query}");
+    }
+    for (query, blank) in [
+        (" \n", Some(Blank::Condition)),
+        ("order by StartTime", Some(Blank::Condition)),
+        ("Size = 1 AND (WorkflowId starts_with \"\")", Some(Blank::Prefix)),
+        ("WorkflowId STARTS_WITH 'a' AND Colour != ''", None),
+    ] {
+        assert_eq!(find_blank(query), Ok(blank), "{query}");
+    }
+}
