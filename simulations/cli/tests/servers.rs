@@ -2,12 +2,9 @@
 
 use std::process::{Command, Output};
 
-/// Many worlds with these coins meet one of the faults in `simulations/open-failures/servers`.
-const WITHOUT_OPEN_FAILURES: &str = "--without=Rewind";
-
 #[test]
 fn a_few_seeds_violate_no_invariant() {
-    let text = passed(&simulate(&["--from=1", "--seeds=3", "--forks=1", WITHOUT_OPEN_FAILURES]));
+    let text = passed(&simulate(&["--from=1", "--seeds=3", "--forks=1"]));
     assert!(text.starts_with("whole servers, seeds 1 to 3"), "{text}");
     assert!(text.contains("3 worlds in ") && text.contains(" region losses, "), "{text}");
     for what in ["write: under zero RPO", "takeover: as promised", "claim: served", "claim: a synchronous replica"] {
@@ -17,15 +14,13 @@ fn a_few_seeds_violate_no_invariant() {
 
 #[test]
 fn a_few_worlds_with_soft_deletions_and_holds_violate_no_invariant() {
-    let text =
-        passed(&simulate(&["--from=21", "--seeds=1", "--forks=0", "--with=SoftDeletion,Hold", WITHOUT_OPEN_FAILURES]));
+    let text = passed(&simulate(&["--from=21", "--seeds=1", "--forks=0", "--with=SoftDeletion,Hold"]));
     assert!(text.contains("stop: a write was checked"), "{text}");
 }
 
 #[test]
 fn a_few_worlds_with_a_split_namespace_violate_no_invariant() {
-    let text =
-        passed(&simulate(&["--from=21", "--seeds=1", "--forks=1", "--with=Split,Restore", WITHOUT_OPEN_FAILURES]));
+    let text = passed(&simulate(&["--from=21", "--seeds=1", "--forks=1", "--with=Split,Restore"]));
     assert!(text.contains("write: under zero RPO"), "{text}");
 }
 

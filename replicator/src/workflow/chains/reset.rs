@@ -71,14 +71,16 @@ pub fn required_range(run: &Run) -> EventRange {
 ///
 /// The reason why the run cannot be reset. Nothing is changed in that case.
 pub fn reset(draft: &mut Draft<'_>, chain: &Chain<'_>, params: ResetParams<'_>) -> Result<RunId, Failure> {
-    let (id, cut) = (draft.entropy.run_id_at(draft.now), chain.cut());
-    let base = &draft.runs[&chain.base()].state;
+    let (id, base) = (draft.entropy.run_id_at(draft.now), &draft.runs[&chain.base()].state);
+    // An earlier reset may have written a task in one batch with its failure. A reset to that failure writes the task anew.
+    let is_at_earlier_reset = base.lineage.resets().iter().any(|reset| reset.event == chain.cut());
+    let cut = if is_at_earlier_reset { chain.prefix().end() } else { chain.cut() };
     let version = base.histories.current().versions.version_of(cut.previous()).unwrap_or_default();
     let last = VersionHistoryItem { event_id: cut.previous(), version };
     let mut run = fork(base, base.histories.current_index(), last, id, chain.prefix(), draft.entropy)
         .map_err(Failure::InvalidArgument)?;
     // A rewind cuts at a time, at which the run may have been waiting.
-    if run.state.workflow_task.pending.is_none() && !chain.is_of_rewind() {
+    if run.state.workflow_task.pending.is_none() && !chain.is_of_rewind() && !is_at_earlier_reset {
         return Err(Failure::InvalidArgument(format!(
             "Can only reset workflow to event ID in range [WorkflowTaskScheduled +1, WorkflowTaskStarted + 1]: {cut}"
         )));

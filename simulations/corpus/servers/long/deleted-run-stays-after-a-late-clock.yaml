@@ -1,4 +1,4 @@
-# A run is deleted while the active cluster's clock is an hour behind. In the end only some clusters store it.
+# A run is deleted while the active cluster's clock is an hour behind. The correction of the clock does not delay the run's erasure.
 clusters:
   a: {processes: 1, shards: 2}
   b: {processes: 1, shards: 2}
