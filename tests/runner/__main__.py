@@ -77,7 +77,8 @@ def run_tests(arguments: argparse.Namespace, report: Report) -> None:
     if arguments.all or arguments.search:
         with_property_tests = suites.rust(package for package in packages if package.has_property_tests)
         in_default_set = (step for step in with_property_tests if sets.sets_of(step) == {TestSet.DEFAULT})
-        scheduler.run(simulation.search(in_default_set))
+        differential = next(step for step in steps if step.name == "tests api differential")
+        scheduler.run(simulation.search(in_default_set, differential))
     if report.is_empty() and not arguments.changed:
         hint = "" if arguments.all else "; --all also looks among the integration tests and the long tests"
         raise Stop(f"no test is selected{hint}")

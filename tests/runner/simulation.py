@@ -14,6 +14,7 @@ SEEDS = 1_000
 SPLIT_SEEDS = 500
 QUORUM_SPLIT_SEEDS = 200
 DAMAGED_SEEDS = 500
+SEARCHED_SEQUENCES = 100
 OPEN_FAILURES = Path("simulations/open-failures")
 # An open failure counts as skipped, and the default set skips nothing.
 OPEN_FAILURES_SET = TestSet.INTEGRATION
@@ -58,7 +59,7 @@ def whole_servers() -> Iterator[Step]:
         yield replace(step, test_set=TestSet.LONG if file.parent.name == "long" else OPEN_FAILURES_SET)
 
 
-def search(property_tests: Iterable[Step]) -> Iterator[Step]:
+def search(property_tests: Iterable[Step], differential: Step) -> Iterator[Step]:
     """The seeds come from the clock, so these steps can fail on code that has passed before."""
     yield Step("search of worlds", [SIMULATE, "run", "--for=5m", "--keep-going"], read, is_alone=True)
     yield Step("search of servers", [SIMULATE, "servers", "--for=15m", "--keep-going"], read, is_alone=True)
@@ -66,6 +67,12 @@ def search(property_tests: Iterable[Step]) -> Iterator[Step]:
     for step in property_tests:
         name = f"search of {step.name} with PROPTEST_RNG_SEED={seed}"
         yield replace(step, name=name, variables={**step.variables, "PROPTEST_RNG_SEED": seed})
+    yield replace(
+        differential,
+        name=f"search of call sequences with SEQUENCES_FROM={seed}",
+        variables={**differential.variables, "SEQUENCES_FROM": seed, "SEQUENCES": str(SEARCHED_SEQUENCES)},
+        test_prefix="differential::generated::",
+    )
 
 
 def read(finished: Finished) -> Outcome:

@@ -43,6 +43,11 @@ impl Servers {
         Self { both, settings, prepare }
     }
 
+    /// Meridian's address, and that of the real server.
+    pub(crate) fn addresses(&self) -> [&str; 2] {
+        self.both.each_ref().map(|server| server.address(0))
+    }
+
     fn two_clusters(&self, script: &str, arrangement: Arrangement) -> Server {
         let server = Server::relayed(&format!("clusters for {script}"), arrangement, &self.settings);
         (self.prepare)(&server);

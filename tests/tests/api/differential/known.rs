@@ -30,6 +30,10 @@ const TRANSITIONS: &str =
 
 const CREATED: &str = "the real server forgets when an endpoint was created once it is changed";
 
+const REPEATED_RESET: &str = "a repetition gets the run that was made; the real server makes another one";
+
+const REPEATED_COMMAND: &str = "it is taken for a repeat whose answer a failover has lost; the real server refuses it without the first request's ID";
+
 const KNOWN: &[Known] = &[
     known("every method", "UpdateTaskQueueConfig", "the real server keeps settings for a queue without a name"),
     known("every method", "PollWorkflowExecutionTimeSkipping", "time skipping is not built"),
@@ -140,7 +144,50 @@ const KNOWN: &[Known] = &[
         "history of failing",
         "the real server forgets, when it makes the run anew, that the task to be repeated was a second attempt",
     ),
-    known("same reset twice", "again", "a repetition gets the run that was made; the real server makes another one"),
+    known("same reset twice", "again", REPEATED_RESET),
+    known(
+        "generated batch jobs",
+        "a job with an invalid filter",
+        "it is refused; the real server starts a job that fails",
+    ),
+    known(
+        "generated activities",
+        "an attempt with a changed timeout",
+        "the real server applies the new timeout, and tells the worker the old one",
+    ),
+    known("generated standalone activities", "an unpause without a pause", REPEATED_COMMAND),
+    known("generated standalone activities", "a second reset of an attempt", REPEATED_COMMAND),
+    known(
+        "generated resets",
+        "a reset after a child has closed",
+        "the new run asks its child; in the real server it waits for ever for a child that a close policy has ended",
+    ),
+    known(
+        "generated activities",
+        "a change during a backoff that grows",
+        "the real server then applies the coefficient once too often",
+    ),
+    known(
+        "generated activities",
+        "a change after an unpause",
+        "the real server brings back the backoff that the unpause has ended",
+    ),
+    known(
+        "generated resets",
+        "a close with an inherited child",
+        "the real server does not apply the parent close policy to a child that the base run has started",
+    ),
+    known(
+        "generated standalone activities",
+        "a change of the pause while a reset waits",
+        "an operator can always pause and unpause; the real server has no state for both commands",
+    ),
+    known("generated resets", "a repeated reset", REPEATED_RESET),
+    known(
+        "generated batch jobs",
+        "a job with an empty prefix",
+        "a script's empty variable is refused; the real server takes it for all workflows",
+    ),
     known("order by", "StartTime", ORDERED),
     known("order by", "StartTime DESC", ORDERED),
     known("order by", "CloseTime ASC", ORDERED),

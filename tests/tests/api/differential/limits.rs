@@ -27,11 +27,14 @@ static SERVERS: LazyLock<Servers> = LazyLock::new(|| {
         ("limit.historyCount.suggestContinueAsNew", 5),
         ("limit.historySize.error", 20_000),
         ("limit.numPendingActivities.error", 2),
+        ("frontend.maxlinksPerRequest", 2),
+        ("frontend.linkMaxSize", 200),
+        ("matching.maxFairnessKeyWeightOverrides", 2),
     ];
     Servers::start("limits", &settings, register)
 });
 
-fn register(server: &Server) {
+pub(super) fn register(server: &Server) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     // One of the servers already has this namespace.
     runtime.block_on(async {
@@ -170,5 +173,27 @@ fn continuing_as_new_is_suggested() {
         let task = side.workflow_task().await;
         side.complete(&task, json!([])).await;
         side.history("grown").await;
+    });
+}
+
+#[test]
+fn limits_of_the_frontend() {
+    check("limits of the frontend", async |side| {
+        let link =
+            |workflow: &str| json!({"workflowEvent": {"namespace": "default", "workflowId": workflow, "runId": "run"}});
+        let untyped = merged(link("w"), json!({"workflowEvent": {"eventRef": {"eventId": "3"}}}));
+        for (name, links) in [
+            ("two", vec![link("w"); 2]),
+            ("three", vec![link("w"); 3]),
+            ("long", vec![link(&"w".repeat(200))]),
+            ("untyped", vec![untyped]),
+        ] {
+            side.start_with(name, json!({"links": links})).await;
+        }
+        for (name, weights) in [("two", json!({"a": 1, "b": 2})), ("three", json!({"a": 1, "b": 2, "c": 3}))] {
+            let queue = json!({"namespace": "default", "taskQueue": side.id(name), "taskQueueType": "TASK_QUEUE_TYPE_ACTIVITY"});
+            side.step(name, "UpdateTaskQueueConfig", merged(queue, json!({"setFairnessWeightOverrides": weights})))
+                .await;
+        }
     });
 }

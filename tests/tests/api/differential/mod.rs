@@ -19,6 +19,7 @@ mod control;
 mod deployments;
 mod eager_activities;
 mod every_method;
+mod generated;
 mod history;
 mod http_api;
 mod limits;

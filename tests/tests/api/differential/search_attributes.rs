@@ -28,7 +28,7 @@ fn given(attributes: &Value) -> Value {
 }
 
 /// Registers all types, and waits until a start may use them: the real server takes a moment to learn of them.
-async fn register(side: &Side) {
+pub(super) async fn register(side: &Side) {
     let all: Map<_, _> = TYPES.iter().map(|(name, kind)| ((*name).to_owned(), json!(kind))).collect();
     let add = json!({"namespace": "default", "searchAttributes": all});
     let one = json!({"Colour": "x", "Size": 1, "Price": 1, "Paid": true, "Tags": ["x"], "Note": "x"});
