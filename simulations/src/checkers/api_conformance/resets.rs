@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 
 use proto::temporal::api::{
     enums::v1::{EventType, ResetReapplyExcludeType as Exclude, ResetReapplyType as Reapply},
-    history::v1::{WorkflowExecutionSignaledEventAttributes as Signaled, history_event::Attributes as E},
+    history::v1::{HistoryEvent, WorkflowExecutionSignaledEventAttributes as Signaled, history_event::Attributes as E},
     workflow::v1::post_reset_operation::Variant,
     workflowservice::v1::ResetWorkflowExecutionRequest as Reset,
 };
@@ -70,8 +70,17 @@ pub(super) fn check<'a>(exchange: &Exchange<'a>, base: &'a MutableState) -> Verd
             "the base names the new run",
         );
     }
+    // If the point is an earlier reset's failure of a task, the new run may schedule and start that task anew.
+    let point = requested.workflow_task_finish_event_id;
+    let is_at_earlier_reset = base.lineage.resets().iter().any(|reset| reset.event.0 == point);
+    let as_shared = |event: &HistoryEvent| {
+        let is_of_task =
+            matches!(event.event_type(), EventType::WorkflowTaskScheduled | EventType::WorkflowTaskStarted);
+        let may_be_written_anew = is_at_earlier_reset && is_of_task && point - 2 <= event.event_id;
+        (event.event_type, (!may_be_written_anew).then(|| event.clone()))
+    };
     require(
-        !is_running(base) && shared(new).eq(shared(base)),
+        !is_running(base) && shared(new).map(as_shared).eq(shared(base).map(as_shared)),
         "the new run shares the old run's history up to the reset point",
     )?;
     let mut replay = Replay::default();

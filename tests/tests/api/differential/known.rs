@@ -35,6 +35,11 @@ const REPEATED_RESET: &str = "a repetition gets the run that was made; the real 
 const REPEATED_COMMAND: &str = "it is taken for a repeat whose answer a failover has lost; the real server refuses it without the first request's ID";
 
 const KNOWN: &[Known] = &[
+    known(
+        "nexus-callbacks",
+        "links of the outcome",
+        "if the handler's response has named no workflow, the outcome names it, so that a rewind finds its caller",
+    ),
     known("every method", "UpdateTaskQueueConfig", "the real server keeps settings for a queue without a name"),
     known("every method", "PollWorkflowExecutionTimeSkipping", "time skipping is not built"),
     known("every method", "AddOrUpdateRemoteCluster", "no address is a mistake, not a peer that may come back"),

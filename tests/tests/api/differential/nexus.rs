@@ -222,7 +222,13 @@ fn workflows_call_back_when_their_last_run_ends() {
                 None => side.call("TerminateWorkflowExecution", named).await,
             };
             described(side, &handler, "callbacks", "SUCCEEDED").await;
-            decide(side, json!([complete()])).await;
+            let poll = json!({"namespace": "default", "taskQueue": {"name": side.script}, "identity": "worker"});
+            let mut task = side.quietly("PollWorkflowTaskQueue", poll).await;
+            let outcome = task["history"]["events"][9].as_object_mut().expect("the event that ends the operation");
+            let links = outcome.remove("links").unwrap_or_default();
+            side.note("task with the outcome", task.clone());
+            side.note("links of the outcome", links);
+            side.complete(&task, json!([complete()])).await;
         }
     });
 }

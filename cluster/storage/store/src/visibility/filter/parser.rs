@@ -268,13 +268,15 @@ impl Parser<'_> {
         let is_negated = comparison == Comparison::NotEqual;
         match (attribute.public_type(), &value) {
             (Type::Text, Value::Text(text)) => {
-                let words: Vec<_> = words(text).into_iter().map(Value::Text).collect();
-                if words.is_empty() {
+                if text.trim().is_empty() {
                     return Err(format!(
-                        "invalid expression: the value for the Text attribute {} has no words",
+                        "invalid expression: the value for the Text attribute {} is blank",
                         attribute.name()
                     ));
                 }
+                let words: Vec<_> = words(text).into_iter().map(Value::Text).collect();
+                // As in Temporal, punctuation alone matches nothing.
+                let words = if words.is_empty() { vec![Value::Text(" ".into())] } else { words };
                 Ok(negate(is_negated, Condition::In(attribute, words)))
             }
             (Type::KeywordList, _) => Ok(negate(is_negated, Condition::Compare(attribute, Comparison::Equal, value))),

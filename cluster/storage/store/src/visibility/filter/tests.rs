@@ -211,8 +211,8 @@ const WORDS: &[&str] = &[
 
 #[test]
 fn an_empty_value_is_refused_or_found() {
-    for query in ["Note = ' '", "Note != ''", "NOT Note = '...'"] {
-        assert!(parse(query).unwrap_err().ends_with("has no words"), "{query}");
+    for query in ["Note = ' '", "Note != ''", "NOT Note = '  '"] {
+        assert!(parse(query).unwrap_err().ends_with("is blank"), "{query}");
     }
     for (query, blank) in [
         (" \n", Some(Blank::Condition)),
