@@ -25,7 +25,7 @@ use proto::temporal::api::{
 use crate::{
     batch,
     entropy::Entropy,
-    history::{EventRange, event::Attributes},
+    history::event::Attributes,
     ids::{EventId, RunId},
     io::Failure,
     version::{Base, FailoverVersion, VersionHistories, VersionHistoryItem},
@@ -55,13 +55,6 @@ pub struct ResetParams<'a> {
     pub reason: &'a str,
     /// Deduplicates the reset: the same request id gets the same run. Empty for none.
     pub request_id: &'a str,
-}
-
-/// All stored events of a run's current branch.
-#[must_use]
-pub fn required_range(run: &Run) -> EventRange {
-    let current = run.state.histories.current();
-    EventRange { branch: current.branch.clone(), first: EventId::FIRST, end: run.state.next_event_id() }
 }
 
 /// Terminate the workflow's current run, create a new run at the cut of a chain, and reapply the chain's inputs to it. The caller

@@ -20,10 +20,7 @@ use crate::{
     namespace::Namespace,
     time::Timestamp,
     version::FailoverVersion,
-    workflow::{
-        chains::reset,
-        transaction::{draft::Draft, postponed::Postponed},
-    },
+    workflow::transaction::{draft::Draft, postponed::Postponed},
 };
 
 /// Ask for the children that a failover may have lost, and close those again whose close it may have lost.
@@ -102,7 +99,7 @@ pub(super) fn restart(draft: &mut Draft<'_>, id: RunId, initiated: EventId) -> R
     if run.changes.has_new_events() {
         return Err(Postponed::AfterWrite);
     }
-    let range = reset::required_range(run);
+    let range = run.stored_events();
     let batches = draft.events(&range)?;
     let Some(event) = batches.iter().flat_map(|batch| batch.events()).find(|event| event::id(event) == initiated)
     else {

@@ -13,7 +13,6 @@ use crate::{
     version::VersionHistoryItem,
     workflow::{
         MutableState,
-        chains::reset,
         conflicts::failover,
         identity::SERVER,
         transaction::{draft::Draft, postponed::Postponed},
@@ -46,7 +45,7 @@ pub(super) fn revoke_termination(draft: &mut Draft<'_>, id: RunId, close: &Histo
         return Ok(());
     }
     run.changes.require_untouched()?;
-    let batches = draft.events(&reset::required_range(run))?;
+    let batches = draft.events(&run.stored_events())?;
     let shared = batches.split_last().map(|(_, shared)| shared).unwrap_or_default();
     if fork(draft, id, shared).is_err() {
         // The history cannot be replayed, so the close stays. The parent's next recheck asks again.

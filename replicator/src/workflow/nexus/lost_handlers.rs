@@ -24,10 +24,10 @@ use crate::{
     history::{event, event::Attributes},
     ids::{EventId, RunId},
     io::{CallOutcome, RefusalReason},
+    version::FailoverVersion,
     workflow::{
         MutableState,
         api_values::execution,
-        chains::reset,
         conflicts::failover,
         external::{
             external_request::sender,
@@ -48,6 +48,15 @@ pub(in crate::workflow) fn handler_of(operation: &Operation) -> Option<&link::Wo
     linked_handler(&operation.start.as_ref()?.links)
 }
 
+fn handler_of_buffered_start(state: &MutableState, scheduled: EventId) -> Option<&link::WorkflowEvent> {
+    state.local.buffered.iter().find_map(|event| match &event.attributes {
+        Some(Attributes::NexusOperationStartedEventAttributes(it)) if it.scheduled_event_id == scheduled.0 => {
+            linked_handler(&event.links)
+        }
+        _ => None,
+    })
+}
+
 /// The workflow that the links of an operation's event name as its handler.
 pub(in crate::workflow) fn linked_handler(links: &[Link]) -> Option<&link::WorkflowEvent> {
     links.iter().find_map(|link| match &link.variant {
@@ -63,7 +72,10 @@ pub fn recheck(draft: &mut Draft<'_>, id: RunId) {
         return;
     };
     let ask = |(scheduled, operation): (EventId, &Operation)| {
-        let handler = handler_of(operation).filter(|_| !operation.is_restarting)?;
+        if operation.is_restarting {
+            return None;
+        }
+        let handler = handler_of(operation).or_else(|| handler_of_buffered_start(state, scheduled))?;
         let target = draft.namespaces.values().find(|namespace| namespace.name == handler.namespace)?;
         if state.rewound_to().is_none() && !draft.may_have_lost(target, &handler.workflow_id, operation.version) {
             return None;
@@ -94,6 +106,14 @@ pub fn recheck(draft: &mut Draft<'_>, id: RunId) {
     }
 }
 
+/// An operation that was scheduled under this version has just started. The old active cluster may have started it too, and have
+/// taken its completion with it. The handler then answers the repeated request, and does not call back again by itself.
+pub(super) fn recheck_after_start(draft: &mut Draft<'_>, id: RunId, scheduled_under: FailoverVersion) {
+    if scheduled_under < draft.assignment.version && draft.may_lack_writes() {
+        recheck(draft, id);
+    }
+}
+
 /// Handle the response to the run's call with this key, if it asked for a handler.
 ///
 /// # Errors
@@ -120,7 +140,7 @@ pub fn handle_response(draft: &mut Draft<'_>, id: RunId, key: EventId, outcome: 
     if !run.changes.batches.is_empty() || !run.changes.events.is_empty() {
         return Err(Postponed::AfterWrite);
     }
-    let range = reset::required_range(run);
+    let range = run.stored_events();
     let batches = draft.events(&range)?;
     let event = batches.iter().flat_map(|batch| batch.events()).find(|event| event::id(event) == scheduled);
     let run = draft.runs.get_mut(&id).expect("it was just read");

@@ -14,7 +14,7 @@ use proto::{
     },
 };
 
-use super::attempts;
+use super::{attempts, lost_handlers};
 use crate::{
     ids::EventId,
     io::{Delivery, Outbound, OutboundId, Purpose},
@@ -175,7 +175,13 @@ pub fn conclude(draft: &mut Draft<'_>, id: &OutboundId, delivery: Delivery) {
     }
     transition.run.changes.note_update();
     match id.purpose {
-        Purpose::Start(scheduled) => transition.conclude_start(scheduled, delivery),
+        Purpose::Start(scheduled) => {
+            let is_first_start = transition.run.state.operations.get(scheduled).is_some_and(|it| it.token().is_none());
+            transition.conclude_start(scheduled, delivery);
+            if is_first_start {
+                lost_handlers::recheck_after_start(draft, run, id.version);
+            }
+        }
         Purpose::Cancel(scheduled) => transition.conclude_cancel(scheduled, delivery),
         Purpose::Callback(number) => return transition.conclude_callback(number, &delivery),
     }

@@ -25,7 +25,6 @@ use crate::{
     version::{FailoverVersion, VersionHistoryItem},
     workflow::{
         EventMeta, MutableState,
-        chains::reset,
         conflicts::{compensations::ORPHAN_REASON, rebuild},
         external::{pending::MAX_WAIT_FOR_TARGET, revocation},
         identity::SERVER,
@@ -158,7 +157,7 @@ pub(super) fn retract_close(
     if run.changes.has_changed_state() || run.changes.needs(CloseStep::KeepSpeculativeTask) {
         return Ok(Handled::Postponed(Postponed::AfterWrite));
     }
-    let range = reset::required_range(run);
+    let range = run.stored_events();
     let read = draft.loaded_ranges;
     let Some(batches) = read.get(&range) else { return Ok(Need::Events(range).into()) };
     // After a split, the cluster that wrote the child's close may have recorded it here under another of its versions.
@@ -186,7 +185,7 @@ fn repeat_close_policy(draft: &mut Draft<'_>, parent: RunId, from: &Sender) -> R
         if run.changes.is_touched() {
             return Ok(Handled::Postponed(Postponed::AfterWrite));
         }
-        let range = reset::required_range(run);
+        let range = run.stored_events();
         let Some(batches) = draft.loaded_ranges.get(&range) else { return Ok(Need::Events(range).into()) };
         let at_close = rebuild::replay(run.state.run.clone(), range.branch, String::new(), batches);
         let at_close = at_close.map_err(|error| Failure::InvalidArgument(error.to_string()))?.pending_externals;

@@ -9,7 +9,7 @@ use crate::{
     history::event::Attributes,
     ids::RunId,
     workflow::{
-        chains::{record::InputId, reset},
+        chains::record::InputId,
         messages::{update::Progress, updates_in_memory::id_of},
         resets::{
             chain::MAX_RUNS,
@@ -62,7 +62,7 @@ fn has_received(draft: &Draft<'_>, run: &Run, update: &UpdateRequest) -> Result<
         return Ok(false);
     }
     let selection = Selection { updates: true, ..Selection::NOTHING };
-    let scan = Scan { range: reset::required_range(run), cut: Cut::AtStart, selection, purpose: Purpose::Use };
+    let scan = Scan { range: run.stored_events(), cut: Cut::AtStart, selection, purpose: Purpose::Use };
     let mut requests = draft.scanned(scan)?.inputs().filter_map(|event| match event.attributes? {
         Attributes::WorkflowExecutionUpdateAdmittedEventAttributes(admitted) => admitted.request,
         Attributes::WorkflowExecutionUpdateAcceptedEventAttributes(accepted) => accepted.accepted_request,

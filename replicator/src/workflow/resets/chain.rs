@@ -16,7 +16,6 @@ use crate::{
     version::FailoverVersion,
     workflow::{
         MutableState,
-        chains::reset,
         transaction::{
             draft::{Draft, Run},
             limits::RunLimits,
@@ -53,7 +52,7 @@ impl<'a> Chain<'a> {
     ///
     /// Its history must be scanned first.
     pub fn of_one_run(draft: &Draft<'a>, base: RunId, cut: EventId, selection: &Selection) -> Result<Self, Need> {
-        let range = reset::required_range(&draft.runs[&base]);
+        let range = draft.runs[&base].stored_events();
         let scan = Scan { range, cut: Cut::Before(cut), selection: selection.clone(), purpose: Purpose::Use };
         Ok(Self { links: [(base, draft.scanned(scan)?)].into() })
     }
@@ -68,7 +67,7 @@ impl<'a> Chain<'a> {
         let follows = selection.signals || selection.updates;
         let scan = |range, cut| Scan { range, cut, selection: selection.clone(), purpose: Purpose::Use };
         while let Some(run) = next.map_or(Ok(None), |id| retained_run(draft, id))? {
-            chain.add(draft, run.state.run.run, scan(reset::required_range(run), cut))?;
+            chain.add(draft, run.state.run.run, scan(run.stored_events(), cut))?;
             next = run.state.execution.close().and_then(|close| close.next_run).filter(|_| follows);
             cut = Cut::AtStart;
         }
@@ -93,7 +92,7 @@ impl<'a> Chain<'a> {
             let (id, start) = (run.state.run.run, &run.state.execution.start);
             let previous = RunId::parse(&start.attributes.continued_execution_run_id).ok();
             if start.time <= to || previous.is_none() {
-                let has_task = chain.add(draft, id, scan(reset::required_range(run), Cut::At(to)))?.prefix().has_task;
+                let has_task = chain.add(draft, id, scan(run.stored_events(), Cut::At(to)))?.prefix().has_task;
                 // A run that has closed before its first workflow task cannot be reset. The run before it can start it again.
                 if has_task || run.state.is_open() || previous.is_none() {
                     chain.links.reverse();
@@ -101,7 +100,7 @@ impl<'a> Chain<'a> {
                 }
                 chain.links.pop();
             }
-            chain.add(draft, id, scan(reset::required_range(run), Cut::AtStart))?;
+            chain.add(draft, id, scan(run.stored_events(), Cut::AtStart))?;
             run = previous.map_or(Ok(None), |id| retained_run(draft, id))?.ok_or_else(not_retained)?;
             if let Some(branch) = lost_branch(&run.state, start.version) {
                 chain.add(draft, run.state.run.run, scan(branch, Cut::AtStart))?;
@@ -119,7 +118,7 @@ impl<'a> Chain<'a> {
         while let Some(run) = next.map_or(Ok(None), |id| retained_run(draft, id))? {
             let (id, state) = (run.state.run.run, &run.state);
             let cut = if id == base { Cut::At(to) } else { Cut::AtStart };
-            let range = reset::required_range(run);
+            let range = run.stored_events();
             chain.add(draft, id, Scan { range, cut, selection: selection.clone(), purpose: Purpose::Plan })?;
             next = if id == base { state.execution.close().and_then(|close| close.next_run) } else { following(state) };
         }
@@ -174,21 +173,26 @@ impl<'a> Chain<'a> {
 
     /// Requires that the server would not terminate the new run for the size of its history.
     ///
-    /// The new run gets the inputs of all runs at once. After a rewind it must also have room to do again what its base run has done.
+    /// The new run gets the inputs of all runs at once. After a rewind it must also have room to do again what its base run has done,
+    /// and for the inputs that arrive until it continues as new.
     ///
     /// # Errors
     ///
     /// The reason, as a clause.
     pub fn check_room(&self, limits: &RunLimits) -> Result<(), String> {
         let (of_later_runs, (_, base)) = (self.inputs_from(1), self.links[0]);
-        let of_base = match self.is_of_rewind() && 0 < of_later_runs.events {
+        let merges_runs = self.is_of_rewind() && 0 < of_later_runs.events;
+        let of_base = match merges_runs {
             true => base.total() + Size { events: EVENTS_OF_A_REWIND, bytes: 0 },
             false => base.prefix().size + base.tail().size,
         };
+        let usable = |limit: i64| if merges_runs { limit - limit / FREE_PART_OF_A_LIMIT } else { limit };
         match of_base + of_later_runs {
             _ if self.inputs_from(0).events == 0 => Ok(()),
-            Size { bytes, .. } if limits.history_size.max < bytes => Err(too_large("size")),
-            Size { events, .. } if limits.history_count.max < events + EVENTS_OF_A_RESET => Err(too_large("length")),
+            Size { bytes, .. } if usable(limits.history_size.max) < bytes => Err(too_large("size")),
+            Size { events, .. } if usable(limits.history_count.max) < events + EVENTS_OF_A_RESET => {
+                Err(too_large("length"))
+            }
             _ => Ok(()),
         }
     }
@@ -229,7 +233,7 @@ fn path_via_losing_branch(draft: &Draft<'_>, chain: &Chain<'_>) -> Result<Vec<(R
             break;
         };
         check_length(path.len())?;
-        path.push((id, reset::required_range(run)));
+        path.push((id, run.stored_events()));
         let start = &run.state.execution.start;
         later = RunId::parse(&start.attributes.continued_execution_run_id).ok();
         if let Some(before) = later.and_then(in_chain) {
@@ -290,3 +294,6 @@ const EVENTS_OF_A_RESET: i64 = 4;
 
 /// A rewind may add a whole task that fails, and the next one is an extra task too.
 const EVENTS_OF_A_REWIND: i64 = 2;
+
+/// A rewind that merges runs leaves a quarter of each limit of a history to new inputs.
+const FREE_PART_OF_A_LIMIT: i64 = 4;

@@ -2,7 +2,7 @@
 
 use alloc::{collections::BTreeSet, vec::Vec};
 
-use super::{chain::Chain, scan::time_of};
+use super::{chain::Chain, selection::time_of};
 use crate::{
     divergence::Origin,
     history::event::{self, Attributes, ExternalEvent, HistoryEvent, event_type},

@@ -11,7 +11,10 @@ use core::ops::Add;
 use bytes::Bytes;
 use prost::Message;
 
-use super::{selection::Selection, work::Work};
+use super::{
+    selection::{Selection, is_change, time_of},
+    work::Work,
+};
 use crate::{
     history::{
         EventRange, HistoryBatch,
@@ -256,15 +259,6 @@ impl Add for Size {
     fn add(self, other: Self) -> Self {
         Self { events: self.events + other.events, bytes: self.bytes + other.bytes }
     }
-}
-
-/// A workflow task counts as a change once it has ended.
-pub(super) fn is_change(event: &HistoryEvent) -> bool {
-    !matches!(event.event_type(), EventType::WorkflowTaskScheduled | EventType::WorkflowTaskStarted)
-}
-
-pub(super) fn time_of(event: &HistoryEvent) -> Timestamp {
-    event.event_time.map_or(Timestamp::ZERO, Timestamp::from)
 }
 
 /// Buffered events, and the starts of activities, have earlier times than the batch that they are written with.

@@ -5,7 +5,7 @@ use alloc::{collections::BTreeSet, string::String};
 use proto::temporal::api::history::v1::WorkflowExecutionCancelRequestedEventAttributes as CancelRequested;
 
 use crate::{
-    history::event::{self, Attributes, OperationEvent},
+    history::event::{self, Attributes, EventType, HistoryEvent, OperationEvent},
     ids::EventId,
     time::Timestamp,
 };
@@ -81,4 +81,13 @@ impl RewindSelection {
             sender.workflow_id == *parent && (initiated == EventId::NONE || *cut <= initiated)
         })
     }
+}
+
+/// A workflow task counts as a change once it has ended.
+pub(super) fn is_change(event: &HistoryEvent) -> bool {
+    !matches!(event.event_type(), EventType::WorkflowTaskScheduled | EventType::WorkflowTaskStarted)
+}
+
+pub(super) fn time_of(event: &HistoryEvent) -> Timestamp {
+    event.event_time.map_or(Timestamp::ZERO, Timestamp::from)
 }

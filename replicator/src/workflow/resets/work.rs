@@ -15,7 +15,7 @@ use proto::{
     },
 };
 
-use super::scan::{is_change, time_of};
+use super::selection::{is_change, time_of};
 use crate::{
     batch,
     history::event::{self, Attributes, ExternalEvent, HistoryEvent, OperationEvent},

@@ -121,6 +121,13 @@ pub struct Run {
 }
 
 impl Run {
+    /// All stored events of the run's current branch.
+    #[must_use]
+    pub fn stored_events(&self) -> EventRange {
+        let current = self.state.histories.current();
+        EventRange { branch: current.branch.clone(), first: EventId::FIRST, end: self.state.next_event_id() }
+    }
+
     /// Note a change of cluster-local state, which is no state transition.
     pub fn note_bookkeeping(&mut self) {
         self.changes.note_bookkeeping(TransactionPolicy::Active);
