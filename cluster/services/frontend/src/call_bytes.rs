@@ -67,11 +67,14 @@ pub(crate) fn decoded_size(caller: &Caller) -> Result<usize, Error> {
     if caller.request.len() < MIN_INSPECTED_BYTES {
         return Ok(caller.request.len());
     }
-    let name = format!("temporal.api.workflowservice.v1.{}Request", caller.rpc.name);
-    match Limits::PUBLIC.count(&name, &caller.request) {
+    let (name, limits) = match caller.rpc.own_request {
+        Some(name) => (name.to_owned(), Limits::INTERNAL),
+        None => (format!("temporal.api.workflowservice.v1.{}Request", caller.rpc.name), Limits::PUBLIC),
+    };
+    match limits.count(&name, &caller.request) {
         Ok(entries) => Ok(caller.request.len() + entries * ENTRY_BYTES),
         // It exceeds no limit. The decoder will say what is wrong with it.
-        Err(_) if caller.request.len() <= Limits::PUBLIC.per_field => Ok(caller.request.len()),
+        Err(_) if caller.request.len() <= limits.per_field => Ok(caller.request.len()),
         Err(violation) => Err(Error::invalid(violation.to_string())),
     }
 }

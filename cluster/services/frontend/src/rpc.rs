@@ -28,6 +28,8 @@ pub(crate) struct Rpc {
     pub(crate) is_for_peers: bool,
     /// Whether witnesses call the method. They are not clusters, but share a secret with this one.
     pub(crate) is_for_witnesses: bool,
+    /// The full name of its request, if that is one of Meridian's own and has lists.
+    pub(crate) own_request: Option<&'static str>,
 }
 
 impl Rpc {

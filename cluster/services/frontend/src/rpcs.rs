@@ -33,6 +33,11 @@ impl Row {
         Self { handler: Some(handler), ..self }
     }
 
+    /// Names the request of a method that is not Temporal's, so that the frontend can count its lists.
+    const fn takes(self, request: &'static str) -> Self {
+        Self { rpc: Rpc { own_request: Some(request), ..self.rpc }, ..self }
+    }
+
     /// Marks the method as a worker's poll for tasks.
     const fn long_poll(self) -> Self {
         Self { rpc: Rpc { is_poll: true, ..self.rpc }, ..self }
@@ -100,6 +105,7 @@ const fn rpc(
         scope,
         host_routing,
         role,
+        own_request: None,
         is_poll: false,
         waits_after_write: false,
         task_result: None,
@@ -379,8 +385,10 @@ pub(crate) static OTHERS: [Service; 23] = {
                     rpc("DescribeRewind", Always, OneId, Field(1), Batch(2), READ).by(handler!(rewind::describe)),
                     rpc("ListRewoundWorkflows", Always, OneId, Field(1), Batch(2), READ).by(handler!(rewind::list)),
                     rpc("PlanWorkflowRewind", Always, OneId, Field(1), HostRouting::Workflow(&[2, 1]), READ)
+                        .takes(WORKFLOW_REWIND)
                         .by(handler!(rewind::plan_workflow)),
                     rpc("RewindWorkflow", Always, OneId, Field(1), HostRouting::Workflow(&[2, 1]), WRITE)
+                        .takes(WORKFLOW_REWIND)
                         .by(handler!(rewind::rewind_workflow)),
                     rpc("StopRewind", Always, OneId, Field(1), Batch(2), WRITE).by(handler!(rewind::stop)),
                 ]
@@ -591,6 +599,7 @@ pub(crate) static OTHERS: [Service; 23] = {
 
 const NEXUS: &str = "meridian.nexus.v1.NexusService";
 pub(crate) const REWIND: &str = "meridian.rewind.v1.RewindService";
+const WORKFLOW_REWIND: &str = "meridian.rewind.v1.WorkflowRewind";
 
 /// The method of this name, if the frontend has its handler.
 pub(crate) fn handled(name: &str) -> Option<&'static Rpc> {
