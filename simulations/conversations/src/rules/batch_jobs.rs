@@ -1,6 +1,7 @@
 //! A batch job is dispatched to the server's own worker, and its progress never decreases.
 
 use prost::Message;
+use proto::meridian::batch::v1::Progress;
 use replicator::{batch, io::Call, workflow::kinds::BatchJobState};
 use simulations::checkers::verdict::{Verdict, require, same};
 
@@ -26,7 +27,9 @@ impl Rule for BatchJobs {
                 same("its type and queue", (start.workflow_type(), start.task_queue()), (batch::TYPE, batch::QUEUE))?;
                 same("its request", state.map(|it| it.request.encode_to_vec()), Some(request.encode_to_vec()))?;
                 require(job.workflow_task.pending.is_some(), "it has a task")?;
-                same("its progress", job.batch_progress().as_ref(), Some(progress))
+                // The clusters of a conversation are finalized.
+                let first = Progress { has_fixed_request_ids: true, ..progress.clone() };
+                same("its progress", job.batch_progress(), Some(first))
             }
             Call::ReportBatchProgress { progress, is_done } => {
                 let Some(before) = exchange.before.filter(|before| before.is_open()) else {
