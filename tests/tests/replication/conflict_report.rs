@@ -235,9 +235,12 @@ fn a_scheduled_time_that_ran_on_both_sides_is_listed_with_both_runs(case: &Case<
         );
     };
     case.cut();
-    let (id, lost) = wait::until("an action that only a has", || {
-        let (id, run) = a.work("tick", &[complete()]);
-        if b.info(&id).is_null() { Ok((id, run)) } else { Err(id) }
+    // The cut may fall between the replication of the schedule's record of an action and that of its workflow. It cannot split the next.
+    let [_, (id, lost)] = [(); 2].map(|()| {
+        wait::until("an action that only a has", || {
+            let (id, run) = a.work("tick", &[complete()]);
+            if b.info(&id).is_null() { Ok((id, run)) } else { Err(id) }
+        })
     });
     pause(a);
     case.force_failover();

@@ -455,9 +455,10 @@ fn bad_input_is_refused_by_name_and_nothing_happens_without_a_confirmation() {
     let run = shop.shipment("one");
     let to = shop.now();
     shop.terminate(&run);
+    let undo = "--reapply-exclude=termination";
     for (options, expected) in [
-        (&["--to", &to][..], "nothing was changed (use --yes to skip the prompt)"),
-        (&["--to", &to, "-o", "json"], "cannot prompt with --output json"),
+        (&["--to", &to, undo][..], "nothing was changed (use --yes to skip the prompt)"),
+        (&["--to", &to, undo, "-o", "json"], "cannot prompt with --output json"),
         (&[], "--to <TIME>"),
         (&["--to", "noon"], "invalid value 'noon' for '--to <TIME>'"),
         (&["--to", "2200-01-01T00:00:00Z"], "--to 2200-01-01T00:00:00Z is in the future"),
@@ -467,7 +468,7 @@ fn bad_input_is_refused_by_name_and_nothing_happens_without_a_confirmation() {
             &["--to", &to, "--query", "ORDER BY StartTime", "--yes"],
             "rewind.query must have neither GROUP BY nor ORDER BY",
         ),
-        (&["--to", &to, "--reason", "", "--yes"], "reason is not set"),
+        (&["--to", &to, undo, "--reason", "", "--yes"], "reason is not set"),
         (&["--watch"], "namespace default has had no rewind"),
         (&["--stop", "--job-id", "other"], "there is no rewind with the job ID other"),
     ] {
