@@ -231,6 +231,9 @@ pub(crate) struct Servers {
     /// Print the event log.
     #[arg(long, requires = "one")]
     pub(crate) log: bool,
+    /// Print the event log with the servers' own log, and with each commit of the workflows whose IDs contain this text.
+    #[arg(long, value_name = "TEXT", requires = "one")]
+    pub(crate) trace: Option<String>,
     /// Print the result as JSON, for the parent process.
     #[arg(long, requires = "one", hide = true)]
     pub(crate) told_as_json: bool,

@@ -45,6 +45,7 @@ use crate::{
     ledger::Ledger,
     network::{Network, Site},
     store::{Disk, Storage, Tables},
+    trace,
     wire::Stream,
 };
 
@@ -53,18 +54,21 @@ use crate::{
 pub(crate) struct Background {
     tasks: Arc<Mutex<Vec<AbortHandle>>>,
     ledger: Ledger,
+    /// Who runs the tasks.
+    name: String,
     /// No task runs while this is closed.
     gate: Gate,
 }
 
 impl Background {
-    pub(crate) fn new(ledger: &Ledger) -> Self {
-        Self { tasks: Arc::default(), ledger: ledger.clone(), gate: Gate::default() }
+    pub(crate) fn new(ledger: &Ledger, name: &str) -> Self {
+        Self { tasks: Arc::default(), ledger: ledger.clone(), name: name.into(), gate: Gate::default() }
     }
 
     /// Spawns a task. A panic in it violates an invariant.
     pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
         let (ledger, gate) = (self.ledger.clone(), self.gate.clone());
+        let task = trace::PROCESS.scope(self.name.clone(), task);
         let task = tokio::spawn(async move {
             let mut task = pin!(task);
             let task = poll_fn(|context| {
@@ -250,7 +254,7 @@ impl Host {
         if process.is_some() {
             return;
         }
-        let background = Background::new(&self.ledger);
+        let background = Background::new(&self.ledger, &self.name);
         let number = self.starts.fetch_add(1, Ordering::Relaxed);
         let started = Process {
             background: background.clone(),

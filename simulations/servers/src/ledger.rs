@@ -3,7 +3,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{
-        Arc, Mutex,
+        Arc, Mutex, OnceLock,
         atomic::{AtomicU64, Ordering::Relaxed},
     },
     time::Duration,
@@ -19,7 +19,7 @@ use simulations::{
 };
 use tokio::{sync::Notify, time::Instant};
 
-use crate::{lock, store::Tables};
+use crate::{lock, store::Tables, trace};
 
 /// The observations of one world. Clones share state.
 #[derive(Clone)]
@@ -33,6 +33,8 @@ struct Inner {
     counts: Mutex<BTreeMap<&'static str, u64>>,
     methods: Mutex<BTreeSet<String>>,
     log: Mutex<Vec<(Duration, String)>>,
+    /// A part of the IDs of the workflows whose commits are logged.
+    traced: OnceLock<String>,
     wake_ups: AtomicU64,
 }
 
@@ -47,8 +49,14 @@ impl Ledger {
             counts: Mutex::default(),
             methods: Mutex::default(),
             log: Mutex::default(),
+            traced: OnceLock::new(),
             wake_ups: AtomicU64::new(0),
         }))
+    }
+
+    /// From now on, logs the commits of the workflows whose IDs contain the text.
+    pub(crate) fn trace(&self, text: &str) {
+        self.0.traced.get_or_init(|| text.into());
     }
 
     /// Simulated time since the start.
@@ -84,6 +92,9 @@ impl Ledger {
 
     /// Checks a transaction that has become durable in a cluster.
     pub(crate) fn committed(&self, cluster: usize, transaction: &Transaction, tables: &Tables) {
+        if let Some(traced) = self.0.traced.get() {
+            trace::commits(traced, cluster, transaction, &tables.rows).into_iter().for_each(|line| self.note(line));
+        }
         let mut runs = Vec::new();
         for write in transaction.runs.iter().filter(|write| matches!(write.change, RunChange::Put { .. })) {
             match tables.rows.run(&write.run).map(MutableState::decode) {

@@ -12,6 +12,7 @@ pub mod generator;
 pub mod store;
 
 mod ledger;
+mod trace;
 
 mod gate;
 mod network;

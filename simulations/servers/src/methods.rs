@@ -68,7 +68,6 @@ const EXCEPTIONS: &[(&str, &str)] = &[
         "MemberHostService/ReportRemoval",
         "it follows the restore of a cluster of several processes that is no voter any more",
     ),
-    ("ErrandService/Deliver", OF_APPLICATIONS),
     ("HostService/Deliver", OF_APPLICATIONS),
     ("HostService/Query", OF_APPLICATIONS),
     ("NexusService/DispatchNexusTask", OF_APPLICATIONS),

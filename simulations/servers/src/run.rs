@@ -15,7 +15,7 @@ use seeded_random::{Child, Side};
 use serde::{Deserialize, Serialize};
 use tokio::{select, time::Instant};
 
-use crate::world::World;
+use crate::{trace::ServerLog, world::World};
 
 /// All that a world has shown.
 #[derive(Clone, Debug, Default, Deserialize, Serialize)]
@@ -62,7 +62,8 @@ impl Loss {
     }
 }
 
-/// Runs a scenario. At up to `forks` moments, a copy of the world loses its active region.
+/// Runs a scenario. At up to `forks` moments, a copy of the world loses its active region. `traced` adds the servers' log to the
+/// event log, and the commits of the workflows whose IDs contain that text.
 ///
 /// Run only one world per process, on a new thread: tokio keeps its counters and seeds for the life of the process, and
 /// the standard library keeps its random keys for the life of the thread. For forks, every other thread must be blocked.
@@ -71,18 +72,22 @@ impl Loss {
 ///
 /// When the system has no memory for a runtime, or no process for a fork.
 #[must_use]
-pub fn run(scenario: &Scenario, seed: u64, forks: u64) -> Findings {
+pub fn run(scenario: &Scenario, seed: u64, forks: u64, traced: Option<&str>) -> Findings {
     seeded_random::pin(seed);
     let mut builder = tokio::runtime::Builder::new_current_thread();
     let runtime = builder.enable_time().start_paused(true).build().expect("a runtime");
-    let findings = runtime.block_on(simulate(scenario, seed, forks));
+    let findings = runtime.block_on(simulate(scenario, seed, forks, traced));
     // Tasks that are still running are irrelevant, and end with the process.
     std::mem::forget(runtime);
     findings
 }
 
-async fn simulate(scenario: &Scenario, seed: u64, forks: u64) -> Findings {
+async fn simulate(scenario: &Scenario, seed: u64, forks: u64, traced: Option<&str>) -> Findings {
     let (started, world) = (Instant::now(), World::start(scenario, seed));
+    let _server_log = traced.map(|text| {
+        world.ledger.trace(text);
+        tracing::subscriber::set_default(ServerLog(world.ledger.clone()))
+    });
     let run = match Run::begin(scenario, seed, world.clone()).await {
         Ok(run) => run,
         Err(reason) => {

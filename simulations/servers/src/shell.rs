@@ -50,7 +50,7 @@ impl Shell {
         region: usize,
         words: &[&str],
     ) -> Result<impl Future<Output = Result<(ExitCode, String), String>> + use<>, String> {
-        let connections = CloseOnDrop(Background::new(&self.ledger));
+        let connections = CloseOnDrop(Background::new(&self.ledger, "the command line"));
         let process = Arc::new(Process {
             site: Site::Callers(region),
             network: network.clone(),

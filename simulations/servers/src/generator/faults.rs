@@ -134,8 +134,10 @@ impl Script<'_> {
     }
 
     fn add_damaged_runs(&mut self, at: u64) {
-        if self.one_in(5) {
-            return self.add_damage_in_every_cluster(at);
+        match self.within(0..5) {
+            0 => return self.add_damage_in_every_cluster(at),
+            1 => return self.add_rollback_before_an_input(at),
+            _ => {}
         }
         let (cluster, taken) = (self.one_of(&self.clusters.clone()), self.within(0..at));
         self.sequence(taken, [format!("backup: {cluster}")]);
@@ -163,6 +165,16 @@ impl Script<'_> {
             self.clusters.iter().map(|it| format!("damage: {it}, how: changeEvents, workflow: damaged")),
         );
         self.sequence(at, steps);
+    }
+
+    /// An open run goes back to a backup in the first cluster, and takes a signal before anything has noticed. So it writes other
+    /// events under IDs that its peers have.
+    fn add_rollback_before_an_input(&mut self, at: u64) {
+        let writer = self.clusters[0];
+        let signal = may_fail(&format!("signal: rolled, via: {writer}"));
+        self.sequence(0, [may_fail("start: rolled, steps: [signal, signal, signal]")]);
+        self.sequence(at - 2_000, [format!("backup: {writer}"), after(500, &signal)]);
+        self.sequence(at, [format!("damage: {writer}, how: rollBack, workflow: rolled"), signal]);
     }
 
     fn table_and_harm(&mut self) -> (&'static str, &'static str) {

@@ -74,7 +74,7 @@ impl World {
                 members: Vec::new(),
                 network: Network::new(Random::of(seed, "network", 0)),
                 checks: Arc::new(Mutex::new(Checks::new(scenario, &ledger))),
-                background: Background::new(&ledger),
+                background: Background::new(&ledger, "the scenario"),
                 shell: Shell::new(&ledger),
                 backups: Mutex::default(),
                 faults: Mutex::default(),

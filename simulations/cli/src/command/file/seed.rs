@@ -54,7 +54,7 @@ pub(crate) fn serve(out: &mut impl Write) -> anyhow::Result<()> {
     // The thread is not joined, so that a world that hangs can be abandoned.
     thread::Builder::new()
         .stack_size(STACK_SIZE)
-        .spawn(move || drop(sender.send(servers::run::run(&scenario, job.seed, 0).outcome)))?;
+        .spawn(move || drop(sender.send(servers::run::run(&scenario, job.seed, 0, None).outcome)))?;
     Ok(serde_json::to_writer(out, &outcome.recv_timeout(HANG_TIMEOUT).context("the seed has not come to an end")?)?)
 }
 

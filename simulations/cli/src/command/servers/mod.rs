@@ -22,7 +22,7 @@ use crate::{
 /// Runs the requested worlds, and reports.
 pub(crate) fn servers(args: &Servers, out: &mut impl Write) -> anyhow::Result<Verdict> {
     let aim = Aim { with: args.with.clone(), without: args.without.clone() };
-    let options = Options { aim, forks: args.forks, planted: planted().into() };
+    let options = Options { aim, forks: args.forks, planted: planted().into(), traced: args.trace.clone() };
     if let Some(world) = args.scenario.clone().map(World::File).or(args.seed.map(World::Seed)) {
         return run_one(args, &world, &options, out);
     }
@@ -55,7 +55,7 @@ fn run_one(args: &Servers, world: &World, options: &Options, out: &mut impl Writ
     if args.told_as_json {
         serde_json::to_writer(&mut *out, &result)?;
     } else {
-        if args.log {
+        if args.log || args.trace.is_some() {
             report::event_log(&result, out)?;
         }
         report::one(&result, out)?;

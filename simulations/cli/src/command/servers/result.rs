@@ -35,6 +35,8 @@ pub(crate) struct Options {
     pub(crate) forks: Option<u64>,
     /// The argument that plants a defect, if any.
     pub(crate) planted: String,
+    /// A part of the IDs of the workflows whose commits are logged.
+    pub(crate) traced: Option<String>,
 }
 
 impl World {
@@ -94,7 +96,8 @@ impl WorldResult {
         let forks = options.forks.unwrap_or(if matches!(world, World::Seed(_)) { FORKS } else { 0 });
         let ((done, is_done), thread) = (mpsc::channel(), thread::Builder::new().stack_size(STACK_SIZE));
         // The thread is not joined, so that a world that hangs can be abandoned.
-        let run = move || drop(done.send(servers::run::run(&scenario, scenario.first_seed, forks)));
+        let traced = options.traced.clone();
+        let run = move || drop(done.send(servers::run::run(&scenario, scenario.first_seed, forks, traced.as_deref())));
         drop(thread.spawn(run).context("cannot start a thread")?);
         let findings = is_done.recv_timeout(WORLD_TIMEOUT).unwrap_or_else(|error| match error {
             RecvTimeoutError::Timeout => aborted(format!("it has not ended within {WORLD_TIMEOUT:?}")),
