@@ -67,9 +67,8 @@ pub(super) fn check<'a>(exchange: &Exchange<'a>, before: &'a MutableState, after
                 }
             };
             let old = old.filter(|old| match exchange.call {
-                Call::HeartbeatActivity { .. } => old.started.is_some(),
+                Call::HeartbeatActivity { .. } | Call::FailActivity { .. } => old.started.is_some(),
                 Call::CancelActivity { .. } => old.cancel_requested.is_some(),
-                Call::FailActivity { .. } => old.started.is_some() || is_ordinary(before),
                 _ => true,
             });
             exchange.succeeds(old.is_some())?;
