@@ -15,7 +15,7 @@ use super::{
     streams::{Parent, Slice, gcd},
 };
 use crate::{
-    ids::{ClusterId, RangeId, ShardId, WorkflowKey, shard_of},
+    ids::{ClusterId, RangeId, ShardId, TaskId, WorkflowKey, shard_of},
     io::StoredRun,
     task::{Category, HistoryTask, TaskKind},
     version::{ClusterName, Topology},
@@ -162,6 +162,16 @@ impl Resharding {
             _ => old.task_offset(),
         };
         Some((shard_of(workflow.namespace, &workflow.workflow, self.to), task))
+    }
+
+    /// Whether a run was written in a later range than its shard has. The shard's row is then lost or old. Only a start can recover from
+    /// that: the conversion drops the positions by which peers would notice that task ids are used again.
+    #[must_use]
+    pub fn is_ahead_of_its_shard(&self, stored: &StoredRun) -> bool {
+        let old = self.parent_of(&stored.run.workflow);
+        let range = RangeId(old.last.0 - old.offset.0);
+        let last_task = MutableState::read(stored.clone()).map(|state| TaskId(state.local.changed_below.0 - 1));
+        last_task.is_ok_and(|task| range < TaskIds::range_of(task))
     }
 
     /// A run as its new shard stores it.

@@ -103,6 +103,9 @@ impl ShardLayout for Layout {
     }
 
     fn run(&self, stored: StoredRun) -> Result<StoredRun, Failed> {
+        if self.0.is_ahead_of_its_shard(&stored) {
+            return Err(Failed("the row of its shard is lost or old: start the cluster, and let it recover".into()));
+        }
         self.0.run(stored).map_err(|malformed| Failed(malformed.to_string()))
     }
 }

@@ -74,7 +74,7 @@ pub trait ShardLayout {
     ///
     /// # Errors
     ///
-    /// The run cannot be decoded.
+    /// The run cannot be decoded, or its shard must recover first.
     fn run(&self, stored: StoredRun) -> Result<StoredRun, Failed>;
 }
 
