@@ -37,6 +37,8 @@ impl Shard {
                 &key.workflow,
                 now,
             ),
+            namespaces: &self.meta.namespaces,
+            is_active: self.meta.namespaces[&key.namespace].is_active_for(&key.workflow, self.meta.topology.current()),
         };
         let writes = match repair.into_writes(context) {
             Ok(writes) => writes,

@@ -11,6 +11,7 @@ use alloc::{boxed::Box, string::String, vec::Vec};
 use super::{
     ClosedDraft, MutableState,
     conflicts::rebuild::replay,
+    nexus::lost_handlers,
     state::{
         checked::{ItemChecksums, Outline},
         execution::Phase,
@@ -27,6 +28,7 @@ use crate::{
     },
     ids::{EventId, RecordVersion, RunId, RunKey, TaskId},
     io::{CurrentWrite, HistoryWrite, ItemKey, Notification, RunChange, RunWrite, VisibilityRecord, VisibilityWrite},
+    namespace::NamespaceSnapshot,
     queue::Backlogs,
     task::{Category, TaskKey},
     time::Timestamp,
@@ -97,6 +99,9 @@ pub(crate) struct Context<'a> {
     pub(crate) cached: Option<&'a MutableState>,
     /// When a closed run is archived, if this cluster archives it.
     pub(crate) archive_at: Option<Timestamp>,
+    pub(crate) namespaces: &'a NamespaceSnapshot,
+    /// Whether the workflow is active in this cluster.
+    pub(crate) is_active: bool,
 }
 
 impl Repair {
@@ -127,7 +132,16 @@ impl Repair {
             }
             Source::Peer => {
                 state.adopt(found.outline.take(), context.ids.peek());
-                given_up.into_iter().for_each(|signals| state.make_up_for_given_up(signals));
+                // The result of a child or of a handler may be in the events that are given up, or have come while the run was missing.
+                let may_lack_results = given_up.is_some() || found.record.is_none();
+                given_up.into_iter().for_each(|signals| state.keep_given_up_signals(signals));
+                if may_lack_results && state.execution.is_running() {
+                    state.pending_externals.recheck_children();
+                    if context.is_active {
+                        let namespace = &context.namespaces[&run.workflow.namespace];
+                        lost_handlers::recheck_all(&mut state, namespace, context.namespaces);
+                    }
+                }
                 context.archive_at.filter(|_| !state.is_open() && state.local.hidden.is_none())
             }
         };
@@ -248,13 +262,10 @@ impl MutableState {
         local.replaced_branches.clear();
     }
 
-    /// Gets again what only the events that were given up had: their signals, and the results of children.
-    fn make_up_for_given_up(&mut self, mut signals: Vec<HistoryEvent>) {
+    /// Delivers again the signals that only the events that were given up had.
+    fn keep_given_up_signals(&mut self, mut signals: Vec<HistoryEvent>) {
         signals.retain(|signal| self.lacks(signal));
         self.keep_for_delivery(signals, self.next_event_id());
-        if self.execution.is_running() {
-            self.pending_externals.recheck_children();
-        }
     }
 
     fn restore_buffers(&mut self, own: Outline) {

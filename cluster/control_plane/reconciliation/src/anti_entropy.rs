@@ -23,14 +23,17 @@ use proto::meridian::{
 };
 use replicator::{
     namespace::Namespace,
-    time::Timestamp,
     version::{ClusterName, FailoverVersion},
 };
 use tokio::time::{Instant, sleep};
 use tonic::{Request, Response, Status};
 use tracing::{info, warn};
 
-use crate::{Reconciler, comparison::compare, digests, repair, scrubbing};
+use crate::{
+    Reconciler,
+    comparison::{compare, may_have_expired},
+    digests, repair, scrubbing,
+};
 
 /// The background task.
 pub struct AntiEntropy {
@@ -200,12 +203,7 @@ impl AntiEntropy {
     /// Copies the branches that only the peer has, the current one first.
     async fn repair(&self, namespace: &Namespace, peer: &ClusterName, run: &RunName) -> Result<Outcome, Status> {
         let [ours, theirs] = self.digests(namespace, peer, run).await?;
-        let may_be_erased = |run: &RunDigest| {
-            run.is_hidden
-                || run
-                    .close_time
-                    .is_some_and(|time| Timestamp::from(time) + namespace.retention < (self.here.now)() + MAX_SKEW)
-        };
+        let may_be_erased = |run| may_have_expired(run, namespace.retention, (self.here.now)());
         if compare(ours.as_ref(), theirs.as_ref()).is_empty() || ours.iter().chain(&theirs).all(may_be_erased) {
             return Ok(Outcome::Equal);
         }
@@ -338,9 +336,6 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(20);
 
 /// Between two verifications.
 const PAUSE: Duration = Duration::from_secs(1);
-
-/// A run may have expired in one cluster this long before it does in the other.
-const MAX_SKEW: Duration = Duration::from_secs(600);
 
 /// The results that share a write.
 const BATCH_SIZE: usize = 50;

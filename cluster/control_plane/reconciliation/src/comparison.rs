@@ -1,6 +1,17 @@
 //! The differences between two clusters' copies of a run.
 
+use std::time::Duration;
+
 use proto::meridian::verification::v1::{Aspect, Kind, RunDigest};
+use replicator::time::Timestamp;
+
+/// Whether another cluster may have hidden or erased the run. Each cluster goes by its own clock.
+pub(super) fn may_have_expired(run: &RunDigest, retention: Duration, now: Timestamp) -> bool {
+    run.is_hidden || run.close_time.is_some_and(|time| Timestamp::from(time) + retention < now + MAX_SKEW)
+}
+
+/// A run may have expired in one cluster this long before it does in the other.
+const MAX_SKEW: Duration = Duration::from_secs(600);
 
 /// All differences between the two; empty when they are equal. This does not find the first event that differs.
 pub(super) fn compare(here: Option<&RunDigest>, there: Option<&RunDigest>) -> Vec<Aspect> {

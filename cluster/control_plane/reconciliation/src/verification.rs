@@ -42,7 +42,14 @@ use takeover_readiness::Inspector;
 use tokio::sync::mpsc;
 use tonic::{Request, Response, Status, codegen::BoxStream};
 
-use crate::{Reconciler, comparison::compare, digests, digests::run_name, migration::verifying, repair, scrubbing};
+use crate::{
+    Reconciler,
+    comparison::{compare, may_have_expired},
+    digests,
+    digests::run_name,
+    migration::verifying,
+    repair, scrubbing,
+};
 
 impl VerificationService for Reconciler {
     fn verify_namespace(
@@ -359,6 +366,7 @@ impl Comparison {
     /// not.
     async fn recheck(&mut self, suspects: &Suspects) -> Result<(Vec<Pair>, Vec<Pair>), Status> {
         let (mut moving, mut still) = (Vec::new(), Vec::new());
+        let retention = named_namespace(&self.here.metadata, &self.namespace)?.retention;
         let names: Vec<_> = suspects.keys().cloned().collect();
         for names in names.chunks(RUNS_PER_REQUEST) {
             let runs = names
@@ -380,7 +388,13 @@ impl Comparison {
             for name in names {
                 let of = RunName { workflow_id: name.0.clone(), run_id: name.1.to_string() };
                 let pair = (of, here.remove(name), there.remove(name));
-                if compare(pair.1.as_ref(), pair.2.as_ref()).is_empty() {
+                let is_expiring = match (&pair.1, &pair.2) {
+                    (Some(run), None) | (None, Some(run)) => {
+                        run.damage.is_empty() && may_have_expired(run, retention, (self.here.now)())
+                    }
+                    _ => false,
+                };
+                if is_expiring || compare(pair.1.as_ref(), pair.2.as_ref()).is_empty() {
                     continue;
                 }
                 let is_still = suspects.get(name) == Some(&record_versions(&pair));

@@ -24,6 +24,7 @@ use crate::{
     history::{event, event::Attributes},
     ids::{EventId, RunId},
     io::{CallOutcome, RefusalReason},
+    namespace::{Namespace, NamespaceSnapshot},
     version::FailoverVersion,
     workflow::{
         MutableState,
@@ -71,13 +72,49 @@ pub fn recheck(draft: &mut Draft<'_>, id: RunId) {
     let Some(state) = draft.runs.get(&id).map(|run| &run.state).filter(|state| state.execution.is_running()) else {
         return;
     };
+    let is_in_doubt = |target: &Namespace, workflow: &str, since| {
+        state.rewound_to().is_some() || draft.may_have_lost(target, workflow, since)
+    };
+    for question in questions(state, draft.namespace, draft.namespaces, is_in_doubt) {
+        let run = draft.runs.get_mut(&id).expect("it was just read");
+        question.put_into(&mut run.state);
+        run.note_bookkeeping();
+    }
+}
+
+/// Ask for the handlers of all operations of a run in `namespace`.
+pub(in crate::workflow) fn recheck_all(state: &mut MutableState, namespace: &Namespace, all: &NamespaceSnapshot) {
+    questions(state, namespace, all, |_, _, _| true).into_iter().for_each(|question| question.put_into(state));
+}
+
+/// The call that asks for the handler of one operation.
+struct Question {
+    scheduled: EventId,
+    version: FailoverVersion,
+    call: Compensation,
+}
+
+impl Question {
+    fn put_into(self, state: &mut MutableState) {
+        // Other compensations have the id of a task as their number, and no task has so low an id.
+        state.put_compensation(ExternalKey::Compensation(self.scheduled.0).to_stored(), self.version, self.call);
+    }
+}
+
+/// `is_in_doubt` gets a handler's namespace and workflow ID, and the version under which its operation was scheduled.
+fn questions(
+    state: &MutableState,
+    namespace: &Namespace,
+    all: &NamespaceSnapshot,
+    is_in_doubt: impl Fn(&Namespace, &str, FailoverVersion) -> bool,
+) -> Vec<Question> {
     let ask = |(scheduled, operation): (EventId, &Operation)| {
         if operation.is_restarting {
             return None;
         }
         let handler = handler_of(operation).or_else(|| handler_of_buffered_start(state, scheduled))?;
-        let target = draft.namespaces.values().find(|namespace| namespace.name == handler.namespace)?;
-        if state.rewound_to().is_none() && !draft.may_have_lost(target, &handler.workflow_id, operation.version) {
+        let target = all.values().find(|other| other.name == handler.namespace)?;
+        if !is_in_doubt(target, &handler.workflow_id, operation.version) {
             return None;
         }
         let attached_request_id = match &handler.reference {
@@ -90,20 +127,15 @@ pub fn recheck(draft: &mut Draft<'_>, id: RunId) {
         };
         let what =
             What::AskHandler(AskHandler { request_id: operation.scheduled.request_id.clone(), attached_request_id });
-        let from = Some(sender(state, draft.namespace, scheduled, operation.version));
-        let request = Compensation {
+        let from = Some(sender(state, namespace, scheduled, operation.version));
+        let call = Compensation {
             namespace_id: target.id.to_string(),
             target: Some(execution(&handler.workflow_id, &handler.run_id)),
             request: Some(ExternalRequest { from, what: Some(what), wait_until: None }),
         };
-        Some((scheduled, operation.version, request))
+        Some(Question { scheduled, version: operation.version, call })
     };
-    for (scheduled, version, request) in state.operations.open().filter_map(ask).collect::<Vec<_>>() {
-        let run = draft.runs.get_mut(&id).expect("it was just read");
-        // Other compensations have the id of a task as their number, and no task has so low an id.
-        run.state.put_compensation(ExternalKey::Compensation(scheduled.0).to_stored(), version, request);
-        run.note_bookkeeping();
-    }
+    state.operations.open().filter_map(ask).collect()
 }
 
 /// An operation that was scheduled under this version has just started. The old active cluster may have started it too, and have

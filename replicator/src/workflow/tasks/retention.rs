@@ -28,7 +28,9 @@ pub(super) fn expire(draft: &mut Draft<'_>, id: RunId) -> bool {
     // A clock that was behind may have made either stamp.
     let stamps = resolved.into_iter().chain([close.time]);
     let ends = stamps.map(|stamp| stamp + draft.clock_trust.error_of(stamp, now) + retention);
-    let end = ends.fold(stamped_end, Ord::max);
+    // A close that is stamped before its run's start shows such a clock, also if no process has lived to record the skew.
+    let start = Some(state.execution.start.time).filter(|start| *start <= now);
+    let end = ends.chain(start.map(|start| start + retention)).fold(stamped_end, Ord::max);
     let postponed = match state.local.hidden {
         None if now < end => Some(end),
         Some(Hidden::Expired) if now < end && stamped_end < end => Some(end),

@@ -13,10 +13,11 @@ use proto::{
     temporal::server::api::replication::v1::{ReplicationTask, replication_task::Attributes},
 };
 use replicator::{
-    ids::{RunKey, ShardId},
+    ids::{EventId, RunKey, ShardId},
     io::QuarantinedTask,
     ndc::resolution::WRITTEN_AGAIN,
     probes::{Probe, reach},
+    version::{FailoverVersion, VersionHistoryItem},
     workflow::{MutableState, copies::Original, state::checked::Outline},
 };
 use tokio::time::{Instant, sleep};
@@ -83,7 +84,7 @@ impl Reconciler {
                 (Some(Original::Theirs), _) => return repair_run(self, comparison).await.map(drop),
                 // The peer has the later events, and cannot notice the contradiction by itself.
                 (Some(Original::Own), _) => self.repair_in(&copy.peer, &comparison).await.map(drop)?,
-                (None, Some(theirs)) if sent.iter().any(|it| it.reason == WRITTEN_AGAIN) => {
+                (None, Some(theirs)) if sent.iter().any(|it| is_given_up(it, theirs)) => {
                     // The tasks were sent before this copy was read, so the copy has whichever of their events still count.
                     let branches = theirs.histories.all().iter().map(|it| it.versions.to_string()).collect();
                     copy_branches(self, (&namespace, &name), &copy.peer, branches, theirs.histories.current_index())
@@ -98,6 +99,19 @@ impl Reconciler {
         }
         Ok(())
     }
+}
+
+/// Whether a task names events that its sender has given up, so that no retry can apply the task.
+fn is_given_up(task: &QuarantinedTask, sender: &MutableState) -> bool {
+    if task.reason == WRITTEN_AGAIN {
+        return true;
+    }
+    let decoded = ReplicationTask::decode(task.message.clone()).unwrap_or_default();
+    let Some(Attributes::HistoryTaskAttributes(history)) = decoded.attributes else { return false };
+    let must_be_fetched = history.events.is_none() && history.events_batches.is_empty();
+    let Some(last) = history.version_history_items.last() else { return false };
+    let last = VersionHistoryItem { event_id: EventId(last.event_id), version: FailoverVersion(last.version) };
+    must_be_fetched && !sender.histories.all().iter().any(|branch| branch.versions.contains(last))
 }
 
 fn has_events(task: &QuarantinedTask) -> bool {
