@@ -26,6 +26,20 @@ pub(super) fn writes_in(store: &Store, workflow: &WorkflowKey) -> BTreeSet<Write
     writes
 }
 
+/// The writes in batches that follow lost events. They are stored, but only a repair can read them.
+pub(super) fn writes_beyond_lost_events(store: &Store, workflow: &WorkflowKey) -> BTreeSet<Write> {
+    let mut writes = BTreeSet::new();
+    for state in store.runs_of(workflow).filter_map(|run| MutableState::decode(store.run(run)?).ok()) {
+        let (history, end) = (state.histories.current(), state.next_event_id());
+        let readable = store.events(&history.branch, EventId::FIRST, end).map(|batch| batch.len() as i64).sum::<i64>();
+        for first in (readable + 1..end.0).map(EventId) {
+            let batches = store.events(&history.branch, first, end);
+            add_events(&state.run.run.to_string(), batches.flat_map(|batch| batch.iter()), &mut writes);
+        }
+    }
+    writes
+}
+
 fn add_events<'a>(run: &str, events: impl Iterator<Item = &'a HistoryEvent>, writes: &mut BTreeSet<Write>) {
     let mut activities = BTreeMap::new();
     for event in events {

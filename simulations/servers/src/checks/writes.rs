@@ -11,7 +11,10 @@ use scenario_runner::Write;
 use simulations::store::Store;
 use tokio::time::Instant;
 
-use super::{Checks, Member, contents::writes_in};
+use super::{
+    Checks, Member,
+    contents::{writes_beyond_lost_events, writes_in},
+};
 
 #[derive(Default)]
 pub(super) struct Writes {
@@ -147,7 +150,8 @@ impl Checks {
         let is_active = namespaces
             .get(&workflow.namespace)
             .is_some_and(|it| it.placement.get(&workflow.workflow).cluster.as_str() == name);
-        let excuse = (is_active && self.sacrificed.contains(workflow)).then(|| self.taken_from(member, Loss::Rows));
+        let is_sacrificed = is_active && self.sacrificed.contains(workflow);
+        let taken = self.taken_from(member, Loss::Rows);
         if erases && is_listed {
             self.writes.erased.insert(workflow.clone());
         }
@@ -159,7 +163,10 @@ impl Checks {
                 record.taken.remove(&member);
             } else if record.holders.remove(&member) {
                 dropped.push(write.clone());
-                record.taken.extend(excuse.map(|taken| (member, taken)));
+                // A buffered write moves into the history, where it is out of reach if a fault has taken earlier events.
+                if is_sacrificed || writes_beyond_lost_events(store, workflow).contains(write) {
+                    record.taken.insert(member, taken);
+                }
             }
         }
         if erases && is_listed {
