@@ -465,7 +465,7 @@ fn bad_input_is_refused_by_name_and_nothing_happens_without_a_confirmation() {
         (&["--to", "1900-01-01T00:00:00Z"], "rewind.to must be after 1970"),
         (&["--to", &to, "--query", "Colour = 'red'"], "rewind.query: "),
         (
-            &["--to", &to, "--query", "ORDER BY StartTime", "--yes"],
+            &["--to", &to, "--query", "WorkflowId = 'one' ORDER BY StartTime", "--yes"],
             "rewind.query must have neither GROUP BY nor ORDER BY",
         ),
         (&["--to", &to, undo, "--reason", "", "--yes"], "reason is not set"),
