@@ -10,7 +10,7 @@ use multi_host::operator_calls::failure_status;
 use prost::Message as _;
 use proto::{
     meridian::verification::v1::RepairRunRequest,
-    temporal::server::api::replication::v1::{ReplicationTask, replication_task::Attributes},
+    temporal::server::api::replication::v1::{HistoryTaskAttributes, ReplicationTask, replication_task::Attributes},
 };
 use replicator::{
     ids::{EventId, RunKey, ShardId},
@@ -89,7 +89,8 @@ impl Reconciler {
                     let branches = theirs.histories.all().iter().map(|it| it.versions.to_string()).collect();
                     copy_branches(self, (&namespace, &name), &copy.peer, branches, theirs.histories.current_index())
                         .await?;
-                    let obsolete = sent.into_iter().filter(|it| has_events(it)).map(|it| it.task).collect();
+                    let obsolete =
+                        sent.into_iter().filter(|it| as_history_task(it).is_some()).map(|it| it.task).collect();
                     self.history.skip_quarantined(shard, obsolete).await.map_err(failure_status)?;
                     reach(Probe::RewrittenEventsAreDropped);
                     warn!(namespace = namespace.name, workflow = %run.workflow.workflow, peer = %copy.peer, "dropped events that their writer has given up");
@@ -106,17 +107,18 @@ fn is_given_up(task: &QuarantinedTask, sender: &MutableState) -> bool {
     if task.reason == WRITTEN_AGAIN {
         return true;
     }
-    let decoded = ReplicationTask::decode(task.message.clone()).unwrap_or_default();
-    let Some(Attributes::HistoryTaskAttributes(history)) = decoded.attributes else { return false };
+    let Some(history) = as_history_task(task) else { return false };
     let must_be_fetched = history.events.is_none() && history.events_batches.is_empty();
     let Some(last) = history.version_history_items.last() else { return false };
     let last = VersionHistoryItem { event_id: EventId(last.event_id), version: FailoverVersion(last.version) };
     must_be_fetched && !sender.histories.all().iter().any(|branch| branch.versions.contains(last))
 }
 
-fn has_events(task: &QuarantinedTask) -> bool {
-    let decoded = ReplicationTask::decode(task.message.clone()).unwrap_or_default();
-    matches!(decoded.attributes, Some(Attributes::HistoryTaskAttributes(_)))
+fn as_history_task(task: &QuarantinedTask) -> Option<HistoryTaskAttributes> {
+    match ReplicationTask::decode(task.message.clone()).ok()?.attributes? {
+        Attributes::HistoryTaskAttributes(history) => Some(history),
+        _ => None,
+    }
 }
 
 /// Most tasks leave the quarantine within this time.
