@@ -67,7 +67,7 @@ pub fn merge(
         // Ignore a new namespace that is only in other clusters; its name may be taken here. A namespace that exists
         // here is always merged, so that a cluster learns when it was removed from it.
         ExistingNamespaces { by_id: None, .. } if !received.is_on(here) => Ok(None),
-        ExistingNamespaces { by_id: None, by_name: None } => Ok(Some(received)),
+        ExistingNamespaces { by_id: None, by_name: None } => Ok(Some(recovery::join(received))),
         // A removed namespace has released its name, which another namespace may have taken.
         ExistingNamespaces { by_id: Some(old), by_name } if old.is_removed() || received.is_removed() => {
             let is_taken = |name: &str| by_name.is_some_and(|other| other.id != old.id && other.name == name);

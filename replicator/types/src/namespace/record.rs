@@ -59,7 +59,7 @@ pub struct Namespace {
     /// The store incarnation in which this cluster last resumed the namespace after a restore, having asked the other
     /// clusters ([`super::recovery`]). Local to the cluster.
     pub resumed_in: Option<StoreIncarnation>,
-    /// The lost store may have written under any lower version, so this one never does. Not replicated.
+    /// A lost store of this cluster may have written under any lower version, so this one never does. Not replicated.
     pub version_floor: FailoverVersion,
     /// A failover takes a version from this one on, because the lost store of a standby may have used lower ones.
     pub min_next_version: FailoverVersion,

@@ -85,6 +85,11 @@ pub fn resume_unchanged(
     Change { namespace, publish }
 }
 
+/// The first record that a store has of a peer's namespace. The store may replace a lost one, which had the older versions of its name.
+pub(super) fn join(received: Namespace) -> Namespace {
+    Namespace { version_floor: received.placement.lowest().version, ..received }
+}
+
 /// Records a failover to this cluster that is known only from the events written under it, and suspends the namespace so that it
 /// resumes above that version. No cluster may write to a run whose version is above the namespace's. Which other IDs
 /// moved with the workflow is unknown, so all do that have its version.
