@@ -271,7 +271,10 @@ impl QuorumWorld {
             // Only an operator may cause a loss, and the journal must then say so.
             let is_guaranteed = old.policy.is_synchronous()
                 && before.is_leased(old)
-                && failovers.iter().all(|it| it.requester == "the quorum" || !it.reason.contains("may be lost"));
+                && failovers.iter().all(|it| {
+                    it.requester == "the quorum"
+                        || !matches!(it.kind, Kind::FailedOver { loss: quorum::Loss::Possible, .. })
+                });
             let is_plain = failovers.len() == 1 && old.governed_from == new.governed_from;
             if source.cluster == target.cluster || !is_guaranteed {
                 continue;

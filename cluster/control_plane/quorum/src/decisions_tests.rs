@@ -11,8 +11,8 @@ use replicator_types::{
 };
 
 use crate::{
-    Accept, Action, Command, Decisions, Durability, Governed, Kind, MemberId, Mode, Ownership, Peer, Policy, Rules,
-    SetSyncReplica, Share, command::Failover, peer::Versions, pending_failover::Cause, transitions::Refusal,
+    Accept, Action, Command, Decisions, Durability, Governed, Kind, Loss, MemberId, Mode, Ownership, Peer, Policy,
+    Rules, SetSyncReplica, Share, command::Failover, peer::Versions, pending_failover::Cause, transitions::Refusal,
 };
 
 fn id() -> NamespaceId {
@@ -166,7 +166,8 @@ fn after_a_pause_a_cluster_may_not_know_that_it_needs_a_lease_again() {
     log.accept("b", log.shop().revision, 12).unwrap();
     assert_eq!(log.place(), ("b", 12, Ownership::Held(5)));
     let kinds: Vec<_> = log.decisions.journal.iter().skip(3).map(|entry| entry.kind.clone()).collect();
-    let failed_over = Kind::FailedOver { from: "a".into(), to: "b".into(), version: FailoverVersion(12) };
+    let failed_over =
+        Kind::FailedOver { from: "a".into(), to: "b".into(), version: FailoverVersion(12), loss: Loss::Unjudged };
     assert_eq!(kinds, [Kind::Policy, Kind::Paused, Kind::Resumed, failed_over]);
 }
 
@@ -199,7 +200,8 @@ fn in_a_stored_log_of_the_first_rules_only_the_replica_may_take_a_namespace() {
     log.fail_over("b", true).unwrap();
     assert_eq!(log.place(), ("b", 2, Ownership::Vacant));
     let kinds: Vec<_> = log.decisions.journal.iter().rev().take(3).map(|entry| entry.kind.clone()).collect();
-    let failed_over = Kind::FailedOver { from: "a".into(), to: "b".into(), version: FailoverVersion(2) };
+    let failed_over =
+        Kind::FailedOver { from: "a".into(), to: "b".into(), version: FailoverVersion(2), loss: Loss::Unjudged };
     assert_eq!(kinds, [failed_over, Kind::SyncReplicaCleared, Kind::SyncReplicaSet("c".into())]);
 }
 
@@ -374,7 +376,7 @@ fn a_restored_cluster_gets_no_further_ids_unless_an_operator_accepts_the_loss() 
     assert_eq!(log.move_ids(&europe(), "a", Cause::Handover), Err("cluster a may lack acknowledged writes".into()));
     log.move_ids(&europe(), "a", Cause::Force).unwrap();
     let moved = log.decisions.journal.iter().rfind(|it| matches!(it.kind, Kind::FailedOver { .. })).unwrap();
-    assert!(moved.reason.ends_with("acknowledged writes may be lost"));
+    assert!(matches!(moved.kind, Kind::FailedOver { loss: Loss::Possible, .. }), "{moved:?}");
     log.accept("a", log.shop().revision, 10_001).unwrap();
 }
 
@@ -401,7 +403,7 @@ fn a_cluster_takes_a_share_over_while_its_lost_ids_wait_for_an_operator() {
     log.move_ids(&europe(), "b", Cause::Handover).unwrap();
     log.move_ids(&lost, "b", Cause::Force).unwrap();
     let moved = log.decisions.journal.iter().rfind(|it| matches!(it.kind, Kind::FailedOver { .. })).unwrap();
-    assert!(moved.reason.ends_with("acknowledged writes may be lost"));
+    assert!(matches!(moved.kind, Kind::FailedOver { loss: Loss::Possible, .. }), "{moved:?}");
     assert_eq!(log.shop().lost, IdSet::NONE);
 }
 

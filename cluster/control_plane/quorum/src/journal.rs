@@ -42,6 +42,8 @@ pub enum Kind {
         to: ClusterName,
         /// The new failover version.
         version: FailoverVersion,
+        /// Whether acknowledged writes may be missing in the new active cluster.
+        loss: Loss,
     },
     /// The policy changed.
     Policy,
@@ -63,10 +65,23 @@ pub enum Kind {
     Blocked(ClusterName),
 }
 
+/// What the in-sync set says about the acknowledged writes of the workflow IDs that fail over.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Loss {
+    /// Nothing: the namespace has no such set, the failover has bypassed the quorum, or release 0.5 has stored the entry.
+    Unjudged,
+    /// The target has them all.
+    Excluded,
+    /// The target may lack some.
+    Possible,
+}
+
 impl fmt::Display for Kind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::FailedOver { from, to, version } => write!(f, "failover from {from} to {to}, at version {version}"),
+            Self::FailedOver { from, to, version, .. } => {
+                write!(f, "failover from {from} to {to}, at version {version}")
+            }
             Self::Policy => f.write_str("new policy"),
             Self::Paused => f.write_str("paused"),
             Self::Resumed => f.write_str("resumed"),

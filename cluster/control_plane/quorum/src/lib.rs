@@ -37,6 +37,7 @@ pub mod decisions;
 mod decisions_tests;
 mod earlier_rules;
 pub mod governed;
+mod invariants;
 pub mod journal;
 mod transitions;
 
@@ -45,6 +46,7 @@ pub mod in_sync;
 mod in_sync_tests;
 #[cfg(test)]
 mod moves_tests;
+mod replica_choice;
 
 mod entry;
 mod wire;
@@ -71,6 +73,12 @@ mod stored;
 pub mod lease_state;
 
 mod delegation;
+mod leadership;
+mod proposals;
+mod records;
+mod replica_watch;
+mod step_downs;
+mod suggestions;
 
 pub mod member;
 #[cfg(test)]
@@ -82,7 +90,7 @@ pub use crate::{
     evaluation::Finding,
     governed::{ClusterList, Governed, Ownership, Share},
     in_sync::Enforced,
-    journal::{JournalEntry, Kind},
+    journal::{JournalEntry, Kind, Loss},
     lease_state::{Denied, LeaseState},
     member::{Confirmation, Identity, Member, Unlogged, outbox::Output},
     peer::{Group, MemberId, Peer, Rules},

@@ -13,7 +13,6 @@ mod leading;
 mod leasing;
 pub(crate) mod outbox;
 mod sending;
-mod suggestions;
 mod sync_replica;
 mod upgrading;
 
@@ -45,6 +44,7 @@ use crate::{
     evaluation::Finding,
     governed::Ownership,
     in_sync::Enforced,
+    leadership::Leadership,
     lease_state::{LeaseState, StepDown},
     leases::{Lease, LeaseGrants},
     links::Links,
@@ -52,8 +52,11 @@ use crate::{
     member::outbox::Output,
     observed::Observed,
     peer::{Group, MemberId, Peer},
-    pending_failover::PendingFailover,
+    proposals::{Origin, Proposals},
+    records::Records,
+    replica_watch::ReplicaWatch,
     reports::{ClusterFault, NamespaceStatus, Report, Reports},
+    step_downs::StepDowns,
     stored,
     stored::Stored,
     timing::{CLAIM, DRIFT, ELECTION_TICKS, HEARTBEAT_TICKS, LEASE, MonotonicTime, RENEWAL_INTERVAL, TICK},
@@ -76,17 +79,6 @@ pub struct Identity {
     pub is_multi_host: bool,
 }
 
-/// An undecided proposal of this cluster.
-#[derive(Clone, Debug)]
-struct Proposal {
-    command: Command,
-    has_stepped_down: bool,
-    until: MonotonicTime,
-    sent: Option<MonotonicTime>,
-    /// Whether a caller is waiting for the result.
-    has_waiter: bool,
-}
-
 /// A member.
 pub struct Member {
     me: Peer,
@@ -106,8 +98,6 @@ pub struct Member {
     incarnation: u64,
     /// The hosts' copies of the lease state; `None` in a single-host cluster.
     delegations: Option<Delegations>,
-    /// The step-downs that are durable, and those of the write in flight.
-    stored_step_downs: (BTreeMap<NamespaceId, StepDown>, BTreeMap<NamespaceId, StepDown>),
     /// Whether the report describes the cluster. A host that takes the member over must not report that the cluster
     /// knows no namespace.
     may_report: bool,
@@ -132,27 +122,11 @@ pub struct Member {
     links: Links,
     observed: Observed,
     own_report: Report,
-    /// Where each namespace is active, according to this cluster's records.
-    records: BTreeMap<NamespaceId, Placement>,
-    /// The namespaces whose record has a failover that the log lacks, and since when.
-    unlogged_since: BTreeMap<NamespaceId, MonotonicTime>,
-    /// Namespaces for which this cluster has stepped down, and when.
-    stepped_down: BTreeMap<NamespaceId, (StepDown, MonotonicTime)>,
-    /// Namespaces that an operator made active in this cluster without the quorum, with their failover versions.
-    forced: BTreeMap<NamespaceId, FailoverVersion>,
-    /// Who ordered such a failover, with the highest version of the namespace before it. A restart forgets the names.
-    force_requesters: BTreeMap<NamespaceId, (FailoverVersion, String)>,
-    /// The state of synchronous replication, by namespace.
-    sync_replica_states: BTreeMap<NamespaceId, SyncReplicaState>,
-    proposals: BTreeMap<u64, Proposal>,
-    /// No two have a workflow ID in common.
-    pending_failovers: Vec<PendingFailover>,
-    /// Tickets of the commands that this member has appended to the log as leader.
-    proposed: BTreeSet<u64>,
-    leader_since: Option<MonotonicTime>,
-    suggested: BTreeMap<(NamespaceId, ClusterName), suggestions::Suggestions>,
-    /// When this member, as leader, last recommended a failover of each namespace.
-    advised: BTreeMap<NamespaceId, MonotonicTime>,
+    records: Records,
+    step_downs: StepDowns,
+    replicas: ReplicaWatch,
+    proposals: Proposals,
+    leadership: Leadership,
     outbox: Outbox,
 }
 
@@ -175,9 +149,15 @@ impl Member {
         let node = raft_node(me.id, log)?;
         let mut outbox = Outbox::new(decisions.clone());
         let process = entropy.next_u64() | 1;
-        // State from an earlier store incarnation is the evidence of data loss, so it is kept until a group readmits
-        // the member.
-        if if is_new { !is_restored } else { is_multi_host } {
+        let begins_with_write = match (is_new, is_restored) {
+            // A new member stores its id.
+            (true, false) => true,
+            // State from an earlier store incarnation is the evidence of data loss. It is kept until a group readmits the member.
+            (true, true) => false,
+            // The write fences the previous host.
+            (false, _) => is_multi_host,
+        };
+        if begins_with_write {
             outbox.mark_changed();
         }
         outbox.push_after_write(Output::Decided(decisions));
@@ -193,7 +173,6 @@ impl Member {
             backup: backup.filter(|it| it.group.id != 0).map(|it| it.log.decisions),
             process,
             delegations: is_multi_host.then(|| Delegations::new(settled_index, alone_at + LEASE)),
-            stored_step_downs: Default::default(),
             may_report: !is_multi_host,
             node,
             entropy,
@@ -213,18 +192,11 @@ impl Member {
             links: Links::default(),
             observed: Observed::default(),
             own_report: Report::default(),
-            records: BTreeMap::new(),
-            unlogged_since: BTreeMap::new(),
-            stepped_down: stepped_down.into_iter().map(|(namespace, it)| (namespace, (it, now))).collect(),
-            forced,
-            force_requesters: BTreeMap::new(),
-            sync_replica_states: BTreeMap::new(),
-            proposals: BTreeMap::new(),
-            pending_failovers: Vec::new(),
-            proposed: BTreeSet::new(),
-            leader_since: None,
-            suggested: BTreeMap::new(),
-            advised: BTreeMap::new(),
+            records: Records::new(forced),
+            step_downs: StepDowns::new(stepped_down, now),
+            replicas: ReplicaWatch::default(),
+            proposals: Proposals::default(),
+            leadership: Leadership::default(),
             outbox,
         };
         member.set_election_timeout();
@@ -293,8 +265,8 @@ impl Member {
             incarnation: self.incarnation,
             lease: self.lease.until(self.voters()).filter(|_| self.group.id != 0),
             copy_expires_at: None,
-            stepped_down: self.step_downs().collect(),
-            forced: self.forced.clone(),
+            stepped_down: self.step_downs.all().collect(),
+            forced: self.records.forced().clone(),
             moved: self.reported_failovers(),
             sync_replicated: self.sync_replicated(),
         }
@@ -352,33 +324,26 @@ impl Member {
 
     /// Updates a namespace's placement from this cluster's record; `None` if the namespace is gone.
     pub fn handle_record(&mut self, namespace: NamespaceId, record: Option<Placement>) {
-        match record {
-            Some(record) => _ = self.records.insert(namespace, record),
-            None => _ = self.records.remove(&namespace),
-        }
+        self.records.set(namespace, record);
         self.accept();
     }
 
     /// Records that an operator has made this cluster active for a namespace at a version, bypassing the quorum.
     pub fn handle_force(&mut self, namespace: NamespaceId, version: FailoverVersion) {
-        self.forced.insert(namespace, version);
-        self.stepped_down.remove(&namespace);
+        self.records.on_forced(namespace, version);
+        self.step_downs.remove(namespace);
         self.outbox.mark_changed();
     }
 
     /// Notes, for the journal, who is about to make this cluster active for a namespace, bypassing the quorum.
     pub fn set_force_requester(&mut self, namespace: NamespaceId, name: Option<String>) {
-        let before = self.records.get(&namespace).map(|record| record.highest().version);
-        match before.zip(name) {
-            Some(requester) => self.force_requesters.insert(namespace, requester),
-            None => self.force_requesters.remove(&namespace),
-        };
+        self.records.set_requester(namespace, name);
     }
 
     /// Records that the backup's group has since removed this cluster, which will therefore not be readmitted.
     pub fn handle_removal(&mut self) {
         (self.is_restored, self.backup) = (false, None);
-        for namespace in Vec::from_iter(self.records.keys().copied()) {
+        for namespace in Vec::from_iter(self.records.placements().keys().copied()) {
             self.enforce(namespace, Enforced::default());
         }
         self.outbox.mark_changed();
@@ -386,7 +351,7 @@ impl Member {
 
     /// Reports that the pending write is durable.
     pub fn handle_written(&mut self) {
-        self.stored_step_downs.0 = std::mem::take(&mut self.stored_step_downs.1);
+        self.step_downs.on_written();
         self.outbox.written();
     }
 
@@ -402,21 +367,18 @@ impl Member {
             self.step_down_for(*namespace, &StepDown { revision: *revision, ids: ids.clone() });
         }
         let command = Command { at: self.wall, requester, reason, ticket, action };
-        self.enqueue_proposal(command, has_stepped_down, true);
+        self.enqueue_proposal(command, if has_stepped_down { Origin::Handover } else { Origin::Caller });
         ticket
     }
 
     /// Stops serving some workflow IDs until there is a newer decision about this cluster's share.
     fn step_down_for(&mut self, namespace: NamespaceId, step_down: &StepDown) {
-        let (known, since) = self.stepped_down.entry(namespace).or_insert((step_down.clone(), self.now));
-        *known = StepDown { revision: known.revision.max(step_down.revision), ids: known.ids.union(&step_down.ids) };
-        *since = self.now;
+        self.step_downs.add(namespace, step_down, self.now);
         self.outbox.mark_changed();
     }
 
-    fn enqueue_proposal(&mut self, command: Command, has_stepped_down: bool, has_waiter: bool) {
-        let until = self.now + PROPOSAL_TIMEOUT;
-        self.proposals.insert(command.ticket, Proposal { command, has_stepped_down, until, sent: None, has_waiter });
+    fn enqueue_proposal(&mut self, command: Command, origin: Origin) {
+        self.proposals.add(command, origin, self.now);
         self.resend();
     }
 
@@ -461,25 +423,10 @@ impl Member {
             Body::Renewal(renewal) => self.handle_renewal(from, renewal),
             Body::Grant(grant) => self.lease.handle_grant(from, grant.number, self.now),
             Body::Report(report) => self.reports.record(from, self.now, report.try_into()?),
-            Body::Yield(asked) => {
-                let (namespace, step_down) = StepDown::from_wire(asked)?;
-                let share = self.decisions().namespaces.get(&namespace).and_then(|it| it.shares.get(&self.me.name));
-                let Some(ownership) = share.filter(|it| it.revision == asked.revision).map(|it| it.ownership) else {
-                    return Ok(());
-                };
-                self.step_down_for(namespace, &step_down);
-                match ownership {
-                    // The leader asks again.
-                    _ if !self.is_step_down_settled(namespace, &step_down) => {}
-                    // No need to wait for the write: another process incarnation would not serve the namespace before
-                    // the quorum knows of it.
-                    Ownership::Held(_) => self.send_now(from, Body::Yielded(asked.clone())),
-                    Ownership::Unleased | Ownership::Vacant => self.send(from, Body::Yielded(asked.clone())),
-                }
-            }
+            Body::Yield(asked) => self.handle_step_down_request(from, asked)?,
             Body::Yielded(stepped_down) => {
                 let (namespace, step_down) = StepDown::from_wire(stepped_down)?;
-                if self.record_step_down(namespace, &step_down) {
+                if self.leadership.on_step_down(namespace, &step_down) {
                     self.advance_failovers();
                 }
             }
@@ -497,10 +444,28 @@ impl Member {
         Ok(())
     }
 
+    fn handle_step_down_request(&mut self, leader: MemberId, asked: &wire::Yield) -> Result<(), Malformed> {
+        let (namespace, step_down) = StepDown::from_wire(asked)?;
+        let share = self.decisions().namespaces.get(&namespace).and_then(|it| it.shares.get(&self.me.name));
+        let Some(ownership) = share.filter(|it| it.revision == asked.revision).map(|it| it.ownership) else {
+            return Ok(());
+        };
+        self.step_down_for(namespace, &step_down);
+        match ownership {
+            // The leader asks again.
+            _ if !self.is_step_down_settled(namespace, &step_down) => {}
+            // No need to wait for the write: another process incarnation would not serve the namespace before the quorum knows of it.
+            Ownership::Held(_) => self.send_now(leader, Body::Yielded(asked.clone())),
+            Ownership::Unleased | Ownership::Vacant => self.send(leader, Body::Yielded(asked.clone())),
+        }
+        Ok(())
+    }
+
     /// Encodes the persistent state.
     fn stored(&self) -> Vec<u8> {
         let (id, log) = (self.me.id, self.node.store());
-        let mut stored = stored::write(id, self.store_incarnation, self.group, log, self.step_downs(), &self.forced);
+        let mut stored =
+            stored::write(id, self.store_incarnation, self.group, log, self.step_downs.all(), self.records.forced());
         if self.delegations.is_some() {
             // No two hosts write the same bytes, so each recognizes its own write.
             (stored.writer, stored.settled_index) = (self.process, self.settled_index());
@@ -508,32 +473,19 @@ impl Member {
         stored.encode_to_vec()
     }
 
-    /// The namespaces for which this cluster has stepped down.
-    fn step_downs(&self) -> impl Iterator<Item = (NamespaceId, StepDown)> {
-        self.stepped_down.iter().map(|(namespace, (step_down, _))| (*namespace, step_down.clone()))
-    }
-
     /// The next output.
     pub fn poll(&mut self) -> Option<Output> {
         self.settle();
         let output = match self.outbox.take()? {
             outbox::Next::Write => {
-                self.stored_step_downs.1 = self.step_downs().collect();
+                self.step_downs.on_write_begun();
                 return Some(Output::Write(self.stored().into()));
             }
             outbox::Next::Output(output) => output,
         };
         if let Output::Decided(decisions) = &output {
-            // These decisions include the outcome of earlier step-downs.
-            self.stepped_down.retain(|id, (StepDown { revision, .. }, _)| {
-                let own = decisions.namespaces.get(id).and_then(|governed| governed.shares.get(&self.me.name));
-                decisions.index < *revision || own.is_some_and(|share| share.revision <= *revision)
-            });
-            // Likewise, forced failovers are either decided or superseded.
-            let version =
-                |id: &NamespaceId| decisions.namespaces.get(id).map(|governed| governed.placement.lowest().version);
-            self.forced.retain(|id, forced| version(id) < Some(*forced));
-            self.force_requesters.retain(|id, (before, _)| version(id).is_some_and(|it| it <= *before));
+            self.step_downs.on_decided(decisions, &self.me.name);
+            self.records.on_decided(decisions);
         }
         Some(output)
     }
@@ -628,14 +580,7 @@ impl Member {
             }
         }
         self.set_election_timeout();
-        let leads = self.node.raft.state == StateRole::Leader;
-        if leads != self.leader_since.is_some() {
-            self.leader_since = leads.then_some(self.now);
-            self.pending_failovers.clear();
-            self.proposed.clear();
-            self.suggested.clear();
-            self.advised.clear();
-        }
+        self.leadership.on_role(self.node.raft.state == StateRole::Leader, self.now);
     }
 
     fn apply(&mut self, entries: &[Entry]) {
@@ -675,11 +620,11 @@ impl Member {
     }
 
     fn complete_proposal(&mut self, ticket: u64, verdict: Result<(), String>) {
-        let Some(proposal) = self.proposals.remove(&ticket) else { return };
+        let Some(proposal) = self.proposals.remove(ticket) else { return };
         if verdict.is_ok() {
             self.on_own_entry(&proposal.command.action);
         }
-        if proposal.has_waiter {
+        if proposal.origin != Origin::Member {
             self.outbox.push_after_write(Output::ProposalResult(ticket, verdict));
         }
     }
@@ -700,9 +645,6 @@ fn raft_node(id: MemberId, log: Log) -> Result<RawNode<Log>, Malformed> {
     RawNode::new(&config, log, &logger).map_err(|_| Malformed("the log of the quorum"))
 }
 
-/// How long a proposal waits for a decision. The caller waits slightly longer.
-const PROPOSAL_TIMEOUT: Duration = Duration::from_secs(8);
-
 /// Maximum number of ticks that one call catches up on.
 const MAX_CATCH_UP_TICKS: usize = 3;
 
@@ -710,21 +652,3 @@ const MAX_CATCH_UP_TICKS: usize = 3;
 const MAX_MESSAGE_BYTES: u64 = 1 << 20;
 
 const PRIME: u64 = 0x9e37_79b9_7f4a_7c15;
-
-/// What is known about this cluster's shards, for one namespace.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct SyncReplicaState {
-    /// The shards are being switched to other replicas.
-    is_changing: bool,
-    /// How often this cluster has checked the shards since then.
-    checks: u8,
-    /// An entry of this process has taken effect since it last proposed a replica. At the start, a proposal of the
-    /// previous process may be in flight.
-    is_fenced: bool,
-    /// This process has proposed to go on without the replica, and no entry of its own has taken effect since.
-    is_leaving: bool,
-    /// Since when every check of the shards has found the replica late.
-    late_since: Option<MonotonicTime>,
-    /// Since when IDs that have moved here wait for a replica.
-    arriving_since: Option<MonotonicTime>,
-}

@@ -19,7 +19,7 @@ use crate::{
     command::{Action, Command},
     decisions::Decisions,
     governed::{Governed, Ownership, Share},
-    journal::Kind,
+    journal::{Kind, Loss, MOVED},
     peer::{MemberId, Peer, Rules},
 };
 
@@ -73,7 +73,10 @@ impl Founder<'_> {
         let mut journal = Vec::new();
         for source in old.shares.values() {
             let moved = placement.shares_of(&source.ids).filter(|(to, _)| *to != source.cluster);
-            journal.extend(moved.map(|(to, ids)| (source.cluster.clone(), to, placement.version_of(&ids), ids, MOVED)));
+            for (to, ids) in moved {
+                let (from, version) = (source.cluster.clone(), placement.version_of(&ids));
+                journal.push((Kind::FailedOver { from, to, version, loss: Loss::Unjudged }, ids, MOVED));
+            }
         }
         let is_leased = new.is_leased(old);
         let shares = Vec::from_iter(placement.shares_of(&IdSet::ALL));
@@ -82,7 +85,7 @@ impl Founder<'_> {
             let Some(versions) = heir.versions else { continue };
             let version = next_version(versions.initial, versions.increment, above(&placement));
             placement = placement.with(&ids, &Assignment { version, cluster: heir.name.clone() });
-            journal.push((from, heir.name.clone(), version, ids, TAKEN));
+            journal.push((Kind::FailedOver { from, to: heir.name.clone(), version, loss: Loss::Possible }, ids, TAKEN));
         }
         // Lost IDs resume, under a version that no lost event has.
         for share in old.shares.values().filter(|it| !it.lost.is_empty()) {
@@ -103,8 +106,7 @@ impl Founder<'_> {
             (cluster, share)
         };
         let shares = placement.shares_of(&IdSet::ALL).map(share).collect();
-        for (from, to, version, ids, reason) in journal {
-            let kind = Kind::FailedOver { from, to, version };
+        for (kind, ids, reason) in journal {
             new.append_journal(&self.command(remains, reason.into()), old.name.clone(), ids, kind);
         }
         // The list of clusters may be outdated too, so the log takes it from the record again.
@@ -146,5 +148,4 @@ fn above(placement: &Placement) -> FailoverVersion {
     FailoverVersion(placement.highest().version.0 + 1)
 }
 
-const MOVED: &str = "it was moved without the quorum";
 const TAKEN: &str = "the quorum was rebuilt without its cluster, so acknowledged writes may be lost";

@@ -18,7 +18,7 @@ use crate::{
     command::{Accept, Action, Command, Failover, MovedIds, QUORUM, SetClusters, SetSyncReplica},
     decisions::Decisions,
     governed::{Governed, Ownership, Share},
-    journal::{JournalEntry, Kind, MAX_JOURNAL_ENTRIES},
+    journal::{JournalEntry, Kind, Loss, MAX_JOURNAL_ENTRIES},
     peer::{MemberId, Peer},
     policy::{Mode, Policy},
 };
@@ -30,6 +30,12 @@ impl Decisions {
     /// Applies the entry at `index`.
     pub(crate) fn apply(&mut self, index: u64, command: &Command) -> Result<(), Refusal> {
         self.index = index;
+        let verdict = self.apply_command(command);
+        debug_assert_eq!(self.validate(), Ok(()), "after entry {index}: {command:?}");
+        verdict
+    }
+
+    fn apply_command(&mut self, command: &Command) -> Result<(), Refusal> {
         let shares = self.namespaces.iter().flat_map(|(id, it)| it.shares.values().map(|share| (*id, share)));
         let protected = shares.filter(|(_, it)| it.sync_replica.is_some()).map(|(id, it)| (id, it.ids.clone()));
         let (protected, leased) = (Vec::from_iter(protected), self.leased());
@@ -273,7 +279,8 @@ impl Decisions {
         governed.set_placement(governed.placement.merge(&claimed), self.index);
         for Share { cluster: from, ids, .. } in sources {
             governed.record_placement(&ids);
-            let kind = Kind::FailedOver { from, to: by.clone(), version: governed.placement.version_of(&ids) };
+            let version = governed.placement.version_of(&ids);
+            let kind = Kind::FailedOver { from, to: by.clone(), version, loss: Loss::Unjudged };
             self.append_journal(command, governed.name.clone(), ids, kind);
         }
         self.namespaces.insert(*namespace, governed);
@@ -291,11 +298,20 @@ impl Decisions {
         let mut governed = self.governed(*namespace)?;
         let source = self.check_failover(&governed, request)?;
         let is_synchronous = governed.policy.is_synchronous() && self.is_leased(&governed) && self.has_in_sync_sets();
-        let old_side = self.cluster(from).map(|peer| peer.id).filter(|id| source.in_sync.contains(id));
-        let old_side = old_side.filter(|_| *is_complete && is_synchronous && source.lost.is_empty());
+        // The source's member, if it has every write and has handed them over.
+        let old_side = match self.cluster(from).map(|peer| peer.id).filter(|id| source.in_sync.contains(id)) {
+            Some(member) if *is_complete && is_synchronous && source.lost.is_empty() => Some(member),
+            _ => None,
+        };
+        let has_writes_of_source = old_side.is_some() || self.is_in_sync(&source, to);
+        let loss = match is_synchronous {
+            false => Loss::Unjudged,
+            // With the failover, a restored target also resumes its own share.
+            true if has_writes_of_source && !self.has_lost_share(&governed, to) => Loss::Excluded,
+            true => Loss::Possible,
+        };
         let mut command = command.clone();
-        if is_synchronous && (old_side.is_none() && !self.is_in_sync(&source, to) || self.has_lost_share(&governed, to))
-        {
+        if loss == Loss::Possible {
             reach(Probe::FailoverOutOfSync);
             let separator = if command.reason.is_empty() { "" } else { "; " };
             command.reason += &format!("{separator}{to} was not in sync, so acknowledged writes may be lost");
@@ -322,7 +338,7 @@ impl Decisions {
         if let Some(list) = governed.clusters.as_mut().filter(|list| !list.names.contains(to)) {
             list.names.push(to.clone());
         }
-        let kind = Kind::FailedOver { from: from.clone(), to: to.clone(), version };
+        let kind = Kind::FailedOver { from: from.clone(), to: to.clone(), version, loss };
         self.append_journal(&command, governed.name.clone(), ids.clone(), kind);
         self.namespaces.insert(*namespace, governed);
         Ok(())

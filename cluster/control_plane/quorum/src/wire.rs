@@ -17,7 +17,7 @@ use crate::{
     command::{Accept, Action, Command, Failover, MovedIds, SetClusters, SetSyncReplica},
     decisions::Decisions,
     governed::{ClusterList, Governed, Ownership, Share},
-    journal::{JournalEntry, Kind},
+    journal::{JournalEntry, Kind, Loss},
     peer::{MemberId, Peer, Rules, Versions},
     policy::{Durability, Mode, Policy},
 };
@@ -313,7 +313,12 @@ impl From<&JournalEntry> for wire::Deed {
             ..Self::default()
         };
         let kind = match &entry.kind {
-            Kind::FailedOver { from, to, version } => {
+            Kind::FailedOver { from, to, version, loss } => {
+                message.may_lose_writes = match loss {
+                    Loss::Unjudged => None,
+                    Loss::Excluded => Some(false),
+                    Loss::Possible => Some(true),
+                };
                 (message.from, message.to, message.failover_version) = (from.to_string(), to.to_string(), version.0);
                 wire::Kind::Moved
             }
@@ -350,6 +355,11 @@ impl TryFrom<&wire::Deed> for JournalEntry {
                 from: entry.from.as_str().into(),
                 to: entry.to.as_str().into(),
                 version: FailoverVersion(entry.failover_version),
+                loss: match entry.may_lose_writes {
+                    None => Loss::Unjudged,
+                    Some(false) => Loss::Excluded,
+                    Some(true) => Loss::Possible,
+                },
             },
             Ok(wire::Kind::Policy) => Kind::Policy,
             Ok(wire::Kind::Paused) => Kind::Paused,

@@ -288,7 +288,7 @@ impl Notifier {
                 ..self.message(entry.at, vec![name.clone()])
             };
             let message = match &entry.kind {
-                Kind::FailedOver { from, to, version } if *to == self.parts.cluster => {
+                Kind::FailedOver { from, to, version, .. } if *to == self.parts.cluster => {
                     // The notification is sent once the namespace is known here.
                     let Some(namespace) = self.known.values().find(|known| known.name == *name) else { continue };
                     self.failover_message(namespace, Some(from), *version, entry.at, Some(entry))

@@ -7,12 +7,12 @@ use replicator_types::{
     version::ClusterName,
 };
 
-use super::{Member, Proposal, Unlogged};
+use super::{Member, Unlogged};
 use crate::{
     command::{Accept, Action, Command, Failover},
     governed::{Governed, Ownership, Share},
     journal::MOVED,
-    timing::RECLAIM_TIMEOUT,
+    proposals::Origin,
 };
 
 impl Member {
@@ -24,17 +24,14 @@ impl Member {
         let decisions = self.decisions().clone();
         for (id, governed) in &decisions.namespaces {
             // The time to take IDs over counts from when the quorum can know of the step-down.
-            if self.stepped_down.get(id).is_some_and(|(it, _)| !self.is_step_down_settled(*id, it)) {
-                self.stepped_down.entry(*id).and_modify(|(_, since)| *since = self.now);
+            if self.step_downs.get(*id).is_some_and(|it| !self.is_step_down_settled(*id, it)) {
+                self.step_downs.on_unsettled(*id, self.now);
             }
-            let Some(record) = self.records.get(id).cloned() else { continue };
+            let Some(record) = self.records.get(*id).cloned() else { continue };
             // Once the cluster has accepted, the share may be taken over. So the need for a lease must survive a restart.
             let durable = self.outbox.decided.namespaces.get(id);
             let is_stored = durable.is_some_and(|durable| durable.governed_from == governed.governed_from);
-            // If no cluster takes over after this one stepped down, this one reclaims its share.
-            let is_leaving =
-                self.stepped_down.get(id).is_some_and(|(_, since)| self.now.since(*since) < RECLAIM_TIMEOUT);
-            if is_stored && !is_leaving {
+            if is_stored && !self.step_downs.awaits_takeover(*id, self.now) {
                 self.claim(*id, governed, &record);
             }
         }
@@ -44,7 +41,7 @@ impl Member {
     pub(super) fn report_failovers_to_lost_clusters(&mut self) {
         for Unlogged { namespace, ids, to, .. } in self.unlogged_failovers() {
             let (governed, record) =
-                (self.decisions().namespaces[&namespace].clone(), self.records[&namespace].clone());
+                (self.decisions().namespaces[&namespace].clone(), self.records.placements()[&namespace].clone());
             if to != self.me.name && self.leader().is_some() && self.evaluator().report_of(&to).is_none() {
                 let ids = ids.intersection(&record.share_of(&to));
                 for source in governed.shares.values().filter(|it| it.cluster != to) {
@@ -73,7 +70,7 @@ impl Member {
             is_automatic: false,
             purpose: Purpose::Unspecified,
         };
-        self.propose_claim(MOVED, Action::Failover(failover));
+        self.propose_claim(namespace, Claim::Moved, Action::Failover(failover));
     }
 
     fn claim(&mut self, namespace: NamespaceId, governed: &Governed, record: &Placement) {
@@ -93,8 +90,7 @@ impl Member {
         let Some(revision) = governed.revision_of(&me, &raised).filter(|_| !ids.is_empty()) else { return };
         let needs_acceptance = |own: &Share| {
             let is_held = !self.decisions().is_leased(governed) || own.ownership == Ownership::Held(self.incarnation);
-            (!is_held || self.stepped_down.contains_key(&namespace))
-                && self.is_ready_to_accept(namespace, governed, own)
+            (!is_held || self.step_downs.get(namespace).is_some()) && self.is_ready_to_accept(namespace, governed, own)
         };
         let awaits_takeover = |own: &Share| {
             self.decisions().has_lost_writes(governed, own, self.me.id)
@@ -106,28 +102,36 @@ impl Member {
         {
             let (member, incarnation, versions) = (Some(self.me.id), self.incarnation, recorded.only(&ids));
             let accept = Accept { namespace, revision, by: me, member, incarnation, versions };
-            self.propose_claim(if raised.is_empty() { "" } else { MOVED }, Action::Accept(accept));
+            let claim = if raised.is_empty() { Claim::AsDecided } else { Claim::Moved };
+            self.propose_claim(namespace, claim, Action::Accept(accept));
         }
     }
 
     /// Whether this cluster awaits a decision about these IDs at this revision.
     fn is_proposed(&self, namespace: NamespaceId, revision: u64, ids: &IdSet) -> bool {
-        self.proposals.values().any(|Proposal { command, .. }| match &command.action {
+        self.proposals.actions().any(|action| match action {
             Action::Accept(it) => (it.namespace, it.revision) == (namespace, revision),
             Action::Failover(it) => (it.namespace, it.revision) == (namespace, revision) && it.ids.overlaps(ids),
             _ => false,
         })
     }
 
-    fn propose_claim(&mut self, reason: &str, action: Action) {
-        let operator = match &action {
-            Action::Failover(Failover { namespace, .. }) | Action::Accept(Accept { namespace, .. }) => {
-                self.force_requesters.get(namespace).filter(|_| reason == MOVED)
-            }
-            _ => None,
+    fn propose_claim(&mut self, namespace: NamespaceId, claim: Claim, action: Action) {
+        let (operator, reason) = match claim {
+            Claim::AsDecided => (None, ""),
+            Claim::Moved => (self.records.requester(namespace), MOVED),
         };
-        let requester = operator.map_or_else(|| self.me.name.to_string(), |(_, name)| name.clone());
+        let requester = operator.unwrap_or(self.me.name.as_str()).to_owned();
         let (at, ticket) = (self.wall, self.entropy.next_u64() | 1);
-        self.enqueue_proposal(Command { at, requester, reason: reason.into(), ticket, action }, false, false);
+        self.enqueue_proposal(Command { at, requester, reason: reason.into(), ticket, action }, Origin::Member);
     }
+}
+
+/// Why a cluster tells the log that it is active.
+#[derive(Clone, Copy)]
+enum Claim {
+    /// The log has made it so.
+    AsDecided,
+    /// An operator has moved workflow IDs without the quorum.
+    Moved,
 }

@@ -3,11 +3,12 @@
 use proto::meridian::internal::v1::RenewLeaseResponse;
 use replicator_types::ids::NamespaceId;
 
-use super::{Member, Proposal};
+use super::Member;
 use crate::{
     command::Action,
     delegation::{Delegations, Restrictions},
     lease_state::StepDown,
+    proposals::{Origin, Proposal},
     timing::MonotonicTime,
 };
 
@@ -45,7 +46,8 @@ impl Member {
     pub(super) fn settle(&mut self) {
         let Some(delegations) = &mut self.delegations else { return };
         let before = delegations.settled().index;
-        let durable = Restrictions { index: self.outbox.decided.index, stepped_down: self.stored_step_downs.0.clone() };
+        let durable =
+            Restrictions { index: self.outbox.decided.index, stepped_down: self.step_downs.durable().clone() };
         if delegations.advance(durable, self.now) {
             if before < delegations.settled().index {
                 self.outbox.mark_changed();
@@ -75,7 +77,7 @@ impl Member {
                 governed(&accept.namespace).is_none_or(|governed| governed.governed_from <= self.settled_index())
             }
             // A stale revision has no effect.
-            Action::Failover(failover) if proposal.has_stepped_down => {
+            Action::Failover(failover) if proposal.origin == Origin::Handover => {
                 let step_down = StepDown { revision: failover.revision, ids: failover.ids.clone() };
                 let source = governed(&failover.namespace).and_then(|it| it.shares.get(&failover.from));
                 self.is_step_down_settled(failover.namespace, &step_down)

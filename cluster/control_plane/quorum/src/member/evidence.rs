@@ -63,11 +63,8 @@ impl Member {
     /// The failovers of namespaces with automatic failover that have bypassed the log.
     #[must_use]
     pub fn unlogged_failovers(&self) -> Vec<Unlogged> {
-        let has_lasted = |id: &NamespaceId| {
-            self.forced.contains_key(id)
-                || self.unlogged_since.get(id).is_some_and(|since| LOG_DELAY <= self.now.since(*since))
-        };
-        let lasting = self.decisions().namespaces.iter().filter(|(id, _)| has_lasted(id));
+        let lasting =
+            self.decisions().namespaces.iter().filter(|(id, _)| self.records.has_bypassed_log(**id, self.now));
         lasting.filter_map(|(id, governed)| self.unlogged_failover(*id, governed)).collect()
     }
 
@@ -90,24 +87,21 @@ impl Member {
     pub(super) fn note_unlogged_failovers(&mut self) {
         let namespaces = self.decisions().namespaces.iter();
         let unlogged = namespaces.filter(|(id, governed)| self.unlogged_failover(**id, governed).is_some());
-        let since = |id: &NamespaceId| self.unlogged_since.get(id).copied().unwrap_or(self.now);
-        self.unlogged_since = unlogged.map(|(id, _)| (*id, since(id))).collect();
+        let unlogged = unlogged.map(|(id, _)| *id).collect();
+        self.records.set_unlogged(unlogged, self.now);
     }
 
     fn unlogged_failover(&self, namespace: NamespaceId, governed: &Governed) -> Option<Unlogged> {
-        let record = self.records.get(&namespace).filter(|_| governed.policy.mode == Mode::Automatic)?;
+        let (Some(record), Mode::Automatic) = (self.records.get(namespace), governed.policy.mode) else { return None };
         let ids = record.versions().ahead_of(&governed.placement.versions());
         let to = record.value_at(ids.first()?).cluster.clone();
         // A member that is behind takes the quorum's own decisions for an operator's.
         let mut reports = self.voters().iter().filter_map(|id| self.reports.fresh(MemberId(*id), self.now));
         let is_behind = self.may_be_outdated() || reports.any(|it| self.decisions().index < it.applied);
-        let is_known = self.forced.contains_key(&namespace) || !is_behind;
+        let is_known = self.records.is_forced(namespace) || !is_behind;
         is_known.then(|| Unlogged { namespace, name: governed.name.clone(), ids, to })
     }
 }
-
-/// A peer's record of a decision can arrive this much before the log entry does.
-const LOG_DELAY: Duration = Duration::from_secs(1);
 
 /// The others elect a leader and decide without a member that has been cut off for not much longer.
 const MAX_SILENCE: Duration = Duration::from_millis(2_500);

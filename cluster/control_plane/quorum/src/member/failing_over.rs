@@ -4,13 +4,14 @@ use proto::meridian::{placement::v1::Purpose, quorum::v1::packet::Body};
 use replicator_types::command_line::CommandLine;
 use replicator_types::{ids::NamespaceId, version::ClusterName};
 
-use super::{Member, PROPOSAL_TIMEOUT};
+use super::Member;
 use crate::{
     command::{Action, Command, Failover, QUORUM},
     evaluation::Judged,
     governed::Share,
     lease_state::StepDown,
     pending_failover::{Cause, Fence, Next, PendingFailover},
+    proposals::PROPOSAL_TIMEOUT,
     timing::RETRY_INTERVAL,
     transitions::{STALE_REVISION, not_sync_replica},
 };
@@ -63,10 +64,10 @@ impl Member {
 
     /// Takes a member's request, or its repetition. It replaces other requests for the same workflow IDs.
     pub(super) fn request_failover(&mut self, command: &Command, request: &Failover, has_stepped_down: bool) {
-        let replaced = self.pending_failovers.extract_if(.., |it| it.overlaps(request.namespace, &request.ids));
-        let known = replaced.filter(|it| it.ticket == command.ticket).last();
+        let replaced = self.leadership.end_failovers(request.namespace, &request.ids);
+        let known = replaced.into_iter().rfind(|it| it.ticket == command.ticket);
         let stepped_down = has_stepped_down.then_some(request.revision);
-        self.pending_failovers.push(PendingFailover {
+        self.leadership.begin_failover(PendingFailover {
             namespace: request.namespace,
             ids: request.ids.clone(),
             to: request.to.clone(),
@@ -88,10 +89,10 @@ impl Member {
     /// Begins the failover of a share whose cluster has a fault, unless one of its IDs is moving already.
     pub(super) fn fail_over_for_fault(&mut self, judged: Judged<'_>, to: ClusterName, reason: String) {
         let Judged { namespace, governed, share } = judged;
-        if self.pending_failovers.iter().any(|it| it.overlaps(namespace, &share.ids)) {
+        if self.leadership.is_failing_over(namespace, &share.ids) {
             return;
         }
-        self.pending_failovers.push(PendingFailover {
+        self.leadership.begin_failover(PendingFailover {
             namespace,
             ids: share.ids.clone(),
             to,
@@ -109,17 +110,11 @@ impl Member {
         });
     }
 
-    /// Notes that the active cluster has stepped down. Returns whether a failover was waiting for that.
-    pub(super) fn record_step_down(&mut self, namespace: NamespaceId, step_down: &StepDown) -> bool {
-        let pending = self.pending_failovers.iter_mut().find(|it| it.namespace == namespace && it.ids == step_down.ids);
-        pending.map(|it| (it.stepped_down, it.tried) = (Some(step_down.revision), None)).is_some()
-    }
-
     /// Advances the pending failovers.
     pub(super) fn advance_failovers(&mut self) {
         let (decisions, now, voters) = (self.decisions().clone(), self.now, self.voters().to_vec());
         let mut next = Vec::new();
-        self.pending_failovers.retain_mut(|pending| {
+        self.leadership.retain_failovers(|pending| {
             let Some(governed) = decisions.namespaces.get(&pending.namespace) else { return false };
             let Some(share) = governed.part(&pending.ids).filter(|it| it.cluster != pending.to) else { return false };
             let is_complete = pending.complete == Some(share.revision);
@@ -194,7 +189,7 @@ impl Member {
                 self.step_down_for(namespace, &step_down);
                 if self.is_step_down_settled(namespace, &step_down) {
                     // The next tick proposes the failover.
-                    self.record_step_down(namespace, &step_down);
+                    self.leadership.on_step_down(namespace, &step_down);
                 }
             }
         }

@@ -6,6 +6,7 @@ use super::{Member, raft_node};
 use crate::{
     decisions::Decisions,
     entry,
+    leadership::Leadership,
     leases::Lease,
     log::Log,
     member::outbox::Output,
@@ -33,7 +34,12 @@ impl Member {
     /// This member, as the founder of a new quorum.
     #[must_use]
     pub fn as_founder(&self) -> Founder<'_> {
-        Founder { me: &self.me, records: &self.records, now: self.wall, known_index: self.decisions().index }
+        Founder {
+            me: &self.me,
+            records: self.records.placements(),
+            now: self.wall,
+            known_index: self.decisions().index,
+        }
     }
 
     /// Founds a group with these decisions, which [`Founder::rebuild`] has returned. This member is its only voter.
@@ -72,12 +78,11 @@ impl Member {
     fn enter(&mut self, group: Group, log: Log) {
         self.reports.set_members(&log.decisions.members, self.now);
         self.node = raft_node(self.me.id, log).expect("the log was just made");
-        (self.group, self.backup, self.leader_since) = (group, None, None);
+        (self.group, self.backup, self.leadership) = (group, None, Leadership::default());
         (self.ticked, self.renewed) = (self.now, None);
         // Grants of the old group say nothing about takeovers in the new one.
         self.lease = Lease::new(self.entropy.next_u64());
         self.grants.handle_voter_change(self.now);
-        self.pending_failovers.clear();
         self.set_election_timeout();
         self.outbox.mark_changed();
     }

@@ -1,7 +1,5 @@
 //! The leader's responsibilities.
 
-use std::time::Duration;
-
 use proto::meridian::quorum::{v1 as wire, v1::packet::Body};
 use protobuf::Message as _;
 use replicator_types::command_line::CommandLine;
@@ -32,13 +30,13 @@ impl Member {
             voters: self.voters(),
             now: self.now,
             observed: &self.observed,
-            leader_since: self.leader_since.unwrap_or(self.started),
+            leader_since: self.leadership.since().unwrap_or(self.started),
         }
     }
 
     /// Handles a member's proposal.
     pub(super) fn handle_proposal(&mut self, from: MemberId, command: Command, has_stepped_down: bool) {
-        if self.leader_since.is_none() || self.proposed.contains(&command.ticket) {
+        if self.leadership.since().is_none() || self.leadership.has_appended(command.ticket) {
             return;
         }
         // The sender repeats a proposal that comes too early.
@@ -122,7 +120,7 @@ impl Member {
             }
         };
         if proposed.is_ok() {
-            self.proposed.insert(command.ticket);
+            self.leadership.on_appended(command.ticket);
             self.advance();
         }
     }
@@ -137,7 +135,7 @@ impl Member {
             let mut same = findings.iter().filter(|it| it.namespace == pending.namespace && it.ids == pending.ids);
             same.any(|finding| finding.to.as_ref() == Ok(&pending.to))
         };
-        self.pending_failovers.retain(|pending| pending.cause != Cause::Fault || is_found(pending));
+        self.leadership.retain_failovers(|pending| pending.cause != Cause::Fault || is_found(pending));
         let decisions = self.decisions().clone();
         for Finding { namespace, ids, reason, to, is_graceful, .. } in findings {
             let governed = &decisions.namespaces[&namespace];
@@ -160,10 +158,10 @@ impl Member {
         let is_advised = last == Some(&Kind::Advised(to.clone()));
         let ticket = share_ticket(namespace, share);
         // A recommendation of another target has the same ticket, and must be corrected nevertheless.
-        let may_correct = matches!(last, Some(Kind::Advised(_)))
-            && self.advised.get(&namespace).is_some_and(|at| ADVICE_INTERVAL <= self.now.since(*at));
-        if !is_advised && (may_correct || !self.proposed.contains(&ticket)) {
-            self.advised.insert(namespace, self.now);
+        let may_correct =
+            matches!(last, Some(Kind::Advised(_))) && self.leadership.may_correct_advice(namespace, self.now);
+        if !is_advised && (may_correct || !self.leadership.has_appended(ticket)) {
+            self.leadership.on_advised(namespace, self.now);
             let action = Action::Advise { namespace, ids: share.ids.clone(), to };
             self.propose(&Command { at: self.wall, requester: QUORUM.into(), reason, ticket, action });
         }
@@ -172,7 +170,7 @@ impl Member {
     fn suggest_handover(&mut self, Judged { namespace, governed, share }: Judged<'_>, to: ClusterName, reason: String) {
         let Some(active) = self.decisions().cluster(&share.cluster).map(|peer| peer.id) else { return };
         let (ids, version) = (share.ids.clone(), governed.placement.version_of(&share.ids));
-        if !self.suggested.entry((namespace, share.cluster.clone())).or_default().attempt(version, self.now) {
+        if !self.leadership.attempt_suggestion((namespace, share.cluster.clone()), version, self.now) {
             return;
         }
         if active == self.me.id {
@@ -195,7 +193,7 @@ impl Member {
             let is_recorded =
                 since.any(|it| it.subject == name && it.ids == ids && matches!(it.kind, Kind::Blocked(_)));
             let (ticket, action) = (share_ticket(namespace, &share), Action::Advise { namespace, ids, to });
-            if !is_recorded && !self.proposed.contains(&ticket) {
+            if !is_recorded && !self.leadership.has_appended(ticket) {
                 self.propose(&Command { at: self.wall, requester: QUORUM.into(), reason, ticket, action });
             }
         }
@@ -216,7 +214,7 @@ impl Member {
     fn presence(&self, id: MemberId) -> Presence {
         let (log, progress) = (self.node.store(), self.node.raft.prs().get(id.0));
         let has_log = progress.is_some_and(|it| 0 < it.matched && log.applied.0 <= it.matched + MAX_PROMOTION_LAG);
-        let watched_since = self.reports.known_since(id).max(self.leader_since.unwrap_or(self.now));
+        let watched_since = self.reports.known_since(id).max(self.leadership.since().unwrap_or(self.now));
         match self.reports.fresh(id, self.now) {
             Some(_) if has_log => Presence::CaughtUp,
             None if 2 * MAX_REPORT_AGE < self.now.since(watched_since) => Presence::Silent,
@@ -233,15 +231,12 @@ fn share_ticket(namespace: NamespaceId, share: &Share) -> u64 {
     (half ^ mixed.wrapping_mul(PRIME)) | 1
 }
 
-/// Minimum time before a recommendation is corrected, so that a flapping target does not flood the journal.
-const ADVICE_INTERVAL: Duration = Duration::from_secs(30);
-
 /// Maximum number of entries by which a learner may lag when it is promoted.
 const MAX_PROMOTION_LAG: u64 = 8;
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
+    use std::{sync::Arc, time::Duration};
 
     use replicator_types::{
         ids::ClusterId,
@@ -252,6 +247,7 @@ mod tests {
     use super::*;
     use crate::{
         command::Failover,
+        leadership::ADVICE_INTERVAL,
         member::Identity,
         peer::{Peer, Versions},
         policy::Policy,

@@ -9,11 +9,12 @@ use replicator_types::{
     version::ClusterName,
 };
 
-use super::{Member, Proposal};
+use super::Member;
 use crate::{
     governed::Governed,
     peer::MemberId,
-    timing::{LEASE, RETRY_INTERVAL},
+    proposals::{Origin, Proposal},
+    timing::LEASE,
 };
 
 impl Member {
@@ -29,7 +30,7 @@ impl Member {
             let governed = self.outbox.decided.namespaces.get(id);
             let active = governed.map(|it| it.placement.versions().only(&it.placement.share_of(&self.me.name)));
             status.active_versions = active.unwrap_or_default();
-            status.is_replica_leaving = self.sync_replica_states.get(id).is_some_and(|state| state.is_leaving);
+            status.is_replica_leaving = self.replicas.is_replica_leaving(*id);
         }
         let reports = self.may_report || self.decisions().namespaces.is_empty();
         if reports {
@@ -106,42 +107,27 @@ impl Member {
 
     /// Sends this cluster's pending proposals to the leader.
     pub(super) fn resend(&mut self) {
-        let late: Vec<u64> = self
-            .proposals
-            .iter()
-            .filter(|(_, proposal)| proposal.until <= self.now)
-            .map(|(ticket, _)| *ticket)
-            .collect();
-        for ticket in late {
-            let led = self.leader().is_some();
-            let text = match led {
-                true => "the quorum did not decide in time; check whether it decided later",
-                false => "the quorum has no majority now, so nothing can be decided",
+        for ticket in self.proposals.expired(self.now) {
+            let text = match self.leader() {
+                Some(_) => "the quorum did not decide in time; check whether it decided later",
+                None => "the quorum has no majority now, so nothing can be decided",
             };
             self.complete_proposal(ticket, Err(text.to_owned()));
         }
         let Some(leader) = self.leader().map(|leader| leader.id) else { return };
-        let due = |proposal: &Proposal| proposal.sent.is_none_or(|sent| RETRY_INTERVAL <= self.now.since(sent));
-        let due = self.proposals.values().filter(|proposal| due(proposal) && self.may_send(proposal));
-        let due = due.filter(|proposal| self.rules_allow(&proposal.command.action));
-        let due: Vec<Proposal> = due.cloned().collect();
-        for proposal in due {
-            if let Some(known) = self.proposals.get_mut(&proposal.command.ticket) {
-                known.sent = Some(self.now);
-            }
+        let is_ready = |proposal: &&Proposal| self.may_send(proposal) && self.rules_allow(&proposal.command.action);
+        for Proposal { command, origin, .. } in Vec::from_iter(self.proposals.due(self.now).filter(is_ready).cloned()) {
+            self.proposals.on_sent(command.ticket, self.now);
+            let has_stepped_down = origin == Origin::Handover;
             if leader == self.me.id {
-                self.handle_proposal(leader, proposal.command, proposal.has_stepped_down);
-            } else {
-                let command = Some((&proposal.command).into());
-                let body = wire::Wish {
-                    ticket: proposal.command.ticket,
-                    order: command,
-                    is_yielded: proposal.has_stepped_down,
-                };
-                match proposal.has_stepped_down {
-                    true => self.send(leader, Body::Wish(body)),
-                    false => self.send_now(leader, Body::Wish(body)),
-                }
+                self.handle_proposal(leader, command, has_stepped_down);
+                continue;
+            }
+            let wish =
+                wire::Wish { ticket: command.ticket, order: Some((&command).into()), is_yielded: has_stepped_down };
+            match has_stepped_down {
+                true => self.send(leader, Body::Wish(wish)),
+                false => self.send_now(leader, Body::Wish(wish)),
             }
         }
     }

@@ -13,26 +13,24 @@ use crate::{
     in_sync::{Enforced, Replicas, Step},
     member::outbox::Output,
     policy::Durability,
+    proposals::Origin,
+    replica_choice::{Candidate, Choice, Confirmations, Situation, Standing},
     reports::NamespaceStatus,
 };
 
 impl Member {
     /// Reports that this cluster's shards wait for the replicas that [`Output::SetSyncReplica`] named.
     pub fn handle_sync_replica_set(&mut self, namespace: NamespaceId) {
-        let state = self.sync_replica_states.entry(namespace).or_default();
-        (state.is_changing, state.checks) = (false, 0);
+        self.replicas.on_change_ended(namespace);
     }
 
     /// Counts another check of the shards.
     pub(super) fn count_shard_check(&mut self) {
         for (namespace, status) in &self.own_report.statuses {
-            let state = self.sync_replica_states.entry(*namespace).or_default();
-            state.checks = state.checks.saturating_add(1);
-            if status.is_replica_late && state.late_since.is_none() {
-                // The answer to this renewal shows whose fault that is.
+            if self.replicas.on_check(*namespace, status.is_replica_late, self.now) {
+                // The answer to this renewal shows whose fault the delay is.
                 self.renewed = None;
             }
-            state.late_since = status.is_replica_late.then(|| state.late_since.unwrap_or(self.now));
         }
     }
 
@@ -41,22 +39,20 @@ impl Member {
         if let Action::Accept(Accept { namespace, .. }) | Action::SetSyncReplica(SetSyncReplica { namespace, .. }) =
             action
         {
-            let state = self.sync_replica_states.entry(*namespace).or_default();
-            (state.is_fenced, state.is_leaving) = (true, false);
+            self.replicas.on_own_entry(*namespace);
         }
     }
 
     /// Whether the replica is late through no fault of this cluster's network.
     fn is_replica_to_blame(&self, Judged { namespace, governed, .. }: Judged<'_>) -> bool {
-        let late_since = self.sync_replica_states.get(&namespace).and_then(|state| state.late_since);
+        let late_since = self.replicas.late_since(namespace);
         let timeout = governed.policy.replica_timeout();
         late_since.is_some_and(|since| blame(self.now, since, timeout, self.contact) == Blame::Replica)
     }
 
     /// The last check of the shards, if it certainly began after the last change.
     fn checked_status(&self, namespace: NamespaceId) -> Option<&NamespaceStatus> {
-        self.sync_replica_states.get(&namespace).filter(|state| !state.is_changing && 1 < state.checks)?;
-        self.own_report.statuses.get(&namespace)
+        if self.replicas.is_checked(namespace) { self.own_report.statuses.get(&namespace) } else { None }
     }
 
     /// The namespaces whose writes a synchronous replica can be expected to confirm.
@@ -115,8 +111,7 @@ impl Member {
         // A cluster that cannot write, or is cut off, would gain nothing, and the old side could no longer take the IDs back.
         let is_down = self.own_report.fault.as_ref().is_some_and(|fault| fault.is_down);
         let is_waiting = own.is_some_and(|it| !it.old_sides.is_empty()) && !is_down && self.contact.is_some();
-        let since = &mut self.sync_replica_states.entry(id).or_default().arriving_since;
-        *since = is_waiting.then(|| since.unwrap_or(self.now));
+        let since = self.replicas.on_arriving(id, is_waiting, self.now);
         governed.policy.durability == Durability::Remote
             && since.is_some_and(|since| ENTRY_TIME + governed.policy.replica_timeout() <= self.now.since(since))
     }
@@ -124,7 +119,7 @@ impl Member {
     fn next_replica_step(&self, id: NamespaceId, governed: &Governed) -> Option<Step> {
         let (decisions, status) = (self.decisions(), self.checked_status(id)?);
         let enforce = |enforced: Enforced| (enforced != status.enforced).then_some(Step::Enforce(enforced));
-        if self.forced.contains_key(&id) {
+        if self.records.is_forced(id) {
             return enforce(Enforced::default());
         }
         if !decisions.is_leased(governed) {
@@ -132,23 +127,26 @@ impl Member {
         }
         let Some(share) = governed.shares.get(&self.me.name) else {
             // A standby prepares for a handover, after which the old side is its replica.
-            let is_demoted = self.records.get(&id).is_some_and(|it| it.values().all(|it| it.cluster != self.me.name));
-            let mut replicas = governed.prepared_replicas().filter(|_| governed.policy.is_synchronous()).cloned();
-            let prepared = Enforced { replica: replicas.next(), next: replicas.next() };
-            return enforce(prepared).filter(|_| is_demoted);
+            let is_demoted = self.records.get(id).is_some_and(|it| it.values().all(|it| it.cluster != self.me.name));
+            let mut prepared = governed.prepared_replicas().cloned();
+            return match (is_demoted, governed.policy.is_synchronous()) {
+                (false, _) => None,
+                (true, false) => enforce(Enforced::default()),
+                (true, true) => enforce(Enforced { replica: prepared.next(), next: prepared.next() }),
+            };
         };
         let (judged, logged) = (Judged { namespace: id, governed, share }, share.sync_replica.as_ref());
         if share.ownership == Ownership::Vacant && logged.is_some() {
-            return enforce(Enforced::only(logged)).filter(|_| !status.enforced.covers(logged));
+            return if status.enforced.covers(logged) { None } else { enforce(Enforced::only(logged)) };
         }
-        if share.ownership != Ownership::Held(self.incarnation) || self.stepped_down.contains_key(&id) {
+        if share.ownership != Ownership::Held(self.incarnation) || self.step_downs.get(id).is_some() {
             return None;
         }
         // A cluster that cannot write gains nothing by dropping its replica, which could then not take over.
         if self.own_report.fault.as_ref().is_some_and(|fault| fault.is_down) {
             return None;
         }
-        let desired = self.desired_sync_replica(judged, status);
+        let desired = self.choose_sync_replica(judged, status).replica();
         // IDs may have moved in since the shards were checked. This cluster may have written to them in an earlier stay.
         let is_current = governed.placement.as_uniform().is_some() && share.unconfirmed.is_empty()
             || status.complete_versions.covers(&governed.placement.versions().only(&share.ids));
@@ -159,10 +157,10 @@ impl Member {
             enforced: &status.enforced,
             has_unconfirmed_ids: !share.unconfirmed.is_empty(),
             is_complete: is_complete && desired.is_some_and(|name| self.may_enter(judged, name)),
-            is_fenced: self.sync_replica_states.get(&id).is_some_and(|state| state.is_fenced),
+            is_fenced: self.replicas.is_fenced(id),
         };
         // A replica that has come back stays only if an entry voids the proposal to drop it.
-        let is_leaving = self.sync_replica_states.get(&id).is_some_and(|state| state.is_leaving);
+        let is_leaving = self.replicas.is_replica_leaving(id);
         replicas.next_step().or_else(|| is_leaving.then(|| Step::Propose(logged.cloned())))
     }
 
@@ -182,8 +180,7 @@ impl Member {
     }
 
     pub(super) fn enforce(&mut self, namespace: NamespaceId, enforced: Enforced) {
-        let state = self.sync_replica_states.entry(namespace).or_default();
-        (state.is_changing, state.checks) = (true, 0);
+        self.replicas.on_change_begun(namespace);
         self.outbox.push_now(Output::SetSyncReplica(namespace, enforced));
     }
 
@@ -197,37 +194,36 @@ impl Member {
             && evaluator.replica_problem(id, governed, name).is_none()
     }
 
-    /// The replica that the log should name. The present one stays until a write has waited too long for it, or until it
-    /// cannot take over and another cluster can.
-    fn desired_sync_replica<'a>(&self, judged: Judged<'a>, status: &'a NamespaceStatus) -> Option<&'a ClusterName> {
-        let policy = &judged.governed.policy;
-        let logged = judged.share.sync_replica.as_ref().filter(|name| !self.has_withdrawn(judged.namespace, name));
-        let needs_replica = policy.is_synchronous() && judged.share.lost != judged.share.ids;
-        // A cluster that is only entering may be given up at once, because the log does not count on it.
-        let has_waited_enough =
-            if logged.is_some() { self.is_replica_to_blame(judged) } else { status.is_replica_late };
-        if !needs_replica || policy.durability == Durability::Remote && has_waited_enough {
-            return None;
-        }
-        let is_eligible = |name: &&ClusterName| {
-            policy.order.contains(name) && judged.governed.lists(name) && !status.evacuated.contains(name)
+    /// Gathers the evidence for [the choice](crate::replica_choice).
+    fn choose_sync_replica<'a>(&self, judged: Judged<'a>, status: &'a NamespaceStatus) -> Choice<'a> {
+        let Judged { namespace, governed, share } = judged;
+        let policy = &governed.policy;
+        let logged = share.sync_replica.as_ref().filter(|name| !self.has_withdrawn(namespace, name));
+        let candidate = |name: &'a ClusterName| Candidate {
+            name,
+            standing: match (policy.order.contains(name), governed.lists(name) && !status.evacuated.contains(name)) {
+                (true, true) => Standing::Eligible,
+                (true, false) => Standing::Departing,
+                (false, _) => Standing::Unnamed,
+            },
         };
-        if logged.filter(is_eligible).is_some() && !self.is_replica_missing(judged) {
-            return logged;
-        }
-        // The cluster that is entering keeps its turn while it confirms writes.
-        let entering = status.enforced.clusters().filter(|name| !status.is_replica_late && policy.order.contains(name));
-        let caught_up =
-            self.evaluator().order(judged).into_iter().filter(|name| status.nearly_caught_up.contains(name));
-        let candidates = entering.chain(caught_up).filter(|it| Some(*it) != logged && self.may_enter(judged, it));
-        let candidates = Vec::from_iter(candidates);
-        let eligible_successor = candidates.iter().copied().find(is_eligible);
-        // Without such a successor, a replica that works is better than a change, and any change is better than a missing replica.
-        let working_replica = logged.filter(|name| policy.order.contains(name) && !self.is_replica_missing(judged));
-        let any_successor = candidates.first().copied();
-        let must_wait = policy.durability == Durability::RemoteOrWait;
-        let awaited_replica = logged.filter(|name| must_wait || policy.order.contains(name));
-        eligible_successor.or(working_replica).or(any_successor).or(awaited_replica)
+        let confirmations = match logged {
+            Some(_) if self.is_replica_to_blame(judged) => Confirmations::Overdue,
+            Some(_) if self.is_replica_missing(judged) => Confirmations::Missing,
+            // A cluster that is only entering may be given up at once, because the log does not count on it.
+            None if status.is_replica_late => Confirmations::Overdue,
+            Some(_) | None => Confirmations::Timely,
+        };
+        let successors = || {
+            // The cluster that is entering keeps its turn while it confirms writes.
+            let entering = status.enforced.clusters().filter(|it| !status.is_replica_late && policy.order.contains(it));
+            let caught_up =
+                self.evaluator().order(judged).into_iter().filter(|it| status.nearly_caught_up.contains(it));
+            let others = entering.chain(caught_up).filter(|it| Some(*it) != logged);
+            others.filter(|it| self.may_enter(judged, it)).map(candidate).collect()
+        };
+        let (is_all_lost, present) = (share.lost == share.ids, logged.map(candidate));
+        Situation { durability: policy.durability, is_all_lost, present, confirmations }.choice(successors)
     }
 
     fn has_withdrawn(&self, namespace: NamespaceId, replica: &ClusterName) -> bool {
@@ -254,23 +250,17 @@ impl Member {
         let drops_replica = share.sync_replica.is_some() && sync_replica.is_none();
         let request = SetSyncReplica { sync_replica, member, moved_ids, ..SetSyncReplica::none(namespace, share) };
         let action = Action::SetSyncReplica(request);
-        if self.proposals.values().any(|proposal| proposal.command.action == action) {
+        if self.proposals.actions().any(|proposed| *proposed == action) {
             return;
         }
-        // An earlier proposal about the replica may still commit, but is not sent again.
-        self.proposals.retain(|_, earlier| {
-            let is_replaced =
-                matches!(&earlier.command.action, Action::SetSyncReplica(it) if it.namespace == namespace);
-            earlier.has_waiter || !is_replaced
-        });
-        let state = self.sync_replica_states.entry(namespace).or_default();
-        (state.is_fenced, state.is_leaving) = (false, state.is_leaving || drops_replica);
+        self.proposals.abandon_replica_changes(namespace);
+        self.replicas.on_proposal(namespace, drops_replica);
         if drops_replica {
             // The members hear of it before they can commit it.
             self.renew();
         }
         let (at, requester, ticket) = (self.wall, self.me.name.to_string(), self.entropy.next_u64() | 1);
-        self.enqueue_proposal(Command { at, requester, reason, ticket, action }, false, false);
+        self.enqueue_proposal(Command { at, requester, reason, ticket, action }, Origin::Member);
     }
 }
 

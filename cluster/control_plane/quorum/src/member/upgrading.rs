@@ -6,6 +6,7 @@ use super::{Member, PRIME};
 use crate::{
     command::{Action, Command, QUORUM},
     peer::{MemberId, Rules},
+    proposals::Origin,
 };
 
 impl Member {
@@ -28,10 +29,10 @@ impl Member {
         let has_leader = self.leader().is_some_and(|leader| may_be_asked(leader.id));
         // All members use one ticket, so the leader appends one entry.
         let ticket = u64::from(Rules::NEWEST.0).wrapping_mul(PRIME) | 1;
-        if self.awaits_upgrade() && has_leader && !self.proposals.contains_key(&ticket) {
+        if self.awaits_upgrade() && has_leader && !self.proposals.contains(ticket) {
             let (reason, action) = ("the log has earlier rules".into(), Action::Upgrade(Rules::NEWEST));
             let command = Command { at: self.wall, requester: QUORUM.into(), reason, ticket, action };
-            self.enqueue_proposal(command, false, false);
+            self.enqueue_proposal(command, Origin::Member);
         }
     }
 

@@ -11,14 +11,14 @@ use crate::timing::MonotonicTime;
 
 /// The requests to hand over one namespace.
 #[derive(Debug, Default)]
-pub(super) struct Suggestions {
+pub(crate) struct Suggestions {
     /// The namespace's failover version at the last request, its time, and the wait after it.
     last: Option<(FailoverVersion, MonotonicTime, Duration)>,
 }
 
 impl Suggestions {
     /// Whether a request is due. If so, it counts as sent.
-    pub(super) fn attempt(&mut self, version: FailoverVersion, now: MonotonicTime) -> bool {
+    pub(crate) fn attempt(&mut self, version: FailoverVersion, now: MonotonicTime) -> bool {
         let backoff = match self.last.filter(|(last, ..)| *last == version) {
             Some((_, at, backoff)) if now.since(at) < backoff => return false,
             Some((.., backoff)) => MAX_BACKOFF.min(2 * backoff),
