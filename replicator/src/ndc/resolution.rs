@@ -114,9 +114,6 @@ pub fn is_written_again(state: &MutableState, versions: &VersionHistory, batches
     !state.is_imported() && batches.iter().any(|batch| is_newer_duplicate(batch) || is_older_successor(batch))
 }
 
-/// Why a task is quarantined if [`is_written_again`].
-pub const WRITTEN_AGAIN: &str = "its sender has lost events of the run, and has written others with their ids";
-
 /// Apply batches to the current branch.
 ///
 /// # Errors

@@ -11,7 +11,7 @@ use crate::{
     ids::{EventId, WorkflowId},
     namespace::Namespace,
     time::Timestamp,
-    version::{ClusterName, Topology, VersionHistories},
+    version::{ClusterName, FailoverVersion, Topology, VersionHistories},
 };
 
 /// What a peer has of a run.
@@ -172,17 +172,32 @@ pub enum Original {
     Theirs,
 }
 
+/// Whether the store that has written under a version is still the store of its cluster.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Writer {
+    /// It is, so its task IDs have only risen, whatever its clock has done.
+    SameStore,
+    /// The whole store has gone back in time since, and may have used task IDs again before anybody noticed. Only its clock is left.
+    RestoredStore,
+}
+
 impl Original {
     /// Compares two branches. `None`: one continues the other, or they fork like any two branches, under different versions.
     #[must_use]
-    pub fn of(own: &[HistoryBatch], theirs: &[HistoryBatch]) -> Option<Self> {
-        // One cluster has written both batches, so the times are of one clock. Task IDs may have been used again.
-        let written = |batch: &HistoryBatch| {
-            batch.events().last().map(|event| (event.event_time.map(Timestamp::from), event.task_id))
-        };
+    pub fn of(
+        own: &[HistoryBatch],
+        theirs: &[HistoryBatch],
+        writer: impl Fn(FailoverVersion) -> Writer,
+    ) -> Option<Self> {
+        let task = |batch: &HistoryBatch| batch.events().last().map(|event| event.task_id);
+        let time = |batch: &HistoryBatch| batch.events().last().and_then(|event| event.event_time).map(Timestamp::from);
         let mut shared = own.iter().zip(theirs).take_while(|(own, theirs)| own.version() == theirs.version());
-        let (own, theirs) = shared.find(|(own, theirs)| written(own) != written(theirs))?;
-        Some(if written(own) < written(theirs) { Self::Own } else { Self::Theirs })
+        let (own, theirs) = shared.find(|(own, theirs)| (task(own), time(own)) != (task(theirs), time(theirs)))?;
+        let is_own_earlier = match writer(own.version()) {
+            Writer::SameStore => (task(own), time(own)) < (task(theirs), time(theirs)),
+            Writer::RestoredStore => (time(own), task(own)) < (time(theirs), task(theirs)),
+        };
+        Some(if is_own_earlier { Self::Own } else { Self::Theirs })
     }
 }
 
@@ -196,7 +211,7 @@ mod tests {
         entropy::Entropy,
         history::Branch,
         ids::RunId,
-        version::{FailoverVersion, VersionHistory, VersionHistoryItem, histories::BranchHistory},
+        version::{VersionHistory, VersionHistoryItem, histories::BranchHistory},
     };
 
     /// Decides in cluster `b`. A copy such as `c5` is that of `c`, and ends with event 5. `?` after it: the peer may lack writes of `b`.
@@ -256,25 +271,30 @@ mod tests {
 
     #[test]
     fn the_event_that_was_written_first_is_the_original() {
-        let branch = |events: &[(i64, i64)]| {
-            let batch = |(event_id, (version, time)): (i64, &(i64, i64))| {
-                let (version, event_time) = (*version, Some(Timestamp(*time).into()));
+        // Each event is a version, a task ID and a time.
+        let branch = |events: &[(i64, i64, i64)]| {
+            let batch = |(event_id, &(version, task_id, time)): (i64, &(i64, i64, i64))| {
+                let event_time = Some(Timestamp(time).into());
                 let attributes = Some(Attributes::WorkflowExecutionSignaledEventAttributes(Default::default()));
-                HistoryBatch::from_events(
-                    [HistoryEvent { event_id, version, event_time, attributes, ..Default::default() }].into(),
-                )
+                let event = HistoryEvent { event_id, version, task_id, event_time, attributes, ..Default::default() };
+                HistoryBatch::from_events([event].into())
             };
-            alloc::vec::Vec::from_iter((1..).zip(events).map(batch))
+            Vec::from_iter((1..).zip(events).map(batch))
         };
-        let own = branch(&[(1, 10), (1, 20)]);
-        for (theirs, expected) in [
-            (&[(1, 10)][..], None),
-            (&[(1, 10), (1, 20), (1, 30)], None),
-            (&[(1, 10), (2, 25)], None),
-            (&[(1, 10), (1, 25)], Some(Original::Own)),
-            (&[(1, 10), (1, 15), (2, 30)], Some(Original::Theirs)),
+        let own = branch(&[(1, 1, 10), (1, 5, 20)]);
+        for (theirs, writer, expected) in [
+            (&[(1, 1, 10)][..], Writer::SameStore, None),
+            (&[(1, 1, 10), (1, 5, 20), (1, 6, 30)], Writer::SameStore, None),
+            (&[(1, 1, 10), (2, 9, 25)], Writer::SameStore, None),
+            (&[(1, 1, 10), (1, 9, 25)], Writer::SameStore, Some(Original::Own)),
+            (&[(1, 1, 10), (1, 3, 15), (2, 4, 30)], Writer::SameStore, Some(Original::Theirs)),
+            // The writer's clock was set back.
+            (&[(1, 1, 10), (1, 9, 15)], Writer::SameStore, Some(Original::Own)),
+            // The writer has used task IDs again.
+            (&[(1, 1, 10), (1, 3, 25)], Writer::RestoredStore, Some(Original::Own)),
+            (&[(1, 1, 10), (1, 9, 15)], Writer::RestoredStore, Some(Original::Theirs)),
         ] {
-            assert_eq!(Original::of(&own, &branch(theirs)), expected, "{theirs:?}");
+            assert_eq!(Original::of(&own, &branch(theirs), |_| writer), expected, "{theirs:?} of {writer:?}");
         }
     }
 }

@@ -10,7 +10,7 @@ use std::{
 };
 
 use replicator::{
-    io::{RunChange, Transaction},
+    io::{RunChange, RunWrite, Transaction},
     workflow::MutableState,
 };
 use simulations::{
@@ -94,6 +94,12 @@ impl Ledger {
     pub(crate) fn committed(&self, cluster: usize, transaction: &Transaction, tables: &Tables) {
         if let Some(traced) = self.0.traced.get() {
             trace::commits(traced, cluster, transaction, &tables.rows).into_iter().for_each(|line| self.note(line));
+        }
+        // The discard of a run without a record first writes an empty record, and nothing else. The final checks find it if it stays.
+        if let [RunWrite { expected: None, change: RunChange::Put { state, .. }, .. }] = &transaction.runs[..]
+            && state.is_empty()
+        {
+            return;
         }
         let mut runs = Vec::new();
         for write in transaction.runs.iter().filter(|write| matches!(write.change, RunChange::Put { .. })) {

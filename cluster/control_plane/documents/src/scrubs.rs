@@ -1,6 +1,6 @@
 //! How the results of the scrubbers merge. Each cluster writes only the entries that name it.
 
-use std::cmp::Reverse;
+use std::{cmp::Reverse, collections::BTreeSet};
 
 use proto::meridian::verification::v1::{Damage, Sacrifice, Scrubs};
 use replicator::time::Timestamp;
@@ -38,6 +38,30 @@ pub fn has_pending_sacrifice(scrubs: &Scrubs, cluster: &str, namespace: &str) ->
         .damage
         .iter()
         .any(|it| it.sacrifice() == Sacrifice::Pending && it.cluster == cluster && it.namespace == namespace)
+}
+
+/// A repair of one cluster's copy of a run.
+#[derive(Clone, Debug, Eq, Ord, PartialEq, PartialOrd)]
+pub struct Repaired {
+    /// The cluster.
+    pub cluster: String,
+    /// The run's namespace.
+    pub namespace: String,
+    /// The run.
+    pub run_id: String,
+    /// Tells two repairs of one copy apart.
+    time: Option<Timestamp>,
+}
+
+/// The repairs that are on record. After a new one, other clusters may be able to fetch what they could not fetch before.
+pub fn repairs(scrubs: &Scrubs) -> BTreeSet<Repaired> {
+    let repair = |damage: &Damage| Repaired {
+        cluster: damage.cluster.clone(),
+        namespace: damage.namespace.clone(),
+        run_id: damage.run_id.clone(),
+        time: damage.time.map(Timestamp::from),
+    };
+    scrubs.damage.iter().filter(|it| it.obstacle.is_empty()).map(repair).collect()
 }
 
 /// Damage that does not fit is found again by the next pass.

@@ -3,10 +3,15 @@
 //! One host does that, for one namespace at a time and at the pace of a resync. A cluster repairs only itself. If its peer
 //! lacks something, the peer sees that in the replicated results, and compares in turn.
 
-use std::{collections::BTreeMap, sync::atomic::Ordering::Relaxed, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::atomic::Ordering::Relaxed,
+    time::Duration,
+};
 
 use documents::{
     document::Document,
+    scrubs::repairs,
     verifications::{Pair, pair},
 };
 use futures_util::{TryStreamExt, future::BoxFuture};
@@ -62,13 +67,19 @@ enum Outcome {
 
 impl AntiEntropy {
     /// Runs for as long as the process does. Each start verifies everything, because a store is most often damaged while
-    /// its cluster is down.
+    /// its cluster is down. A repair, here or at a peer, makes a verification due too.
     pub fn run(self) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             let (own, mut attempts) =
                 (self.here.metadata.clusters().own().name.clone(), BTreeMap::<Pair, Attempt>::new());
+            let mut known_repairs = BTreeSet::new();
             loop {
                 sleep(CHECK_INTERVAL).await;
+                let all_repairs = repairs(&self.here.scrubbing.results.get());
+                for repair in all_repairs.difference(&known_repairs) {
+                    attempts.remove(&pair(&repair.namespace, own.as_str(), &repair.cluster));
+                }
+                known_repairs = all_repairs;
                 if self.here.scrubbing.needs_comparison.swap(false, Relaxed) {
                     attempts.clear();
                 }

@@ -38,7 +38,9 @@ pub(super) fn receive_history(
     let applied = if let Some(run) = draft.runs.get(&id) {
         let resolution = resolution::resolve(run, &history.versions, &history.batches).map_err(Obstacle::Refused)?;
         if resolution::is_written_again(&run.state, &history.versions, &history.batches) {
-            return Err(Obstacle::Refused(resolution::WRITTEN_AGAIN.into()));
+            return Err(Obstacle::Refused(
+                "its sender has lost events of the run, and has written others with their ids".into(),
+            ));
         }
         if resolution == Resolution::Duplicate && new_run.is_none() {
             return Ok(Received::Duplicate);

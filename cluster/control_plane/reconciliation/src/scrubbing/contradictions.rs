@@ -6,49 +6,82 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
+use documents::scrubs::{Repaired, repairs};
 use multi_host::operator_calls::failure_status;
 use prost::Message as _;
-use proto::{
-    meridian::verification::v1::RepairRunRequest,
-    temporal::server::api::replication::v1::{HistoryTaskAttributes, ReplicationTask, replication_task::Attributes},
-};
+use proto::{meridian::verification::v1::RepairRunRequest, temporal::server::api::replication::v1::ReplicationTask};
 use replicator::{
-    ids::{EventId, RunKey, ShardId},
+    ids::{RunKey, ShardId},
     io::QuarantinedTask,
-    ndc::resolution::WRITTEN_AGAIN,
+    namespace::Namespace,
+    ndc::resolution::is_written_again,
     probes::{Probe, reach},
-    version::{FailoverVersion, VersionHistoryItem},
-    workflow::{MutableState, copies::Original, state::checked::Outline},
+    stream::incoming::{Incoming, IncomingKind},
+    version::{ClusterName, FailoverVersion},
+    workflow::{
+        MutableState,
+        copies::{Original, Writer},
+        state::checked::Outline,
+    },
 };
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 use tonic::Status;
 use tracing::{info, warn};
 
 use super::{
-    copies::ACKNOWLEDGEMENT_TIMEOUT,
-    copies::{PeerCopy, name_of},
+    copies::{ACKNOWLEDGEMENT_TIMEOUT, PeerCopy, Peers, name_of},
     repair_run,
 };
 use crate::{Reconciler, repair::copy_branches};
 
 impl Reconciler {
     /// Which side has the original, if a peer's copy contradicts this cluster's. The error is a clause.
-    pub(super) async fn original(&self, own: &MutableState, copy: &PeerCopy) -> Result<Option<Original>, String> {
+    pub(super) async fn original(
+        &self,
+        namespace: &Namespace,
+        own: &MutableState,
+        copy: &PeerCopy,
+        peers: &Peers,
+    ) -> Result<Option<Original>, String> {
         let is_comparable =
             |theirs: &&MutableState| theirs.local.branch_checksums != own.local.branch_checksums && !own.is_imported();
         let Some(theirs) = copy.state.as_ref().filter(is_comparable).map(Outline::of) else { return Ok(None) };
         let outline = Outline::of(own);
         let here = self.gather_events(&own.run, &outline, Some(&outline), &[]).await?;
         let there = self.gather_events(&own.run, &theirs, None, std::slice::from_ref(copy)).await?;
-        Ok(here.iter().find_map(|own| there.iter().find_map(|theirs| Original::of(own, theirs))))
+        let writer = |version| self.writer_of(version, namespace, peers);
+        Ok(here.iter().find_map(|own| there.iter().find_map(|theirs| Original::of(own, theirs, writer))))
+    }
+
+    /// A writer that has not answered counts as the same store, because no stream carries the events that a restored one writes again.
+    fn writer_of(&self, version: FailoverVersion, namespace: &Namespace, peers: &Peers) -> Writer {
+        let view = self.metadata.clusters().view();
+        let topology = &view.federation.topology;
+        let is_writer = |cluster: &ClusterName| topology.id_of(cluster) == topology.owner(version);
+        let mut floors = peers
+            .copies
+            .iter()
+            .map(|it| (&it.peer, it.version_floor))
+            .chain([(view.current(), namespace.version_floor)]);
+        match floors.find(|(cluster, _)| is_writer(cluster)) {
+            Some((_, floor)) if version < floor => Writer::RestoredStore,
+            Some(_) | None => Writer::SameStore,
+        }
     }
 
     /// Looks for contradictions behind the tasks that stay in this host's quarantine. Never returns.
     pub(super) async fn follow_quarantine(&self) {
         let (mut delay, mut before, mut examined) = (FIRST_DELAY, BTreeSet::new(), 0);
+        let (mut scrubs, mut known_repairs) = (self.scrubbing.results.subscribe(), BTreeSet::new());
         loop {
-            sleep(delay).await;
+            sleep(FIRST_DELAY).await;
+            _ = timeout(delay - FIRST_DELAY, scrubs.wait_for(|it| repairs(it) != known_repairs)).await;
             let all = self.history.quarantined().await;
+            let all_repairs = repairs(&self.scrubbing.results.get());
+            for (shard, tasks) in &all {
+                self.retry_repaired(*shard, tasks, &(&all_repairs - &known_repairs)).await;
+            }
+            known_repairs = all_repairs;
             let runs = BTreeSet::from_iter(
                 all.iter().flat_map(|(shard, tasks)| tasks.iter().map(|it| (*shard, it.run.clone()))),
             );
@@ -68,6 +101,16 @@ impl Reconciler {
         }
     }
 
+    /// A task that has waited for the repair of its sender's run must not wait for the end of its backoff too.
+    async fn retry_repaired(&self, shard: ShardId, tasks: &[QuarantinedTask], repairs: &BTreeSet<Repaired>) {
+        let runs = BTreeSet::from_iter(repairs.iter().map(|it| it.run_id.as_str()));
+        // Only the first task of a run has been tried.
+        for task in tasks.iter().filter(|it| 0 < it.tries && runs.contains(it.run.run.to_string().as_str())) {
+            // A shard that has moved retries all its tasks.
+            _ = self.history.retry_quarantined(shard, task.task).await;
+        }
+    }
+
     async fn examine(&self, shard: ShardId, run: &RunKey, tasks: &[&QuarantinedTask]) -> Result<(), Status> {
         let stored = self.scrubbing.store.run(shard, run).await.ok().flatten();
         let own = stored.and_then(|stored| MutableState::read(stored).ok());
@@ -77,20 +120,21 @@ impl Reconciler {
         let (name, view) = (name_of(run), self.metadata.clusters().view());
         let comparison =
             RepairRunRequest { namespace: namespace.name.clone(), run: Some(name.clone()), compare: true, remedy: 0 };
-        for copy in self.copies(&namespace, run, None, Instant::now() + ACKNOWLEDGEMENT_TIMEOUT).await.0 {
+        let peers = self.copies(&namespace, run, None, Instant::now() + ACKNOWLEDGEMENT_TIMEOUT).await;
+        for copy in &peers.copies {
             let sender = view.federation.topology.id_of(&copy.peer);
             let sent = Vec::from_iter(tasks.iter().copied().filter(|it| Some(it.from.cluster) == sender));
-            match (self.original(&own, &copy).await.map_err(Status::unavailable)?, &copy.state) {
+            match (self.original(&namespace, &own, copy, &peers).await.map_err(Status::unavailable)?, &copy.state) {
                 (Some(Original::Theirs), _) => return repair_run(self, comparison).await.map(drop),
                 // The peer has the later events, and cannot notice the contradiction by itself.
                 (Some(Original::Own), _) => self.repair_in(&copy.peer, &comparison).await.map(drop)?,
-                (None, Some(theirs)) if sent.iter().any(|it| is_given_up(it, theirs)) => {
+                (None, Some(theirs)) if sent.iter().any(|it| is_given_up(it, &own, theirs)) => {
                     // The tasks were sent before this copy was read, so the copy has whichever of their events still count.
                     let branches = theirs.histories.all().iter().map(|it| it.versions.to_string()).collect();
                     copy_branches(self, (&namespace, &name), &copy.peer, branches, theirs.histories.current_index())
                         .await?;
-                    let obsolete =
-                        sent.into_iter().filter(|it| as_history_task(it).is_some()).map(|it| it.task).collect();
+                    let obsolete = sent.into_iter().filter(|it| is_about_events(it) || is_given_up(it, &own, theirs));
+                    let obsolete = obsolete.map(|it| it.task).collect();
                     self.history.skip_quarantined(shard, obsolete).await.map_err(failure_status)?;
                     reach(Probe::RewrittenEventsAreDropped);
                     warn!(namespace = namespace.name, workflow = %run.workflow.workflow, peer = %copy.peer, "dropped events that their writer has given up");
@@ -103,22 +147,25 @@ impl Reconciler {
 }
 
 /// Whether a task names events that its sender has given up, so that no retry can apply the task.
-fn is_given_up(task: &QuarantinedTask, sender: &MutableState) -> bool {
-    if task.reason == WRITTEN_AGAIN {
-        return true;
+fn is_given_up(task: &QuarantinedTask, own: &MutableState, sender: &MutableState) -> bool {
+    match parse(task).map(|it| it.kind) {
+        // Otherwise the task may be the only copy of its events.
+        Some(IncomingKind::History(history)) => is_written_again(own, &history.versions, &history.batches),
+        Some(IncomingKind::Reference { versions, .. } | IncomingKind::Activity { versions, .. }) => {
+            sender.histories.containing(versions.last()).is_none()
+        }
+        Some(IncomingKind::Deletion { .. }) | None => false,
     }
-    let Some(history) = as_history_task(task) else { return false };
-    let must_be_fetched = history.events.is_none() && history.events_batches.is_empty();
-    let Some(last) = history.version_history_items.last() else { return false };
-    let last = VersionHistoryItem { event_id: EventId(last.event_id), version: FailoverVersion(last.version) };
-    must_be_fetched && !sender.histories.all().iter().any(|branch| branch.versions.contains(last))
 }
 
-fn as_history_task(task: &QuarantinedTask) -> Option<HistoryTaskAttributes> {
-    match ReplicationTask::decode(task.message.clone()).ok()?.attributes? {
-        Attributes::HistoryTaskAttributes(history) => Some(history),
-        _ => None,
-    }
+/// Whether a task does no more than a copy of its sender's branches does.
+fn is_about_events(task: &QuarantinedTask) -> bool {
+    let has_events = |it: &Incoming| matches!(it.kind, IncomingKind::History(_) | IncomingKind::Reference { .. });
+    parse(task).is_some_and(|it| has_events(&it) && !it.hides_run)
+}
+
+fn parse(task: &QuarantinedTask) -> Option<Incoming> {
+    Incoming::parse(&ReplicationTask::decode(task.message.clone()).ok()?).ok()
 }
 
 /// Most tasks leave the quarantine within this time.

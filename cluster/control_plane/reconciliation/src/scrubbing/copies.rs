@@ -18,8 +18,8 @@ use replicator::{
     ids::{EventId, RecordVersion, RunKey, TaskId, WorkflowKey},
     io::{ItemKey, ItemKind, StoredRun},
     namespace::Namespace,
-    version::{ClusterName, FailoverVersion, VersionHistories, VersionHistory},
-    workflow::{MutableState, chains::record::StartClock, state::checked::Outline},
+    version::{ClusterName, FailoverVersion, Topology, VersionHistories, VersionHistory},
+    workflow::{MutableState, chains::record::StartClock, copies::Candidate, state::checked::Outline},
 };
 use store::{HistoryError, Store};
 use tokio::time::{Instant, sleep, timeout};
@@ -38,10 +38,52 @@ pub(super) struct PeerCopy {
     pub(super) has_every_write: bool,
     /// Whether its version vector covers the run's start.
     pub(super) has_had_start: bool,
+    /// The peer's present store has written under no lower version.
+    pub(super) version_floor: FailoverVersion,
+}
+
+/// A peer's copy that matches its checksums.
+#[derive(Clone, Copy)]
+pub(super) struct IntactCopy<'a> {
+    pub(super) answer: &'a PeerCopy,
+    pub(super) state: &'a MutableState,
+}
+
+/// The answers of the namespace's other clusters.
+#[derive(Default)]
+pub(super) struct Peers {
+    pub(super) copies: Vec<PeerCopy>,
+    /// A clause about each cluster that has given no answer.
+    pub(super) problems: Vec<String>,
+}
+
+impl Peers {
+    pub(super) fn intact(&self) -> impl Iterator<Item = IntactCopy<'_>> {
+        self.copies.iter().filter_map(|answer| Some(IntactCopy { answer, state: answer.state.as_ref()? }))
+    }
+
+    /// The peers that have had the run, and have it no longer.
+    pub(super) fn erasers(&self) -> impl Iterator<Item = &ClusterName> {
+        self.copies.iter().filter(|it| it.state.is_none() && it.has_had_start).map(|it| &it.peer)
+    }
+
+    /// The copies, in the order of [`Self::intact`].
+    pub(super) fn candidates<'a>(&'a self, topology: &'a Topology) -> Vec<Candidate<'a>> {
+        let candidate =
+            |IntactCopy { answer, state }| Candidate::of(&answer.peer, state, answer.has_every_write, topology);
+        self.intact().map(candidate).collect()
+    }
+
+    /// Why there is no copy, as a clause.
+    pub(super) fn explain(&self) -> String {
+        let lacking = self.copies.iter().map(|copy| format!("cluster {} does not have it", copy.peer));
+        let all = Vec::from_iter(lacking.chain(self.problems.iter().cloned()));
+        if all.is_empty() { "no other cluster has a copy".into() } else { all.join(", and ") }
+    }
 }
 
 impl Reconciler {
-    /// The intact copies of the namespace's other Meridian clusters, and a clause about each cluster that has given none.
+    /// Asks the namespace's other Meridian clusters for their copies.
     /// Until `deadline`, a peer that lacks writes of this cluster is waited for.
     pub(super) async fn copies(
         &self,
@@ -49,7 +91,7 @@ impl Reconciler {
         run: &RunKey,
         start: Option<StartClock>,
         deadline: Instant,
-    ) -> (Vec<PeerCopy>, Vec<String>) {
+    ) -> Peers {
         let (view, mut copies, mut problems) = (self.metadata.clusters().view(), Vec::new(), Vec::new());
         for peer in view.peers.values().filter(|peer| namespace.is_on(&peer.name) && peer.temporal.is_none()) {
             let client = VerificationServiceClient::new(peer.channel.clone()).max_decoding_message_size(usize::MAX);
@@ -59,7 +101,7 @@ impl Reconciler {
                 Err(problem) => problems.push(format!("cluster {} {problem}", peer.name)),
             }
         }
-        (copies, problems)
+        Peers { copies, problems }
     }
 
     /// Has a peer inspect its copy of a run, and repair that copy if it can. The peer records what it finds.
@@ -70,7 +112,9 @@ impl Reconciler {
     ) -> Result<RepairRunResponse, Status> {
         let channel = self.metadata.clusters().view().peers.get(peer).map(|it| it.channel.clone());
         let channel = channel.ok_or_else(|| Status::unavailable(format!("cluster {peer} is not connected")))?;
-        Ok(VerificationServiceClient::new(channel).repair_run(request.clone()).await?.into_inner())
+        let response =
+            timeout(REPAIR_TIMEOUT, VerificationServiceClient::new(channel).repair_run(request.clone())).await;
+        Ok(response.map_err(|_| Status::unavailable(format!("cluster {peer} does not respond")))??.into_inner())
     }
 
     async fn copy_of(
@@ -91,7 +135,8 @@ impl Reconciler {
         };
         let response =
             client.read_run(request).await.map_err(|status| format!("gives no copy ({})", status.message()))?;
-        let ReadRunResponse { record, items, is_current, has_applied_all, has_had_start } = response.into_inner();
+        let ReadRunResponse { record, items, is_current, has_applied_all, has_had_start, version_floor } =
+            response.into_inner();
         let item = |Item { kind, key, value }| {
             Some((ItemKey { kind: ItemKind::ALL.into_iter().find(|it| *it as i32 == kind)?, key }, value))
         };
@@ -99,7 +144,8 @@ impl Reconciler {
         let stored = record.map(|state| StoredRun { run: run.clone(), record: RecordVersion(0), state, items });
         let state = stored.map(MutableState::read).transpose().map_err(|_| "has a damaged copy too")?;
         let has_every_write = has_acknowledged && has_applied_all;
-        Ok(PeerCopy { peer: peer.clone(), client, state, is_current, has_every_write, has_had_start })
+        let version_floor = FailoverVersion(version_floor);
+        Ok(PeerCopy { peer: peer.clone(), client, state, is_current, has_every_write, has_had_start, version_floor })
     }
 
     /// Waits briefly until a peer has acknowledged all that this cluster has written so far in a workflow's namespace.
@@ -266,7 +312,8 @@ async fn read_run_here(here: &Reconciler, run: &RunKey, start: StartClock) -> Re
     let (record, items) = stored.map_or((None, Vec::new()), |stored| (Some(stored.state), stored.items));
     let items =
         items.into_iter().map(|(ItemKey { kind, key }, value)| Item { kind: kind as i32, key, value }).collect();
-    Ok(ReadRunResponse { record, items, is_current, has_applied_all, has_had_start })
+    let version_floor = here.metadata.namespaces().get_by_id(run.workflow.namespace).map_or(0, |it| it.version_floor.0);
+    Ok(ReadRunResponse { record, items, is_current, has_applied_all, has_had_start, version_floor })
 }
 
 /// Serves `ReadEvents`.
@@ -298,6 +345,8 @@ pub(super) fn name_of(run: &RunKey) -> RunName {
 const NO_MATCH: &str = "no cluster has events that match its checksum";
 const PAGE_EVENTS: i32 = 1_000;
 const PEER_TIMEOUT: Duration = Duration::from_secs(15);
+/// A peer may have to wait for each of its own peers.
+const REPAIR_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long one request waits for peers that lag, over all peers and all its rounds. An operator's command waits twice as long.
 pub(super) const ACKNOWLEDGEMENT_TIMEOUT: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(50);

@@ -1,15 +1,17 @@
 //! Finds damage in what this cluster has stored, and repairs it from a peer.
 //!
-//! `passes` reads everything at a bounded pace, and follows up on what other readers have found. `repairing` decides what may be
-//! written for one run, and `copies` reads the peers' copies for that. `sacrifices` keeps a cluster that gives up writes out
-//! of the in-sync set, and `contradictions` finds events that were written twice.
+//! `passes` reads everything at a bounded pace, and follows up on what other readers have found. `repairing` serves the request for
+//! one run: `planning` gathers the evidence, `copies` reads the peers' copies for that, and `verdict` decides what may be written.
+//! `sacrifices` keeps a cluster that gives up writes out of the in-sync set, and `contradictions` finds events that were written twice.
 //! The results are a replicated document.
 
 mod contradictions;
 mod copies;
 mod passes;
+mod planning;
 mod repairing;
 mod sacrifices;
+mod verdict;
 
 use std::sync::{Arc, atomic::AtomicBool};
 

@@ -24,7 +24,8 @@ use tracing::{info, warn};
 
 use super::{
     copies::name_of,
-    repairing::{REPAIR_IS_OFF, describe, repair_run, unavailable},
+    planning::{describe, unavailable},
+    repairing::{REPAIR_IS_OFF, repair_run},
 };
 use crate::Reconciler;
 
