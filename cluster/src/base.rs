@@ -110,7 +110,10 @@ impl Base {
         ports: &Ports,
         entropy: &mut Entropy,
     ) -> Result<Self, StartError> {
-        damaged_rows::mend(&*store, Some(config), ports.release, ports.seed).await?;
+        let sign = sign(&config.cluster.name, ports.access_control.cluster_tokens.clone());
+        let transport = &Transport::new(ports.connect.clone(), sign.clone(), ports.spawn.clone());
+        damaged_rows::mend(&*store, Some(damaged_rows::Cluster { config, transport }), ports.release, ports.seed)
+            .await?;
         ports.release.check_store(&*store).await?;
         let metrics = Metrics::new(&config.cluster.name);
         let durability_risk = store.durability_risk();
@@ -131,7 +134,7 @@ impl Base {
         });
         let cluster_id = store.begin_incarnation(entropy.uuid()).await.map_err(StartError::Unavailable)?.id;
         let own = OwnStore::new(cluster_id, &config.cluster.name, ADMISSION);
-        let sign = own.named_in(sign(&config.cluster.name, ports.access_control.cluster_tokens.clone()));
+        let sign = own.named_in(sign);
         let transport = Transport::new(ports.connect.clone(), sign.clone(), ports.spawn.clone());
         let (peers, seed) = (config.cluster.peers.clone(), entropy.next_u64());
         let rollbacks = RollbackDetector::start(store.clone(), own, peers, transport.clone(), ports, seed);

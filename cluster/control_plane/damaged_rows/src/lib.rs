@@ -28,7 +28,7 @@ use proto::{
     temporal::server::api::persistence::v1::ClusterMetadata,
 };
 use quorum::StoredLog;
-use quorum_driver::{MEMBER_DOCUMENT, rollback::declaration};
+use quorum_driver::{MEMBER_DOCUMENT, Transport, rollback::declaration};
 use replicator::{entropy::Entropy, ids::NamespaceId, namespace::stored};
 use store::{
     ClusterRecord, Failed, NamespaceRecord, NamespaceWrite, Store, Unavailable,
@@ -63,6 +63,8 @@ enum Remedy {
     Reconnect { address: String },
     /// The record is deleted, and the recovery fetches it from a peer.
     FetchNamespace(NamespaceId),
+    /// The same, if a peer says that it has a copy.
+    AskForNamespace(NamespaceId),
     /// Only an operator can decide. The text says what to do.
     Manual(&'static str),
 }
@@ -70,22 +72,30 @@ enum Remedy {
 impl Remedy {
     fn needs_new_incarnation(&self) -> bool {
         match self {
-            Self::ForgetMember { .. } | Self::RestartCheckpoints | Self::Reconnect { .. } | Self::FetchNamespace(_) => {
-                true
-            }
+            Self::ForgetMember { .. } | Self::RestartCheckpoints | Self::Reconnect { .. } => true,
+            Self::FetchNamespace(_) | Self::AskForNamespace(_) => true,
             Self::Rewrite { .. } | Self::Reconfigure | Self::Manual(_) => false,
         }
     }
 }
 
-/// Replaces all damaged rows, or none. A witness has no `config`. If the store needs a new incarnation, the rollback detector
+/// What a cluster has to rebuild its rows from, unlike a witness.
+#[derive(Clone, Copy)]
+pub struct Cluster<'a> {
+    /// Its configuration.
+    pub config: &'a Config,
+    /// Reaches its peers.
+    pub transport: &'a Transport,
+}
+
+/// Replaces all damaged rows, or none. A witness is no `cluster`. If the store needs a new incarnation, the rollback detector
 /// restarts the process afterwards.
 ///
 /// # Errors
 ///
 /// A row cannot be rebuilt, or the store is unavailable.
-pub async fn mend(store: &dyn Store, config: Option<&Config>, this: &Release, seed: u64) -> Result<(), Failed> {
-    let damaged = find(store, config, this).await?;
+pub async fn mend(store: &dyn Store, cluster: Option<Cluster<'_>>, this: &Release, seed: u64) -> Result<(), Failed> {
+    let damaged = find(store, cluster.map(|it| it.config), this).await?;
     if damaged.is_empty() {
         return Ok(());
     }
@@ -94,9 +104,12 @@ pub async fn mend(store: &dyn Store, config: Option<&Config>, this: &Release, se
         this.check(&upgrade)?;
     }
     for row in &damaged {
-        if let Remedy::Manual(advice) = row.remedy {
-            return Err(Failed(format!("the database is damaged: {row}; {advice}")));
-        }
+        let advice = match row.remedy {
+            Remedy::Manual(advice) => advice,
+            Remedy::AskForNamespace(id) if !is_shared_with_peer(store, cluster, id).await? => START_PEER,
+            _ => continue,
+        };
+        return Err(Failed(format!("the database is damaged: {row}; {advice}")));
     }
     // This comes first: after a crash, a row that was replaced no longer shows what the store has forgotten.
     if damaged.iter().any(|row| row.remedy.needs_new_incarnation()) {
@@ -123,7 +136,7 @@ async fn replace(store: &dyn Store, row: DamagedRow) -> Result<(), Unavailable> 
             metadata::name_another_peer(store, &address).await?;
             store.delete_cluster(&key).await.map(drop)
         }
-        Remedy::FetchNamespace(id) => {
+        Remedy::FetchNamespace(id) | Remedy::AskForNamespace(id) => {
             let expected = store.namespaces().await?.notification;
             store.write_namespaces(expected, vec![NamespaceWrite::Delete(id)], Vec::new()).await.map(drop)
         }
@@ -172,12 +185,27 @@ async fn lost_peers(store: &dyn Store, namespaces: &[NamespaceRecord]) -> Result
     Ok(lost.map(|(key, address)| DamagedRow { table: "cluster", key, remedy: Remedy::Reconnect { address } }).collect())
 }
 
-/// An unreadable record does not say whether a peer has a copy. Only the quorum's log can show that.
+/// An unreadable record does not say whether a peer has a copy. The quorum's log may show that without a call.
 async fn remedy_for_namespace(store: &dyn Store, id: NamespaceId) -> Result<Remedy, Unavailable> {
     let log = store.document(MEMBER_DOCUMENT).await?.and_then(|(_, bytes)| StoredLog::read(&bytes).ok());
     let governed = log.as_ref().and_then(|log| log.decisions.namespaces.get(&id));
     let is_shared = governed.is_some_and(|it| 1 < it.policy.order.iter().filter(|cluster| it.lists(cluster)).count());
-    Ok(if is_shared { Remedy::FetchNamespace(id) } else { Remedy::Manual(RESTORE) })
+    Ok(if is_shared { Remedy::FetchNamespace(id) } else { Remedy::AskForNamespace(id) })
+}
+
+async fn is_shared_with_peer(
+    store: &dyn Store,
+    cluster: Option<Cluster<'_>>,
+    id: NamespaceId,
+) -> Result<bool, Unavailable> {
+    let Some(Cluster { config, transport }) = cluster else { return Ok(false) };
+    for row in store.clusters().await?.into_iter().filter(|row| row.name != config.cluster.name) {
+        let Ok(peer) = ClusterMetadata::decode(row.record) else { continue };
+        if transport.shares_namespace(&row.name, &peer.cluster_address, id, &config.cluster.name).await {
+            return Ok(true);
+        }
+    }
+    Ok(false)
 }
 
 async fn remedy_for_cluster(
@@ -326,6 +354,7 @@ fn salvage_upgrade(damaged: &[u8], this: &Release) -> Option<Upgrade> {
 }
 
 const RESTORE: &str = "restore a backup";
+const START_PEER: &str = "no cluster that answers has a copy: start one that has, or restore a backup";
 const CHECK_SHARD_COUNT: &str = "it is rebuilt only if numHistoryShards equals the number of stored shards: correct that setting, or restore a backup";
 const NAME_PEER: &str = "delete the row, and run `meridian schema restored` with `--peer` and that cluster's address";
 const SET_AGAIN: &str = "no other cluster has a copy: restore a backup, or delete the row and make its settings again";

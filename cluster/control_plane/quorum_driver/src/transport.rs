@@ -10,10 +10,16 @@ use adapters::Connector;
 use channel::Pool;
 use environment::Spawner;
 use metadata::{Clusters, PeerChannel, Sign, Signature};
-use proto::meridian::quorum::v1::{
-    GreetRequest, GreetResponse, Packet, TellRequest, member_service_client::MemberServiceClient,
+use proto::{
+    meridian::quorum::v1::{
+        GreetRequest, GreetResponse, Packet, TellRequest, member_service_client::MemberServiceClient,
+    },
+    temporal::server::api::adminservice::v1::{
+        GetNamespaceRequest, admin_service_client::AdminServiceClient, get_namespace_request::Attributes,
+    },
 };
 use quorum::{MemberId, Peer};
+use replicator::ids::NamespaceId;
 use tokio::{
     sync::{Semaphore, mpsc},
     time::timeout,
@@ -109,6 +115,14 @@ impl Transport {
     /// Asks the member at an address for its identity.
     pub async fn greet(&self, name: &str, address: &str) -> Result<GreetResponse, Status> {
         self.greet_with(name, address, GreetRequest::default()).await
+    }
+
+    /// Whether a cluster answers, and has a record of a namespace that lists the cluster `member`.
+    pub async fn shares_namespace(&self, name: &str, address: &str, namespace: NamespaceId, member: &str) -> bool {
+        let request = GetNamespaceRequest { attributes: Some(Attributes::Id(namespace.to_string())) };
+        let get = |channel| async move { AdminServiceClient::new(channel).get_namespace(request).await };
+        let record = self.call(name, address, CALL_TIMEOUT, get).await.ok().and_then(|it| it.replication_config);
+        record.is_some_and(|it| it.clusters.iter().any(|cluster| cluster.cluster_name == member))
     }
 
     /// Like `greet`, with an explicit request.
