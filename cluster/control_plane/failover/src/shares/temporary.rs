@@ -5,12 +5,12 @@
 
 use std::time::Duration;
 
-use documents::temporary_moves::{is_superseded, stranded, unsettled};
+use documents::temporary_moves::{is_superseded, parts_to_return, stranded};
 use futures_util::{StreamExt as _, stream};
 use proto::meridian::{
     failover::v1::HandOverRequest,
     placement::v1::Purpose,
-    shares::v1::{MovedPart, TemporaryMove, TemporaryMoveState as State},
+    shares::v1::{MovedPart, TemporaryMove, TemporaryMoveState as State, TemporaryMoves},
     timeline::v1::{FailoverEntry, FailoverLog},
 };
 use quorum_driver::Author;
@@ -29,19 +29,43 @@ impl Shares {
             let all = changes.borrow_and_update().clone();
             // Every process times the renewals, because any may become the owner of the document.
             let is_any_over = !renewals.over(&all, here.as_str(), Instant::now()).is_empty();
-            if is_any_over && moves.is_owner() {
+            if (is_any_over || !self.overtaken(&all).is_empty()) && moves.is_owner() {
                 // The owner may have renewed the move in another cluster.
                 moves.synchronize().await;
                 let all = moves.get();
-                for (owner, moved) in renewals.over(&all, here.as_str(), Instant::now()) {
+                for (owner, moved) in
+                    [renewals.over(&all, here.as_str(), Instant::now()), self.overtaken(&all)].concat()
+                {
                     if let Err(status) = self.end_move(owner, moved).await {
                         tracing::debug!(owner, status = status.message(), "a temporary move cannot end yet");
                     }
                 }
             }
-            let is_idle = unsettled(&all, here.as_str()).count() == 0;
+            let is_idle = all.by_owner.values().all(|moved| moved.is_ended);
             _ = timeout(if is_idle { Duration::MAX } else { INTERVAL }, changes.changed()).await;
         }
+    }
+
+    /// The moves that this cluster has seen settled, and whose hand-back has then brought IDs here although the rest of their
+    /// namespace had left. IDs that an operator has brought here since are not meant.
+    fn overtaken<'a>(&self, all: &'a TemporaryMoves) -> Vec<(&'a String, &'a TemporaryMove)> {
+        let here = self.here();
+        let is_overtaken = |owner: &str, part: &MovedPart| {
+            let Ok(namespace) = self.failovers.resolve(&part.namespace) else { return false };
+            let Some((ids, _)) = self.stranded(part, &namespace) else { return false };
+            let log = self.documents.failovers.get();
+            let arrivals =
+                log.entries.iter().filter(|it| it.namespace == namespace.name && it.to_cluster == here.as_str());
+            let last_arrival = arrivals.max_by_key(|it| it.failover_version);
+            ids.overlaps(&namespace.share_of(&here)) && last_arrival.is_some_and(|it| it.author == owner)
+        };
+        let settled = all.by_owner.iter().filter(|(_, moved)| moved.settled_by.iter().any(|it| it == here.as_str()));
+        settled.filter(|(owner, moved)| parts_to_return(all, moved).any(|part| is_overtaken(owner, part))).collect()
+    }
+
+    fn stranded(&self, part: &MovedPart, namespace: &Namespace) -> Option<(IdSet, ClusterName)> {
+        let increment = self.failovers.driver.metadata.clusters().own().failover_version_increment;
+        stranded(part, namespace, &self.documents.evacuations.get(), increment)
     }
 
     async fn end_move(&self, owner: &str, moved: &TemporaryMove) -> Result<(), Status> {
@@ -66,9 +90,9 @@ impl Shares {
     /// Succeeds if the IDs of a part are where they belong.
     async fn end_part(&self, owner: &str, state: State, part: &MovedPart, namespace: &Namespace) -> Result<(), Status> {
         let (driver, here) = (&self.failovers.driver, self.here());
-        let increment = driver.metadata.clusters().own().failover_version_increment;
-        let away = stranded(part, namespace, &self.documents.evacuations.get(), increment);
-        if let Some((ids, to)) = away.filter(|_| state != State::Kept) {
+        if state != State::Kept
+            && let Some((ids, to)) = self.stranded(part, namespace)
+        {
             let own = ids.intersection(&namespace.share_of(&here));
             if !own.is_empty() {
                 self.hand_back(owner, namespace, &own, &to).await?;
