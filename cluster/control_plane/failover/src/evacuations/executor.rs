@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 use documents::document::Replicated;
 use environment::Backoff;
-use failover_client::{ForcedCall, is_already_handing_over};
+use failover_client::ForcedCall;
 use metadata::service::Requester;
 use proto::meridian::{
     evacuation::v1::{Evacuation, EvacuationRequest, Evacuations, Move, MoveState},
@@ -22,10 +22,13 @@ use tokio::{
     sync::mpsc,
     time::{Instant, sleep, timeout},
 };
-use tonic::{Code, Request, Status};
+use tonic::Request;
 use tracing::{info, warn};
 
-use super::Evacuator;
+use super::{
+    Evacuator,
+    moves::{Order, Setback, Step},
+};
 use crate::DEFAULT_CATCH_UP;
 
 /// A move: its cluster, the number of its evacuation, and its index.
@@ -97,14 +100,19 @@ impl Evacuator {
     async fn carry_out(&self, terms: &Terms, planned: Move) -> Move {
         let patience = terms.request.catch_up.as_ref().map_or(DEFAULT_CATCH_UP, |it| duration(Some(it)));
         let (deadline, mut backoff) = (Instant::now() + patience, Backoff::new(INITIAL_BACKOFF, RETRY_INTERVAL));
+        let order = Order::new(&terms.request, &planned);
         let result = loop {
-            let result = self.attempt(terms, &planned).await;
+            let result = self.attempt(terms, &order, &planned).await;
             // A handover that an earlier attempt began may have ended during this one.
             let has_moved = || {
                 let namespace = self.failovers.driver.metadata.namespaces().get(&planned.namespace);
-                namespace.is_some_and(|it| unmoved_ids(&it, &planned).is_empty())
+                namespace.is_some_and(|it| order.unmoved_ids(&it.placement).is_empty())
             };
-            let may_pass = result.as_ref().is_err_and(|status| !is_final(status) || has_moved());
+            let may_pass = match &result {
+                Ok(_) => false,
+                Err(Setback::Passing(_)) => true,
+                Err(Setback::Lasting(_)) => has_moved(),
+            };
             let delay = backoff.next_delay();
             if !may_pass
                 || deadline <= Instant::now() + delay
@@ -124,16 +132,16 @@ impl Evacuator {
                 );
                 Move { state: MoveState::Moved.into(), end_time, ..moved }
             }
-            Err(status) => {
+            Err(setback) => {
                 warn!(
                     cluster,
                     namespace = planned.namespace,
-                    reason = status.message(),
+                    reason = setback.reason(),
                     "a move of an evacuation or failback has failed"
                 );
                 Move {
                     state: MoveState::Failed.into(),
-                    reason: status.message().chars().take(MAX_REASON_CHARS).collect(),
+                    reason: setback.reason().chars().take(MAX_REASON_CHARS).collect(),
                     end_time,
                     ..planned
                 }
@@ -141,38 +149,26 @@ impl Evacuator {
         }
     }
 
-    async fn attempt(&self, terms: &Terms, planned: &Move) -> Result<Move, Status> {
-        let namespace = self.failovers.driver.metadata.namespaces().get(&planned.namespace);
-        // A cluster that has just come back may believe that it is still active.
-        let Some(namespace) = namespace.filter(|it| planned.old_version <= it.placement.highest().version.0) else {
-            return Err(Status::unavailable(format!(
-                "cluster {} lacks the latest record of the namespace",
-                planned.to_cluster
-            )));
-        };
+    async fn attempt(&self, terms: &Terms, order: &Order, planned: &Move) -> Result<Move, Setback> {
+        let lacks_record =
+            || Setback::Passing(format!("cluster {} lacks the latest record of the namespace", planned.to_cluster));
+        let namespace = self.failovers.driver.metadata.namespaces().get(&planned.namespace).ok_or_else(lacks_record)?;
         let moved =
             Move { reason: String::new(), new_version: namespace.placement.highest().version.0, ..planned.clone() };
-        let unmoved = unmoved_ids(&namespace, planned);
-        let ids = if terms.request.is_failback {
-            unmoved.clone()
-        } else {
-            namespace.share_of(&terms.request.cluster.as_str().into())
-        };
-        if ids.is_empty() {
-            let reason = namespace
-                .placement
-                .clusters_of(&unmoved)
-                .first()
-                .map(|active| format!("another failover has moved it to {active}"));
-            return Ok(Move { reason: reason.unwrap_or_default(), ..moved });
+        match order.next_step(&namespace.placement) {
+            Step::AwaitRecord => Err(lacks_record()),
+            Step::Done => Ok(moved),
+            Step::Overtaken(active) => {
+                Ok(Move { reason: format!("another failover has moved it to {active}"), ..moved })
+            }
+            Step::HandOver(_) | Step::Force(_) if self.is_stopped(terms) => Err(Setback::Lasting(ABORTED.into())),
+            Step::HandOver(ids) => self.hand_over(terms, &namespace.view_of(&ids), &ids, moved).await,
+            Step::Force(ids) => self.force(terms, &ids, moved).await,
         }
-        if self.is_stopped(terms) {
-            return Err(Status::aborted(ABORTED));
-        }
-        if !terms.request.is_forced {
-            return self.hand_over(terms, &namespace.view_of(&ids), &ids, moved).await;
-        }
-        let new_version = match failover_client::Move::new(&namespace.name, &ids, &planned.to_cluster).forced_call() {
+    }
+
+    async fn force(&self, terms: &Terms, ids: &IdSet, moved: Move) -> Result<Move, Setback> {
+        let new_version = match failover_client::Move::new(&moved.namespace, ids, &moved.to_cluster).forced_call() {
             ForcedCall::WholeNamespace(request) => {
                 let name = Some(terms.author.as_str().into());
                 self.namespaces
@@ -183,17 +179,17 @@ impl Evacuator {
             ForcedCall::SomeIds(request) => {
                 let by = (&terms.author, request.purpose());
                 self.failovers
-                    .force_move(&request.namespace, &ids, &request.to_cluster, by, Force::IfTargetIsHeard)
+                    .force_move(&request.namespace, ids, &request.to_cluster, by, Force::IfTargetIsHeard)
                     .await?
                     .placement
-                    .version_of(&ids)
+                    .version_of(ids)
                     .0
             }
         };
         Ok(Move { new_version, ..moved })
     }
 
-    async fn hand_over(&self, terms: &Terms, namespace: &Namespace, ids: &IdSet, moved: Move) -> Result<Move, Status> {
+    async fn hand_over(&self, terms: &Terms, namespace: &Namespace, ids: &IdSet, moved: Move) -> Result<Move, Setback> {
         let mut without_clusters = terms.request.without_clusters.clone();
         without_clusters.retain(|it| {
             namespace.is_on(&it.as_str().into())
@@ -216,7 +212,7 @@ impl Evacuator {
                 handover.end().await
             }
         };
-        let ended = ended.map_err(|not_moved| Status::unavailable(not_moved.to_string()))?;
+        let ended = ended.map_err(|not_moved| Setback::Passing(not_moved.to_string()))?;
         Ok(Move { new_version: ended.new_version, writes_paused: ended.writes_paused, ..moved })
     }
 
@@ -274,24 +270,8 @@ fn advance(evacuation: &mut Evacuation, here: &str, is_running: impl Fn(usize) -
     starting
 }
 
-/// The workflows of a move that are not in its target.
-fn unmoved_ids(namespace: &Namespace, planned: &Move) -> IdSet {
-    IdSet::from_wire(&planned.ids).unwrap_or_default().without(&namespace.share_of(&planned.to_cluster.as_str().into()))
-}
-
 fn has_ended(planned: &Move) -> bool {
     MoveState::Moving < planned.state()
-}
-
-/// Whether only an operator can remove the cause of an error. A handover that an earlier attempt began ends by itself.
-fn is_final(status: &Status) -> bool {
-    match status.code() {
-        Code::FailedPrecondition => !is_already_handing_over(status),
-        code => {
-            matches!(code, Code::InvalidArgument | Code::PermissionDenied | Code::Unimplemented)
-                || status.message() == ABORTED
-        }
-    }
 }
 
 const ABORTED: &str = "an operator aborted it";

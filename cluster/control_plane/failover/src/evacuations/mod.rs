@@ -5,6 +5,7 @@
 //! that could be lost: a move depends only on the cluster that has to be up for it anyway.
 
 mod executor;
+mod moves;
 mod planning;
 mod survey;
 mod workers;
