@@ -20,5 +20,11 @@ pub use self::{
 /// The future that the handler of a method returns: `Box::pin(async move { ... })`.
 pub type Reply<'a, T> = Pin<Box<dyn Future<Output = Result<tonic::Response<T>, tonic::Status>> + Send + 'a>>;
 
+/// The detail of this type that a status has. A caller tells the causes of errors apart by details, and never by the message.
+pub fn detail<T: prost::Name + Default>(status: &tonic::Status) -> Option<T> {
+    let all = <crate::google::rpc::Status as prost::Message>::decode(status.details()).ok()?.details;
+    all.iter().find_map(|detail| detail.to_msg().ok())
+}
+
 /// The limit on a message between Meridian's programs, unless a client or a service sets another.
 pub const MAX_MESSAGE_BYTES: usize = 64 << 20;

@@ -5,7 +5,7 @@ use super::{
     quarantine::parse_quarantined,
     timers::Timer,
     work::{InboundOrigin, InboundTask, RejectedTask, Work},
-    workflows::Rejection,
+    workflows::{Cause, Rejection},
 };
 use crate::{
     ids::TaskId,
@@ -53,8 +53,8 @@ impl Shard {
     }
 
     /// Rejects a task that cannot currently be applied.
-    pub(super) fn reject_inbound(&mut self, now: Timestamp, inbound: InboundTask, reason: String) {
-        if let Some(rejection) = self.workflows.reject(now, inbound, reason, &self.meta.topology) {
+    pub(super) fn reject_inbound(&mut self, now: Timestamp, inbound: InboundTask, cause: Cause) {
+        if let Some(rejection) = self.workflows.reject(now, inbound, cause, &self.meta.topology) {
             self.on_rejected(now, rejection);
         }
     }

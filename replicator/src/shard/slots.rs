@@ -1,6 +1,6 @@
 //! Routes work, and the results of reads and fetches, to the slots of the workflow cache.
 
-use alloc::format;
+use alloc::{format, string::String};
 
 use super::{
     Shard,
@@ -8,7 +8,7 @@ use super::{
     storage::ReadPurpose,
     timers::{REAPPLY_RETRY_DELAY, Timer},
     work::{FetchPeers, Work},
-    workflows::{BRANCH_UNREADABLE, RUN_DAMAGED, ReadOutcome, Slot},
+    workflows::{Cause, ReadOutcome, Slot},
 };
 use crate::{
     ids::{NamespaceId, RunId, WorkflowKey},
@@ -101,22 +101,22 @@ impl Shard {
                 self.advance(now, key);
             }
             ReadOutcome::RangeUnreadable(work, problem) | ReadOutcome::RangeDamaged(work, problem) => {
-                work.into_iter().for_each(|work| self.fail_work(now, key, work, BRANCH_UNREADABLE, &problem));
+                work.into_iter().for_each(|work| self.fail_work(now, key, work, Cause::BranchUnreadable, &problem));
                 self.advance(now, key);
             }
             ReadOutcome::Corrupt(work, run, problem) => {
                 self.storage.report(Report::Damaged { run });
-                work.into_iter().for_each(|work| self.fail_work(now, key, work, RUN_DAMAGED, &problem));
+                work.into_iter().for_each(|work| self.fail_work(now, key, work, Cause::RunDamaged, &problem));
                 self.on_slot_unreadable(now, key, Failure::Damaged, &problem);
             }
             ReadOutcome::Failed(problem) => self.on_slot_unreadable(now, key, Failure::Unavailable, &problem),
         }
     }
 
-    /// Returns work whose data cannot be read to where it came from. `reason` is for a peer's task.
-    fn fail_work(&mut self, now: Timestamp, key: &WorkflowKey, work: Work, reason: &str, problem: &str) {
+    /// Returns work whose data cannot be read to where it came from. `cause` is for a peer's task.
+    fn fail_work(&mut self, now: Timestamp, key: &WorkflowKey, work: Work, cause: fn(String) -> Cause, problem: &str) {
         match work {
-            Work::Incoming(inbound) => self.reject_inbound(now, *inbound, format!("{reason}: {problem}")),
+            Work::Incoming(inbound) => self.reject_inbound(now, *inbound, cause(problem.into())),
             Work::Request(id, _) => {
                 self.storage
                     .fail_request(id, Failure::Unavailable(format!("the history could not be read: {problem}")));
@@ -129,13 +129,7 @@ impl Shard {
         }
     }
 
-    fn on_slot_unreadable(
-        &mut self,
-        now: Timestamp,
-        key: &WorkflowKey,
-        failure: fn(alloc::string::String) -> Failure,
-        problem: &str,
-    ) {
+    fn on_slot_unreadable(&mut self, now: Timestamp, key: &WorkflowKey, failure: fn(String) -> Failure, problem: &str) {
         for id in self.workflows.on_read_failed(now, key) {
             self.storage.fail_request(id, failure(format!("the workflow could not be read: {problem}")));
         }

@@ -226,7 +226,7 @@ impl Shard {
             Some(FollowUp::Fetch(run, load)) => {
                 _ = self.storage.begin_read(ReadPurpose::PeerHistory(key.clone(), run), load)
             }
-            Some(FollowUp::Reject(inbound, reason)) => self.reject_inbound(now, *inbound, reason),
+            Some(FollowUp::Reject(inbound, cause)) => self.reject_inbound(now, *inbound, cause),
         }
     }
 

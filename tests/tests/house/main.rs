@@ -11,6 +11,7 @@ use serde_json::Value;
 
 mod cycles;
 mod documents;
+mod errors;
 mod labels;
 mod order;
 mod releases;

@@ -157,8 +157,7 @@ impl fmt::Display for Fault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Missing => f.write_str("its record is missing"),
-            Self::State(reason) if reason.starts_with("it") => f.write_str(reason),
-            Self::State(part) => write!(f, "its state cannot be decoded ({part})"),
+            Self::State(problem) => write!(f, "its state cannot be read ({problem})"),
             Self::Events(text) => f.write_str(text),
             Self::Tasks(1) => f.write_str("one of its tasks is missing"),
             Self::Tasks(count) => write!(f, "{count} of its tasks are missing"),

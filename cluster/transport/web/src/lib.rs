@@ -53,13 +53,9 @@ impl Client {
     /// # Errors
     ///
     /// Why there is no response. The server may have acted on the request.
-    pub async fn send(&self, request: Request<Bytes>, timeout: Duration) -> Result<Response<Bytes>, String> {
-        match tokio::time::timeout(timeout, exchange(&self.0, request, MAX_RESPONSE_BYTES)).await {
-            Ok(Ok(response)) => Ok(response),
-            Ok(Err(HttpError::TooLarge(_))) => Err(TOO_LARGE.to_owned()),
-            Ok(Err(HttpError::Other(why))) => Err(why),
-            Err(_) => Err(format!("no response within {} s", timeout.as_secs())),
-        }
+    pub async fn send(&self, request: Request<Bytes>, timeout: Duration) -> Result<Response<Bytes>, HttpError> {
+        let response = tokio::time::timeout(timeout, exchange(&self.0, request, MAX_RESPONSE_BYTES)).await;
+        response.unwrap_or_else(|_| Err(HttpError::Other(format!("no response within {} s", timeout.as_secs()))))
     }
 }
 
@@ -146,9 +142,6 @@ fn cause(error: &(dyn Error + 'static)) -> String {
         (None, None) => error.to_string(),
     }
 }
-
-/// The error text for a response that is too large to read.
-pub const TOO_LARGE: &str = "the answer has more than 128 MiB";
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 

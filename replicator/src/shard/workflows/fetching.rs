@@ -4,13 +4,7 @@
 //! of **another run** only show whether that run has closed, and the task can do without them. A peer's NotFound alone deletes
 //! nothing (invariant 16), because the peer may have removed the run while it served the fetch.
 
-use alloc::{
-    boxed::Box,
-    collections::VecDeque,
-    format,
-    string::{String, ToString},
-    vec::Vec,
-};
+use alloc::{boxed::Box, collections::VecDeque, vec::Vec};
 
 use proto::{
     meridian::replication::v1::HistoryExtension,
@@ -19,7 +13,7 @@ use proto::{
 
 use super::{
     Workflows,
-    rejecting::{CLOSE_AWAITED, FETCH_FAILED, RUN_REMOVED_AT_PEER, Rejection},
+    rejecting::{Cause, Rejection},
     slot::{Fetch, Slot},
 };
 use crate::{
@@ -135,7 +129,7 @@ impl Workflows {
         }
         let rejection = rejected.and_then(|(inbound, failure)| match failure {
             FetchFailure::BranchDropped => Some(Rejection::Skip(inbound)),
-            FetchFailure::Rejected(reason) => self.reject(now, inbound, reason, &meta.topology),
+            FetchFailure::Rejected(cause) => self.reject(now, inbound, cause, &meta.topology),
         });
         Some((rejection, reapplications))
     }
@@ -156,13 +150,13 @@ enum Verdict {
 enum FetchFailure {
     /// The task belongs to a branch that no cluster has any more, and that holds nothing of interest.
     BranchDropped,
-    /// The task is retried or quarantined, for this reason.
-    Rejected(String),
+    /// The task is retried or quarantined.
+    Rejected(Cause),
 }
 
 impl Verdict {
-    fn reject(reason: impl Into<String>) -> Self {
-        Self::GiveUp(FetchFailure::Rejected(reason.into()))
+    fn reject(cause: Cause) -> Self {
+        Self::GiveUp(FetchFailure::Rejected(cause))
     }
 
     /// The verdict for a task that needs the events.
@@ -171,12 +165,12 @@ impl Verdict {
             Loaded::PeerHistory(history) if !history.history_batches.is_empty() => {
                 match parse_fetched_history(&history) {
                     Ok(history) => Self::Apply(Box::new(history)),
-                    Err(malformed) => Self::reject(malformed.0.to_string()),
+                    Err(malformed) => Self::reject(Cause::Refused(malformed.0.into())),
                 }
             }
-            Loaded::PeerHistory(_) | Loaded::PeerNotFound => Self::reject(RUN_REMOVED_AT_PEER),
-            Loaded::Failed(problem) => Self::reject(format!("{FETCH_FAILED}: {problem}")),
-            _ => Self::reject("an answer to another question"),
+            Loaded::PeerHistory(_) | Loaded::PeerNotFound => Self::reject(Cause::RunRemovedAtPeer),
+            Loaded::Failed(problem) => Self::reject(Cause::FetchFailed(problem)),
+            _ => Self::reject(Cause::Refused("an answer to another question".into())),
         }
     }
 }
@@ -201,7 +195,7 @@ impl CompletedFetch<'_> {
             Loaded::PeerNotFound => {
                 match implied_removal(self.now, self.task, self.was_run_unknown(), self.peers.has_restored, self.meta) {
                     Some(removal) => Verdict::Remove(Box::new(removal)),
-                    None => Verdict::reject(RUN_REMOVED_AT_PEER),
+                    None => Verdict::reject(Cause::RunRemovedAtPeer),
                 }
             }
             _ if !self.was_run_unknown() && is_on_dropped_branch(&self.task.incoming, self.gap, &loaded) => {
@@ -217,7 +211,7 @@ impl CompletedFetch<'_> {
         let is_required = self.task.incoming.peer_state().is_some_and(|state| state.successor == Some(self.run));
         match loaded {
             Loaded::PeerNotFound if !self.has_run_arrived() && can_wait && self.may_close_still_arrive() => {
-                Verdict::reject(CLOSE_AWAITED)
+                Verdict::reject(Cause::CloseAwaited)
             }
             // If the peer has removed the run, it has written that removal, which follows on its stream.
             Loaded::PeerNotFound => Verdict::Proceed,

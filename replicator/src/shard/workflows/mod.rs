@@ -23,7 +23,7 @@ use alloc::{
 pub(crate) use self::{
     deciding::{AdmissionContext, Turn},
     loading::ReadOutcome,
-    rejecting::{BRANCH_UNREADABLE, RUN_DAMAGED, Rejection},
+    rejecting::{Cause, Rejection},
     slot::Slot,
     turn::{FollowUp, Step},
 };

@@ -1,7 +1,10 @@
 //! What becomes of a peer's task that cannot be applied.
 
-use alloc::{boxed::Box, string::String};
-use core::time::Duration;
+use alloc::{
+    boxed::Box,
+    string::{String, ToString},
+};
+use core::{fmt, time::Duration};
 
 use super::Workflows;
 use crate::{
@@ -12,6 +15,39 @@ use crate::{
     time::Timestamp,
     version::Topology,
 };
+
+/// Why a task cannot be applied.
+#[derive(Clone, Debug, Eq, PartialEq)]
+pub(crate) enum Cause {
+    /// A stored run of its workflow does not match its checksums.
+    RunDamaged(String),
+    /// A read of this store has failed.
+    BranchUnreadable(String),
+    /// The peer has not responded.
+    FetchFailed(String),
+    /// It needs events of a run which the peer has removed.
+    RunRemovedAtPeer,
+    /// The same if the peer has the run, but not that branch of it.
+    EventsMissingAtPeer,
+    /// It is of a newer run, while the removal of the run before that may be in flight.
+    CloseAwaited,
+    /// It does not fit what is stored, or is malformed.
+    Refused(String),
+}
+
+impl fmt::Display for Cause {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::RunDamaged(problem) => write!(f, "what is stored of its workflow cannot be read: {problem}"),
+            Self::BranchUnreadable(problem) => write!(f, "the branch that it belongs to cannot be read: {problem}"),
+            Self::FetchFailed(problem) => write!(f, "the events before it cannot be fetched: {problem}"),
+            Self::RunRemovedAtPeer => f.write_str("the peer no longer has the run"),
+            Self::EventsMissingAtPeer => f.write_str("the peer does not have the events before it"),
+            Self::CloseAwaited => f.write_str("it would terminate a run that a third cluster may have closed"),
+            Self::Refused(reason) => f.write_str(reason),
+        }
+    }
+}
 
 /// What the shard must do with such a task. The strings are the reason.
 pub(crate) enum Rejection {
@@ -31,23 +67,24 @@ impl Workflows {
         &mut self,
         now: Timestamp,
         mut inbound: InboundTask,
-        reason: String,
+        cause: Cause,
         topology: &Topology,
     ) -> Option<Rejection> {
         let has_events = matches!(inbound.incoming.kind, IncomingKind::History(_) | IncomingKind::Reference { .. });
-        let is_retried = match inbound.incoming.kind {
+        let is_retried = match (&inbound.incoming.kind, &cause) {
             // The task can be applied after the repair. It may carry a signal that is acknowledged once this cluster confirms it.
-            _ if reason.starts_with(RUN_DAMAGED) => true,
-            IncomingKind::Deletion { .. } => reason.starts_with(BRANCH_UNREADABLE),
+            (_, Cause::RunDamaged(_)) => true,
+            (IncomingKind::History(_) | IncomingKind::Reference { .. }, _) => true,
+            (IncomingKind::Deletion { .. }, Cause::BranchUnreadable(_)) => true,
+            (IncomingKind::Deletion { .. }, _) => false,
+            (IncomingKind::Activity { .. }, Cause::FetchFailed(_)) => true,
             // Temporal takes an acknowledgement for proof that a task is applied, and sends nothing again.
-            IncomingKind::Activity { .. } => {
-                topology.is_temporal(inbound.stream.cluster) || reason.starts_with(FETCH_FAILED)
-            }
-            IncomingKind::History(_) | IncomingKind::Reference { .. } => true,
+            (IncomingKind::Activity { .. }, _) => topology.is_temporal(inbound.stream.cluster),
         };
         let is_orphaned = has_events
-            && [RUN_REMOVED_AT_PEER, EVENTS_MISSING_AT_PEER].contains(&&*reason)
+            && matches!(cause, Cause::RunRemovedAtPeer | Cause::EventsMissingAtPeer)
             && ORPHAN_AGE <= now.since(inbound.incoming.written_at);
+        let reason = cause.to_string();
         match inbound.origin {
             InboundOrigin::Requested(id) => Some(Rejection::Fail(id, reason)),
             InboundOrigin::Streamed(_) | InboundOrigin::Quarantined(_) if !is_retried => Some(Rejection::Skip(inbound)),
@@ -70,29 +107,11 @@ impl Workflows {
                 let Work::Incoming(next) = slot.parked.remove(slot.parked.iter().position(is_next)?)? else {
                     return None;
                 };
-                self.reject(now, *next, reason, topology)
+                self.reject(now, *next, cause, topology)
             }
         }
     }
 }
-
-/// The quarantine reason of a task that needs events of a run which the peer has removed.
-pub(super) const RUN_REMOVED_AT_PEER: &str = "the peer no longer has the run";
-
-/// The same if the peer has the run, but not that branch of it.
-pub(super) const EVENTS_MISSING_AT_PEER: &str = "the peer does not have the events before it";
-
-/// The quarantine reason of a newer run's task, while the removal of the run before it may be in flight.
-pub(super) const CLOSE_AWAITED: &str = "it would terminate a run that a third cluster may have closed";
-
-/// How the quarantine reason begins if the peer has not responded.
-pub(super) const FETCH_FAILED: &str = "the events before it cannot be fetched";
-
-/// How the reason begins if a read of this store has failed.
-pub(crate) const BRANCH_UNREADABLE: &str = "the branch that it belongs to cannot be read";
-
-/// How the reason begins if a stored run does not match its checksums.
-pub(crate) const RUN_DAMAGED: &str = "what is stored of its workflow cannot be read";
 
 /// Until a task is this old, the removal of its run or a third cluster's events may be in flight.
 const ORPHAN_AGE: Duration = Duration::from_secs(60);

@@ -3,12 +3,11 @@
 use alloc::{
     boxed::Box,
     collections::{BTreeMap, BTreeSet},
-    string::String,
 };
 
 use super::{
     deciding::{AdmissionContext, Turn},
-    rejecting::EVENTS_MISSING_AT_PEER,
+    rejecting::Cause,
     slot::{Phase, Slot},
 };
 use crate::{
@@ -43,7 +42,7 @@ pub(crate) enum FollowUp {
     /// Events of a run from a peer.
     Fetch(RunId, Load),
     /// The peer's task cannot be applied, for this reason.
-    Reject(Box<InboundTask>, String),
+    Reject(Box<InboundTask>, Cause),
 }
 
 impl Slot {
@@ -129,7 +128,7 @@ impl Slot {
     /// Requeues the work at which a turn has stopped.
     pub(crate) fn on_stop(&mut self, key: &WorkflowKey, stop: StopReason) -> Option<FollowUp> {
         match stop {
-            StopReason::Rejected(inbound, reason) => return Some(FollowUp::Reject(inbound, reason)),
+            StopReason::Rejected(inbound, reason) => return Some(FollowUp::Reject(inbound, Cause::Refused(reason))),
             StopReason::Postponed(work, Postponed::AfterWrite) => self.parked.push_front(work),
             StopReason::Postponed(work, Postponed::Needs(need)) => {
                 self.parked.push_front(work);
@@ -144,7 +143,7 @@ impl Slot {
             StopReason::MissingEvents(inbound, gap) => {
                 let run = inbound.incoming.run.run;
                 return Some(match self.fetched.remove(&run) == Some(gap) {
-                    true => FollowUp::Reject(inbound, EVENTS_MISSING_AT_PEER.into()),
+                    true => FollowUp::Reject(inbound, Cause::EventsMissingAtPeer),
                     false => FollowUp::Fetch(run, self.begin_fetch(*inbound, run, gap)),
                 });
             }

@@ -14,6 +14,7 @@ use store::{
     Failed, StoreFuture, Unavailable,
     visibility::{Count, Page, VisibilityError, filter::Query, page_size, token},
 };
+use web::HttpError;
 
 mod document;
 mod query;
@@ -163,14 +164,20 @@ impl SearchIndex {
         self.bulk(actions).await
     }
 
-    async fn search(&self, body: Json) -> Result<Json, VisibilityError> {
+    /// `None`: the response is too large to read.
+    async fn search(&self, body: Json) -> Result<Option<Json>, VisibilityError> {
         self.check().await.map_err(VisibilityError::Unavailable)?;
-        let response = self.send(Method::POST, "/_search?allow_partial_search_results=false", body.to_string()).await;
-        match response.map_err(VisibilityError::Unavailable)? {
+        let path = format!("{}/_search?allow_partial_search_results=false", self.config.name);
+        let response = match self.exchange(Method::POST, &path, body.to_string()).await {
+            Ok(response) => response,
+            Err(HttpError::TooLarge(_)) => return Ok(None),
+            Err(why) => return Err(VisibilityError::Unavailable(self.unavailable(why))),
+        };
+        match response {
             (StatusCode::BAD_REQUEST, why) if why["error"]["type"] != "index_closed_exception" => {
                 Err(VisibilityError::InvalidArgument(format!("invalid query: {}", reason(&why))))
             }
-            response => self.check_status(response).map_err(VisibilityError::Unavailable),
+            response => self.check_status(response).map(Some).map_err(VisibilityError::Unavailable),
         }
     }
 
@@ -185,6 +192,10 @@ impl SearchIndex {
         path: &str,
         body: String,
     ) -> Result<(StatusCode, Json), Unavailable> {
+        self.exchange(method, path, body).await.map_err(|why| self.unavailable(why))
+    }
+
+    async fn exchange(&self, method: Method, path: &str, body: String) -> Result<(StatusCode, Json), HttpError> {
         let config::SearchIndex { origin, login, .. } = &self.config;
         let mut request = Request::builder().method(method).uri(format!("{origin}/{path}"));
         if let Some(config::Login { user, password }) = login {
@@ -192,8 +203,8 @@ impl SearchIndex {
                 .header(header::AUTHORIZATION, format!("Basic {}", STANDARD.encode(format!("{user}:{password}"))));
         }
         let request = request.header(header::CONTENT_TYPE, "application/json").body(body.into());
-        let response = self.client.send(request.map_err(|why| self.unavailable(why))?, REQUEST_TIMEOUT).await;
-        let response = response.map_err(|why| self.unavailable(why))?;
+        let request = request.map_err(|why| HttpError::Other(why.to_string()))?;
+        let response = self.client.send(request, REQUEST_TIMEOUT).await?;
         Ok((response.status(), serde_json::from_slice(response.body()).unwrap_or_default()))
     }
 
@@ -236,11 +247,10 @@ impl Index for SearchIndex {
             let mut size = page_size(size);
             // A page of runs with large memos ends early.
             let response = loop {
-                match self.search(query::list(namespace, query, size, after.clone())).await {
-                    Err(VisibilityError::Unavailable(why)) if why.0.ends_with(web::TOO_LARGE) && 1 < size => {
-                        size = size.div_ceil(4);
-                    }
-                    response => break response?,
+                match self.search(query::list(namespace, query, size, after.clone())).await? {
+                    Some(response) => break response,
+                    None if 1 < size => size = size.div_ceil(4),
+                    None => return Err(VisibilityError::Unavailable(self.unavailable("one run is too large to read"))),
                 }
             };
             let hits = self.require_parsed(response["hits"]["hits"].as_array())?;
@@ -257,7 +267,7 @@ impl Index for SearchIndex {
     ) -> StoreFuture<'a, Result<Count, VisibilityError>> {
         Box::pin(async move {
             query.check_for_count().map_err(VisibilityError::InvalidArgument)?;
-            let response = self.search(query::count(namespace, query)).await?;
+            let response = self.require_parsed(self.search(query::count(namespace, query)).await?)?;
             let group =
                 |group: &Json| Some((i32::try_from(group["key"].as_i64()?).ok()?, group["doc_count"].as_i64()?));
             let groups = response["aggregations"]["groups"]["buckets"]

@@ -4,11 +4,16 @@ use std::{process::ExitCode, time::Duration};
 
 use os::Failed;
 use proto::{
+    grpc::detail,
     meridian::rewind::v1::{
         self as wire, DescribeRewindRequest, DescribeRewindResponse, ListRewoundWorkflowsRequest, PlanRewindRequest,
         StartRewindRequest, State, StopRewindRequest, rewind_service_client::RewindServiceClient,
     },
-    temporal::api::workflowservice::v1::{ListBatchOperationsRequest, workflow_service_client::WorkflowServiceClient},
+    temporal::api::{
+        enums::v1::ResourceExhaustedCause,
+        errordetails::v1::ResourceExhaustedFailure,
+        workflowservice::v1::{ListBatchOperationsRequest, workflow_service_client::WorkflowServiceClient},
+    },
 };
 use replicator_types::command_line::CommandLine;
 use replicator_types::time::Timestamp;
@@ -329,7 +334,7 @@ fn is_transient(status: &Status) -> bool {
 }
 
 fn is_other_job_running(status: &Status) -> bool {
-    status.code() == Code::ResourceExhausted && status.message().contains("batch operations")
+    detail::<ResourceExhaustedFailure>(status).is_some_and(|it| it.cause() == ResourceExhaustedCause::ConcurrentLimit)
 }
 
 /// The ids of the jobs that this command starts begin with this.

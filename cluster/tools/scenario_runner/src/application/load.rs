@@ -3,6 +3,10 @@
 use std::{sync::Arc, time::Duration};
 
 use futures_util::FutureExt;
+use proto::{
+    grpc::detail,
+    temporal::api::{enums::v1::NamespaceState, errordetails::v1::NamespaceInvalidStateFailure},
+};
 use scenario::{Call, Instruction, Load};
 use tokio::{
     sync::Notify,
@@ -133,7 +137,7 @@ impl Clients {
 
 /// No SDK retries this refusal, but a step has asked for it. The load waits for the restore, as its users would.
 fn is_soft_deletion(status: &Status) -> bool {
-    status.code() == Code::FailedPrecondition && status.message().contains("invalid state: SoftDeleted")
+    detail::<NamespaceInvalidStateFailure>(status).is_some_and(|it| it.state() == NamespaceState::SoftDeleted)
 }
 
 /// As in Temporal, an update fails with the workflow task that carries it, for example if a signal has arrived before the task's command

@@ -1,0 +1,54 @@
+//! A message is for people, and may be reworded. Code tells the causes of errors apart by a type, or by a detail of the status.
+
+use super::{none, order::is_test, root, rust, text};
+
+/// The files that read errors which others have worded, and which have no detail. Each comes with the author of those errors.
+const READ_FOREIGN_ERRORS: &[(&str, &str)] = &[
+    ("cluster/control_plane/procedures/src/migration/settings.rs", "Temporal"),
+    ("cluster/services/frontend/src/service.rs", "tonic"),
+    ("cluster/storage/store/src/postgres/errors.rs", "PostgreSQL"),
+    ("cluster/tools/scenario_runner/src/application/load.rs", "Temporal's API"),
+    ("cluster/tools/scenario_runner/src/balancer.rs", "tonic"),
+    ("cluster/transport/channel/src/retry.rs", "Go's gRPC"),
+];
+
+#[test]
+fn the_server_does_not_match_on_the_text_of_its_errors() {
+    let mut findings = Vec::new();
+    for file in
+        rust().into_iter().filter(|it| (it.starts_with("cluster") || it.starts_with("replicator")) && !is_test(it))
+    {
+        let content = text(&root().join(&file));
+        let code = content.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
+        let lines =
+            Vec::from_iter(code.lines().zip(1..).filter(|(line, _)| matches_on_text(line)).map(|(_, number)| number));
+        match (READ_FOREIGN_ERRORS.iter().find(|(listed, _)| file.as_os_str() == *listed), &lines[..]) {
+            (Some((_, author)), []) => {
+                findings.push(format!("{}: it no longer reads errors of {author}", file.display()))
+            }
+            (None, [_, ..]) => findings.push(format!("{}, lines {lines:?}: give the cause a type", file.display())),
+            (Some(_), [_, ..]) | (None, []) => {}
+        }
+    }
+    none(&findings);
+}
+
+#[test]
+fn matching_is_told_from_other_uses_of_a_message() {
+    let lines = [
+        r#"status.message().contains("batch operations")"#,
+        "status.message() == ABORTED",
+        "reason.starts_with(RUN_DAMAGED)",
+        "why.0.ends_with(TOO_LARGE)",
+        "warn!(status = status.message())",
+        "obstacle.is_empty()",
+    ];
+    assert_eq!(lines.map(matches_on_text), [true, true, true, true, false, false]);
+}
+
+fn matches_on_text(line: &str) -> bool {
+    let texts = [".message()", "reason", "obstacle", "problem", "why", "why.0", "error.to_string()", "failed.0"];
+    let searches = [".contains(", ".starts_with(", ".ends_with(", ".split_once(", ".strip_prefix(", ".strip_suffix("];
+    let is_searched = texts.iter().any(|text| searches.iter().any(|search| line.contains(&format!("{text}{search}"))));
+    is_searched || line.contains(".message() == ") || line.contains(".message() != ")
+}
