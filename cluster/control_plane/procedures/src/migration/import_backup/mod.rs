@@ -5,6 +5,7 @@
 
 mod backup;
 mod clusters;
+mod fates;
 mod outcome;
 mod runs;
 mod settings;
@@ -103,7 +104,7 @@ impl ImportBackup {
         let retention = self.update_retention(&existing, meridian, &mut outcome).await?;
         settings::copy(backup, meridian, &self.name, &mut outcome).await?;
         let copy = Target { id, name: self.name.clone() };
-        Pass { backup, meridian, copy: &copy, retention, outcome: (&mut outcome).into() }.run(contents).await?;
+        Pass { backup, meridian, copy: &copy, retention }.run(contents, &mut outcome).await?;
 
         let activates = match self.activation {
             Activation::Later => false,

@@ -12,6 +12,7 @@ use tonic::Code;
 
 use super::{
     backup::{Backup, BackupRun, ListedRun, Reading, Target},
+    fates::{Evidence, Fate, Liveness},
     outcome::Outcome,
 };
 use crate::migration::side::{Side, call};
@@ -30,7 +31,6 @@ pub(super) struct Pass<'a> {
     pub(super) copy: &'a Target,
     /// That of the copy.
     pub(super) retention: Duration,
-    pub(super) outcome: RefCell<&'a mut Outcome>,
 }
 
 impl Contents {
@@ -47,16 +47,20 @@ impl Contents {
 
 impl Pass<'_> {
     /// Copies the selected runs of a backup that has these contents.
-    pub(super) async fn run(&self, contents: Contents) -> Result<(), Failed> {
+    pub(super) async fn run(&self, contents: Contents, outcome: &mut Outcome) -> Result<(), Failed> {
         let mut bar = self.meridian.operator.progress_bar(format!("importing {}", self.copy.name), "runs");
         let (mut done, mut page) = (0, self.backup.runs_after(None).await?);
         while let Some(last) = page.last() {
-            self.copy_page(&page).await?;
+            for (run, fate) in self.copy_page(&page).await? {
+                count(outcome, run, fate);
+            }
             done += page.len() as i64;
             bar(done, contents.runs);
             page = self.backup.runs_after(Some(&last.key)).await?;
         }
-        self.backup.find_lost_runs(&|run| self.not_carried(run, "its record is missing in the backup")).await?;
+        let outcome = RefCell::new(outcome);
+        let lost = || Fate::NotCarried("its record is missing in the backup".into());
+        self.backup.find_lost_runs(&|run| count(&mut outcome.borrow_mut(), run, lost())).await?;
         if Contents::of(self.backup).await? != contents {
             return Err(Failed(format!(
                 "the database of --from has changed during the copy: stop its servers or its recovery, delete namespace {}, and \
@@ -67,7 +71,7 @@ impl Pass<'_> {
         Ok(())
     }
 
-    async fn copy_page(&self, page: &[ListedRun]) -> Result<(), Failed> {
+    async fn copy_page<'p>(&self, page: &'p [ListedRun]) -> Result<Vec<(&'p RunKey, Fate)>, Failed> {
         let execution = |run: &ListedRun| WorkflowExecution {
             workflow_id: run.key.workflow.workflow.to_string(),
             run_id: run.key.run.to_string(),
@@ -80,56 +84,46 @@ impl Pass<'_> {
         stream::iter(workflows)
             .map(|runs| self.copy_workflow(runs))
             .buffer_unordered(CONCURRENT_COPIES)
-            .try_collect()
+            .try_concat()
             .await
     }
 
     /// Each run comes with the number of its events that the copy has. The runs go one by one, and the current one last,
     /// because a base run learns of its reset only from the arrival of the new run.
-    async fn copy_workflow(&self, runs: &mut [(&ListedRun, i64)]) -> Result<(), Failed> {
+    async fn copy_workflow<'p>(&self, runs: &mut [(&'p ListedRun, i64)]) -> Result<Vec<(&'p RunKey, Fate)>, Failed> {
         runs.sort_by_key(|(run, _)| run.is_current);
-        for (listed, known_events) in runs {
+        let mut fates = Vec::new();
+        for &mut (listed, known_events) in runs {
+            let key = &listed.key;
             match self.backup.read(listed, self.copy).await {
-                Reading::Run(run) => self.copy_run(&listed.key, &run, *known_events).await?,
-                Reading::Refused(why) => self.not_carried(&listed.key, &why),
+                Reading::Run(run) => {
+                    let fate = self.copy_run(key, &run, known_events).await?;
+                    if matches!(fate, Fate::Copied(_) | Fate::Unchanged(_)) {
+                        fates.extend(run.losses.iter().map(|loss| (key, Fate::NotCarried(loss.to_string()))));
+                    }
+                    fates.push((key, fate));
+                }
+                Reading::Refused(why) => fates.push((key, Fate::NotCarried(why))),
                 Reading::Skipped => {}
             }
         }
-        Ok(())
-    }
-
-    async fn copy_run(&self, key: &RunKey, run: &BackupRun, known_events: i64) -> Result<(), Failed> {
-        let is_open = run.close_time.is_none();
-        let is_expired = run.close_time.is_some_and(|closed| closed + self.retention <= os::wall_clock());
-        // An interruption may have come between the events of an open run and the rest of its state.
-        let is_complete = 0 < known_events && !is_open;
-        let stored = match (is_expired, is_complete) {
-            (true, _) => Stored::Expired,
-            (false, true) => Stored::Whole,
-            (false, false) => self.store(key, run).await?,
-        };
-        match stored {
-            Stored::Refused(why) => self.not_carried(key, &why),
-            Stored::Expired if run.has_pending_calls => {
-                self.not_carried(key, "it is past the retention period, and has yet to call another workflow");
-            }
-            Stored::Expired => self.outcome.borrow_mut().expired_runs += 1,
-            Stored::Whole => {
-                run.losses.iter().for_each(|loss| self.not_carried(key, loss));
-                let outcome = &mut **self.outcome.borrow_mut();
-                *(if known_events == 0 { &mut outcome.copied_runs } else { &mut outcome.unchanged_runs }) += 1;
-                let is_schedule = schedule::is_schedule(key.workflow.workflow.as_str());
-                *(if is_schedule { &mut outcome.schedules } else { &mut outcome.open_runs }) += i64::from(is_open);
-            }
-        }
-        Ok(())
+        Ok(fates)
     }
 
     /// Fails if the next run would fare no better.
-    async fn store(&self, key: &RunKey, run: &BackupRun) -> Result<Stored, Failed> {
+    async fn copy_run(&self, key: &RunKey, run: &BackupRun, known_events: i64) -> Result<Fate, Failed> {
+        let evidence = Evidence {
+            close_time: run.close_time,
+            is_schedule: schedule::is_schedule(key.workflow.workflow.as_str()),
+            has_pending_calls: run.has_pending_calls,
+            is_in_copy: 0 < known_events,
+        };
+        if let Some(fate) = evidence.fate_unsent(self.retention, os::wall_clock()) {
+            return Ok(fate);
+        }
         let import = || async { self.meridian.migrations().import_run(run.request.clone()).await };
         match with_retries_for(run.request.encoded_len(), import).await {
-            Ok(_) => Ok(Stored::Whole),
+            Ok(_) => Ok(evidence.fate_stored()),
             Err(status)
                 if is_transient(&status) || matches!(status.code(), Code::PermissionDenied | Code::Unauthenticated) =>
             {
@@ -137,26 +131,26 @@ impl Pass<'_> {
             }
             Err(status) => {
                 self.meridian.existing_namespace(&self.copy.name).await?;
-                let is_erased = status.code() == Code::NotFound && run.close_time.is_some();
-                Ok(if is_erased { Stored::Expired } else { Stored::Refused(status.message().into()) })
+                Ok(evidence.fate_refused(&status))
             }
         }
     }
-
-    fn not_carried(&self, run: &RunKey, why: &str) {
-        self.outcome
-            .borrow_mut()
-            .add_not_carried(format!("workflow {}, run {}: {why}", run.workflow.workflow, run.run));
-    }
 }
 
-/// What the copy has of a run.
-enum Stored {
-    Whole,
-    /// Nothing, because its retention period has passed.
-    Expired,
-    /// The cluster has refused it, for this reason.
-    Refused(String),
+fn count(outcome: &mut Outcome, run: &RunKey, fate: Fate) {
+    match &fate {
+        Fate::Copied(_) => outcome.copied_runs += 1,
+        Fate::Unchanged(_) => outcome.unchanged_runs += 1,
+        Fate::Expired => outcome.expired_runs += 1,
+        Fate::NotCarried(why) => {
+            outcome.add_not_carried(format!("workflow {}, run {}: {why}", run.workflow.workflow, run.run));
+        }
+    }
+    match fate {
+        Fate::Copied(Liveness::OpenRun) | Fate::Unchanged(Liveness::OpenRun) => outcome.open_runs += 1,
+        Fate::Copied(Liveness::OpenSchedule) | Fate::Unchanged(Liveness::OpenSchedule) => outcome.schedules += 1,
+        _ => {}
+    }
 }
 
 /// Each holds one history in memory.
