@@ -104,53 +104,69 @@ pub(crate) struct Parts<'a> {
 impl Services {
     /// Builds the services of a cluster whose components are running.
     pub(crate) async fn new(parts: &Parts<'_>, notifications: Notifications) -> Self {
-        let Parts { base, engine, frontend, config, ports, .. } = *parts;
-        let (metadata, hosts, history) = (&base.metadata, &base.hosts, &engine.history);
+        let Parts { base, config, ports, .. } = *parts;
+        let (reporter, health_service) = tonic_health::server::health_reporter();
+        let health_service = health_service.accept_compressed(Gzip).send_compressed(Gzip);
+        let health = Health { reporter, services: served(config).collect() };
+        health.set(ServingStatus::Serving).await;
+
+        let handlers = Handlers::start(parts);
+        let authorization =
+            AuthLayer::new(parts.frontend.clone()).with_members(known_members(&handlers.quorum, config));
+        let recovery = Recovery::start(parts, &handlers.failovers, notifications).await;
+        // Health checks and reflection need no authorization.
+        let public = handlers.public_routes(parts, &authorization).add_service(health_service.clone());
+        let internal = handlers.internal_routes(parts).add_service(health_service);
+        let (public, internal) = recovery.add_to(public, internal, &authorization);
+        (ports.spawn)(recovery.scheduler.run(public.clone()));
+        (ports.spawn)(Box::pin(recovery.drills.end_abandoned(public.clone())));
+        Self {
+            public: quorum_driver::screened(reflection::add_to(public), base.rollbacks.clone()),
+            internal,
+            health,
+            lags: lags(parts, handlers.own_shards),
+            failovers: handlers.failovers,
+            timeline: recovery.timeline,
+            doctor: recovery.doctor,
+            draining: handlers.draining,
+        }
+    }
+}
+
+/// What both ports serve. A public call covers the shards of all hosts, by asking each host on its internal port about its own shards.
+struct Handlers {
+    own_shards: AllShards,
+    all_shards: AllShards,
+    /// Serves the replication streams of this host's shards.
+    streams: Arc<dyn ReplicationEndpoint>,
+    /// Ends those streams.
+    draining: CancellationToken,
+    quorum: quorum_driver::Service,
+    failovers: Failovers,
+}
+
+impl Handlers {
+    fn start(parts: &Parts<'_>) -> Self {
+        let Parts { base, engine, config, ports, .. } = *parts;
         let draining = CancellationToken::new();
-        let endpoint = Arc::new(history::Endpoint::new(history.clone(), metadata.clone()));
-        let runs: Arc<dyn ReplicationEndpoint> = Arc::new(Draining { endpoint, stop: draining.clone() });
-        let here = AllShards { local: history.clone(), hosts: None, spawn: ports.spawn.clone() };
-        let shards = AllShards { hosts: hosts.clone(), ..here.clone() };
-        // Each host's metrics cover its own shards; operator calls cover all hosts.
-        let lags_of = |shards| Lags {
-            shards,
-            metadata: metadata.clone(),
-            removals: engine.removals.clone(),
-            heartbeats: base.heartbeats.clone(),
-            now: ports.now.clone(),
+        let endpoint = Arc::new(history::Endpoint::new(engine.history.clone(), base.metadata.clone()));
+        let streams = Arc::new(Draining { endpoint, stop: draining.clone() });
+        let own_shards = AllShards { local: engine.history.clone(), hosts: None, spawn: ports.spawn.clone() };
+        let all_shards = AllShards { hosts: base.hosts.clone(), ..own_shards.clone() };
+        let quorum = quorum_driver::Service {
+            quorum: engine.quorum.clone(),
+            transport: base.transport.clone(),
+            metadata: Some(base.metadata.clone()),
+            hosts: base.hosts.clone(),
+            rollbacks: base.rollbacks.clone(),
+            is_internal: false,
         };
-        let (measured, lags) = (lags_of(here.clone()), lags_of(shards.clone()));
-        let quorum = engine.quorum.clone();
-        let reconciler = Reconciler {
-            history: history.clone(),
-            shards: shards.clone(),
-            metadata: metadata.clone(),
-            store: base.store.clone(),
-            scrubbing: Scrubbing {
-                store: base.checked.clone(),
-                has_visibility: store_manager::is_listed_in_main_store(&config.persistence),
-                results: base.documents.scrubs.clone(),
-                needs_comparison: Arc::default(),
-                is_sync_replica: Arc::new(move |workflow| quorum.is_sync_replica(workflow)),
-            },
-            lags: lags.clone(),
-            now: ports.now.clone(),
-            spawn: ports.spawn.clone(),
-        };
-        let conflicts = ConflictReport {
-            history: history.clone(),
-            shards: shards.clone(),
-            hosts: hosts.clone(),
-            metadata: metadata.clone(),
-            store: base.store.clone(),
-            now: ports.now.clone(),
-        };
-        let members =
-            MembershipServiceServer::new(Members { membership: base.membership.clone(), shards: shards.clone() });
+        (ports.spawn)(Box::pin(quorum.clone().admit_members()));
+        (ports.spawn)(Box::pin(engine.quorum.clone().reconcile_cluster_lists(base.metadata.namespaces().clone())));
         let driver = Driver {
             running: engine.running.clone(),
-            metadata: metadata.clone(),
-            shards,
+            metadata: base.metadata.clone(),
+            shards: all_shards.clone(),
             metrics: base.metrics.clone(),
             clock: ports.now.clone(),
             spawn: ports.spawn.clone(),
@@ -158,120 +174,146 @@ impl Services {
             log: base.failover_log.clone(),
             forwards_polls: config.redirection == config::Redirection::AllApis,
         };
-        let (health, health_service) = tonic_health::server::health_reporter();
-        let health_service = health_service.accept_compressed(Gzip).send_compressed(Gzip);
-        let health = Health { reporter: health, services: served(config).collect() };
-        health.set(ServingStatus::Serving).await;
-        let admin = |runs| {
-            AdminServiceServer::new(Admin::new(metadata.clone(), about(config), runs))
-                .accept_compressed(Gzip)
-                .send_compressed(Gzip)
-                .max_decoding_message_size(MAX_FRAME_BYTES)
-                .max_encoding_message_size(MAX_FRAME_BYTES)
-        };
-        let lifecycle = LifecycleServiceServer::new(base.upgrades.clone());
+        let reconciler = Arc::new(reconciler(parts, all_shards.clone()));
+        let failovers =
+            Failovers { driver, hosts: base.hosts.clone(), reconciler, monitor: start_monitor(parts, &quorum) };
+        Self { own_shards, all_shards, streams, draining, quorum, failovers }
+    }
 
-        let quorum = quorum_driver::Service {
-            quorum: engine.quorum.clone(),
-            transport: base.transport.clone(),
-            metadata: Some(metadata.clone()),
-            hosts: hosts.clone(),
-            rollbacks: base.rollbacks.clone(),
-            is_internal: false,
-        };
-        (ports.spawn)(Box::pin(quorum.clone().admit_members()));
-        (ports.spawn)(Box::pin(engine.quorum.clone().reconcile_cluster_lists(metadata.namespaces().clone())));
-
-        let monitor = start_monitor(parts, &quorum);
-        let failovers = Failovers { driver, hosts: hosts.clone(), reconciler: Arc::new(reconciler.clone()), monitor };
-        let internal = HostHandler {
+    fn internal_routes(&self, parts: &Parts<'_>) -> Routes {
+        let Parts { base, engine, frontend, .. } = *parts;
+        let host_calls = HostHandler {
             frontend: frontend.clone(),
-            history: history.clone(),
+            history: engine.history.clone(),
             matching: engine.matching.clone(),
-            metadata: metadata.clone(),
-            hosts: hosts.clone(),
+            metadata: base.metadata.clone(),
+            hosts: base.hosts.clone(),
         };
-        // Serves the operator calls that other hosts forward for workflows on this host.
-        let conflicts_here = ConflictReport { shards: here.clone(), ..conflicts.clone() };
-        let reconciler_here = Reconciler { shards: here, ..reconciler.clone() };
-        let shards_here = LocalShards { history: history.clone(), running: engine.running.clone() };
-        let internal = Routes::new(InternalWorkflowService::new(frontend.clone()))
-            .add_service(HostServiceServer::new(internal).max_decoding_message_size(MAX_MESSAGE_BYTES))
-            .add_service(AuthMiddleware::internal(admin(runs.clone())))
-            .add_service(ShardServiceServer::new(shards_here))
-            .add_service(StatusServiceServer::new(measured.clone()))
-            .add_service(FailoverServiceServer::new(Failovers { hosts: None, ..failovers.clone() }))
-            .add_service(DivergenceServiceServer::new(conflicts_here.clone()))
-            .add_service(LookupServiceServer::new(conflicts_here))
-            .add_service(migration(reconciler_here.clone()))
-            .add_service(VerificationServiceServer::new(reconciler_here))
-            .add_service(members.clone())
-            .add_service(lifecycle.clone())
-            .add_service(health_service.clone());
-        let internal = with_member_services(internal, &quorum, base, engine);
+        let conflicts = conflict_report(parts, self.own_shards.clone());
+        let reconciler =
+            Reconciler { shards: self.own_shards.clone(), ..Reconciler::clone(&self.failovers.reconciler) };
+        let shards = LocalShards { history: engine.history.clone(), running: engine.running.clone() };
+        let routes = Routes::new(InternalWorkflowService::new(frontend.clone()))
+            .add_service(HostServiceServer::new(host_calls).max_decoding_message_size(MAX_MESSAGE_BYTES))
+            .add_service(AuthMiddleware::internal(admin(parts, self.streams.clone())))
+            .add_service(ShardServiceServer::new(shards))
+            .add_service(StatusServiceServer::new(lags(parts, self.own_shards.clone())))
+            .add_service(FailoverServiceServer::new(Failovers { hosts: None, ..self.failovers.clone() }))
+            .add_service(DivergenceServiceServer::new(conflicts.clone()))
+            .add_service(LookupServiceServer::new(conflicts))
+            .add_service(migration(reconciler.clone()))
+            .add_service(VerificationServiceServer::new(reconciler))
+            .add_service(self.members(base))
+            .add_service(LifecycleServiceServer::new(base.upgrades.clone()));
+        with_member_services(routes, &self.quorum, base, engine)
+    }
 
-        let everywhere: Arc<dyn ReplicationEndpoint> = match hosts.clone() {
-            None => runs,
-            Some(hosts) => Arc::new(RoutingEndpoint { local: runs, hosts, metadata: metadata.clone() }),
-        };
-        let everywhere = history::ForTemporal { inner: everywhere, metadata: Arc::new(metadata.clone()) };
+    fn public_routes(&self, parts: &Parts<'_>, authorization: &AuthLayer) -> Routes {
+        let Parts { base, engine, frontend, ports, .. } = *parts;
+        let (metadata, reconciler) = (&base.metadata, Reconciler::clone(&self.failovers.reconciler));
         let external_requests = ErrandServiceServer::new(ExternalRequests {
-            history: history.clone(),
-            hosts: hosts.clone(),
+            history: engine.history.clone(),
+            hosts: base.hosts.clone(),
             metadata: metadata.clone(),
             lease: frontend.lease.clone(),
         });
-        let operator = OperatorServiceServer::new(
-            Operator::new(metadata.clone())
-                .with_protected(ports.is_protected.clone())
-                .with_confirmation(engine.confirm_settings.clone()),
-        );
-        let operator = operator.accept_compressed(Gzip).send_compressed(Gzip);
-        let doors = AuthLayer::new(frontend.clone()).with_members(known_members(&quorum, config));
-        let check = PeerCredentials {
+        let operator = Operator::new(metadata.clone())
+            .with_protected(ports.is_protected.clone())
+            .with_confirmation(engine.confirm_settings.clone());
+        let operator = OperatorServiceServer::new(operator).accept_compressed(Gzip).send_compressed(Gzip);
+        let peer_credentials = PeerCredentials {
             check: metadata::Guard::new(metadata.clusters().clone()),
             clusters: frontend.cluster_tokens().clone(),
         };
-        let of_peers = doors.wrap(StreamProxy { local: admin(Arc::new(everywhere)), hosts: hosts.clone() });
-        let recovery = Recovery::start(parts, &failovers, notifications).await;
+        let admin = StreamProxy { local: admin(parts, self.streams_of_all_hosts(base)), hosts: base.hosts.clone() };
         let nexus = NexusServiceServer::new(NexusService { frontend: frontend.clone(), metadata: metadata.clone() });
         let routings = RoutingServiceServer::new(metadata.routings().clone());
-        let public = Routes::new(WorkflowService::new(frontend.clone()))
+        let quorum_members = MemberServiceServer::new(self.quorum.clone());
+        Routes::new(WorkflowService::new(frontend.clone()))
             .add_service(RewindService::new(frontend.clone()))
-            .add_service(doors.wrap(operator))
-            .add_service(InterceptedService::new(of_peers, check))
-            .add_service(doors.wrap(StatusServiceServer::new(lags)))
-            .add_service(doors.wrap(members))
-            .add_service(doors.wrap(lifecycle))
-            .add_service(doors.wrap(routings.max_decoding_message_size(MAX_MESSAGE_BYTES)))
-            .add_service(doors.wrap(nexus.max_decoding_message_size(MAX_MESSAGE_BYTES)))
-            .add_service(doors.wrap(external_requests.max_decoding_message_size(MAX_MESSAGE_BYTES)))
-            .add_service(doors.wrap(QuarantineServiceServer::new(reconciler.clone())))
-            .add_service(doors.wrap(DivergenceServiceServer::new(conflicts)))
-            .add_service(doors.wrap(VerificationServiceServer::new(reconciler.clone())))
-            .add_service(doors.wrap(migration(reconciler)))
-            .add_service(doors.wrap(FailoverServiceServer::new(failovers.clone())))
+            .add_service(authorization.wrap(operator))
+            .add_service(InterceptedService::new(authorization.wrap(admin), peer_credentials))
+            .add_service(authorization.wrap(StatusServiceServer::new(reconciler.lags.clone())))
+            .add_service(authorization.wrap(self.members(base)))
+            .add_service(authorization.wrap(LifecycleServiceServer::new(base.upgrades.clone())))
+            .add_service(authorization.wrap(routings.max_decoding_message_size(MAX_MESSAGE_BYTES)))
+            .add_service(authorization.wrap(nexus.max_decoding_message_size(MAX_MESSAGE_BYTES)))
+            .add_service(authorization.wrap(external_requests.max_decoding_message_size(MAX_MESSAGE_BYTES)))
+            .add_service(authorization.wrap(QuarantineServiceServer::new(reconciler.clone())))
             .add_service(
-                doors.wrap(MemberServiceServer::new(quorum.clone()).max_decoding_message_size(MAX_MESSAGE_BYTES)),
+                authorization.wrap(DivergenceServiceServer::new(conflict_report(parts, self.all_shards.clone()))),
             )
-            .add_service(doors.wrap(QuorumServiceServer::new(quorum)))
-            .add_service(doors.wrap(VisibilityServiceServer::new(base.visibility.clone())))
-            // Health checks and reflection need no authorization.
-            .add_service(health_service);
-        let (public, internal) = recovery.add_to(public, internal, &doors);
-        (ports.spawn)(recovery.scheduler.run(public.clone()));
-        (ports.spawn)(Box::pin(recovery.drills.end_abandoned(public.clone())));
-        let (timeline, doctor) = (recovery.timeline, recovery.doctor);
-        Self {
-            public: quorum_driver::screened(reflection::add_to(public), base.rollbacks.clone()),
-            internal,
-            health,
-            lags: measured,
-            failovers,
-            timeline,
-            doctor,
-            draining,
-        }
+            .add_service(authorization.wrap(VerificationServiceServer::new(reconciler.clone())))
+            .add_service(authorization.wrap(migration(reconciler)))
+            .add_service(authorization.wrap(FailoverServiceServer::new(self.failovers.clone())))
+            .add_service(authorization.wrap(quorum_members.max_decoding_message_size(MAX_MESSAGE_BYTES)))
+            .add_service(authorization.wrap(QuorumServiceServer::new(self.quorum.clone())))
+            .add_service(authorization.wrap(VisibilityServiceServer::new(base.visibility.clone())))
+    }
+
+    /// Routes a peer's calls to the host of their shard, and translates for Temporal.
+    fn streams_of_all_hosts(&self, base: &Base) -> Arc<dyn ReplicationEndpoint> {
+        let routed: Arc<dyn ReplicationEndpoint> = match base.hosts.clone() {
+            None => self.streams.clone(),
+            Some(hosts) => {
+                Arc::new(RoutingEndpoint { local: self.streams.clone(), hosts, metadata: base.metadata.clone() })
+            }
+        };
+        Arc::new(history::ForTemporal { inner: routed, metadata: Arc::new(base.metadata.clone()) })
+    }
+
+    fn members(&self, base: &Base) -> MembershipServiceServer<Members> {
+        MembershipServiceServer::new(Members { membership: base.membership.clone(), shards: self.all_shards.clone() })
+    }
+}
+
+fn admin(parts: &Parts<'_>, streams: Arc<dyn ReplicationEndpoint>) -> AdminServiceServer<Admin> {
+    AdminServiceServer::new(Admin::new(parts.base.metadata.clone(), about(parts.config), streams))
+        .accept_compressed(Gzip)
+        .send_compressed(Gzip)
+        .max_decoding_message_size(MAX_FRAME_BYTES)
+        .max_encoding_message_size(MAX_FRAME_BYTES)
+}
+
+fn lags(parts: &Parts<'_>, shards: AllShards) -> Lags {
+    Lags {
+        shards,
+        metadata: parts.base.metadata.clone(),
+        removals: parts.engine.removals.clone(),
+        heartbeats: parts.base.heartbeats.clone(),
+        now: parts.ports.now.clone(),
+    }
+}
+
+fn reconciler(parts: &Parts<'_>, shards: AllShards) -> Reconciler {
+    let Parts { base, engine, config, ports, .. } = *parts;
+    let quorum = engine.quorum.clone();
+    Reconciler {
+        history: engine.history.clone(),
+        lags: lags(parts, shards.clone()),
+        shards,
+        metadata: base.metadata.clone(),
+        store: base.store.clone(),
+        scrubbing: Scrubbing {
+            store: base.checked.clone(),
+            has_visibility: store_manager::is_listed_in_main_store(&config.persistence),
+            results: base.documents.scrubs.clone(),
+            needs_comparison: Arc::default(),
+            is_sync_replica: Arc::new(move |workflow| quorum.is_sync_replica(workflow)),
+        },
+        now: ports.now.clone(),
+        spawn: ports.spawn.clone(),
+    }
+}
+
+fn conflict_report(parts: &Parts<'_>, shards: AllShards) -> ConflictReport {
+    ConflictReport {
+        history: parts.engine.history.clone(),
+        shards,
+        hosts: parts.base.hosts.clone(),
+        metadata: parts.base.metadata.clone(),
+        store: parts.base.store.clone(),
+        now: parts.ports.now.clone(),
     }
 }
 
@@ -378,15 +420,15 @@ impl Recovery {
         Self { documents: documents.clone(), evacuator, shares, drills, scheduler, doctor, timeline }
     }
 
-    fn add_to(&self, public: Routes, internal: Routes, doors: &AuthLayer) -> (Routes, Routes) {
+    fn add_to(&self, public: Routes, internal: Routes, authorization: &AuthLayer) -> (Routes, Routes) {
         let documents = DocumentServiceServer::new(self.documents.clone());
         let public = public
-            .add_service(doors.wrap(documents.clone()))
-            .add_service(doors.wrap(EvacuationServiceServer::new(self.evacuator.clone())))
-            .add_service(doors.wrap(ShareServiceServer::new(self.shares.clone())))
-            .add_service(doors.wrap(DrillServiceServer::new(self.drills.clone())))
-            .add_service(doors.wrap(DoctorServiceServer::new(self.doctor.clone())))
-            .add_service(doors.wrap(TimelineServiceServer::new(self.timeline.clone())));
+            .add_service(authorization.wrap(documents.clone()))
+            .add_service(authorization.wrap(EvacuationServiceServer::new(self.evacuator.clone())))
+            .add_service(authorization.wrap(ShareServiceServer::new(self.shares.clone())))
+            .add_service(authorization.wrap(DrillServiceServer::new(self.drills.clone())))
+            .add_service(authorization.wrap(DoctorServiceServer::new(self.doctor.clone())))
+            .add_service(authorization.wrap(TimelineServiceServer::new(self.timeline.clone())));
         let internal = internal
             .add_service(documents)
             .add_service(ShareServiceServer::new(self.shares.of_this_host()))
