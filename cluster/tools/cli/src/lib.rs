@@ -1,28 +1,23 @@
-//! The `meridian` commands that call a running server, one file each, and the output formatting of all commands.
+//! The `meridian` commands that call a running server, and the output formatting of all commands. A command is the file or the
+//! folder of its name.
 //!
 //! This crate uses only a server's gRPC services. It opens no store and starts nothing.
 
 pub mod apply;
-pub mod divergence;
+pub mod cluster;
+mod connection;
 pub mod doctor;
 pub mod drill;
 pub mod evacuation;
 pub mod failover;
 pub mod group;
 pub mod interpreter;
-pub mod members;
 pub mod migration;
 pub mod placement;
 pub mod policy;
-pub mod profile;
 pub mod protection;
-pub mod quarantine;
 pub mod quorum;
-mod quorum_rebuild;
-pub mod repair;
-mod replacement;
 pub mod replication;
-pub mod returned;
 pub mod rewind;
 pub mod scenarios;
 pub mod setup;
@@ -31,29 +26,22 @@ pub mod stopping;
 pub mod store_output;
 pub mod terminal;
 pub mod upgrade;
-pub mod verify;
 pub mod visibility;
 pub mod workers;
-pub mod workflow_pending;
-pub mod workflow_top;
-pub mod workflow_tree;
+pub mod workflow;
 
-mod connection;
-mod drain;
-mod encryption;
 mod output;
 mod progress;
-mod quarantine_output;
-mod run_options;
-mod shards;
-mod stall;
-mod tls_probe;
+
 use std::process::ExitCode;
 
 use futures_util::future::LocalBoxFuture;
 use os::Failed;
 
-pub use self::output::{CommandResult, Output, write_all, write_failure, write_help, write_note, write_usage};
+pub use self::{
+    connection::profile,
+    output::{CommandResult, Output, write_all, write_failure, write_help, write_note, write_usage},
+};
 
 /// Commands that call a running server.
 #[derive(Debug, clap::Subcommand)]
@@ -63,7 +51,7 @@ pub enum Remote {
     Visibility(visibility::Visibility),
     /// Inspect or drain the processes of a cluster; add a cluster, move namespaces to it, retire or replace one.
     #[command(subcommand)]
-    Cluster(members::Processes),
+    Cluster(cluster::Processes),
     /// Show or finalize the upgrade of a cluster to a new release.
     #[command(subcommand)]
     Upgrade(upgrade::Upgrade),
@@ -119,21 +107,7 @@ pub enum Remote {
     Import(Box<migration::Import>),
     /// Inspect workflows.
     #[command(subcommand)]
-    Workflow(Workflow),
-}
-
-/// Commands for inspecting workflows.
-#[derive(Debug, clap::Subcommand)]
-pub enum Workflow {
-    /// Show what a run waits for, and whether any worker polls for it.
-    Pending(workflow_pending::WorkflowPending),
-    /// Show the busiest and the largest workflows, and the size of the database.
-    Top(workflow_top::WorkflowTop),
-    /// Show the history branches of a run and which cluster wrote each.
-    Tree(workflow_tree::WorkflowTree),
-    /// Show the outcome of events on losing branches.
-    #[command(visible_alias = "conflicts")]
-    Divergence(divergence::WorkflowDivergence),
+    Workflow(workflow::Workflow),
 }
 
 impl Remote {
@@ -166,10 +140,7 @@ impl Remote {
                 Self::Migrate(command) => return command.run(output).await,
                 Self::Import(command) => command.run(output).await?,
                 Self::ProxyConfig(command) => command.run(output).await?,
-                Self::Workflow(Workflow::Pending(command)) => command.run(output).await?,
-                Self::Workflow(Workflow::Top(command)) => command.run(output).await?,
-                Self::Workflow(Workflow::Tree(command)) => command.run(output).await?,
-                Self::Workflow(Workflow::Divergence(command)) => command.run(output).await?,
+                Self::Workflow(command) => command.run(output).await?,
             }
             Ok(ExitCode::SUCCESS)
         })

@@ -15,13 +15,13 @@ use temporal_client::Client;
 use tonic::Status;
 
 use crate::{
+    connection::encryption::SourceEncryption,
     connection::{Address, as_operator},
-    encryption::SourceEncryption,
     failover,
     failover::Failover,
     progress,
     progress::Bar,
-    verify::Verify,
+    replication::verify::Verify,
 };
 
 /// How to reach Temporal, and how much to ask of it.

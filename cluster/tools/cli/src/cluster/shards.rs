@@ -9,7 +9,7 @@ use proto::meridian::membership::v1::{
 use reports::{table::Table, text::Text};
 use serde::Serialize;
 
-use super::{CommandResult, Output, connection::Address};
+use crate::{CommandResult, Output, connection::Address};
 
 /// Fetch and print the shard owners.
 pub(super) async fn show(address: &Address, output: Output) -> Result<(), Failed> {

@@ -1,5 +1,9 @@
 //! `meridian cluster`: the processes of one cluster.
 
+mod drain;
+mod replacement;
+mod shards;
+
 use std::fmt;
 
 use os::Failed;
@@ -10,8 +14,7 @@ use replicator_types::time::Timestamp;
 use reports::{table::Table, text::Text};
 use serde::Serialize;
 
-use super::{CommandResult, Output, connection::Address, replacement::Replacement};
-use crate::terminal::wall_clock;
+use crate::{CommandResult, Output, cluster::replacement::Replacement, connection::Address, terminal::wall_clock};
 
 /// Commands for the processes of one cluster.
 #[derive(Debug, clap::Subcommand)]
@@ -75,9 +78,13 @@ impl Processes {
     pub async fn run(&self, output: Output) -> Result<(), Failed> {
         match self {
             Self::Members(asked) => asked.members(output).await,
-            Self::Shards(asked) => super::shards::show(&asked.address, output).await,
-            Self::Drain(ProcessArgs { process, address }) => super::drain::set(address, process, true, output).await,
-            Self::Resume(ProcessArgs { process, address }) => super::drain::set(address, process, false, output).await,
+            Self::Shards(asked) => crate::cluster::shards::show(&asked.address, output).await,
+            Self::Drain(ProcessArgs { process, address }) => {
+                crate::cluster::drain::set(address, process, true, output).await
+            }
+            Self::Resume(ProcessArgs { process, address }) => {
+                crate::cluster::drain::set(address, process, false, output).await
+            }
             Self::Replacement(command) => command.run(output).await,
         }
     }

@@ -1,5 +1,9 @@
 //! Connections from the CLI to a server.
 
+pub(crate) mod encryption;
+pub mod profile;
+mod tls_probe;
+
 use std::{
     env,
     sync::{Arc, Mutex, PoisonError},
@@ -16,9 +20,11 @@ use tonic::{
     transport::{Channel, Endpoint},
 };
 
-use super::{encryption::Encryption, output::write_note, profile::ProfileOptions, terminal, tls_probe::diagnose};
-
-use crate::output::CONNECTION_HEADING;
+use self::{encryption::Encryption, profile::ProfileOptions, tls_probe::diagnose};
+use crate::{
+    output::{CONNECTION_HEADING, write_note},
+    terminal,
+};
 
 /// Options for connecting to a server.
 #[derive(Clone, Debug, Default, clap::Args)]

@@ -1,8 +1,18 @@
 //! `meridian replication`: commands for inspecting and repairing replication.
 
+pub mod quarantine;
+mod quarantine_output;
+pub mod repair;
+pub mod returned;
+mod stall;
+pub mod verify;
+
 use os::Failed;
 
-use super::{Output, divergence::Report, quarantine::Quarantine, repair::Repair, returned::Returned, verify::Verify};
+use crate::{
+    Output, replication::quarantine::Quarantine, replication::repair::Repair, replication::returned::Returned,
+    replication::verify::Verify, workflow::divergence::Report,
+};
 
 /// Commands for inspecting and repairing replication.
 #[derive(Debug, clap::Subcommand)]

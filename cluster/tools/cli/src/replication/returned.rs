@@ -24,13 +24,13 @@ use reports::{
 use serde::Serialize;
 use tonic::{Code, Response, Status};
 
-use super::{
+use crate::{
     CommandResult, Output,
     connection::{Address, Connection},
     output::{confirm, write_all},
-    stall::{Stall, StallDetector},
+    replication::stall::{Stall, StallDetector},
+    terminal::wall_clock,
 };
-use crate::terminal::wall_clock;
 
 /// Find open runs that may be stale copies of closed runs, and optionally terminate them.
 ///

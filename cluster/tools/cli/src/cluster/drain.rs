@@ -9,7 +9,7 @@ use proto::meridian::membership::v1::{
 use reports::text::Text;
 use serde::Serialize;
 
-use super::{CommandResult, Output, connection::Address, shards::ranges};
+use crate::{CommandResult, Output, cluster::shards::ranges, connection::Address};
 
 /// Drain or resume a process, and print its resulting state.
 pub(super) async fn set(address: &Address, process: &str, is_draining: bool, output: Output) -> Result<(), Failed> {

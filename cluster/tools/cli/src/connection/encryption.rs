@@ -81,12 +81,12 @@ impl From<SourceEncryption> for Encryption {
 
 impl Encryption {
     /// Settings that accept any certificate, for probing whether a server uses TLS.
-    pub(super) fn accept_any_certificate() -> Self {
+    pub(crate) fn accept_any_certificate() -> Self {
         Self { tls_disable_host_verification: true, ..Self::default() }
     }
 
     /// Describe a TLS problem and its fix. The text follows the server's address in the message.
-    pub(super) fn explain(&self, problem: &TlsProblem) -> String {
+    pub(crate) fn explain(&self, problem: &TlsProblem) -> String {
         let (reason, help) = match problem {
             TlsProblem::RequiresTls => {
                 return "requires TLS; use --tls, and --tls-ca-path FILE if this machine does not trust its certificate".into();
@@ -169,7 +169,7 @@ mod tests {
 }
 /// A TLS problem that prevents a command from connecting.
 #[derive(Debug)]
-pub(super) enum TlsProblem {
+pub(crate) enum TlsProblem {
     /// The server accepts only TLS.
     RequiresTls,
     /// The server accepts only plaintext.

@@ -8,7 +8,7 @@ use replicator_types::placement::IdSet;
 use reports::text::Text;
 use serde::Serialize;
 
-use super::{CommandResult, Output, connection::Address, output::confirm};
+use crate::{CommandResult, Output, connection::Address, output::confirm};
 
 /// Options for rebuilding the quorum.
 #[derive(Debug, clap::Args)]

@@ -9,7 +9,7 @@ use proto::meridian::verification::v1::{
 use reports::text::Text;
 use serde::Serialize;
 
-use super::{CommandResult, Output, connection::Address, output::confirm};
+use crate::{CommandResult, Output, connection::Address, output::confirm};
 
 /// Inspect one run in the cluster at --address, and repair it if this cluster or a peer proves its content.
 ///

@@ -18,7 +18,7 @@ use reports::{
 use serde::Serialize;
 use tonic::Status;
 
-use super::{
+use crate::{
     CommandResult, Output,
     connection::{Address, Connection},
     failover::Missing,

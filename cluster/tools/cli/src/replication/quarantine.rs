@@ -12,12 +12,12 @@ use proto::meridian::quarantine::{
 };
 use serde::Deserialize;
 
-use super::{
+use crate::{
     CommandResult, Output,
     connection::{Address, Connection},
-    quarantine_output::{ActionResult, Listing, Outcome, Task},
+    replication::quarantine_output::show,
+    replication::quarantine_output::{ActionResult, Listing, Outcome, Task},
 };
-use crate::quarantine_output::show;
 
 /// Replication tasks that could not be applied are quarantined. Later tasks for the same run wait behind them.
 #[derive(Debug, clap::Subcommand)]

@@ -1,5 +1,7 @@
 //! `meridian quorum`: the quorum's members, availability and journal.
 
+mod rebuild;
+
 use std::{fmt, time::Duration};
 
 use os::Failed;
@@ -14,11 +16,11 @@ use replicator_types::time::duration;
 use reports::{journal::Journal, table::Table, text::Text, time::format_duration};
 use serde::Serialize;
 
-use super::{
+use crate::{
     CommandResult, Output,
     connection::{Address, Connection},
     output::write_note,
-    quorum_rebuild::Rebuild,
+    quorum::rebuild::Rebuild,
 };
 
 /// Commands for managing the quorum.

@@ -17,10 +17,10 @@ use proto::meridian::divergence::{
 use reports::divergence::{ExpiredBranch, MAX_REPORT_BYTES, Run, Totals, caveats::Caveat, history_file};
 use serde::Serialize;
 
-use super::{
+use crate::{
     CommandResult, Output,
     connection::{Address, Connection},
-    run_options::RunOptions,
+    workflow::run_options::RunOptions,
 };
 
 /// Show which events of a run were kept, reapplied to the winning branch, or discarded, as seen by the queried cluster.

@@ -15,11 +15,10 @@ use tokio::{
 };
 use tonic::transport::Uri;
 
-use super::encryption::Encryption;
-use crate::encryption::TlsProblem;
+use crate::{connection::encryption::Encryption, connection::encryption::TlsProblem};
 
 /// The TLS problem, if any, that prevents `client` (a plaintext client if `None`) from connecting to `uri`.
-pub(super) async fn diagnose(uri: &Uri, client: Option<&Client>) -> Option<TlsProblem> {
+pub(crate) async fn diagnose(uri: &Uri, client: Option<&Client>) -> Option<TlsProblem> {
     let (host, port) = (uri.host()?, uri.port_u16()?);
     let to = (host.trim_matches(['[', ']']), port);
     let diagnosis = async {

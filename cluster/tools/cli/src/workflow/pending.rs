@@ -5,7 +5,7 @@ use os::Failed;
 use proto::temporal::api::workflowservice::v1::DescribeWorkflowExecutionRequest;
 use reports::pending::{Client, Pending};
 
-use crate::{CommandResult, Output, connection::Address, run_options::RunOptions};
+use crate::{CommandResult, Output, connection::Address, workflow::run_options::RunOptions};
 
 /// Show what a run waits for, and whether any worker polls for it.
 #[derive(Debug, clap::Args)]

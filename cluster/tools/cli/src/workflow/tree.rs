@@ -26,11 +26,11 @@ use reports::{
 };
 use serde::Serialize;
 
-use super::{
+use crate::{
     CommandResult, Output,
     connection::{Address, Connection},
-    divergence,
-    run_options::RunOptions,
+    workflow::divergence,
+    workflow::run_options::RunOptions,
 };
 
 /// Show the history branches of a run and which cluster wrote each, as seen by the queried cluster.
