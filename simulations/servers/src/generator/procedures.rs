@@ -75,8 +75,6 @@ impl Script<'_> {
             Coin::Failover => format!("failover {NAMESPACE} --to b"),
             Coin::Evacuation => "evacuate a --to b".into(),
             Coin::Canary => canary("b"),
-            // A drill's probe takes more signals than the low limit of events allows.
-            Coin::Drill if self.has(Coin::BusyWorkflows) => return false,
             Coin::Drill => format!("drill run {NAMESPACE} --to b --stay 3s{}", self.one_of(&["", " --percent 40"])),
             _ => return false,
         };

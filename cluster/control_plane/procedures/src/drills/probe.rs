@@ -19,7 +19,7 @@ use replicator_types::{placement::IdSet, time::proto_duration};
 use reports::lanes::Lanes;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
-use tonic::Status;
+use tonic::{Code, Status};
 
 use crate::drills::{
     evidence::Signals,
@@ -30,7 +30,7 @@ use crate::drills::{
 pub(crate) struct Probe<'a> {
     sites: &'a Sites,
     namespace: &'a str,
-    execution: WorkflowExecution,
+    first_run: WorkflowExecution,
 }
 
 /// How the signals have fared.
@@ -41,6 +41,8 @@ pub(crate) struct Sent {
     pub(crate) longest_wait: Duration,
     /// Why one was not acknowledged in spite of retries.
     pub(crate) failure: Option<String>,
+    /// The runs that have taken the place of one whose history was full.
+    later_runs: Vec<WorkflowExecution>,
 }
 
 impl<'a> Probe<'a> {
@@ -48,7 +50,7 @@ impl<'a> Probe<'a> {
     pub(crate) async fn begin(sites: &'a Sites, namespace: &'a str, ids: &IdSet, drill: &str) -> Result<Self, Status> {
         let workflow_id = id_in(ids, &format!("meridian-drill-{drill}"));
         let run_id = start(sites, namespace, &workflow_id, &workflow_id).await?;
-        Ok(Self { sites, namespace, execution: WorkflowExecution { workflow_id, run_id } })
+        Ok(Self { sites, namespace, first_run: WorkflowExecution { workflow_id, run_id } })
     }
 
     /// Send signals until `stop` is cancelled, less often if there are many probes.
@@ -61,13 +63,13 @@ impl<'a> Probe<'a> {
                 break;
             }
             let name = number.to_string();
-            let began = Instant::now();
+            let (began, run) = (Instant::now(), self.last_run(&sent));
             let signalled = self.sites.as_application().call_any(RETRY_TIMEOUT, async |channel| {
                 let request = SignalWorkflowExecutionRequest {
                     namespace: self.namespace.to_owned(),
-                    workflow_execution: Some(self.execution.clone()),
+                    workflow_execution: Some(run.clone()),
                     signal_name: name.clone(),
-                    request_id: format!("{}-{name}", self.execution.workflow_id),
+                    request_id: format!("{}-{name}", run.workflow_id),
                     identity: IDENTITY.to_owned(),
                     ..SignalWorkflowExecutionRequest::default()
                 };
@@ -76,6 +78,11 @@ impl<'a> Probe<'a> {
             // An unacknowledged signal is allowed to be lost.
             match signalled.await {
                 Ok(_) => _ = sent.acknowledged.insert(name),
+                // The signal would exceed a limit of the run's history.
+                Err(status) if status.code() == Code::InvalidArgument => match self.replace(run, number).await {
+                    Ok(next) => sent.later_runs.push(next),
+                    Err(_) => sent.failure = Some(status.message().into()),
+                },
                 Err(status) => sent.failure = Some(status.message().into()),
             }
             sent.longest_wait = sent.longest_wait.max(began.elapsed());
@@ -84,11 +91,26 @@ impl<'a> Probe<'a> {
         sent
     }
 
+    fn last_run<'s>(&'s self, sent: &'s Sent) -> &'s WorkflowExecution {
+        sent.later_runs.last().unwrap_or(&self.first_run)
+    }
+
+    /// Ends a run that has refused the signal with this number, and starts the next run of its workflow ID.
+    async fn replace(&self, full: &WorkflowExecution, number: usize) -> Result<WorkflowExecution, Status> {
+        end(self.sites, self.namespace, full).await;
+        let (id, request_id) = (&full.workflow_id, format!("{}-from-{number}", full.workflow_id));
+        let run_id = start_run(self.sites, self.namespace, (id, &request_id), id).await?;
+        Ok(WorkflowExecution { workflow_id: id.clone(), run_id })
+    }
+
     /// Count lost and duplicated signals, then terminate the workflow.
-    pub(crate) async fn close(&self, acknowledged: &BTreeSet<String>) -> Result<Signals, Status> {
-        let until = Instant::now() + RETRY_TIMEOUT;
+    pub(crate) async fn close(&self, sent: &Sent) -> Result<Signals, Status> {
+        let (acknowledged, until) = (&sent.acknowledged, Instant::now() + RETRY_TIMEOUT);
         let signals = loop {
-            let found = self.read().await?;
+            let mut found = BTreeMap::new();
+            for run in [&self.first_run].into_iter().chain(&sent.later_runs) {
+                self.count_signals(run, &mut found).await?;
+            }
             let lost = acknowledged.iter().filter(|name| !found.contains_key(*name)).count();
             let doubled = found.values().filter(|count| **count > 1).count();
             // After a forced failover, signals on the losing branch are reapplied shortly afterwards.
@@ -97,17 +119,17 @@ impl<'a> Probe<'a> {
             }
             sleep(Duration::from_millis(250)).await;
         };
-        end(self.sites, self.namespace, &self.execution).await;
+        end(self.sites, self.namespace, self.last_run(sent)).await;
         Ok(signals)
     }
 
-    /// What the workflow did in each cluster; `None` if no cluster tells.
+    /// What the workflow's first run did in each cluster; `None` if no cluster tells.
     pub(crate) async fn lanes(&self) -> Option<Lanes> {
         let described = self.sites.call_any(Duration::ZERO, async |channel| {
             let request = DescribeDivergenceRequest {
                 namespace: self.namespace.to_owned(),
-                workflow_id: self.execution.workflow_id.clone(),
-                run_id: self.execution.run_id.clone(),
+                workflow_id: self.first_run.workflow_id.clone(),
+                run_id: self.first_run.run_id.clone(),
                 with_outline: true,
             };
             DivergenceServiceClient::new(channel).describe_divergence(request).await
@@ -115,15 +137,14 @@ impl<'a> Probe<'a> {
         Lanes::of(&[described.await.ok()?.into_inner()], &[])
     }
 
-    /// How many times each signal occurs in the workflow's history.
-    async fn read(&self) -> Result<BTreeMap<String, usize>, Status> {
-        let mut found = BTreeMap::new();
+    /// Adds how many times each signal occurs in a run's history.
+    async fn count_signals(&self, run: &WorkflowExecution, found: &mut BTreeMap<String, usize>) -> Result<(), Status> {
         let mut token = bytes::Bytes::new();
         loop {
             let page = self.sites.call_any(RETRY_TIMEOUT, async |channel| {
                 let request = GetWorkflowExecutionHistoryRequest {
                     namespace: self.namespace.to_owned(),
-                    execution: Some(self.execution.clone()),
+                    execution: Some(run.clone()),
                     next_page_token: token.clone(),
                     ..GetWorkflowExecutionHistoryRequest::default()
                 };
@@ -136,7 +157,7 @@ impl<'a> Probe<'a> {
                 }
             }
             if page.next_page_token.is_empty() {
-                return Ok(found);
+                return Ok(());
             }
             token = page.next_page_token;
         }
@@ -151,6 +172,15 @@ pub(crate) fn id_in(ids: &IdSet, id: &str) -> String {
 
 /// Start a drill workflow. Returns its run ID.
 pub(crate) async fn start(sites: &Sites, namespace: &str, id: &str, queue: &str) -> Result<String, Status> {
+    start_run(sites, namespace, (id, id), queue).await
+}
+
+async fn start_run(
+    sites: &Sites,
+    namespace: &str,
+    (id, request_id): (&str, &str),
+    queue: &str,
+) -> Result<String, Status> {
     sites
         .as_application()
         .call_any(RETRY_TIMEOUT, async |channel| {
@@ -161,7 +191,7 @@ pub(crate) async fn start(sites: &Sites, namespace: &str, id: &str, queue: &str)
                 task_queue: Some(TaskQueue { name: queue.to_owned(), ..TaskQueue::default() }),
                 // The timeout cleans up after a drill that never finishes.
                 workflow_execution_timeout: Some(proto_duration(EXECUTION_TIMEOUT)),
-                request_id: id.to_owned(),
+                request_id: request_id.to_owned(),
                 identity: IDENTITY.to_owned(),
                 ..StartWorkflowExecutionRequest::default()
             };
@@ -195,7 +225,7 @@ const SIGNAL_INTERVAL: Duration = Duration::from_millis(50);
 
 const PROBES_AT_FULL_RATE: usize = 10;
 
-/// Maximum number of signals, because history size is limited.
+/// Bounds what a drill stores and reads.
 const MAX_SIGNALS: usize = 5_000;
 
 /// Execution timeout of drill workflows.

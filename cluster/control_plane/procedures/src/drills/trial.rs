@@ -115,7 +115,7 @@ impl ActiveDrill<'_> {
                 self.note_failure(index, format!("a call to the application's address has failed: {why}"))
             });
         }
-        match probe.close(&sent.acknowledged).await {
+        match probe.close(&sent).await {
             Ok(signals) => self.update_trial(index, |trial| trial.signals.get_or_insert_default().add(signals)),
             Err(status) => self.note_failure(index, status.message().to_owned()),
         }
