@@ -2,14 +2,15 @@
 
 use super::{none, order::is_test, root, rust, text};
 
-/// The files that read errors which others have worded, and which have no detail. Each comes with the author of those errors.
-const READ_FOREIGN_ERRORS: &[(&str, &str)] = &[
-    ("cluster/control_plane/procedures/src/migration/settings.rs", "Temporal"),
-    ("cluster/services/frontend/src/service.rs", "tonic"),
-    ("cluster/storage/store/src/postgres/errors.rs", "PostgreSQL"),
-    ("cluster/tools/scenario_runner/src/application/load.rs", "Temporal's API"),
-    ("cluster/tools/scenario_runner/src/balancer.rs", "tonic"),
-    ("cluster/transport/channel/src/retry.rs", "Go's gRPC"),
+/// The files that may match on a text, and which text that is. None of them is an error that we are free to reword.
+const MAY_MATCH: &[(&str, &str)] = &[
+    ("cluster/control_plane/procedures/src/migration/settings.rs", "errors of Temporal"),
+    ("cluster/services/frontend/src/service.rs", "errors of tonic"),
+    ("cluster/storage/store/src/postgres/errors.rs", "errors of PostgreSQL"),
+    ("cluster/tools/scenario_runner/src/application/load.rs", "errors of Temporal's API"),
+    ("cluster/tools/scenario_runner/src/audit/rewinds.rs", "the reasons of resets in a history"),
+    ("cluster/tools/scenario_runner/src/balancer.rs", "errors of tonic"),
+    ("cluster/transport/channel/src/retry.rs", "errors of Go's gRPC"),
 ];
 
 #[test]
@@ -22,10 +23,8 @@ fn the_server_does_not_match_on_the_text_of_its_errors() {
         let code = content.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
         let lines =
             Vec::from_iter(code.lines().zip(1..).filter(|(line, _)| matches_on_text(line)).map(|(_, number)| number));
-        match (READ_FOREIGN_ERRORS.iter().find(|(listed, _)| file.as_os_str() == *listed), &lines[..]) {
-            (Some((_, author)), []) => {
-                findings.push(format!("{}: it no longer reads errors of {author}", file.display()))
-            }
+        match (MAY_MATCH.iter().find(|(listed, _)| file.as_os_str() == *listed), &lines[..]) {
+            (Some((_, what)), []) => findings.push(format!("{}: it no longer matches on {what}", file.display())),
             (None, [_, ..]) => findings.push(format!("{}, lines {lines:?}: give the cause a type", file.display())),
             (Some(_), [_, ..]) | (None, []) => {}
         }
@@ -50,5 +49,6 @@ fn matches_on_text(line: &str) -> bool {
     let texts = [".message()", "reason", "obstacle", "problem", "why", "why.0", "error.to_string()", "failed.0"];
     let searches = [".contains(", ".starts_with(", ".ends_with(", ".split_once(", ".strip_prefix(", ".strip_suffix("];
     let is_searched = texts.iter().any(|text| searches.iter().any(|search| line.contains(&format!("{text}{search}"))));
-    is_searched || line.contains(".message() == ") || line.contains(".message() != ")
+    let counts_lines = line.contains(r".contains('\n')");
+    is_searched && !counts_lines || line.contains(".message() == ") || line.contains(".message() != ")
 }

@@ -226,7 +226,7 @@ mod tests {
 
     /// The verdict about an open run in the active cluster, whose peers answer, after each of these words has changed the evidence.
     fn of_intact_state(words: &str) -> String {
-        let (peer, has) = (ClusterName::from("b"), |word| words.split(' ').any(|it| it == word));
+        let (peer, has) = (ClusterName::from("b"), |word: &str| words.split(' ').any(|it| it == word));
         let faults = [
             ("tasks", Fault::Tasks(1)),
             ("pointer", Fault::Pointer),

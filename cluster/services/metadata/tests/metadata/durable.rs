@@ -53,7 +53,7 @@ async fn two_clusters_on_files_survive_a_restart() {
     let alpha = b.namespaces().get("alpha").unwrap();
     let alpha = if alpha.home().version.0 == 2 { alpha } else { b.namespaces().changed(&alpha).await.unwrap() };
     assert_eq!((alpha.home().cluster.as_str(), alpha.home().version.0), ("b", 2));
-    assert_eq!(b.namespaces().list(), expected);
+    assert_eq!(crate::pair::replicated(b.namespaces().list()), crate::pair::replicated(expected));
 }
 
 async fn open(folder: &Path, name: &str, id: i64) -> (Metadata, Arc<dyn Store>) {

@@ -1,6 +1,6 @@
 //! Namespace replication between two clusters.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use proto::temporal::{
     api::{replication::v1::ClusterReplicationConfig, workflowservice::v1::UpdateNamespaceRequest},
@@ -16,12 +16,18 @@ use tonic::{Code, Request};
 
 use crate::world::{Node, memory::Fault, pair, registration};
 
+/// The records without their version floors, of which each cluster has its own.
+pub(crate) fn replicated(records: impl IntoIterator<Item = Arc<Namespace>>) -> Vec<Namespace> {
+    records.into_iter().map(|it| Namespace { version_floor: FailoverVersion::EMPTY, ..Namespace::clone(&it) }).collect()
+}
+
 #[tokio::test]
 async fn a_global_namespace_is_replicated_immediately() {
     let (a, b) = pair().await;
     a.register("billing", &["a", "b"]).await.unwrap();
     let there = b.wait("billing", |_| true).await;
-    assert_eq!(there, a.metadata.namespaces().get("billing").unwrap(), "the same in both");
+    assert_eq!(there.version_floor, FailoverVersion(1), "a lost store may have had lower versions");
+    assert_eq!(replicated([there]), replicated(a.metadata.namespaces().get("billing")), "the same in both");
 
     a.register("local", &[]).await.unwrap();
     a.register("only-here", &["a"]).await.unwrap();
@@ -42,7 +48,7 @@ async fn failover_works_from_either_side_and_counts_up() {
         let there = other.wait("alpha", |namespace| namespace.home().version.0 == version).await;
         assert_eq!(there.home().cluster.as_str(), to);
     }
-    assert_eq!(a.metadata.namespaces().list(), b.metadata.namespaces().list());
+    assert_eq!(replicated(a.metadata.namespaces().list()), replicated(b.metadata.namespaces().list()));
 }
 
 #[tokio::test]
@@ -98,7 +104,7 @@ async fn a_namespace_that_becomes_global_is_replicated() {
     request.replication_config.get_or_insert_default().clusters = cluster_list(&["a", "b"]);
     a.calls.update(request).await.unwrap();
     let there = b.wait("grown", |_| true).await;
-    assert_eq!(there, a.metadata.namespaces().get("grown").unwrap());
+    assert_eq!(replicated([there.clone()]), replicated(a.metadata.namespaces().get("grown")));
     assert!(there.is_global && there.home().version == FailoverVersion(1));
     a.fail_over("grown", "b").await.unwrap();
     b.wait("grown", |namespace| namespace.home().cluster.as_str() == "b").await;
@@ -123,7 +129,7 @@ async fn concurrent_changes_on_both_sides_converge() {
     b.register("end-of-b", &["a", "b"]).await.unwrap();
     b.wait("end-of-a", |_| true).await;
     a.wait("end-of-b", |_| true).await;
-    assert_eq!(a.metadata.namespaces().list(), b.metadata.namespaces().list());
+    assert_eq!(replicated(a.metadata.namespaces().list()), replicated(b.metadata.namespaces().list()));
     assert_eq!(a.metadata.namespaces().get("alpha").unwrap().home().version, FailoverVersion(2));
 }
 
@@ -150,7 +156,7 @@ async fn a_restarted_cluster_resumes_at_its_position() {
     let a = a.restart().await;
     a.register("three", &["a", "b"]).await.unwrap();
     b.wait("three", |_| true).await;
-    assert_eq!(a.metadata.namespaces().list(), b.metadata.namespaces().list());
+    assert_eq!(replicated(a.metadata.namespaces().list()), replicated(b.metadata.namespaces().list()));
     while !a.store.queue().is_empty() {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
@@ -210,7 +216,7 @@ async fn a_shard_has_a_namespace_fetched() {
     a.register("alpha", &["a", "b"]).await.unwrap();
     let id = a.metadata.namespaces().get("alpha").unwrap().id;
     b.metadata.refresh(id, replicator_types::ids::ClusterId(1)).await.unwrap();
-    assert_eq!(b.metadata.namespaces().get_by_id(id), a.metadata.namespaces().get("alpha"));
+    assert_eq!(replicated(b.metadata.namespaces().get_by_id(id)), replicated(a.metadata.namespaces().get("alpha")));
     let unknown = replicator_types::ids::NamespaceId(uuid::Uuid::from_u128(9));
     assert_eq!(
         b.metadata.refresh(unknown, replicator_types::ids::ClusterId(1)).await.unwrap_err().code(),
