@@ -5,24 +5,30 @@ use std::{
     pin::Pin,
     sync::{
         Arc,
-        atomic::{AtomicBool, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
     task::{Context, Poll},
+    time::Duration,
 };
 
 use hyper::body::{Body as HttpBody, Bytes, Frame};
+use tokio::time::Instant;
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 use tonic::{Status, body::Body, codegen::StdError, transport::Channel};
 
 pub(crate) struct Connection {
     pub(crate) channel: Channel,
     has_received: AtomicBool,
+    /// How many heads of responses have arrived.
+    responses: AtomicU64,
+    is_retired: AtomicBool,
     closed: CancellationToken,
 }
 
 impl Connection {
     pub(crate) fn new(channel: Channel) -> Self {
-        Self { channel, has_received: AtomicBool::new(false), closed: CancellationToken::new() }
+        let (has_received, responses, is_retired, closed) = Default::default();
+        Self { channel, has_received, responses, is_retired, closed }
     }
 
     pub(crate) fn expect_traffic(&self) {
@@ -37,14 +43,44 @@ impl Connection {
         self.closed.cancel();
     }
 
+    /// Whether a call has ended without a response, after a long time in which no other call got one. Such a connection takes no
+    /// new calls. It is not closed, because its peer may only be slow.
+    pub(crate) fn is_retired(&self) -> bool {
+        self.is_retired.load(Ordering::Relaxed)
+    }
+
+    /// Begins a call that should be answered soon.
+    pub(crate) fn expect_response(&self) -> ExpectedResponse<'_> {
+        ExpectedResponse { connection: self, began: Instant::now(), responses: self.responses.load(Ordering::Relaxed) }
+    }
+
     /// Waits for the head of a response.
     pub(crate) async fn while_open<T>(&self, call: impl Future<Output = Result<T, StdError>>) -> Result<T, StdError> {
-        self.closed.run_until_cancelled(call).await.unwrap_or_else(|| Err(silent().into()))
+        let response = self.closed.run_until_cancelled(call).await.unwrap_or_else(|| Err(silent().into()))?;
+        self.responses.fetch_add(1, Ordering::Relaxed);
+        Ok(response)
     }
 
     /// Ties the body of a response to the connection.
     pub(crate) fn observe(self: Arc<Self>, body: Body) -> Body {
         Body::new(ObservedBody { body, closed: Box::pin(self.closed.clone().cancelled_owned()), connection: self })
+    }
+}
+
+/// A call in flight. It is dropped when the call ends in any way, also when the caller gives up.
+pub(crate) struct ExpectedResponse<'a> {
+    connection: &'a Connection,
+    began: Instant,
+    /// The connection's count at that time.
+    responses: u64,
+}
+
+impl Drop for ExpectedResponse<'_> {
+    fn drop(&mut self) {
+        let was_silent = self.connection.responses.load(Ordering::Relaxed) == self.responses;
+        if was_silent && MAX_SILENCE <= self.began.elapsed() {
+            self.connection.is_retired.store(true, Ordering::Relaxed);
+        }
     }
 }
 
@@ -79,3 +115,6 @@ fn silent() -> Status {
     status.set_source(Arc::new(io::Error::from(io::ErrorKind::TimedOut)));
     status
 }
+
+/// A caller that gives up sooner has shown nothing about the connection.
+const MAX_SILENCE: Duration = Duration::from_secs(1);

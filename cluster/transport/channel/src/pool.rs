@@ -4,7 +4,8 @@
 //! more calls than the usual proxies allow, and others are opened as needed.
 //!
 //! A firewall or a frozen machine leaves connections open and silent. The owner of the pool sends heartbeats, and has
-//! those connections closed when one times out.
+//! those connections closed when one times out. But each connection may lead to another process behind the address, and the heartbeats
+//! watch only one. So a connection on which a call has waited in vain takes no further calls.
 
 use std::{
     collections::BTreeMap,
@@ -71,10 +72,11 @@ impl Pool {
         let mut all = self.0.connections.lock().unwrap_or_else(PoisonError::into_inner);
         let connections = all.entry(class).or_default();
         let calls = |connection: &Arc<Connection>| Arc::strong_count(connection) - 1;
+        connections.retain(|connection| !connection.is_retired() || 0 < calls(connection));
         while matches!(&connections[..], [.., before, last] if calls(last) == 0 && calls(before) < MAX_CALLS / 2) {
             connections.pop();
         }
-        let with_room = connections.iter().find(|connection| calls(connection) < MAX_CALLS);
+        let with_room = connections.iter().find(|connection| !connection.is_retired() && calls(connection) < MAX_CALLS);
         let least_busy =
             || connections.iter().min_by_key(|it| calls(it)).filter(|_| MAX_CONNECTIONS <= connections.len());
         if let Some(found) = with_room.or_else(least_busy) {
@@ -96,7 +98,9 @@ impl Pool {
                 _ => send_single(&connection.channel, request, is_read).await,
             }
         };
+        let expected = matches!(class, Class::Control | Class::Data).then(|| connection.expect_response());
         let response = connection.while_open(call).await?;
+        drop(expected);
         Ok(proxy_error(&response).map_or_else(|| response.map(|body| connection.observe(body)), Status::into_http))
     }
 }
@@ -174,5 +178,23 @@ mod tests {
         drop(polls);
         poll();
         assert_eq!(open(Class::LongPoll), 1);
+    }
+
+    #[tokio::test(start_paused = true)]
+    #[allow(clippy::disallowed_methods, reason = "it never connects")]
+    async fn a_connection_that_answers_nobody_gets_no_further_calls() {
+        for (millis, is_other_call_answered, is_kept) in
+            [(500, false, true), (3_000, true, true), (3_000, false, false)]
+        {
+            let pool = Pool::new(|| Endpoint::from_static("http://nobody.invalid:1").connect_lazy());
+            let first = pool.connection(Class::Data);
+            let abandoned = first.expect_response();
+            tokio::time::sleep(std::time::Duration::from_millis(millis)).await;
+            if is_other_call_answered {
+                first.while_open(async { Ok(()) }).await.unwrap();
+            }
+            drop(abandoned);
+            assert_eq!(Arc::ptr_eq(&first, &pool.connection(Class::Data)), is_kept, "after {millis} ms");
+        }
     }
 }
