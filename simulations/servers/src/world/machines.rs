@@ -11,7 +11,10 @@ use std::{
 use config::Config;
 use scenario::{Alteration, Fault, Faults, Harm, Table, TableHarm, Target};
 use scenario_runner::{Replacement, Testbed as _};
-use simulations::random::{Random, Range};
+use simulations::{
+    damage::Damage,
+    random::{Random, Range},
+};
 use store::release::{Release, THIS};
 use tokio::time::sleep;
 
@@ -295,6 +298,9 @@ impl World {
         to.tables().rows.damage.ever.clone_from(&from.tables().rows.damage.ever);
         member.storage.tables().clone_from(&to.tables());
         member.configure_shards(shards);
+        // Until now only readers have missed a lost task. The copy lacks it for the checkers too.
+        let damaged = to.tables().rows.damage.ever.clone();
+        lock(&self.checks).taint(damaged.iter().filter(|(_, how)| **how == Damage::DropTask).map(|(run, _)| run));
         self.ledger.resharded(index, &lock(&self.checks).untainted(&member.storage.tables().rows));
         Ok(())
     }

@@ -191,8 +191,8 @@ impl Testbed for World {
     }
 
     fn alter<'a>(&'a self, alteration: &'a Alteration, backup: Option<usize>) -> BoxFuture<'a, Result<(), String>> {
-        self.disturbances.add();
-        Box::pin(self.carry_out(alteration, backup))
+        let running = self.disturbances.during_procedure();
+        Box::pin(self.carry_out(alteration, backup).inspect(|_| drop(running)))
     }
 
     fn on_acknowledged(&self, acknowledged: &Acknowledged) {

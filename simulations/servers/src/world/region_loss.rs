@@ -105,12 +105,14 @@ impl Disturbances {
     }
 
     pub(super) fn during(&self, line: &CommandLine) -> Option<RunningCommand<'_>> {
-        if line.keeps_protection() {
-            return None;
-        }
+        (!line.keeps_protection()).then(|| self.during_procedure())
+    }
+
+    /// A procedure may have stopped a process. If the procedure dies, as it does in a fork, that process stays down.
+    pub(super) fn during_procedure(&self) -> RunningCommand<'_> {
         self.add();
         self.running_commands.fetch_add(1, Ordering::Relaxed);
-        Some(RunningCommand(self))
+        RunningCommand(self)
     }
 }
 
