@@ -78,7 +78,7 @@ impl Names {
 
     async fn check(&self, name: &str, ours: &NameClaim, peer: &ClusterName) -> Result<(), Status> {
         // A failover must not wait for a result that is already known.
-        if ours.id().is_some_and(|id| self.is_same(peer, id)) {
+        if *peer == self.clusters.own().name || ours.id().is_some_and(|id| self.is_same(peer, id)) {
             return Ok(());
         }
         let channel = self.clusters.view().peers.get(peer).map(Peer::admin_channel);
