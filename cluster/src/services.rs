@@ -63,7 +63,7 @@ use quorum_driver::{MemberHost, recognition::KnownMembers};
 use reconciliation::{
     Reconciler,
     anti_entropy::AntiEntropy,
-    scrubbing::{Scrubbing, scrub},
+    scrubbing::{Reliance, Scrubbing, scrub},
 };
 use replication_status::lags::Lags;
 use tokio_util::sync::CancellationToken;
@@ -299,7 +299,11 @@ fn reconciler(parts: &Parts<'_>, shards: AllShards) -> Reconciler {
             has_visibility: store_manager::is_listed_in_main_store(&config.persistence),
             results: base.documents.scrubs.clone(),
             needs_comparison: Arc::default(),
-            is_sync_replica: Arc::new(move |workflow| quorum.is_sync_replica(workflow)),
+            reliance: Arc::new(move |workflow| match quorum.is_sync_replica(workflow) {
+                false => Reliance::None,
+                true if quorum.has_active_cluster_lost_writes(workflow) => Reliance::OnlyCopy,
+                true => Reliance::Replica,
+            }),
         },
         now: ports.now.clone(),
         spawn: ports.spawn.clone(),

@@ -108,7 +108,7 @@ pub fn is_written_again(state: &MutableState, versions: &VersionHistory, batches
         let clock = RunClock::after_batch(batch);
         clock.version == stored.last().version
             && versions.contains(stored.last())
-            && stored.last().event_id < batch.first()
+            && stored.last().event_id < batch.last()
             && clock.task < state.last_event_task_id
     };
     !state.is_imported() && batches.iter().any(|batch| is_newer_duplicate(batch) || is_older_successor(batch))

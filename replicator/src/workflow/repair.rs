@@ -10,7 +10,7 @@ use alloc::{boxed::Box, string::String, vec::Vec};
 
 use super::{
     ClosedDraft, MutableState,
-    conflicts::rebuild::replay,
+    conflicts::{buffered_events::request_id, rebuild::replay},
     nexus::lost_handlers,
     state::{
         checked::{ItemChecksums, Outline},
@@ -65,6 +65,8 @@ pub struct Found {
     pub listed: Option<Box<VisibilityRecord>>,
     /// Its intact batches, if an operator gives its history up for a copy that contradicts it or ends earlier.
     pub given_up: Option<Vec<HistoryBatch>>,
+    /// The run that a reset has made from those batches. It has missed the signals that only the copy has.
+    pub reset_run: Option<RunId>,
 }
 
 /// A run that matches its checksums.
@@ -118,6 +120,10 @@ impl Repair {
         let Some(mut content) = content else { return Ok(discard(run, found)) };
         let given_up = found.given_up.take().map(|batches| signals_of(&batches, found.outline.take()));
         content.check_events(&run, &found)?;
+        let missed_by_reset = match (&given_up, found.reset_run) {
+            (Some(known), Some(_)) if context.is_active => content.signals_other_than(known),
+            _ => Vec::new(),
+        };
         if let Some(own) = found.outline.as_ref().filter(|own| content.has_bypassed_buffer_of(own)) {
             content.go_back_to(own)?;
         }
@@ -132,19 +138,22 @@ impl Repair {
             }
             Source::Peer => {
                 state.adopt(found.outline.take(), context.ids.peek());
-                // The result of a child or of a handler may be in the events that are given up, or have come while the run was missing.
-                let may_lack_results = given_up.is_some() || found.record.is_none();
                 given_up.into_iter().for_each(|signals| state.keep_given_up_signals(signals));
-                if may_lack_results && state.execution.is_running() {
-                    state.pending_externals.recheck_children();
-                    if context.is_active {
-                        let namespace = &context.namespaces[&run.workflow.namespace];
-                        lost_handlers::recheck_all(&mut state, namespace, context.namespaces);
-                    }
-                }
+                state.keep_for_delivery(missed_by_reset, state.next_event_id());
                 context.archive_at.filter(|_| !state.is_open() && state.local.hidden.is_none())
             }
         };
+        // The result of a child or of a handler may have come in events that are lost, or while the run was missing.
+        if state.execution.is_running() {
+            state.pending_externals.recheck_children();
+            if context.is_active {
+                lost_handlers::recheck_all(
+                    &mut state,
+                    &context.namespaces[&run.workflow.namespace],
+                    context.namespaces,
+                );
+            }
+        }
         if let Some(events) = events {
             writes.history = state.move_to_new_branches(&events, core::mem::take(&mut found.branches), context.entropy);
         }
@@ -186,9 +195,9 @@ impl Content {
         let index = copy.histories.all().iter().position(|it| it.versions.contains(end)).ok_or(REFUSAL)?;
         let mut batches = self.events.take().ok_or(REFUSAL)?.swap_remove(index);
         batches.retain(|batch| batch.last() <= end.event_id);
-        let request_id = copy.execution.start.request_id.clone();
+        let start_request_id = copy.execution.start.request_id.clone();
         let mut state =
-            replay(copy.run.clone(), own_branch.branch.clone(), request_id, &batches).map_err(|_| REFUSAL)?;
+            replay(copy.run.clone(), own_branch.branch.clone(), start_request_id, &batches).map_err(|_| REFUSAL)?;
         // A retry of a workflow task has no events, so it cannot be rebuilt.
         let is_task_running = state.workflow_task.pending.as_ref().is_some_and(|task| task.started.is_some());
         if !is_task_running || state.histories.current().versions != own_branch.versions {
@@ -199,6 +208,14 @@ impl Content {
         state.local.external_payloads = batches.iter().sum();
         (self.state, self.events) = (state, Some([batches].into()));
         Ok(())
+    }
+
+    /// The signals of the current branch that are not among these.
+    fn signals_other_than(&self, known: &[HistoryEvent]) -> Vec<HistoryEvent> {
+        let current = self.events.as_ref().map_or(&[][..], |all| &all[self.state.histories.current_index()]);
+        let mut signals = signals_of(current, None);
+        signals.retain(|signal| known.iter().all(|other| request_id(other) != request_id(signal)));
+        signals
     }
 
     fn check_events(&self, run: &RunKey, found: &Found) -> Result<(), String> {

@@ -84,6 +84,7 @@ impl World {
         let is_in_queue = |category| tasks.iter().filter(move |task| task.kind.category() == category);
         let found = Found {
             given_up: None,
+            reset_run: None,
             record: Some(shown.record),
             outline: Outline::read(run, shown.state.clone()).ok(),
             current: here.store.current(&run.workflow),

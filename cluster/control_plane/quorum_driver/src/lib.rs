@@ -269,6 +269,15 @@ impl Quorum {
         share.is_some_and(|share| share.sync_replica.as_ref() == Some(&self.cluster))
     }
 
+    /// Whether the active cluster of a workflow has been restored, so that only its replica has all acknowledged writes.
+    #[must_use]
+    pub fn has_active_cluster_lost_writes(&self, workflow: &WorkflowKey) -> bool {
+        let decisions = self.decisions();
+        decisions.synchronous(workflow.namespace).is_some_and(|governed| {
+            decisions.has_lost_share(governed, &governed.share_at(Position::Workflow(&workflow.workflow)).cluster)
+        })
+    }
+
     /// A receiver that is notified of every decision.
     pub fn watch(&self) -> watch::Receiver<Arc<LeaseState>> {
         self.lease_state.clone()

@@ -51,7 +51,15 @@ use crate::{
 pub(super) fn handle(draft: &mut Draft<'_>, request: &Request, message: &ExternalRequest) -> Result<Handled, Failure> {
     let from = message.from.as_ref().ok_or_else(|| missing("errand.from"))?;
     let response = match &message.what {
-        Some(errand::What::StartChild(body)) => start_child(draft, message, from, body),
+        Some(errand::What::StartChild(body)) => {
+            // A parent that repeats a start may have lost events, and the child's result with them.
+            if let Some(child) = child_started_by(draft, from, body)
+                && let Ok(Handled::Postponed(postponed)) = report_close(draft, request, from, child)
+            {
+                return Ok(Handled::Postponed(postponed));
+            }
+            start_child(draft, message, from, body)
+        }
         Some(errand::What::Signal(body)) => receive_signal(draft, request, from, body),
         Some(errand::What::Cancel(body)) => receive_cancel(draft, request, from, body),
         Some(errand::What::CloseChild(body)) => close_child(draft, message, from, *body),
@@ -141,6 +149,13 @@ fn start_child(
     }
     let workflow_id_reuse_policy = WorkflowIdReusePolicy::AllowDuplicate.into();
     start::start(draft, &StartWorkflowExecutionRequest { workflow_id_reuse_policy, ..request.clone() }, parent)
+}
+
+/// The current run, if this very request of a parent has started it.
+fn child_started_by(draft: &Draft<'_>, from: &Sender, body: &StartChild) -> Option<RunId> {
+    let (child, request) = (current_child(draft, from)?, body.request.as_ref()?);
+    let is_same_request = draft.runs[&child].state.execution.start.request_id == request.request_id;
+    (is_same_request && !is_schedule(from)).then_some(child)
 }
 
 /// Whether the start would replace a closed run whose close the parent may yet take for the result of the child that it is starting.

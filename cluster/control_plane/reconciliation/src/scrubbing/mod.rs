@@ -38,6 +38,17 @@ pub struct Scrubbing {
     pub results: Document<Scrubs>,
     /// Set if damage may have kept a write from a peer, or from this cluster. Only a comparison shows that.
     pub needs_comparison: Arc<AtomicBool>,
-    /// Whether the quorum counts on this cluster for the writes of a workflow that is active elsewhere.
-    pub is_sync_replica: Arc<dyn Fn(&WorkflowKey) -> bool + Send + Sync>,
+    /// How the quorum counts on this cluster for the writes of a workflow that is active elsewhere.
+    pub reliance: Arc<dyn Fn(&WorkflowKey) -> Reliance + Send + Sync>,
+}
+
+/// What a standby's copy means to the quorum.
+#[derive(Clone, Copy, Debug, Eq, PartialEq)]
+pub enum Reliance {
+    /// The cluster is not in the in-sync set.
+    None,
+    /// It is the synchronous replica, and the active cluster can release it.
+    Replica,
+    /// It is the synchronous replica of a cluster that has been restored. Nobody can release it, and no cluster has a better copy.
+    OnlyCopy,
 }

@@ -46,6 +46,11 @@ pub(super) struct Case<'a> {
 /// What is to be done about a run. `fault` and `obstacle` are clauses: what is wrong, and why that is not repaired.
 pub(super) enum Plan {
     Nothing,
+    /// Terminate it, and plan again. If it cannot be terminated, write this.
+    Terminate {
+        fault: String,
+        repair: Box<Repair>,
+    },
     Write {
         fault: String,
         repair: Box<Repair>,
@@ -99,6 +104,7 @@ impl Case<'_> {
             occasion: self.occasion,
             role: self.role(),
             is_open: own.is_open(),
+            is_running: own.execution.is_running(),
             faults: &seen.faults,
             pointer: match seen.current {
                 None if should_be_current => Pointer::Missing,
@@ -108,6 +114,7 @@ impl Case<'_> {
                 _ => Pointer::Plausible,
             },
             are_peers_silent: peers.copies.is_empty() && !peers.problems.is_empty(),
+            is_only_copy: peers.problems.is_empty() && peers.intact().next().is_none(),
             original: self.copy_with_original(&own, peers).await,
             longer_copy: peers.intact().find(is_longer),
             eraser: peers.erasers().next(),
@@ -125,6 +132,10 @@ impl Case<'_> {
                 Ok(Plan::Refuse { fault, obstacle: format!("it may have been rolled back, and {}", peers.explain()) })
             }
             Treatment::Discard => Ok(self.write(fault, self.with_all_rows_of(&own, found).await?, None)),
+            Treatment::TerminateBeforeDiscard => {
+                let found = self.with_all_rows_of(&own, found).await?;
+                Ok(Plan::Terminate { fault, repair: Box::new(Repair { run: self.run.clone(), found, content: None }) })
+            }
             Treatment::CatchUp(copy) => {
                 reach(Probe::RolledBackRunIsFound);
                 self.take_copy(fault, self.with_all_rows_of(&own, found).await?, copy, peers).await
@@ -132,6 +143,7 @@ impl Case<'_> {
             Treatment::TakeOriginal(copy) => {
                 let events = self.here.gather_events(self.run, &outline, Some(&outline), &[]).await;
                 found.given_up = Some(events.map_err(Status::unavailable)?.concat());
+                found.reset_run = own.local.reset_run;
                 self.take_copy(fault, self.with_all_rows_of(&own, found).await?, copy, peers).await
             }
             Treatment::Rebuild | Treatment::Revive => {

@@ -6,20 +6,24 @@ use documents::scrubs::subject;
 use host_calls::is_moved;
 use integrity::{Inspection, inspect};
 use multi_host::{operator_calls::failure_status, workflow_routes::host_response};
-use proto::meridian::verification::v1::{
-    Damage, Remedy, RepairRunRequest, RepairRunResponse, Sacrifice, Scrubs,
-    verification_service_client::VerificationServiceClient,
+use proto::{
+    meridian::verification::v1::{
+        Damage, Remedy, RepairRunRequest, RepairRunResponse, Sacrifice, Scrubs,
+        verification_service_client::VerificationServiceClient,
+    },
+    temporal::api::workflowservice::v1::TerminateWorkflowExecutionRequest,
 };
 use replicator::{
-    io::Failure,
+    io::{Call, Failure, Request},
     probes::{Probe, reach},
-    workflow::repair::Repair,
+    workflow::{MutableState, repair::Repair},
 };
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 use tonic::Status;
 use tracing::{error, warn};
 
 use super::{
+    Reliance,
     copies::ACKNOWLEDGEMENT_TIMEOUT,
     planning::{Case, Plan, unavailable},
     sacrifices::time_after,
@@ -83,6 +87,7 @@ struct Progress {
     was_stored: bool,
     /// Whether it is recorded that this cluster gives up writes.
     is_sacrifice: bool,
+    has_tried_to_terminate: bool,
 }
 
 impl Case<'_> {
@@ -115,7 +120,13 @@ impl Case<'_> {
                 reach(Probe::RepairIsRefused);
                 return Ok(Some(Outcome::Unrepaired { fault, obstacle }));
             }
-            Plan::Write { fault, repair } => (fault, repair),
+            Plan::Terminate { .. } if !progress.has_tried_to_terminate => {
+                progress.has_tried_to_terminate = true;
+                // Nothing must keep the run from being discarded, least of all a parent that is damaged too.
+                _ = timeout(NOTIFICATION_TIMEOUT, self.terminate()).await;
+                return Ok(None);
+            }
+            Plan::Terminate { fault, repair } | Plan::Write { fault, repair } => (fault, repair),
         };
         if self.remedy == Remedy::Unspecified && !self.here.history.repairs_automatically() {
             return Ok(Some(Outcome::Unrepaired { fault, obstacle: REPAIR_IS_OFF.into() }));
@@ -134,7 +145,7 @@ impl Case<'_> {
     }
 
     async fn record(&self, outcome: Outcome, progress: Progress) -> Result<RepairRunResponse, Status> {
-        let Progress { repaired, was_stored, is_sacrifice } = progress;
+        let Progress { repaired, was_stored, is_sacrifice, .. } = progress;
         let (is_over, has_written) = (matches!(outcome, Outcome::Over { .. }), repaired.is_some());
         let damage = match outcome {
             Outcome::Sound => repaired.map(|fault| self.entry(fault, String::new())),
@@ -156,6 +167,22 @@ impl Case<'_> {
         Ok(RepairRunResponse { damage, is_over })
     }
 
+    /// Terminates the run, and waits until it has told its parent and its callers.
+    async fn terminate(&self) -> Result<(), Status> {
+        let reason = "it is damaged in every cluster, and an operator has discarded it".into();
+        let call = Call::Terminate(Box::new(TerminateWorkflowExecutionRequest { reason, ..Default::default() }));
+        let request = Request { workflow: self.run.workflow.clone(), run: Some(self.run.run), call };
+        self.here.history.call(request).await.map_err(failure_status)?;
+        loop {
+            let stored = self.here.scrubbing.store.run(self.shard, self.run).await.map_err(unavailable)?;
+            let state = stored.and_then(|stored| MutableState::read(stored).ok());
+            if state.is_none_or(|state| state.local.outstanding.call.is_none()) {
+                return Ok(());
+            }
+            sleep(RETRY_DELAY).await;
+        }
+    }
+
     /// Whether a repair is one that only the operator's remedy allows, and that may leave this cluster with less than it has confirmed.
     async fn gives_up_writes(&self, repair: &Repair, seen: Inspection) -> Result<bool, Status> {
         Ok(match self.remedy {
@@ -169,9 +196,11 @@ impl Case<'_> {
 
     async fn prepare_sacrifice(&self, fault: &str) -> Result<(), Status> {
         let damage = self.entry(fault.to_owned(), "an operator's remedy is being applied".into());
-        match self.role() {
-            Role::Active => self.here.set_sacrifice(&damage, Sacrifice::Final).await,
-            Role::Standby => self.here.leave_in_sync_set(&damage, &self.run.workflow).await,
+        match (self.role(), (self.here.scrubbing.reliance)(&self.run.workflow)) {
+            (Role::Active, _) | (_, Reliance::OnlyCopy) => self.here.set_sacrifice(&damage, Sacrifice::Final).await,
+            (Role::Standby, Reliance::None | Reliance::Replica) => {
+                self.here.leave_in_sync_set(&damage, &self.run.workflow).await
+            }
         }
     }
 
@@ -222,3 +251,4 @@ const OVER: &str = "it would run a second time";
 /// A repair fails if the run is written between its inspection and the repair's write.
 const MAX_ATTEMPTS: u32 = 20;
 const RETRY_DELAY: Duration = Duration::from_millis(50);
+const NOTIFICATION_TIMEOUT: Duration = Duration::from_secs(4);

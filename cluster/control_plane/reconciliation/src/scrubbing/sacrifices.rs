@@ -14,6 +14,7 @@ use tokio::time::{Instant, sleep};
 use tonic::Status;
 use tracing::info;
 
+use super::Reliance;
 use crate::{Reconciler, repair::copy_listed_branches};
 
 impl Reconciler {
@@ -21,7 +22,7 @@ impl Reconciler {
     pub(super) async fn leave_in_sync_set(&self, damage: &Damage, workflow: &WorkflowKey) -> Result<(), Status> {
         self.set_sacrifice(damage, Sacrifice::Pending).await?;
         let deadline = Instant::now() + LEAVING_TIMEOUT;
-        while (self.scrubbing.is_sync_replica)(workflow) {
+        while (self.scrubbing.reliance)(workflow) != Reliance::None {
             if deadline <= Instant::now() {
                 self.set_sacrifice(damage, Sacrifice::Unspecified).await?;
                 return Err(Status::failed_precondition(

@@ -22,11 +22,15 @@ pub(super) struct IntactState<'a, C> {
     pub(super) occasion: Occasion,
     pub(super) role: Role,
     pub(super) is_open: bool,
+    /// Whether it is open, and no zombie.
+    pub(super) is_running: bool,
     /// What is wrong with its other rows.
     pub(super) faults: &'a [Fault],
     pub(super) pointer: Pointer,
     /// The namespace has other clusters, and none has answered.
     pub(super) are_peers_silent: bool,
+    /// Every other cluster has said that it does not have the run.
+    pub(super) is_only_copy: bool,
     /// A copy with the original of events that were [written again](super::contradictions) here.
     pub(super) original: Option<C>,
     /// A copy with all the events of this cluster, and more.
@@ -87,6 +91,8 @@ pub(super) enum Treatment<C> {
     /// Give up the later events of this cluster for this copy.
     TakeOriginal(C),
     Discard,
+    /// The run ends for good, so its parent and its callers must stop waiting for it.
+    TerminateBeforeDiscard,
     /// Only an operator may give up events.
     RefuseToGiveUpEvents,
     /// The state may be an old one, and no peer can tell.
@@ -123,7 +129,12 @@ impl<'a, C: Copy> IntactState<'a, C> {
     }
 
     fn treatment(&self, diagnosis: Diagnosis<'a, C>) -> Treatment<C> {
+        // A run that is not its workflow's current run takes no request.
+        let is_executed = self.is_running && self.role == Role::Active && !self.faults.contains(&Fault::Pointer);
         match (diagnosis, self.remedy) {
+            (Diagnosis::Faults, Remedy::Discard) if is_executed && self.is_only_copy => {
+                Treatment::TerminateBeforeDiscard
+            }
             (_, Remedy::Discard) => Treatment::Discard,
             (Diagnosis::RewrittenEvents(_), Remedy::Unspecified) => Treatment::RefuseToGiveUpEvents,
             (Diagnosis::RewrittenEvents(original), Remedy::Accept) => Treatment::TakeOriginal(original),
@@ -239,6 +250,8 @@ mod tests {
             occasion: if has("compared") { Occasion::Comparison } else { Occasion::Fault },
             role: if has("standby") { Role::Standby } else { Role::Active },
             is_open: !has("closed"),
+            is_running: !has("closed"),
+            is_only_copy: has("alone"),
             faults: &faults,
             pointer: match (has("no-current"), has("old-current")) {
                 (true, _) => Pointer::Missing,
@@ -275,6 +288,10 @@ mod tests {
             ("events behind", "Faults: Rebuild"),
             ("events silent", "Faults: Rebuild"),
             ("events --discard", "Faults: Discard"),
+            ("events alone --discard", "Faults: TerminateBeforeDiscard"),
+            ("events alone closed --discard", "Faults: Discard"),
+            ("events alone standby --discard", "Faults: Discard"),
+            ("pointer alone --discard", "Faults: Discard"),
             // Rows that follow from the state are wrong.
             ("tasks", "Faults: Rebuild"),
             ("tasks behind", "Faults: CatchUp(2)"),
