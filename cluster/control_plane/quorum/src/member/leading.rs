@@ -1,5 +1,7 @@
 //! The leader's responsibilities.
 
+use std::collections::BTreeSet;
+
 use proto::meridian::quorum::{v1 as wire, v1::packet::Body};
 use protobuf::Message as _;
 use replicator_types::command_line::CommandLine;
@@ -65,11 +67,14 @@ impl Member {
             Action::Leave(id) if *self.voters() == [id.0] => Err("it is the only voter".into()),
             Action::Leave(id) => {
                 let leaver = decisions.members.get(id).ok_or("it is not a member")?;
-                let remaining: Vec<_> = decisions.members.values().filter(|peer| peer.id != *id).collect();
+                self.check_majority_without(*id)?;
+                // A restored cluster has two members for a while.
+                let remaining =
+                    BTreeSet::from_iter(decisions.members.values().filter(|it| it.id != *id).map(|it| &it.name));
                 let mut automatic = decisions.namespaces.values().filter(|one| one.policy.mode != Mode::Manual);
                 let needs = automatic.find(|one| {
                     let is_named = one.policy.order.contains(&leaver.name) || one.shares.contains_key(&leaver.name);
-                    let stays = remaining.iter().any(|peer| peer.name == leaver.name);
+                    let stays = remaining.contains(&leaver.name);
                     is_named && !stays || one.policy.mode == Mode::Automatic && remaining.len() < 3
                 });
                 match needs {
@@ -82,6 +87,19 @@ impl Member {
             Action::Failover(request) => self.check_failover(request, has_stepped_down),
             Action::SetClusters(request) if !request.is_recorded => self.check_keeps_replica(request),
             _ => Ok(()),
+        }
+    }
+
+    /// After such a removal the quorum could decide nothing, not even to add the member again.
+    fn check_majority_without(&self, leaver: MemberId) -> Result<(), String> {
+        let voters = Vec::from_iter(self.voters().iter().map(|id| MemberId(*id)).filter(|id| *id != leaver));
+        let responding = voters.iter().filter(|id| **id == self.me.id || self.reports.fresh(**id, self.now).is_some());
+        match voters.len() / 2 < responding.count() {
+            true => Ok(()),
+            false => {
+                Err("the other voters that respond are no majority: bring the silent ones back, or remove them first"
+                    .into())
+            }
         }
     }
 
@@ -286,6 +304,17 @@ mod tests {
             leader.reports.record(MemberId(2), leader.now, Report { applied, ..Report::default() });
             assert_eq!(leader.is_premature(&failover(1)), is_premature);
         }
+    }
+
+    #[test]
+    fn a_removal_leaves_a_majority_that_responds() {
+        let mut leader = leader();
+        leader.node.mut_store().members.voters = vec![1, 2, 3, 9];
+        let may_leave = |leader: &Member, id| leader.check_majority_without(MemberId(id)).is_ok();
+        leader.reports.record(MemberId(1), leader.now, Report::default());
+        assert_eq!([1, 2].map(|id| may_leave(&leader, id)), [false, true]);
+        leader.reports.record(MemberId(2), leader.now, Report::default());
+        assert!(may_leave(&leader, 1));
     }
 
     fn failover(version: i64) -> Failover {
