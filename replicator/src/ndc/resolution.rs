@@ -93,7 +93,7 @@ pub fn resolve(run: &Run, versions: &VersionHistory, batches: &[HistoryBatch]) -
 
 /// Whether a batch and the stored events come from two histories that share a version. That happens if the writer's copy of the run has gone
 /// back in time. The task ids of one version only rise. So a true duplicate is not newer than the last event of its version, and a true
-/// successor is not older.
+/// successor is not older. Nor does one version have two branches.
 #[must_use]
 pub fn is_written_again(state: &MutableState, versions: &VersionHistory, batches: &[HistoryBatch]) -> bool {
     let stored = &state.histories.current().versions;
@@ -111,7 +111,11 @@ pub fn is_written_again(state: &MutableState, versions: &VersionHistory, batches
             && stored.last().event_id < batch.last()
             && clock.task < state.last_event_task_id
     };
-    !state.is_imported() && batches.iter().any(|batch| is_newer_duplicate(batch) || is_older_successor(batch))
+    let is_second_branch_of_version = stored.items().windows(2).any(|own| {
+        versions.items().windows(2).any(|theirs| own[1].version == theirs[1].version && own[0] != theirs[0])
+    });
+    let has_wrong_task_id = batches.iter().any(|batch| is_newer_duplicate(batch) || is_older_successor(batch));
+    !state.is_imported() && (is_second_branch_of_version || has_wrong_task_id)
 }
 
 /// Apply batches to the current branch.

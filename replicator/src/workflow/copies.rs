@@ -162,7 +162,7 @@ impl<'a> Answers<'a> {
     }
 }
 
-/// Which of two copies has the original, if they have different events under one ID and one version. Only a writer whose copy has gone
+/// Which of two copies has the original, if both have events of one version after they fork. Only a writer whose copy has gone
 /// back in time writes such events.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
 pub enum Original {
@@ -191,8 +191,13 @@ impl Original {
     ) -> Option<Self> {
         let task = |batch: &HistoryBatch| batch.events().last().map(|event| event.task_id);
         let time = |batch: &HistoryBatch| batch.events().last().and_then(|event| event.event_time).map(Timestamp::from);
-        let mut shared = own.iter().zip(theirs).take_while(|(own, theirs)| own.version() == theirs.version());
-        let (own, theirs) = shared.find(|(own, theirs)| (task(own), time(own)) != (task(theirs), time(theirs)))?;
+        let is_same = |(own, theirs): &(&HistoryBatch, &HistoryBatch)| {
+            (own.version(), task(own), time(own)) == (theirs.version(), task(theirs), time(theirs))
+        };
+        // The writer may have gone back beyond its first event, so that its version begins at another event in each branch.
+        let fork = own.iter().zip(theirs).take_while(is_same).count();
+        let first_of = |version| theirs[fork..].iter().find(|batch| batch.version() == version);
+        let (own, theirs) = own[fork..].iter().find_map(|own| Some((own, first_of(own.version())?)))?;
         let is_own_earlier = match writer(own.version()) {
             Writer::SameStore => (task(own), time(own)) < (task(theirs), time(theirs)),
             Writer::RestoredStore => (time(own), task(own)) < (time(theirs), task(theirs)),
@@ -296,5 +301,8 @@ mod tests {
         ] {
             assert_eq!(Original::of(&own, &branch(theirs), |_| writer), expected, "{theirs:?} of {writer:?}");
         }
+        let (first, again) = (branch(&[(1, 1, 10), (1, 5, 20), (2, 3, 30)]), branch(&[(1, 1, 10), (2, 7, 40)]));
+        assert_eq!(Original::of(&first, &again, |_| Writer::SameStore), Some(Original::Own));
+        assert_eq!(Original::of(&again, &first, |_| Writer::SameStore), Some(Original::Theirs));
     }
 }

@@ -104,9 +104,7 @@ impl Case<'_> {
     /// `None`: another attempt must follow. After a write, it checks the result: a lost record may have left items behind, which
     /// only then show.
     async fn attempt(&self, progress: &mut Progress) -> Result<Option<Outcome>, Status> {
-        let scrubbing = &self.here.scrubbing;
-        let seen = inspect(&scrubbing.store, self.shard, self.run, scrubbing.has_visibility).await;
-        let seen = seen.map_err(unavailable)?;
+        let seen = self.inspect().await?;
         let has_written = progress.repaired.is_some();
         progress.was_stored |= !has_written && (seen.stored.is_some() || !seen.faults.is_empty());
         if self.remedy == Remedy::Discard && has_written && seen.state.is_some() && seen.faults.is_empty() {
@@ -116,6 +114,10 @@ impl Case<'_> {
         let (fault, repair) = match Box::pin(self.plan(seen.clone())).await? {
             Plan::Nothing => return Ok(Some(Outcome::Sound)),
             Plan::Over { fault } => return Ok(Some(Outcome::Over { fault })),
+            // Another request has repaired it while this one waited for the peers. A finding would outlast the damage.
+            Plan::Refuse { .. } if !seen.faults.is_empty() && self.inspect().await?.faults.is_empty() => {
+                return Ok(None);
+            }
             Plan::Refuse { fault, obstacle } => {
                 reach(Probe::RepairIsRefused);
                 return Ok(Some(Outcome::Unrepaired { fault, obstacle }));
@@ -142,6 +144,11 @@ impl Case<'_> {
             Err(failure) => return Err(failure_status(failure)),
         }
         Ok(None)
+    }
+
+    async fn inspect(&self) -> Result<Inspection, Status> {
+        let scrubbing = &self.here.scrubbing;
+        inspect(&scrubbing.store, self.shard, self.run, scrubbing.has_visibility).await.map_err(unavailable)
     }
 
     async fn record(&self, outcome: Outcome, progress: Progress) -> Result<RepairRunResponse, Status> {
