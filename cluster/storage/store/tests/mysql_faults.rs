@@ -15,7 +15,7 @@ use store::{
     Unavailable,
     conformance::model::{Owner, SHARD, acquire, empty_transaction, put, run, start},
     mysql as backend,
-    mysql::{MysqlStore, Options, schema},
+    mysql::{MysqlStore as SqlStore, Options, schema},
 };
 
 mod kill;
