@@ -95,7 +95,7 @@ impl Ledger {
         if let Some(traced) = self.0.traced.get() {
             trace::commits(traced, cluster, transaction, &tables.rows).into_iter().for_each(|line| self.note(line));
         }
-        // The discard of a run without a record first writes an empty record, and nothing else. The final checks find it if it stays.
+        // The discard of a run without a record first writes an empty record, and nothing else.
         if let [RunWrite { expected: None, change: RunChange::Put { state, .. }, .. }] = &transaction.runs[..]
             && state.is_empty()
         {

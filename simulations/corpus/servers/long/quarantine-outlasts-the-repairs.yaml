@@ -1,4 +1,4 @@
-# The active cluster loses its histories. After the repairs, the replica retries its quarantined tasks so rarely that it stays out of sync for minutes.
+# The active cluster loses its histories. The deletion of a run whose last events were given up stayed in quarantine, and kept the replica out of sync.
 clusters:
   a: {processes: 1, shards: 1}
   b: {processes: 1, shards: 1}

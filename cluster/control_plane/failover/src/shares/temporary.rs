@@ -47,7 +47,7 @@ impl Shares {
     }
 
     /// The moves that this cluster has seen settled, and whose hand-back has then brought IDs here although the rest of their
-    /// namespace had left. IDs that an operator has brought here since are not meant.
+    /// namespace had left. A move does not count if an operator has brought its IDs here since.
     fn overtaken<'a>(&self, all: &'a TemporaryMoves) -> Vec<(&'a String, &'a TemporaryMove)> {
         let here = self.here();
         let is_overtaken = |owner: &str, part: &MovedPart| {

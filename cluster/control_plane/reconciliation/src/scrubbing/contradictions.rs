@@ -6,7 +6,7 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
-use documents::scrubs::{Repaired, repairs};
+use documents::scrubs::repairs;
 use multi_host::operator_calls::failure_status;
 use prost::Message as _;
 use proto::{meridian::verification::v1::RepairRunRequest, temporal::server::api::replication::v1::ReplicationTask};
@@ -69,7 +69,8 @@ impl Reconciler {
         }
     }
 
-    /// Looks for contradictions behind the tasks that stay in this host's quarantine. Never returns.
+    /// Looks for contradictions behind the tasks that stay in this host's quarantine, and retries the tasks of runs that a cluster has
+    /// repaired. Never returns.
     pub(super) async fn follow_quarantine(&self) {
         let (mut delay, mut before, mut examined) = (FIRST_DELAY, BTreeSet::new(), 0);
         let (mut scrubs, mut known_repairs) = (self.scrubbing.results.subscribe(), BTreeSet::new());
@@ -78,8 +79,10 @@ impl Reconciler {
             _ = timeout(delay - FIRST_DELAY, scrubs.wait_for(|it| repairs(it) != known_repairs)).await;
             let all = self.history.quarantined().await;
             let all_repairs = repairs(&self.scrubbing.results.get());
+            let repaired_runs =
+                BTreeSet::from_iter(all_repairs.difference(&known_repairs).map(|it| it.run_id.as_str()));
             for (shard, tasks) in &all {
-                self.retry_repaired(*shard, tasks, &(&all_repairs - &known_repairs)).await;
+                self.retry_repaired(*shard, tasks, &repaired_runs).await;
             }
             known_repairs = all_repairs;
             let runs = BTreeSet::from_iter(
@@ -102,8 +105,7 @@ impl Reconciler {
     }
 
     /// A task that has waited for the repair of its sender's run must not wait for the end of its backoff too.
-    async fn retry_repaired(&self, shard: ShardId, tasks: &[QuarantinedTask], repairs: &BTreeSet<Repaired>) {
-        let runs = BTreeSet::from_iter(repairs.iter().map(|it| it.run_id.as_str()));
+    async fn retry_repaired(&self, shard: ShardId, tasks: &[QuarantinedTask], runs: &BTreeSet<&str>) {
         // Only the first task of a run has been tried.
         for task in tasks.iter().filter(|it| 0 < it.tries && runs.contains(it.run.run.to_string().as_str())) {
             // A shard that has moved retries all its tasks.
@@ -149,7 +151,7 @@ impl Reconciler {
 /// Whether a task names events that its sender has given up, so that no retry can apply the task.
 fn is_given_up(task: &QuarantinedTask, own: &MutableState, sender: &MutableState) -> bool {
     match parse(task).map(|it| it.kind) {
-        // Otherwise the task may be the only copy of its events.
+        // A task that carries events which do not contradict the stored ones may be their only copy, and must stay.
         Some(IncomingKind::History(history)) => is_written_again(own, &history.versions, &history.batches),
         Some(IncomingKind::Reference { versions, .. } | IncomingKind::Activity { versions, .. }) => {
             sender.histories.containing(versions.last()).is_none()
