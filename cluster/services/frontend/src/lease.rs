@@ -1,7 +1,7 @@
 //! Checks whether this cluster may serve a namespace that its own record shows as active here.
 //!
 //! Under a quorum, another cluster may have taken the namespace over without this one knowing. So the lease is checked
-//! before a call is handled, and again before the response is sent. A read needs no lease. But if the read may be
+//! before a call is handled, and again before the response is sent. For a poll, that call is the start of its task. A read needs no lease. But if the read may be
 //! forwarded, a cluster without a lease does not return `NOT_FOUND` for it.
 
 use std::time::Duration;
@@ -37,18 +37,30 @@ impl Frontend {
         }
     }
 
-    /// Asks a shard to start a task. A poll may outlast the lease, and a task that its worker cannot be given would use
-    /// up an attempt.
+    /// Like [`Self::await_lease`], and never fails with "not active": a worker would stop, and matching would drop the task.
+    pub(crate) async fn await_lease_for_task(
+        &self,
+        namespace: &Namespace,
+        scope: impl Fn() -> LeaseScope,
+    ) -> Result<(), Failure> {
+        let checked = self.await_lease(namespace, scope).await;
+        checked.map_err(|no_lease| Failure::Unavailable(Status::from(no_lease).message().into()))
+    }
+
+    /// Asks a shard to start a task. A poll outlasts leases and failovers, so the lease is checked here and not for the whole poll.
     pub(crate) async fn start_under_lease(&self, request: replicator::io::Request) -> replicator::io::Reply {
+        let workflow = request.workflow.workflow.clone();
         let namespace = self.namespaces.by_id(request.workflow.namespace);
-        if let Some(namespace) =
-            namespace.filter(|it| it.is_active_for(&request.workflow.workflow, &self.cluster_info.cluster))
-            && let Err(Error::Status(status)) =
-                self.await_lease(&namespace, || LeaseScope::Workflow(request.workflow.workflow.clone())).await
-        {
-            return Err(Failure::Unavailable(status.message().into()));
-        }
-        self.call_unless_cut_off(request).await
+        let Some(namespace) = namespace.filter(|it| it.is_active_for(&workflow, &self.cluster_info.cluster)) else {
+            return self.call_unless_cut_off(request).await;
+        };
+        let scope = || LeaseScope::Workflow(workflow.clone());
+        // A task that its worker cannot be given would use up an attempt.
+        self.await_lease_for_task(&namespace, scope).await?;
+        let started = self.call_unless_cut_off(request).await?;
+        // If another cluster has taken over meanwhile, no worker may act on what this one wrote.
+        self.await_lease_for_task(&namespace, scope).await?;
+        Ok(started)
     }
 
     /// Fails if another cluster is known to be active. The quorum knows this before the namespace's record does,

@@ -269,6 +269,10 @@ impl Frontend {
         if needs_latest && caller.rpc.is_read() && !is_active {
             return Err(self.not_active(caller, namespace));
         }
+        // A poll may return the task of a cluster that has become active since. `start_under_lease` checks the tasks of this one.
+        if caller.rpc.is_poll {
+            return self.handle(caller, Some(namespace)).await;
+        }
         if !caller.rpc.needs_lease() || !is_active {
             let expects_latest = is_active && needs_latest;
             if expects_latest {
@@ -293,28 +297,10 @@ impl Frontend {
         namespace: &Namespace,
         response: impl Future<Output = Result<Bytes, Error>>,
     ) -> Result<Bytes, Error> {
-        let scope = || caller.lease_scope(namespace.id);
-        // A poll waits anyway.
-        if !caller.rpc.is_poll {
-            self.await_lease(namespace, scope).await?;
-        }
+        self.await_lease(namespace, || caller.lease_scope(namespace.id)).await?;
         let response = response.await?;
-        // The poll was ended so that the next one goes to another cluster. An error would make the SDK back off.
-        if caller.rpc.is_poll && response.is_empty() && self.outlooks.of(namespace.id) == Some(Outlook::Unavailable) {
-            return Ok(response);
-        }
         // If another cluster has taken over meanwhile, the caller must not rely on what this one wrote.
-        // A started task would be lost, so it waits out a short lapse.
-        let checked = if caller.rpc.is_poll {
-            self.await_lease(namespace, scope).await
-        } else {
-            self.check_lease(caller, namespace)
-        };
-        match checked {
-            // A worker stops on "not active". If it retries, it gets tasks from the new active cluster.
-            Err(Error::Refused(_)) if caller.rpc.is_poll => {
-                Err(Failure::Unavailable("the namespace has failed over to another cluster; poll again".into()).into())
-            }
+        match self.check_lease(caller, namespace) {
             // "Not active" would imply that nothing was written.
             Err(Error::Refused(_)) if !self.may_forward(caller, namespace) => Err(outcome_unknown()),
             checked => checked.map(|()| response),

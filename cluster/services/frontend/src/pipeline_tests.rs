@@ -479,8 +479,10 @@ async fn a_poll_on_the_standby_gets_the_active_clusters_task() {
 
 #[tokio::test(start_paused = true)]
 async fn a_poll_survives_failovers_in_both_directions() {
-    for (before, after) in [("a", "b"), ("b", "a")] {
+    for (before, after, has_quorum) in [("a", "b", false), ("b", "a", false), ("a", "b", true), ("b", "a", true)] {
         let pair = Pair::new(Policy::AllApis);
+        pair.a.has_quorum.store(has_quorum, Relaxed);
+        pair.b.has_quorum.store(has_quorum, Relaxed);
         pair.set_active(before);
         let began = Instant::now();
         let failover = async {
@@ -573,6 +575,8 @@ struct Member {
     world: World,
     /// The active cluster according to the shards. The frontend's record may be older.
     active: Arc<Mutex<String>>,
+    /// Whether only that cluster has a lease.
+    has_quorum: Arc<AtomicBool>,
 }
 
 impl Pair {
@@ -640,7 +644,15 @@ impl Member {
             Err(Failure::NotActive { namespace: "orders".into(), current: name.into(), active })
         });
         shards.put(FakeRun { batches: "1-2 3-3".into(), ..Default::default() });
-        Self { world: World::new(name, shards, policy, peers), active }
+        let has_quorum = Arc::new(AtomicBool::new(false));
+        let (holder, is_leased) = (active.clone(), has_quorum.clone());
+        let lease: crate::Lease = Arc::new(move |_, _| match holder.lock().unwrap().as_str() {
+            holder if holder != name && is_leased.load(Relaxed) => {
+                Err(NoLease { active: Some(holder.into()), text: String::new() })
+            }
+            _ => Ok(()),
+        });
+        Self { world: World::leased(name, shards, (policy, peers), Arc::new(|_, _| None), lease), active, has_quorum }
     }
 
     fn believes(&self, active: &str) {
@@ -777,14 +789,12 @@ fn minute() -> Option<Duration> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_poll_gets_a_retryable_error_after_a_failover() {
+async fn a_poll_starts_no_task_after_a_failover_and_is_not_refused() {
     let shards = FakeShards::new(|_, _| Ok(Response::Done));
     let lease: crate::Lease = Arc::new(|_, _| Err(NoLease { active: Some("b".into()), text: String::new() }));
     let world = World::leased("a", shards, (Policy::Noop, Arc::new(|_| None)), Arc::new(|_, _| None), lease);
     world.namespaces.put(namespace("orders"));
-    let poll =
-        api::PollActivityTaskQueueRequest { namespace: "orders".into(), task_queue: queue(), ..Default::default() };
-    let soon = Some(Duration::from_secs(2));
-    let status = world.call::<Empty>("PollActivityTaskQueue", &poll, &[], soon).await.unwrap_err();
-    assert_eq!(status.code(), Code::Unavailable, "{status}");
+    world.matching.offer(dispatch(DispatchQueue::Workflow("q".into())), 0);
+    assert!(polled(&world).await.unwrap().task_token.is_empty());
+    assert!(world.shards.calls().is_empty());
 }

@@ -122,6 +122,10 @@ pub(crate) async fn poll(
         PollOutcome::Local(Match::Query(task)) => task,
         PollOutcome::Local(Match::Task(_)) => return unexpected_task(),
     };
+    // The handler may start work, which a cluster without a lease must not cause.
+    if let Some(namespace) = frontend.namespaces.by_id(call.id()).filter(|it| frontend.is_active_for(call.caller, it)) {
+        frontend.await_lease_for_task(&namespace, || call.caller.lease_scope(namespace.id)).await?;
+    }
     let WorkerQuery::Nexus(request, deadline) = task.request() else { return unexpected_task() };
     let mut request = request.as_ref().clone();
     request.header.insert("request-timeout".into(), format!("{}ms", deadline.since(frontend.now()).as_millis()));

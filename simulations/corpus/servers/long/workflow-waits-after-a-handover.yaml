@@ -1,4 +1,4 @@
-# Under a policy with fast detection that fails back, a workflow that starts just after a handover does not complete in time. The cause is not known.
+# A poll that had begun in the active cluster got a task from the new one, and dropped that task for lack of a lease.
 clusters:
   a: {processes: 1, shards: 4}
   b: {processes: 1, shards: 2}
