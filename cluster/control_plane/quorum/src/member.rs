@@ -238,7 +238,10 @@ impl Member {
     /// The leader, if known.
     #[must_use]
     pub fn leader(&self) -> Option<&Peer> {
-        self.decisions().members.get(&MemberId(self.node.raft.leader_id))
+        // A voter forgets a silent leader when it campaigns. A learner never campaigns.
+        let raft = &self.node.raft;
+        let is_silent = !raft.promotable() && 2 * raft.election_timeout() <= raft.election_elapsed;
+        self.decisions().members.get(&MemberId(raft.leader_id)).filter(|_| !is_silent)
     }
 
     /// Whether a member is a voter.

@@ -147,6 +147,20 @@ fn a_member_that_restarts_trusts_its_stored_pause_only_after_it_has_heard_a_majo
 }
 
 #[test]
+fn a_learner_forgets_a_leader_that_has_fallen_silent() {
+    let mut network = Network::of(2);
+    network.members.push(start(C, None, network.now));
+    network.stored.push(Vec::new());
+    // The leader does not hear the new member's reports, so it does not promote the member.
+    network.link = |packet| packet.from != 3 || !matches!(packet.body, Some(Body::Report(_)));
+    network.decide(A, Action::Join(network.members[C].me().clone())).unwrap();
+    assert!(!network.members[A].is_voter(MemberId(3)) && network.members[C].leader().is_some());
+    network.link = |_| false;
+    network.run(A_WHILE);
+    assert_eq!(network.members[C].leader(), None);
+}
+
+#[test]
 fn a_new_quorum_needs_no_upgrade() {
     let network = Network::of(2);
     assert_eq!(network.rules(), [Rules::NEWEST; 2]);

@@ -135,8 +135,12 @@ fn lost_voters(view: &GroupView, answers: &[(&Peer, Greeting)]) -> Vec<ClusterNa
         }
         None => {
             let voters = || view.members.iter().filter(|(_, is_voter, ..)| *is_voter).map(|(id, ..)| *id);
-            let replaced = answers.iter().filter(|(it, now)| it.id != now.peer.id && voters().any(|id| id == it.id));
-            (voters().count(), replaced.map(|(it, _)| it.name.clone()).collect())
+            let replaced = answers.iter().filter(|(it, now)| it.id != now.peer.id).map(|(it, _)| *it);
+            // No process probes its own address.
+            let predecessors =
+                view.decisions.members.values().filter(|it| it.name == view.me.name && it.id != view.me.id);
+            let lost = replaced.chain(predecessors).filter(|it| voters().any(|id| id == it.id));
+            (voters().count(), lost.map(|it| it.name.clone()).collect())
         }
     };
     if voters.saturating_sub(lost.len()) <= voters / 2 { lost } else { Vec::new() }

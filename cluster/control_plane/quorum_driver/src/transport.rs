@@ -158,6 +158,8 @@ impl Transport {
     /// Like `greet`, for a witness whose name is not known yet. If the witness requires a secret, its rejection says
     /// which.
     pub(crate) async fn greet_witness(&self, address: &str) -> Result<GreetResponse, Status> {
+        // An idle connection may lead to a process that has ended since, and nobody would repeat this call.
+        lock(&self.connections).retain(|_, known| known.address != address);
         let refusal = match self.greet("", address).await {
             Ok(response) => return Ok(response),
             Err(refusal) => refusal,

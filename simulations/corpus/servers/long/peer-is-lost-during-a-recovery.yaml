@@ -1,4 +1,4 @@
-# A cluster takes a switchover for a restore, and its only peer then loses its database. The clusters disagree on the active one, and no command is advised.
+# A cluster takes a switchover for a restore, and its only peer then loses its database. As a learner it still named a leader, and advised no rebuild.
 clusters:
   a: {processes: 1, shards: 2}
   b: {processes: 1, shards: 1}
