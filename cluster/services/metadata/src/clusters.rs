@@ -275,7 +275,7 @@ impl Clusters {
     ///
     /// `InvalidArgument` when the two cannot be connected.
     pub(crate) async fn add_or_update(&self, join: Join, response: DescribeClusterResponse) -> Result<(), Status> {
-        let _writing = self.writing.lock().await;
+        let _writing = self.begin_change().await?;
         let view = self.view();
         self.check_remote(&view, &response).map_err(invalid_config)?;
         let name = ClusterName::from(response.cluster_name.as_str());
@@ -356,7 +356,7 @@ impl Clusters {
 
     /// Records that a known peer has the database of this description now.
     pub(crate) async fn replace_database(&self, found: DescribeClusterResponse) -> Result<(), Status> {
-        let _writing = self.writing.lock().await;
+        let _writing = self.begin_change().await?;
         let view = self.view();
         self.check_remote(&view, &found).map_err(invalid_config)?;
         let known = view.records.get(&found.cluster_name.as_str().into()).ok_or_else(cluster_not_found)?;
@@ -381,6 +381,13 @@ impl Clusters {
             Ok(())
         };
         documents::change(&self.ports, REMOVED, add).await.map(drop)
+    }
+
+    /// Excludes other changes in this process, and reads the records again: a write that seemed to fail may have taken effect.
+    async fn begin_change(&self) -> Result<tokio::sync::MutexGuard<'_, ()>, Status> {
+        let writing = self.writing.lock().await;
+        self.reload().await?;
+        Ok(writing)
     }
 
     /// Writes the record of a peer, unless it has changed since `view`.
@@ -420,7 +427,7 @@ impl Clusters {
         parting: Parting,
         in_use: impl Fn(&ClusterName) -> Option<String>,
     ) -> Result<(), Status> {
-        let _writing = self.writing.lock().await;
+        let _writing = self.begin_change().await?;
         let name = ClusterName::from(name);
         let view = self.view();
         let record = view.records.get(&name).ok_or_else(cluster_not_found)?;
