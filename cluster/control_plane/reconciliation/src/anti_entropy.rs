@@ -52,8 +52,8 @@ pub struct AntiEntropy {
 #[derive(Clone, Copy)]
 struct Attempt {
     time: Instant,
-    /// The number of runs that differed; `None` if it did not finish.
-    different: Option<i64>,
+    /// How many attempts in a row have not finished, or have left differences. The cause may be as brief as a full disk.
+    failures: u32,
 }
 
 /// What became of a run that differed.
@@ -102,10 +102,10 @@ impl AntiEntropy {
                             let result = self.verify_and_recheck(namespace, peer).await.inspect_err(|status| {
                             info!(namespace = namespace.name, %peer, status = status.message(), "a verification did not finish");
                         });
-                            last = Some(Attempt {
-                                time: Instant::now(),
-                                different: result.as_ref().ok().map(|it| it.different),
-                            });
+                            let is_equal = result.as_ref().is_ok_and(|it| it.different == 0);
+                            let failures =
+                                if is_equal { 0 } else { last.map_or(0, |it| it.failures).saturating_add(1) };
+                            last = Some(Attempt { time: Instant::now(), failures });
                             unstored.extend(result);
                             if BATCH_SIZE <= unstored.len() {
                                 self.store(&mut unstored).await;
@@ -302,7 +302,7 @@ impl AntiEntropy {
                 Ok(()) => entries.clear(),
                 Err(status) => {
                     warn!(status = status.message(), "cannot store the results of verifications; retrying");
-                    sleep(RETRY_INTERVAL).await;
+                    sleep(FIRST_RETRY_INTERVAL).await;
                 }
             }
         }
@@ -327,21 +327,22 @@ fn is_repaired(damage: &Damage) -> bool {
 
 /// `different`: the number of runs that differ by the latest result, which may be the peer's.
 fn is_due(last: Option<Attempt>, different: i64) -> bool {
-    last.is_none_or(|last| match last.different {
-        Some(0) if different == 0 => INTERVAL <= last.time.elapsed(),
-        Some(0) => true,
-        None if 0 < different => INTERRUPTED_REPAIR_INTERVAL <= last.time.elapsed(),
-        Some(_) | None => RETRY_INTERVAL <= last.time.elapsed(),
-    })
+    last.is_none_or(|last| interval(last.failures, different) <= last.time.elapsed())
+}
+
+/// The time from one attempt to the next.
+fn interval(failures: u32, different: i64) -> Duration {
+    match failures.checked_sub(1) {
+        None if different == 0 => INTERVAL,
+        // The peer has found a difference since.
+        None => Duration::ZERO,
+        Some(doublings) => FIRST_RETRY_INTERVAL.saturating_mul(2_u32.saturating_pow(doublings)).min(MAX_RETRY_INTERVAL),
+    }
 }
 
 const INTERVAL: Duration = Duration::from_secs(24 * 3600);
-
-/// After a verification that left differences, or did not finish.
-const RETRY_INTERVAL: Duration = Duration::from_secs(3600);
-
-/// After a verification that did not finish, as when the peer restarts for an upgrade, while runs are known to differ.
-const INTERRUPTED_REPAIR_INTERVAL: Duration = Duration::from_secs(60);
+const FIRST_RETRY_INTERVAL: Duration = Duration::from_secs(60);
+const MAX_RETRY_INTERVAL: Duration = Duration::from_secs(3600);
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(20);
 
@@ -361,6 +362,13 @@ mod tests {
     fn run(branches: &str) -> RunDigest {
         let branches = branches.split(", ").map(|versions| BranchDigest { versions: versions.into(), content: 0 });
         RunDigest { branches: branches.collect(), ..RunDigest::default() }
+    }
+
+    #[test]
+    fn a_comparison_that_fails_is_repeated_soon_and_then_ever_less_often() {
+        let minutes = |failures, different| interval(failures, different).as_secs() / 60;
+        assert_eq!([minutes(0, 0), minutes(0, 1)], [24 * 60, 0]);
+        assert_eq!([1, 2, 3, 7, u32::MAX].map(|failures| minutes(failures, 0)), [1, 2, 4, 60, 60]);
     }
 
     #[test]

@@ -88,6 +88,8 @@ struct Progress {
     /// Whether it is recorded that this cluster gives up writes.
     is_sacrifice: bool,
     has_tried_to_terminate: bool,
+    /// How often the run has changed while its repair was being refused.
+    outdated_refusals: u32,
 }
 
 impl Case<'_> {
@@ -114,8 +116,11 @@ impl Case<'_> {
         let (fault, repair) = match Box::pin(self.plan(seen.clone())).await? {
             Plan::Nothing => return Ok(Some(Outcome::Sound)),
             Plan::Over { fault } => return Ok(Some(Outcome::Over { fault })),
-            // Another request has repaired it while this one waited for the peers. A finding would outlast the damage.
-            Plan::Refuse { .. } if !seen.faults.is_empty() && self.inspect().await?.faults.is_empty() => {
+            // Another request may have repaired it while this one waited for the peers. A finding would outlast the damage.
+            Plan::Refuse { .. }
+                if progress.outdated_refusals < MAX_OUTDATED_REFUSALS && self.has_changed(&seen).await? =>
+            {
+                progress.outdated_refusals += 1;
                 return Ok(None);
             }
             Plan::Refuse { fault, obstacle } => {
@@ -144,6 +149,11 @@ impl Case<'_> {
             Err(failure) => return Err(failure_status(failure)),
         }
         Ok(None)
+    }
+
+    async fn has_changed(&self, seen: &Inspection) -> Result<bool, Status> {
+        let now = self.inspect().await?;
+        Ok(now.stored != seen.stored || now.faults != seen.faults)
     }
 
     async fn inspect(&self) -> Result<Inspection, Status> {
@@ -257,5 +267,7 @@ pub(super) const REPAIR_IS_OFF: &str = "history.repairDamagedRuns is false";
 const OVER: &str = "it would run a second time";
 /// A repair fails if the run is written between its inspection and the repair's write.
 const MAX_ATTEMPTS: u32 = 20;
+/// A busy run changes all the time.
+const MAX_OUTDATED_REFUSALS: u32 = 3;
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 const NOTIFICATION_TIMEOUT: Duration = Duration::from_secs(4);
