@@ -52,7 +52,7 @@ impl Shard {
             return;
         }
         let (end, is_quiescent) = (self.storage.next_task_id(), |id, ids: &IdSet| self.workflows.is_quiescent(id, ids));
-        self.handovers.record_watermarks(end, is_quiescent, |to, id| sender.is_resyncing_to(to, id, meta));
+        self.handovers.record_watermarks(end, is_quiescent, |to, id| sender.owes_runs_to(to, id, meta));
         let drained = self.handovers.take_drained(|to, id, watermark| sender.has_acknowledged(to, id, watermark, meta));
         match self.is_multi_host {
             true => self.prove_drained(drained),

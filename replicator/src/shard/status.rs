@@ -52,6 +52,8 @@ pub struct PeerReplicationStatus {
     pub has_gap: bool,
     /// The namespaces that are being resynced to the peer. How much of them it lacks is unknown.
     pub resyncing: BTreeSet<NamespaceId>,
+    /// The namespaces with runs that a resync could not read. The peer may lack those runs.
+    pub omitted: BTreeSet<NamespaceId>,
     /// The runs that these resyncs, or the last ones, have sent on the present streams.
     pub resynced_runs: u64,
     /// The limit that is throttling replication to the peer, and since when.

@@ -28,6 +28,7 @@ pub(super) fn encode_lag(lag: &PeerReplicationStatus) -> wire::Standing {
         exposures: unreplicated.collect(),
         has_gap: lag.has_gap,
         resynced_runs: lag.resynced_runs,
+        omitted_namespace_ids: lag.omitted.iter().map(ToString::to_string).collect(),
         seeding_namespace_ids: lag.resyncing.iter().map(ToString::to_string).collect(),
         held_back_by: lag.throttled.map(|(limit, _)| limit.as_str().into()).unwrap_or_default(),
         held_back_since: lag.throttled.map(|(_, since)| since.into()),
@@ -74,6 +75,7 @@ pub(super) fn decode_lag(message: wire::Standing) -> Option<PeerReplicationStatu
         unreplicated: unreplicated.collect::<Option<_>>()?,
         has_gap: message.has_gap,
         resynced_runs: message.resynced_runs,
+        omitted: message.omitted_namespace_ids.iter().map(|id| NamespaceId::parse(id).ok()).collect::<Option<_>>()?,
         resyncing: message.seeding_namespace_ids.iter().map(|id| NamespaceId::parse(id).ok()).collect::<Option<_>>()?,
         throttled: limit.zip(message.held_back_since.map(Timestamp::from)),
         received: contact,
@@ -145,6 +147,7 @@ mod tests {
             unreplicated: [(namespace, entry)].into(),
             has_gap: true,
             resyncing: [namespace].into(),
+            omitted: [namespace].into(),
             resynced_runs: 7,
             throttled: Some((Limit::Bytes, since)),
             received: Some(PeerContact {

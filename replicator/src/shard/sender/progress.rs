@@ -65,6 +65,7 @@ impl Sender {
             unreplicated,
             has_gap: streams().any(|source| source.has_unacknowledged_gap(self.queue.floor())),
             resyncing: self.resyncs.namespaces_to(peer).collect(),
+            omitted: self.resyncs.omitted_to(peer).collect(),
             resynced_runs: self.resyncs.runs_sent_to(peer),
             throttled: streams().filter_map(Source::blocked_by).min_by_key(|(_, since)| *since),
             received: None,
@@ -133,12 +134,19 @@ impl Sender {
         storage.is_ready()
             && streams.peek().is_some()
             && streams.all(is_nearly_caught_up)
-            && !self.is_resyncing_to(to, id, meta)
+            && !self.owes_runs_to(to, id, meta)
+    }
+
+    /// Whether a handover must wait for a resync, or for a run that the resync has omitted. A synchronous replica waits only for
+    /// the resync, so that one damaged run does not stop its namespace.
+    pub(in crate::shard) fn owes_runs_to(&self, to: &ClusterName, id: NamespaceId, meta: &Metadata) -> bool {
+        let has_omitted_runs = |cluster| self.resyncs.omitted_to(cluster).any(|namespace| namespace == id);
+        self.is_resyncing_to(to, id, meta) || meta.topology.id_of(to).is_some_and(has_omitted_runs)
     }
 
     /// Whether the cluster is receiving a resync of the namespace, or left it and has yet to request one. Its
     /// acknowledgements then do not prove that it has everything.
-    pub(in crate::shard) fn is_resyncing_to(&self, to: &ClusterName, id: NamespaceId, meta: &Metadata) -> bool {
+    fn is_resyncing_to(&self, to: &ClusterName, id: NamespaceId, meta: &Metadata) -> bool {
         meta.topology.id_of(to).is_some_and(|cluster| {
             self.memberships.needs_resync(cluster, id)
                 || self.resyncs.namespaces_to(cluster).any(|namespace| namespace == id)

@@ -35,6 +35,12 @@ impl ResyncSessions {
         self.0.iter().filter(move |(key, _)| key.cluster == cluster).flat_map(|(_, session)| session.namespaces())
     }
 
+    /// The namespaces with runs that a resync to a cluster has not been able to read so far.
+    pub(super) fn omitted_to(&self, cluster: ClusterId) -> impl Iterator<Item = NamespaceId> + '_ {
+        let sessions = self.0.iter().filter(move |(key, _)| key.cluster == cluster);
+        sessions.flat_map(|(_, session)| session.unreadable.keys()).map(|run| run.workflow.namespace)
+    }
+
     /// The runs that the current or last resyncs have sent to a cluster.
     pub(super) fn runs_sent_to(&self, cluster: ClusterId) -> u64 {
         self.0.iter().filter(|(key, _)| key.cluster == cluster).map(|(_, session)| session.sent_runs).sum()

@@ -248,9 +248,12 @@ fn a_skipped_run_is_resynced_once_it_is_readable() {
     exchange(&mut world);
     assert_eq!(count_reports(&world, A, |report| matches!(report, Report::UnreadableRun { .. })), 1);
     assert!(!world.has(B, run) && !world.clusters[B].shard.is_recovering());
+    world.watch(B);
+    assert_eq!(world.progress(), [], "no handover leaves the run behind");
     world.clusters[A].store.is_damaged = false;
     world.tick(10_000);
     exchange(&mut world);
+    assert_eq!(world.progress(), [crate::io::HandoverProgress::NearlyCaughtUp]);
     world.assert_converged();
     assert!(world.has(B, run));
 }
