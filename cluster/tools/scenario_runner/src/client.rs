@@ -5,6 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use prost::{Message, Name};
 use proto::temporal::api::{
+    errordetails::v1::NamespaceNotFoundFailure,
     history::v1::HistoryEvent,
     workflow::v1::WorkflowExecutionInfo,
     workflowservice::v1::{
@@ -102,10 +103,11 @@ pub(crate) fn is_retryable(status: &Status) -> bool {
     matches!(status.code(), Aborted | DeadlineExceeded | Internal | ResourceExhausted | Unavailable | Unknown)
 }
 
-/// Turns NOT_FOUND into `None`.
+/// Turns NOT_FOUND into `None`. A cluster that lacks the whole namespace, as on an empty database, says nothing about a workflow.
 pub(crate) fn if_found<T>(result: Result<T, Status>) -> Result<Option<T>, Status> {
+    let lacks_namespace = |status: &Status| proto::grpc::detail::<NamespaceNotFoundFailure>(status).is_some();
     match result {
-        Err(status) if status.code() == Code::NotFound => Ok(None),
+        Err(status) if status.code() == Code::NotFound && !lacks_namespace(&status) => Ok(None),
         result => result.map(Some),
     }
 }

@@ -130,7 +130,7 @@ pub(crate) async fn follow_advice(context: &Context, clusters: &[&str]) -> Resul
             let found = format!("{via} advises `{line}`, while every cluster runs on its own database");
             context.fail(Failure::invariant("advice accepts no loss that can be avoided", found));
         }
-        *context.has_accepted_loss.lock() |= line.is_forced();
+        *context.has_accepted_loss.lock() |= line.is_forced() || line.accepts_loss();
         // A command that fails is advised again.
         let subject = line.repaired_run().map_or_else(|| line.to_string(), str::to_owned);
         let times = *followed.entry(subject).and_modify(|times| *times += 1).or_insert(1);
