@@ -25,6 +25,7 @@ use crate::{
     version::{FailoverVersion, VersionHistories, VersionHistory, VersionHistoryItem},
     workflow::{
         MutableState,
+        conflicts::{losses::Reach, verdict::Verdict},
         transaction::{changes::TransactionPolicy, draft::Draft, postponed::Need},
     },
 };
@@ -80,7 +81,7 @@ pub(super) fn expired_successor(
         return None;
     }
     let state = &draft.runs[&source].state;
-    let winner = state.local.suppressed_by.map_or(state.last_write_version(), |winner| winner.version);
+    let winner = state.local.verdict.suppression().map_or(state.last_write_version(), |winner| winner.version);
     let start = |version| VersionHistory::new(VersionHistoryItem { event_id: EventId::FIRST, version });
     Some((successor, ExpiredBranch::between(&start(winner), &start(version))?))
 }
@@ -97,7 +98,7 @@ pub(super) fn lose_predecessors(draft: &mut Draft<'_>, source: RunId) -> Result<
         may_chain_lead_to_erased_run |= may_lead_to_erased_run(draft, predecessor);
 
         let has_started_loser = predecessor.execution.close().is_some_and(|close| close.next_run == Some(link.started));
-        let is_judged = predecessor.local.suppressed_by.is_some();
+        let is_judged = predecessor.local.verdict.suppression().is_some();
         let may_winner_have_seen = may_chain_lead_to_erased_run && may_erased_run_follow(draft, predecessor);
         if has_started_loser && !is_judged && !may_winner_have_seen {
             lose_unless_ancestor(draft, link.predecessor)?;
@@ -108,7 +109,7 @@ pub(super) fn lose_predecessors(draft: &mut Draft<'_>, source: RunId) -> Result<
         if run.state.local.pending_reapplications.lose_continued(&run.state.histories, link.version) {
             run.note_bookkeeping();
         }
-        if run.state.local.pending_reapplications.has_pending(&run.state.histories) {
+        if run.state.has_pending_reapplications() {
             oldest_unsettled = Some(link.predecessor);
         }
         loser = link.predecessor;
@@ -130,8 +131,8 @@ impl Link {
     /// on. A reset stops the loss, because the reset's base may have ended long before the conflict.
     fn before_loser(state: &MutableState) -> Option<Self> {
         let id = state.run.run;
-        let has_lost_entirely = state.local.pending_reapplications.run_lost
-            && state.local.suppressed_by.is_none_or(|winner| winner.shared.is_none());
+        let has_lost_entirely =
+            state.has_lost() && state.local.verdict.suppression().is_none_or(|winner| winner.shared.is_none());
         let is_reset = state.lineage.reset_that_created(id).is_some();
         if !has_lost_entirely || is_reset {
             return None;
@@ -177,11 +178,10 @@ pub(crate) fn revisit_lost_successor(draft: &mut Draft<'_>, id: RunId) {
         return;
     }
     let Some(successor) = successor.and_then(|id| draft.runs.get_mut(&id)) else { return };
-    let histories = &successor.state.histories;
-    let pending = &mut successor.state.local.pending_reapplications;
-    let is_settled_loser = pending.run_lost && !pending.has_pending(histories);
+    let is_settled_loser = successor.state.has_lost() && !successor.state.has_pending_reapplications();
     if is_settled_loser && let Some(close) = successor.state.execution.close() {
-        pending.set_reapplied_through(histories.current_index(), close.batch.previous());
+        let branch = successor.state.histories.current_index();
+        successor.state.local.pending_reapplications.set_reapplied_through(branch, close.batch.previous());
         successor.changes.note_bookkeeping(TransactionPolicy::Passive);
     }
 }
@@ -193,10 +193,10 @@ fn bypassed_successor(draft: &Draft<'_>, source: RunId) -> Result<Option<RunId>,
     let Some(successor) = state.execution.close().and_then(|close| close.next_run) else { return Ok(None) };
     let may_winner_descend_from_other_branch =
         has_several_branches(state) && current(draft).is_some_and(|winner| winner.is_same_chain(state));
-    if state.local.pending_reapplications.run_lost || !may_winner_descend_from_other_branch {
+    if state.has_lost() || !may_winner_descend_from_other_branch {
         return Ok(None);
     }
-    let has_lost = load(draft, successor)?.is_some_and(|it| it.local.pending_reapplications.run_lost);
+    let has_lost = load(draft, successor)?.is_some_and(|it| it.has_lost());
     Ok(has_lost.then_some(successor))
 }
 
@@ -206,8 +206,7 @@ pub(super) fn restore_ancestor(draft: &mut Draft<'_>, id: RunId) -> Result<(), N
     let has_closed_by_itself = state.execution.close().is_some_and(|close| !close.lost);
     if is_marked(state) && has_closed_by_itself && is_ancestor_of_current(draft, state)? == Some(true) {
         let run = draft.runs.get_mut(&id).expect("it was just read");
-        run.state.set_lost(false);
-        run.state.local.suppressed_by = None;
+        run.state.local.verdict = Verdict::NotLost;
         run.note_bookkeeping();
     }
     Ok(())
@@ -233,11 +232,7 @@ fn lose_unless_ancestor(draft: &mut Draft<'_>, id: RunId) -> Result<(), Need> {
 
 fn mark_lost(draft: &mut Draft<'_>, id: RunId, winner: Suppression) {
     let run = draft.runs.get_mut(&id).expect("the run is loaded");
-    if !run.state.local.pending_reapplications.run_lost {
-        run.state.set_lost(true);
-        run.state.local.suppressed_by = Some(winner);
-    }
-    run.state.local.pending_reapplications.lost_with_chain = true;
+    run.state.record_loss(winner, Reach::Chain);
     run.note_bookkeeping();
 }
 
@@ -259,9 +254,8 @@ fn lose_current_branch(draft: &mut Draft<'_>, id: RunId) -> Result<(), Need> {
     let winner =
         Suppression { run: winner.run.run, version: winner.last_write_version(), time: draft.now, shared: Some(fork) };
     let run = draft.runs.get_mut(&id).expect("it was just read");
-    run.state.set_lost(true);
+    run.state.lose_to(winner);
     run.state.local.pending_reapplications.set_reapplied_through(run.state.histories.current_index(), fork.event_id);
-    run.state.local.suppressed_by = Some(winner);
     run.note_bookkeeping();
     Ok(())
 }
@@ -279,6 +273,8 @@ fn may_reset_have_seen(draft: &Draft<'_>, state: &MutableState, event: EventId) 
     let Some(id) = state.local.reset_run else { return Ok(false) };
     let Some(reset) = load(draft, id)? else { return Ok(true) };
     let has_lower_version = Some(reset.start_clock().0) < state.histories.current().versions.version_of(event);
+    // A reset reads the branch that is current in its cluster. Only the cluster that made it knows which branch that was, and
+    // both times are from that cluster's clock. Any other cluster assumes that the reset has seen the event.
     let was_made_here_on_other_branch = reset
         .lineage
         .reset_that_created(id)
@@ -290,7 +286,7 @@ fn may_reset_have_seen(draft: &Draft<'_>, state: &MutableState, event: EventId) 
 
 /// Whether the run is known to have lost with its chain.
 fn is_marked(state: &MutableState) -> bool {
-    state.local.pending_reapplications.lost_with_chain
+    state.local.verdict.is_lost_with_chain()
 }
 
 fn has_several_branches(state: &MutableState) -> bool {

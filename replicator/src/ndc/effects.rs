@@ -173,14 +173,14 @@ pub(super) fn update_with_callbacks(event: &HistoryEvent) -> Option<&UpdateReque
 }
 
 fn callbacks_of_lost_run(state: &MutableState) -> Vec<Callback> {
-    if state.local.pending_reapplications.run_lost { state.callbacks.waiting() } else { Vec::new() }
+    if state.has_lost() { state.callbacks.waiting() } else { Vec::new() }
 }
 
 /// The run whose close ended the workflow for the callers of `source`, with that event; `None` while it has not ended.
 pub(super) fn final_close(draft: &Draft<'_>, source: RunId) -> Result<Option<(RunId, HistoryEvent)>, Need> {
     let own = &draft.runs[&source].state;
     let current = draft.current.filter(|current| draft.runs.contains_key(current));
-    let is_continued = own.local.pending_reapplications.run_lost
+    let is_continued = own.has_lost()
         || current.is_some_and(|current| draft.runs[&current].state.is_same_chain(own))
         || own.execution.close().is_some_and(|close| close.next_run.is_some());
     let Some(id) = (if is_continued { current } else { Some(source) }) else { return Ok(None) };

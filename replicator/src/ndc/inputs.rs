@@ -162,7 +162,7 @@ fn check_target(
         _ if event::is_message(attributes) => true,
         _ if settings::is_setting(attributes) => winner.is_same_chain(source),
         // A caller that attached to a run waits for the end of that chain, or of the one to which it lost.
-        _ => winner.is_same_chain(source) || source.local.pending_reapplications.run_lost,
+        _ => winner.is_same_chain(source) || source.has_lost(),
     };
     if !is_applicable {
         return Err(InputOutcome::NotApplicable);

@@ -13,6 +13,7 @@ use crate::{
     workflow::{
         MutableState,
         chains::record::StartClock,
+        conflicts::{losses::Reach, verdict::Verdict},
         state::execution::Phase,
         transaction::{
             changes::TransactionPolicy,
@@ -21,24 +22,16 @@ use crate::{
     },
 };
 
-/// What is known of a run that is not current.
+/// What the comparison of one run with the current run shows.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-enum Verdict {
-    /// It may have preceded the current run.
-    NotLost,
+enum Comparison {
+    /// The run may have preceded the current run.
+    MayPrecede,
     /// Its chain ran to its end, but this cluster started the current run without knowing that chain. The inputs have taken
     /// effect, and the conflict report lists the run.
     Concurrent,
     /// It has lost to the current run.
-    Lost,
-    /// It has lost, and so have the runs that led to it or follow it (`chains.rs`).
-    LostWithChain,
-}
-
-impl Verdict {
-    fn is_lost(self) -> bool {
-        matches!(self, Self::Lost | Self::LostWithChain)
-    }
+    Lost(Reach),
 }
 
 /// Judges a run against the current run, and records the verdict in both runs.
@@ -47,33 +40,37 @@ pub(super) fn judge_and_record(draft: &mut Draft<'_>, id: RunId) {
     if *draft.current == Some(id) {
         return;
     }
-    let verdict = judge(draft, run, &current.state);
+    let comparison = compare(draft, run, &current.state);
     let suppression = suppression_by(&current.state, &run.state, draft.now);
     let is_replacement = !run.state.is_same_chain(&current.state) || run.state.lineage.reset_that_created(id).is_some();
     let started = run.state.start_clock();
 
-    record(draft.runs.get_mut(&id).expect("it was just read"), verdict, suppression);
-    if verdict.is_lost() && is_replacement {
+    record(draft.runs.get_mut(&id).expect("it was just read"), comparison, suppression);
+    if matches!(comparison, Comparison::Lost(_)) && is_replacement {
         note_losing_replacement(draft.runs.get_mut(&suppression.run).expect("it was just read"), started);
     }
 }
 
-fn judge(draft: &Draft<'_>, run: &Run, current: &MutableState) -> Verdict {
+fn compare(draft: &Draft<'_>, run: &Run, current: &MutableState) -> Comparison {
     let state = &run.state;
     match &state.execution.phase {
-        Phase::Running => Verdict::NotLost,
-        _ if has_chain_lost(draft, state, current) => Verdict::LostWithChain,
-        Phase::Zombie if started_after(state, current) || is_unknown_to_start(draft, state, current) => Verdict::Lost,
-        Phase::Closed(close) if close.lost => Verdict::Lost,
-        Phase::Closed(close) if close.next_run.is_none() && is_concurrent(draft, run, current) => Verdict::Concurrent,
-        Phase::Zombie | Phase::Closed(_) => Verdict::NotLost,
+        Phase::Running => Comparison::MayPrecede,
+        _ if has_chain_lost(draft, state, current) => Comparison::Lost(Reach::Chain),
+        Phase::Zombie if started_after(state, current) || is_unknown_to_start(draft, state, current) => {
+            Comparison::Lost(Reach::Run)
+        }
+        Phase::Closed(close) if close.lost => Comparison::Lost(Reach::Run),
+        Phase::Closed(close) if close.next_run.is_none() && is_concurrent(draft, run, current) => {
+            Comparison::Concurrent
+        }
+        Phase::Zombie | Phase::Closed(_) => Comparison::MayPrecede,
     }
 }
 
 /// A chain has lost if the current run certainly does not descend from it, and something shows that the two were rivals.
 /// Without such evidence, the chain may simply be an earlier execution of the workflow ID.
 fn has_chain_lost(draft: &Draft<'_>, state: &MutableState, current: &MutableState) -> bool {
-    let is_marked = state.local.pending_reapplications.lost_with_chain;
+    let is_marked = state.local.verdict.is_lost_with_chain();
     let has_closed_by_itself = state.execution.close().is_some_and(|close| !close.lost);
     let ran_beside_current = has_closed_by_itself && started_after(state, current);
     let were_rivals = is_marked
@@ -102,7 +99,7 @@ fn is_unknown_to_start(draft: &Draft<'_>, state: &MutableState, current: &Mutabl
 /// 2. `b` takes over by force, and a caller starts run 2 there.
 /// 3. Run 1 arrives in `b`. Both runs have executed.
 fn is_concurrent(draft: &Draft<'_>, run: &Run, current: &MutableState) -> bool {
-    let has_arrived_late = run.changes.is_created() || run.state.local.pending_reapplications.run_lost;
+    let has_arrived_late = run.changes.is_created() || run.state.has_lost();
     // A restored cluster gets runs back that it knew very well.
     let is_late_because_of_restore = draft.is_recovering();
     is_unknown_to_start(draft, &run.state, current)
@@ -127,19 +124,16 @@ fn suppression_by(winner: &MutableState, loser: &MutableState, now: Timestamp) -
     Suppression { run: winner.run.run, version, time: now, shared: None }
 }
 
-fn record(run: &mut Run, verdict: Verdict, suppression: Suppression) {
-    let is_lost = verdict.is_lost();
-    if run.state.local.pending_reapplications.run_lost != is_lost {
-        run.state.set_lost(is_lost);
-        run.state.local.suppressed_by = is_lost.then_some(suppression);
-        run.changes.note_update();
+fn record(run: &mut Run, comparison: Comparison, suppression: Suppression) {
+    let before = run.state.local.verdict;
+    match comparison {
+        Comparison::MayPrecede if before.is_lost() => run.state.local.verdict = Verdict::NotLost,
+        Comparison::MayPrecede => {}
+        Comparison::Concurrent => run.state.local.verdict = Verdict::Superseded(suppression),
+        Comparison::Lost(reach) => run.state.record_loss(suppression, reach),
     }
-    if verdict == Verdict::Concurrent {
-        run.state.local.suppressed_by = Some(suppression);
-    }
-    let is_lost_with_chain = verdict == Verdict::LostWithChain;
-    if run.state.local.pending_reapplications.lost_with_chain != is_lost_with_chain {
-        run.state.local.pending_reapplications.lost_with_chain = is_lost_with_chain;
+    let after = run.state.local.verdict;
+    if before.is_lost() != after.is_lost() || before.is_lost_with_chain() != after.is_lost_with_chain() {
         run.changes.note_update();
     }
 }
@@ -167,10 +161,8 @@ pub(super) fn record_loss_to_deleted_run(draft: &mut Draft<'_>, id: RunId) {
     }
     let Some(run) = draft.runs.get_mut(&id) else { return };
     let has_lost = was_terminated_as_loser(&run.state) && run.state.last_write_version() < clock.version;
-    if has_lost && run.state.local.suppressed_by.is_none() {
-        run.state.set_lost(true);
-        run.state.local.suppressed_by =
-            Some(Suppression { run: winner, version: clock.version, time: draft.now, shared: None });
+    if has_lost && run.state.local.verdict == Verdict::NotLost {
+        run.state.lose_to(Suppression { run: winner, version: clock.version, time: draft.now, shared: None });
         run.changes.note_update();
     }
 }

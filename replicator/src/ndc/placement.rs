@@ -15,6 +15,7 @@ use crate::{
     version::Topology,
     workflow::{
         MutableState,
+        conflicts::verdict::Verdict,
         state::execution::Phase,
         transaction::{
             changes::{CloseStep, TransactionPolicy},
@@ -41,7 +42,7 @@ pub fn on_extended(draft: &mut Draft<'_>, id: RunId) {
 pub fn on_branch_switched(draft: &mut Draft<'_>, id: RunId) {
     let run = draft.runs.get_mut(&id).expect("the run was just updated");
     // The run may have lost because of a run that its old branch led to. The new branch need not lead there.
-    run.state.local.pending_reapplications.lost_with_chain = false;
+    run.state.local.verdict = run.state.local.verdict.without_chain();
     if *draft.current != Some(id) {
         run.state.local.has_late_branch = true;
     }
@@ -190,13 +191,9 @@ fn revive(run: &mut Run) {
         run.changes.request(CloseStep::RegenerateTasks);
     }
     let local = &mut run.state.local;
-    if local.suppressed_by.is_some() || local.has_late_branch {
-        local.suppressed_by = None;
+    if local.verdict != Verdict::NotLost || local.has_late_branch {
+        local.verdict = Verdict::NotLost;
         local.has_late_branch = false;
-        run.changes.note_update();
-    }
-    if local.pending_reapplications.run_lost {
-        run.state.set_lost(false);
         run.changes.note_update();
     }
 }
@@ -208,7 +205,7 @@ fn revive(run: &mut Run) {
 /// 3. The branch of `c` arrives in `a` and wins, so run 1 has not lost after all.
 fn undo_loss(draft: &mut Draft<'_>, id: RunId) {
     let run = draft.runs.get_mut(&id).expect("the run was just updated");
-    if run.state.local.pending_reapplications.run_lost && !losers::was_terminated_as_loser(&run.state) {
+    if run.state.has_lost() && !losers::was_terminated_as_loser(&run.state) {
         revive(run);
     }
 }

@@ -34,7 +34,7 @@ pub(super) enum ClosingBranch {
 /// The retained runs that the current run continues, plus the source run unless it lost to another run. If it lost, its
 /// reset base runs may count instead.
 pub(super) fn find(draft: &Draft<'_>, source: RunId, current: Option<RunId>) -> Result<Predecessors, Need> {
-    let is_lost = draft.runs.get(&source).is_none_or(|run| run.state.local.pending_reapplications.run_lost);
+    let is_lost = draft.runs.get(&source).is_none_or(|run| run.state.has_lost());
     let mut predecessors =
         if is_lost { continued_base_runs(draft, source)? } else { [(source, ClosingBranch::Current)].into() };
     let mut later = current;
@@ -73,9 +73,7 @@ fn continued_base_runs(draft: &Draft<'_>, source: RunId) -> Result<Predecessors,
     let ids = run.state.lineage.resets().iter().rev().take(MAX_PREDECESSORS).map(|reset| reset.base);
     for id in ids.filter(|id| !draft.absent.contains(id)) {
         let base = &draft.runs.get(&id).ok_or(Need::Run(id))?.state;
-        if (start_version < base.last_write_version() || has_ended_earlier_chain(draft, base))
-            && !base.local.pending_reapplications.run_lost
-        {
+        if (start_version < base.last_write_version() || has_ended_earlier_chain(draft, base)) && !base.has_lost() {
             bases.push((id, ClosingBranch::Current));
         }
     }

@@ -225,7 +225,7 @@ fn pending_ranges(draft: &Draft<'_>, source: RunId) -> Vec<PendingRange> {
         branch,
         range: EventRange { branch: state.histories.all()[branch].branch.clone(), first, end },
     };
-    state.local.pending_reapplications.ranges(&state.histories).map(range).collect()
+    state.pending_ranges().map(range).collect()
 }
 
 /// The events of the pending ranges, in the order in which they were written. A branch that the current run succeeds is
@@ -271,8 +271,7 @@ fn clear_pending(draft: &mut Draft<'_>, source: RunId, pending: &[PendingRange])
     for entry in pending {
         let batches = draft.loaded_ranges.get(&entry.range);
         let end = batches.and_then(|batches| batches.last()?.events().last());
-        let survives =
-            |next: RunId| draft.runs.get(&next).is_some_and(|run| !run.state.local.pending_reapplications.run_lost);
+        let survives = |next: RunId| draft.runs.get(&next).is_some_and(|run| !run.state.has_lost());
         let is_continued = matches!(end.and_then(effects::effect), Some(Effect::StartedRun(next)) if survives(next));
         let state = &mut draft.runs.get_mut(&source).expect("reapplication removes no run").state;
         let (pending, last) = (&mut state.local.pending_reapplications, entry.range.end.previous());

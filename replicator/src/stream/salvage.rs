@@ -55,6 +55,6 @@ fn branch_at_risk<'a>(
     if !may_be_expired {
         return None;
     }
-    let unsettled = state.local.pending_reapplications.ranges(&state.histories);
+    let unsettled = state.pending_ranges();
     unsettled.map(|(index, ..)| &state.histories.all()[index]).find(|it| it.branch != current.branch)
 }

@@ -8,6 +8,7 @@
 
 use alloc::{boxed::Box, string::String, vec::Vec};
 
+use super::conflicts::verdict::Verdict;
 use super::{
     ClosedDraft, MutableState,
     conflicts::{buffered_events::request_id, rebuild::replay},
@@ -246,8 +247,8 @@ impl Content {
                 return Err("it is a zombie, and its workflow's current run".into());
             }
             (Phase::Zombie, true) => {
-                self.state.set_lost(false);
-                (self.state.execution.phase, self.state.local.suppressed_by) = (Phase::Running, None);
+                self.state.execution.phase = Phase::Running;
+                self.state.local.verdict = Verdict::NotLost;
             }
             _ => {}
         }

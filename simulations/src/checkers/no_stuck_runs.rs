@@ -25,7 +25,7 @@ impl Checker for NoStuckRuns {
     fn observe(&mut self, seen: &Observation<'_>, _: &mut Exemptions) -> Result<(), Finding> {
         if let Observation::Committed { runs, .. } = seen {
             let has_diverged =
-                |state: &&MutableState| 1 < state.histories.all().len() || state.local.suppressed_by.is_some();
+                |state: &&MutableState| 1 < state.histories.all().len() || state.local.verdict.suppression().is_some();
             let hidden = runs
                 .iter()
                 .map(AsRef::as_ref)

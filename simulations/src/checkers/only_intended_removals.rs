@@ -79,7 +79,7 @@ impl Checker for OnlyIntendedRemovals {
                     ended.is_some_and(|(close, retention)| retention <= now.since(close.time) + CLOCK_TOLERANCE);
                 let is_recent = ended.is_some_and(|(close, _)| now.since(close.time) < Duration::from_secs(60));
                 let is_removed = self.namespaces.contains(&state.run.workflow.namespace);
-                let is_unsettled = state.local.pending_reapplications.has_pending(&state.histories);
+                let is_unsettled = state.has_pending_reapplications();
                 if is_first && is_recent && is_unsettled && self.is_steady && !is_removed {
                     return Err(Finding::of(&state.run, "it expires before its losing events are settled".into()));
                 }

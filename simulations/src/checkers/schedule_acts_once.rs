@@ -142,8 +142,7 @@ impl<'a> Model<'a> {
         let overridden =
             outcomes.filter(|(_, it)| it.outcome == InputOutcome::Overridden && it.into == Some(run.run.run));
         // The change that overrode them may be on a branch that has lost since, and wait for its own reapplication.
-        if run.is_open() && !all.values().any(|state| state.local.pending_reapplications.has_pending(&state.histories))
-        {
+        if run.is_open() && !all.values().any(|state| state.has_pending_reapplications()) {
             lost.extend(overridden.map(|(origin, _)| *origin));
         }
         model.settled.extend(lost);

@@ -195,13 +195,15 @@ impl Workflow<'_> {
 
     /// Whether a report says that retention removed a side of a conflict, and this run may belong to that side.
     pub(super) fn is_reported_as_expired(&self, run: &Run<'_>) -> bool {
-        let has_lost = |run: &Run<'_>| run.replicas.iter().any(|it| it.state.local.suppressed_by.is_some());
+        let has_lost = |run: &Run<'_>| run.replicas.iter().any(|it| it.state.local.verdict.suppression().is_some());
         let is_closed_remotely = |run: &Run<'_>| {
-            run.replicas.iter().any(|it| it.state.local.suppressed_by.is_some_and(|winner| winner.run == run.id()))
+            run.replicas
+                .iter()
+                .any(|it| it.state.local.verdict.suppression().is_some_and(|winner| winner.run == run.id()))
         };
         let leads_to = |later: &Run<'_>| self.back_from(later).skip(1).any(|earlier| earlier.id() == run.id());
         // The report lists the inputs of a run as pending if the active cluster has removed the winner.
-        let winners = run.replicas.iter().filter_map(|it| self.runs.get(&it.state.local.suppressed_by?.run));
+        let winners = run.replicas.iter().filter_map(|it| self.runs.get(&it.state.local.verdict.suppression()?.run));
         self.back_from(&self.runs[&run.id()]).any(|it| it.entry.has_expired_branch || is_closed_remotely(it))
             || winners.filter_map(|winner| winner.entry.removed).any(|at| run.entry.removed.is_none_or(|own| at < own))
             || run.entry.removed.is_some() && self.runs.values().any(|later| has_lost(later) && leads_to(later))

@@ -72,11 +72,11 @@ pub(crate) fn unsettled_loss(state: &MutableState, meta: &Metadata, sender: &Sen
     let assignment = meta.namespaces.get(&workflow.namespace)?.assignment(&workflow.workflow);
     let active = meta.topology.id_of(&assignment.cluster)?;
     let version = if active == meta.topology.current_id() {
-        let lacks_winner = state.execution.close()?.lost && local.suppressed_by.is_none();
+        let lacks_winner = state.execution.close()?.lost && local.verdict.suppression().is_none();
         lacks_winner.then_some(assignment.version)?
     } else {
-        let winner = local.suppressed_by?;
-        let is_unreceived = local.pending_reapplications.has_pending(&state.histories)
+        let winner = local.verdict.suppression()?;
+        let is_unreceived = state.has_pending_reapplications()
             && meta.topology.is_mine(state.last_write_version())
             && !sender.has_received(active, workflow, local.close_replication_task_id, meta);
         is_unreceived.then_some(winner.version)?

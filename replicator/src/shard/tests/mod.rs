@@ -42,5 +42,6 @@ mod temporal;
 mod third_writers;
 mod unknown_namespaces;
 mod updates;
+mod verdicts;
 mod windows;
 mod world;

@@ -133,7 +133,7 @@ fn last_version_at_peer(incoming: &Incoming) -> Option<FailoverVersion> {
 /// `events_that_arrive_after_its_removal_do_not_reopen_a_run_that_was_terminated_for_it`.
 pub(crate) fn removal_of_reopened(draft: &Draft<'_>, id: RunId) -> Option<Removal> {
     let state = &draft.runs.get(&id)?.state;
-    let remote_close = state.local.suppressed_by.filter(|it| it.cause(id) == SuppressionCause::RemoteClose)?;
+    let remote_close = state.local.verdict.suppression().filter(|it| it.cause(id) == SuppressionCause::RemoteClose)?;
     let is_reopened = state.is_open() && state.last_write_version() <= remote_close.version;
     is_reopened.then(|| Removal {
         is_expired: true,

@@ -50,7 +50,7 @@ fn branch_unknown_to_peer<'a>(state: &'a MutableState, remote: &VersionHistory) 
     if is_merged {
         return None;
     }
-    let is_unsettled = state.local.pending_reapplications.has_pending(&state.histories);
+    let is_unsettled = state.has_pending_reapplications();
     let others = if is_unsettled { state.histories.all() } else { &[] };
     let mut branches = [state.histories.current()].into_iter().chain(others).map(|it| &it.versions);
     branches.find(|branch| !remote.contains(branch.last()))

@@ -10,7 +10,10 @@ use crate::{
     },
     task::Removal,
     version::{FailoverVersion, VersionHistoryItem},
-    workflow::{conflicts::reapplied, transaction::draft::Draft},
+    workflow::{
+        conflicts::{reapplied, verdict::Verdict},
+        transaction::draft::Draft,
+    },
 };
 
 /// Terminates an open run that another cluster has closed and erased. Its events after `shared` never reached that cluster.
@@ -29,7 +32,8 @@ pub(super) fn terminate_closed_remotely(
     }
     let reason = if is_continued { reapplied::CONTINUED_REMOTELY_REASON } else { reapplied::CLOSED_REMOTELY_REASON };
     suppression::terminate(&mut transition, reason);
-    transition.run.state.local.suppressed_by = Some(remote_close);
+    let verdict = &mut transition.run.state.local.verdict;
+    *verdict = verdict.suppressed_by(remote_close);
 }
 
 /// Whether `successor` will report the close of the run's chain to all that wait for it.
@@ -59,8 +63,7 @@ pub(super) fn stop_superseded(draft: &mut Draft<'_>, winner: RunId, version: Fai
         suppression::make_zombie(draft.runs.get_mut(&loser).expect("it was just read"));
     }
     let state = &mut draft.runs.get_mut(&loser).expect("it was just read").state;
-    state.set_lost(true);
-    state.local.suppressed_by = Some(Suppression { run: winner, version, time: draft.now, shared: None });
+    state.lose_to(Suppression { run: winner, version, time: draft.now, shared: None });
     true
 }
 
@@ -77,9 +80,9 @@ pub(super) fn supersede_by_successor(
         return false;
     }
     let run = draft.runs.get_mut(&id).expect("the current run is loaded");
-    let is_news = run.state.local.suppressed_by.is_none();
+    let is_news = run.state.local.verdict == Verdict::NotLost;
     if is_news {
-        run.state.local.suppressed_by = Some(Suppression { run: id, version, time: draft.now, shared });
+        run.state.local.verdict = Verdict::Superseded(Suppression { run: id, version, time: draft.now, shared });
         run.changes.note_replicated();
     }
     let is_promoted = placement::promote_zombie(draft, successor);
@@ -120,7 +123,9 @@ pub(crate) fn promote_continuation<'a>(
     if draft.current.is_some() || run.changes.is_touched() {
         return false;
     }
-    let Some(winner) = run.state.local.suppressed_by.and_then(|winner| removal_of(winner.run)) else { return false };
+    let Some(winner) = run.state.local.verdict.suppression().and_then(|winner| removal_of(winner.run)) else {
+        return false;
+    };
     let was_winner_followed = winner.is_expired && winner.successor.is_some();
     let is_started_by_same_writer = winner.last().version == RunClock::at_start(&run.state).version;
     was_winner_followed && is_started_by_same_writer && placement::promote_zombie(draft, id)

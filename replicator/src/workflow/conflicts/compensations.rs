@@ -42,7 +42,7 @@ impl Draft<'_> {
     ) {
         let state = &self.runs[&source].state;
         let at = Origin::position(state.lineage.original_run(source, EventId(event.event_id)), event);
-        let survivor = (!state.local.pending_reapplications.run_lost).then_some(source);
+        let survivor = (!state.has_lost()).then_some(source);
         let mut winners = survivor.into_iter().chain(*self.current).filter_map(|run| Some(&self.runs.get(&run)?.state));
         let policy = child.parent_close_policy();
         if policy == ParentClosePolicy::Abandon

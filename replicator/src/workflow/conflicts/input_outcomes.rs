@@ -23,7 +23,7 @@ use crate::{
 #[must_use]
 pub fn has_diverged(state: &MutableState) -> bool {
     let has_one_branch = state.histories.all().len() == 1;
-    !has_one_branch || state.local.suppressed_by.is_some() || state.execution.is_zombie()
+    !has_one_branch || state.local.verdict.suppression().is_some() || state.execution.is_zombie()
 }
 
 impl MutableState {

@@ -56,10 +56,6 @@ pub struct PendingReapplications {
     /// By branch index: the inputs up to this event have been reapplied or need no reapplication. Missing entries count
     /// as 0. The id after a closed branch's last event says that the branch took effect in the run that followed it.
     reapplied_through: Vec<EventId>,
-    /// Whether the run lost to another run, so that its current branch needs reapplication too.
-    pub run_lost: bool,
-    /// Whether it lost because of another run of its chain, so that it has lost even if it closes by itself.
-    pub lost_with_chain: bool,
 }
 
 impl ReappliedInputs {
@@ -87,8 +83,8 @@ impl ReappliedInputs {
 impl PendingReapplications {
     /// Read from storage.
     #[must_use]
-    pub fn new(reapplied_through: Vec<EventId>, run_lost: bool, lost_with_chain: bool) -> Self {
-        Self { reapplied_through, run_lost, lost_with_chain }
+    pub fn new(reapplied_through: Vec<EventId>) -> Self {
+        Self { reapplied_through }
     }
 
     /// For each branch, the event up to which no reapplication is pending.
@@ -135,22 +131,6 @@ impl PendingReapplications {
         let fork = branch.versions.lowest_common_ancestor(&histories.current().versions);
         self.set_reapplied_through(index, fork.map_or(EventId::NONE, |fork| fork.event_id));
         true
-    }
-
-    /// Whether any branch has a pending reapplication.
-    #[must_use]
-    pub fn has_pending(&self, histories: &VersionHistories) -> bool {
-        self.ranges(histories).next().is_some()
-    }
-
-    /// The pending ranges, as branch index, first event and exclusive end.
-    pub fn ranges(&self, histories: &VersionHistories) -> impl Iterator<Item = (usize, EventId, EventId)> {
-        let is_losing = move |index: usize| index != histories.current_index() || self.run_lost;
-        histories.all().iter().enumerate().filter(move |(index, _)| is_losing(*index)).filter_map(|(index, history)| {
-            let reapplied_through = self.reapplied_through.get(index).copied().unwrap_or_default();
-            let last = history.versions.last().event_id;
-            (reapplied_through < last).then(|| (index, reapplied_through.next(), last.next()))
-        })
     }
 }
 

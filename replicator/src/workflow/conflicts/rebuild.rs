@@ -13,6 +13,7 @@ use crate::{
     workflow::{
         MutableState,
         activities::activity::Activity,
+        conflicts::verdict::Verdict,
         state::{
             apply::ApplyError,
             execution::{Close, Phase},
@@ -65,7 +66,7 @@ impl Run {
             record_version: old.local.record_version,
             pending_reapplications: old.local.pending_reapplications.clone(),
             input_outcomes: old.local.input_outcomes.clone(),
-            suppressed_by: old.local.suppressed_by,
+            verdict: old.local.verdict,
             newest_loser: old.local.newest_loser,
             branch_checksums: old.local.branch_checksums.clone(),
             replaced_branches: old.local.replaced_branches.clone(),
@@ -89,8 +90,10 @@ impl Run {
                 pending.set_reapplied_through(before, fork.max(pending.continued_prefix(&old.histories)));
             }
         }
-        let lost = state.local.pending_reapplications.run_lost;
-        state.set_lost(lost);
+        // The new branch of a loser has lost too.
+        if let Verdict::Lost(winner) | Verdict::LostWithChain(winner) = state.local.verdict {
+            state.lose_to(winner);
+        }
         for (origin, provenance) in old.reapplied.table.iter() {
             if !provenance.is_on_branch && state.reapplied.table.get(origin).is_none() {
                 state.reapplied.table.insert(*origin, *provenance);
@@ -154,16 +157,6 @@ impl MutableState {
         self.histories.all().len() > 1
             || self.local.conflict_resolved_at.is_some()
             || self.local.survived_deletion.is_some()
-    }
-
-    /// Record whether the run lost to another run. If it did, all inputs on its current branch become pending
-    /// reapplication, including those shared with other branches. The winner skips the ones that it already has.
-    pub fn set_lost(&mut self, lost: bool) {
-        self.local.pending_reapplications.run_lost = lost;
-        self.local.pending_reapplications.lost_with_chain &= lost;
-        if lost {
-            self.local.pending_reapplications.set_reapplied_through(self.histories.current_index(), EventId::NONE);
-        }
     }
 
     /// Carry over activity attempts, which have no events. An attempt is kept if the new branch contains the events

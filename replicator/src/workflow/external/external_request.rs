@@ -147,7 +147,8 @@ fn wait_until(state: &MutableState, namespace: &Namespace, body: &errand::What) 
     match (body, state.execution.close()) {
         (errand::What::AskChild(_) | errand::What::StartChild(_), _) => lost_children::wait_until(namespace),
         (errand::What::CloseChild(_), Some(close)) => {
-            let last_change = close.time.max(state.local.suppressed_by.map_or(close.time, |winner| winner.time));
+            let last_change =
+                close.time.max(state.local.verdict.suppression().map_or(close.time, |winner| winner.time));
             lost_children::wait_until(namespace).max(Some(last_change + MAX_WAIT_FOR_TARGET))
         }
         _ => None,

@@ -53,7 +53,7 @@ fn find_handler(draft: &Draft<'_>, request: &Request, body: &AskHandler) -> Opti
     let is_handler = |run: &RunId| {
         let state = &draft.runs[run].state;
         let continues_named = named.is_some_and(|named| {
-            named.is_same_chain(state) || named.local.suppressed_by.is_some() || named.execution.is_zombie()
+            named.is_same_chain(state) || named.local.verdict.suppression().is_some() || named.execution.is_zombie()
         });
         continues_named
             || !is_attachment_lost && Some(state.execution.start.first_run) == request.run

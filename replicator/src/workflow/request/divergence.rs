@@ -6,7 +6,7 @@ use super::find;
 use crate::{
     divergence::{Input, InputOutcome, InputResolution, Origin, Suppression, SuppressionCause, View},
     io::{Failure, Request, Response},
-    workflow::{MutableState, transaction::draft::Draft},
+    workflow::{MutableState, conflicts::verdict::Verdict, transaction::draft::Draft},
 };
 
 pub(super) fn handle(draft: &Draft<'_>, request: &Request) -> Result<Response, Failure> {
@@ -22,7 +22,7 @@ pub(super) fn handle(draft: &Draft<'_>, request: &Request) -> Result<Response, F
     Ok(Response::Divergence(Box::new(View {
         run: state.run.clone(),
         histories: state.histories.clone(),
-        suppressed_by: state.local.suppressed_by.or(suppression),
+        suppressed_by: state.local.verdict.suppression().or(suppression),
         resolved: state.local.conflict_resolved_at,
     })))
 }
@@ -30,7 +30,8 @@ pub(super) fn handle(draft: &Draft<'_>, request: &Request) -> Result<Response, F
 /// The outcome of each input: as this cluster decided it, or as the workflow's current run shows it.
 pub(super) fn input_outcomes(draft: &Draft<'_>, request: &Request, inputs: &[Input]) -> Result<Response, Failure> {
     let id = find::stored_run(draft, request)?;
-    let MutableState { local, lineage, histories, .. } = &draft.runs[&id].state;
+    let state = &draft.runs[&id].state;
+    let MutableState { local, lineage, .. } = state;
     // The caller does not know which events a reset run shares with its base run.
     let with_writer = |Input { origin, request_id }: &Input| {
         let run = if origin.run == id { lineage.original_run(id, origin.event) } else { origin.run };
@@ -38,7 +39,8 @@ pub(super) fn input_outcomes(draft: &Draft<'_>, request: &Request, inputs: &[Inp
     };
     let decided = &local.input_outcomes;
     // Events that only this cluster had when the run turned out to be closed remotely are not reapplied to any run.
-    let is_closed_remotely = local.suppressed_by.is_some_and(|it| it.cause(id) == SuppressionCause::RemoteClose);
+    let is_closed_remotely =
+        local.verdict.suppression().is_some_and(|it| it.cause(id) == SuppressionCause::RemoteClose);
     let discarded = is_closed_remotely.then_some(InputResolution { outcome: InputOutcome::WorkflowClosed, into: None });
     let current = draft.current.and_then(|current| Some((current, &draft.runs.get(&current)?.state)));
     let seen = |input: &Input| {
@@ -51,8 +53,8 @@ pub(super) fn input_outcomes(draft: &Draft<'_>, request: &Request, inputs: &[Inp
         Some(InputResolution { outcome, into: Some(run) })
     };
     // A run whose chain ran to its end beside the current one has processed its inputs itself.
-    let has_ended = local.suppressed_by.is_some() && !local.pending_reapplications.run_lost;
-    let processed = (has_ended && !local.pending_reapplications.has_pending(histories))
+    let has_ended = matches!(local.verdict, Verdict::Superseded(_));
+    let processed = (has_ended && !state.has_pending_reapplications())
         .then_some(InputResolution { outcome: InputOutcome::NotApplicable, into: None });
     let outcomes = inputs
         .iter()

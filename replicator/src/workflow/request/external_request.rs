@@ -353,7 +353,7 @@ fn report_close(draft: &mut Draft<'_>, request: &Request, from: &Sender, mut las
         let state = &draft.runs[&last].state;
         // The winning run was removed, or has not reached this cluster yet.
         let is_winner_in_flight = *draft.current == Some(last)
-            && state.local.suppressed_by.is_none()
+            && state.local.verdict.suppression().is_none()
             && draft.erased.highest_version <= Some(state.last_write_version());
         return if is_winner_in_flight { done } else { Err(find::missing(request)) };
     }

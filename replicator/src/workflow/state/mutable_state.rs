@@ -8,7 +8,7 @@ use alloc::{string::String, vec::Vec};
 
 use super::{execution::Execution, items::AnyItemCollection, table::Table};
 use crate::{
-    divergence::{InputResolution, Origin, Suppression, SuppressionCause},
+    divergence::{InputResolution, Origin, SuppressionCause},
     history::event::HistoryEvent,
     ids::{EventId, RecordVersion, RunId, RunKey, TaskId},
     time::Timestamp,
@@ -23,6 +23,7 @@ use crate::{
         conflicts::{
             evictions::Evictions,
             reapplied::{PendingReapplications, ReappliedInputs},
+            verdict::Verdict,
         },
         external::pending::PendingExternals,
         messages::{signal::Signals, update::Updates},
@@ -97,8 +98,8 @@ pub struct Local {
     pub pending_reapplications: PendingReapplications,
     /// The outcomes of the inputs on the run's losing branches, as far as this cluster decided them.
     pub input_outcomes: Table<Origin, InputResolution>,
-    /// What suppressed this run, if anything.
-    pub suppressed_by: Option<Suppression>,
+    /// Whether the run has lost to another run.
+    pub verdict: Verdict,
     /// The start of the newest run that was meant to replace this one, and lost to it.
     pub newest_loser: Option<StartClock>,
     /// The workers that were made to evict the run from their cache.
@@ -220,7 +221,7 @@ impl MutableState {
     /// What suppressed the run, if anything.
     #[must_use]
     pub fn suppression_cause(&self) -> Option<SuppressionCause> {
-        self.local.suppressed_by.map(|suppression| suppression.cause(self.run.run))
+        self.local.verdict.suppression().map(|suppression| suppression.cause(self.run.run))
     }
 
     /// Whether the run is closed here, and was closed differently in a cluster that has erased it. Events after that remote

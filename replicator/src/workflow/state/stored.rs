@@ -33,6 +33,7 @@ use crate::{
             record::{ChainRecord, InputId},
         },
         comparison::checksums::BranchChecksums,
+        conflicts::verdict::Verdict,
         conflicts::{
             evictions::Evictions,
             reapplied::{PendingReapplications, ReappliedInputs},
@@ -105,14 +106,14 @@ impl MutableState {
             outstanding: Some(outstanding_to_wire(&local.outstanding)),
             clock: self.last_event_task_id.0,
             settled: local.pending_reapplications.reapplied_through().iter().map(|event| event.0).collect(),
-            lost: local.pending_reapplications.run_lost,
-            lost_with_chain: local.pending_reapplications.lost_with_chain,
+            lost: local.verdict.is_lost(),
+            lost_with_chain: local.verdict.is_lost_with_chain(),
             newest_loser: local.newest_loser.map(record::run_start),
             evictions: local.evictions.to_wire(),
             setting_versions: Some(execution.options.versions).filter(|versions| *versions != Default::default()),
             contents: local.branch_checksums.all().to_vec(),
             digest: local.digest,
-            gave_way: local.suppressed_by.map(suppression_to_wire),
+            gave_way: local.verdict.suppression().map(suppression_to_wire),
             resolved: local.conflict_resolved_at.map_or(0, |time| time.0),
             resets: self.lineage.resets().iter().map(reset_to_wire).collect(),
             reset_request_id: self.reset_request_id.clone(),
@@ -217,9 +218,9 @@ impl MutableState {
                 outstanding: outstanding_from_wire(record.outstanding.unwrap_or_default()),
                 record_version: stored.record,
                 last_append: TaskId(record.last_append),
-                pending_reapplications: PendingReapplications::new(settled, record.lost, record.lost_with_chain),
+                pending_reapplications: PendingReapplications::new(settled),
                 input_outcomes: Table::default(),
-                suppressed_by: record.gave_way.map(|winner| suppression_from_wire(&winner)).transpose()?,
+                verdict: verdict_from_wire(record.gave_way.as_ref(), record.lost, record.lost_with_chain)?,
                 newest_loser: record.newest_loser.map(record::clock),
                 evictions: Evictions::from_wire(record.evictions),
                 conflict_resolved_at: Some(Timestamp(record.resolved)).filter(|time| *time != Timestamp::ZERO),
@@ -358,6 +359,16 @@ fn suppression_to_wire(winner: Suppression) -> wire::GaveWay {
         time: winner.time.0,
         kept_event: winner.shared.map_or(0, |shared| shared.event_id.0),
         kept_version: winner.shared.map_or(0, |shared| shared.version.0),
+    }
+}
+
+fn verdict_from_wire(by: Option<&wire::GaveWay>, is_lost: bool, is_with_chain: bool) -> Result<Verdict, MalformedRun> {
+    match by.map(suppression_from_wire).transpose()? {
+        Some(winner) if is_lost && is_with_chain => Ok(Verdict::LostWithChain(winner)),
+        Some(winner) if is_lost => Ok(Verdict::Lost(winner)),
+        Some(by) => Ok(Verdict::Superseded(by)),
+        None if is_lost => Err(MalformedRun("winner")),
+        None => Ok(Verdict::NotLost),
     }
 }
 

@@ -64,8 +64,8 @@ fn has_pending_work(draft: &Draft<'_>, state: &MutableState) -> bool {
     // A standby that lacks the winner knows only from the close that the run has lost. If its removal reached the active
     // cluster before the run, the inputs would be dropped there.
     let has_lost_elsewhere =
-        draft.horizon == Horizon::Untracked && !is_active && close.lost && state.local.suppressed_by.is_none();
-    let is_unsettled = has_lost_elsewhere || state.local.pending_reapplications.has_pending(&state.histories);
+        draft.horizon == Horizon::Untracked && !is_active && close.lost && state.local.verdict.suppression().is_none();
+    let is_unsettled = has_lost_elsewhere || state.has_pending_reapplications();
     if state.is_deleted() {
         return is_active && (is_unsettled || state.pending_externals.has_compensations()) || owes_calls(draft, state);
     }

@@ -70,7 +70,7 @@ impl MutableState {
     /// Whether the run has losing events that are not settled, or events that a peer has buffered.
     #[must_use]
     pub fn has_inputs_to_reapply(&self) -> bool {
-        self.local.pending_reapplications.has_pending(&self.histories) || !self.local.peer_events.is_empty()
+        self.has_pending_reapplications() || !self.local.peer_events.is_empty()
     }
 
     /// Add every task that the run needs but lacks, for whatever reason. The cost depends on how much is pending. A run

@@ -45,7 +45,7 @@ fn a_closed_run_records_that_it_was_closed_differently_elsewhere() {
     let removal = closed_differently(&cluster);
     let received = receive_expired(&mut cluster.draft(), run, &removal);
     assert!(matches!(received, Ok(Received::Applied(_))));
-    assert_eq!(cluster.state().local.suppressed_by.as_ref().map(|it| it.version), Some(removal.last().version));
+    assert_eq!(cluster.state().local.verdict.suppression().map(|it| it.version), Some(removal.last().version));
 }
 
 #[test]

@@ -139,7 +139,7 @@ fn check_compensation(context: Context<'_>, id: &CallId, request: &Request) -> V
     let Some(from) = external.from.as_ref().filter(|_| undoes) else { return Ok(()) };
     let cause = VersionHistoryItem { event_id: EventId(from.event_id), version: FailoverVersion(from.version) };
     require(
-        run.local.pending_reapplications.run_lost || !run.histories.current().versions.contains(cause),
+        run.has_lost() || !run.histories.current().versions.contains(cause),
         "the event that a compensation undoes has lost",
     )
 }

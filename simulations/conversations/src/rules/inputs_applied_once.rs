@@ -148,7 +148,7 @@ fn check_reapplied(context: Context<'_>, run: &MutableState, origin: Origin) -> 
     // A run created by a reset has another run's inputs, and may be on a losing side.
     let has_won = |other: &&MutableState| {
         other.execution.close().is_some_and(|close| !close.lost)
-            && !other.local.pending_reapplications.run_lost
+            && !other.has_lost()
             && other.lineage.resets().is_empty()
     };
     let mut earlier =

@@ -26,7 +26,8 @@ impl Rule for InputsSurviveConflicts {
         }
         match *observed {
             ClusterEvent::Idle if is_caught_up(context, 100) => {
-                let has_lost = |run: &&MutableState| 1 < run.histories.all().len() || run.local.suppressed_by.is_some();
+                let has_lost =
+                    |run: &&MutableState| 1 < run.histories.all().len() || run.local.verdict.suppression().is_some();
                 let is_kept = |run: &&MutableState| {
                     !context.past.deleted.contains(&run.run.workflow) && run.local.outstanding.reapply.is_none()
                 };
@@ -56,7 +57,7 @@ fn check(context: Context<'_>, loser: &MutableState) -> Verdict {
     if was_closed && !(resets && has_reset_point) || context.past.had(&[Disturbance::ConfigChange]) {
         return Ok(());
     }
-    let has_lost = |run: &MutableState| run.local.pending_reapplications.run_lost;
+    let has_lost = |run: &MutableState| run.has_lost();
     let winning = runs().filter(|run| run.execution.close().is_none_or(|close| !close.lost) && !has_lost(run));
     let branches = Vec::from_iter(loser.histories.all().iter().map(|history| {
         let batches = here.store.events(&history.branch, EventId::FIRST, history.versions.last().event_id.next());

@@ -92,7 +92,7 @@ fn is_overdue(context: Context<'_>, task: &HistoryTask) -> bool {
 fn may_wait_for_writer(context: Context<'_>, task: &HistoryTask) -> bool {
     let (here, workflow) = (context.here(), &task.run.workflow);
     let has_stop_request = |run: &MutableState| {
-        let mut pending = run.local.pending_reapplications.ranges(&run.histories);
+        let mut pending = run.pending_ranges();
         pending.any(|(branch, first, end)| {
             let batches = here.store.events(&run.histories.all()[branch].branch, first, end);
             batches.flat_map(|batch| batch.iter()).any(|event| {

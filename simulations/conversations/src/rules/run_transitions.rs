@@ -59,12 +59,6 @@ fn check_switched(old: &MutableState, run: &MutableState) -> Verdict {
     same("its chain record", &run.chain, &old.chain)?;
     require(old.local.reset_run.is_none() || run.local.reset_run.is_some(), "it still names its reset")?;
     require(
-        old.local.suppressed_by.is_none()
-            || run.local.suppressed_by.is_some()
-            || !run.local.pending_reapplications.run_lost,
-        "a suppressed run still names the winner",
-    )?;
-    require(
         old.local.input_outcomes.keys().all(|origin| run.local.input_outcomes.get(origin).is_some()),
         "it still has the outcomes of its inputs",
     )
@@ -163,10 +157,9 @@ fn check_retention(
     };
     let may_notify = context.is_active(record.id) || now < close.time + Duration::from_secs(120);
     let has_notifications = old.pending_externals.needing_call().next().is_some() || old.callbacks.blocks_removal();
-    let has_lost_elsewhere = close.lost && old.local.suppressed_by.is_none() && !context.is_active(record.id);
+    let has_lost_elsewhere = close.lost && old.local.verdict.suppression().is_none() && !context.is_active(record.id);
     let has_no_barriers = !context.here().federation.topology.has_barriers();
-    let is_unsettled =
-        has_lost_elsewhere && has_no_barriers || old.local.pending_reapplications.has_pending(&old.histories);
+    let is_unsettled = has_lost_elsewhere && has_no_barriers || old.has_pending_reapplications();
     let waits = may_notify && (has_notifications || is_unsettled) || old.local.outstanding.archive.is_some();
     let retained_until =
         old.local.conflict_resolved_at.map_or(close.time, |time| time.max(close.time)) + record.retention;

@@ -143,7 +143,7 @@ fn check_counted(context: Context<'_>, transaction: &Transaction, old: &MutableS
             tables,
             it.execution.phase.clone(),
             it.local.buffered.len(),
-            it.local.pending_reapplications.run_lost,
+            it.has_lost(),
             (it.local.is_deleted, it.local.hidden),
         )
     };

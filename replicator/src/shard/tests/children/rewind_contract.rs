@@ -94,7 +94,7 @@ proptest! {
         family.world.deliver_all();
         family.world.assert_converged_except_attempts();
         for store in family.world.clusters.iter().map(|cluster| &cluster.store) {
-            let has_lost = |run: &&RunKey| store.state(run).is_some_and(|state| state.local.suppressed_by.is_some());
+            let has_lost = |run: &&RunKey| store.state(run).is_some_and(|state| state.local.verdict.suppression().is_some());
             assert_eq!(store.runs.keys().find(has_lost), None, "a run that a reset has replaced has lost no conflict");
         }
     }
