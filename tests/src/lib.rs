@@ -40,4 +40,5 @@ pub mod ui;
 pub mod wait;
 pub mod written;
 
-pub use harness::{config, launch, process, proxy, server};
+pub use harness::{config, launch, process, server};
+pub use scratch_ports::proxy;

@@ -1,11 +1,10 @@
-//! A fault-injecting proxy between a client and a PostgreSQL or MariaDB server. It can act as a pooler that accepts
+//! The faults of a proxy between a client and a PostgreSQL or MariaDB server. It can act as a pooler that accepts
 //! only what it knows, report an error after a successful commit, or drop all traffic from some point on.
 
 use std::{
     collections::VecDeque,
-    io::{self, Write as _},
-    net::{Shutdown, TcpListener, TcpStream},
-    os::unix::net::UnixStream,
+    io,
+    net::TcpStream,
     path::{Path, PathBuf},
     sync::{
         Arc, Mutex,
@@ -14,6 +13,8 @@ use std::{
     thread,
     time::Duration,
 };
+
+use scratch_ports::proxy::{self, Action, Proxy};
 
 mod mariadb;
 mod postgres;
@@ -25,15 +26,13 @@ pub use self::{
 /// A proxy to a server, on its own port.
 #[derive(Debug)]
 pub struct Link {
-    port: u16,
+    proxy: Proxy,
+    socket: PathBuf,
     state: Arc<State>,
 }
 
 #[derive(Debug, Default)]
 struct State {
-    /// The socket that new connections are forwarded to.
-    server: Mutex<PathBuf>,
-    is_lost: AtomicBool,
     /// Whether to drop all traffic from the next commit on.
     loses_commit: AtomicBool,
     injected_errors: Mutex<VecDeque<AmbiguousError>>,
@@ -61,7 +60,7 @@ trait Protocol: Send + 'static {
     fn is_commit(&mut self, message: &[u8]) -> bool;
 
     /// Reads one server message.
-    fn read_server(from: &mut UnixStream) -> io::Result<Vec<u8>>;
+    fn read_server(from: &mut TcpStream) -> io::Result<Vec<u8>>;
 
     /// Whether a message is the last of the response to a commit.
     fn is_last(message: &[u8]) -> bool;
@@ -91,19 +90,20 @@ impl Link {
         Self::to(socket.to_owned(), || mariadb::Client)
     }
 
-    fn to<P: Protocol>(server: PathBuf, client: impl Fn() -> P + Send + 'static) -> Self {
-        let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
-        let port = listener.local_addr().expect("an address").port();
-        let state = Arc::new(State { server: Mutex::new(server), ..State::default() });
-        let passes = Arc::clone(&state);
-        thread::spawn(move || {
-            for stream in listener.incoming().map_while(Result::ok) {
-                let server = passes.server.lock().expect("whole").clone();
-                // If the server is unreachable, the client's connection is dropped.
-                let _ = forward(stream, &server, client(), &passes);
+    fn to<P: Protocol>(socket: PathBuf, client: impl Fn() -> P + Send + 'static) -> Self {
+        let state = Arc::<State>::default();
+        let shared = Arc::clone(&state);
+        let proxy = Proxy::speaking(&[socket.display().to_string()], move |proxy| {
+            let requests =
+                Connection { proxy: proxy.clone(), state: Arc::clone(&shared), is_committing: Arc::default() };
+            let responses = requests.clone();
+            let mut protocol = client();
+            proxy::Protocol {
+                requests: Box::new(move |from| requests.read_request(from, &mut protocol)),
+                responses: Box::new(move |from| responses.read_response::<P>(from)),
             }
         });
-        Self { port, state }
+        Self { proxy, socket, state }
     }
 
     /// Forwards new connections to the server whose socket is in `folder`, as after a DNS change.
@@ -112,14 +112,17 @@ impl Link {
     ///
     /// If a proxy thread has panicked.
     pub fn redirect_to(&self, folder: &Path) {
-        let mut server = self.state.server.lock().expect("whole");
-        *server = folder.join(server.file_name().expect("a socket"));
+        self.proxy.redirect_to(folder.join(self.socket.file_name().expect("a socket")).display().to_string());
     }
 
     /// The proxy's local port.
+    ///
+    /// # Panics
+    ///
+    /// If the proxy's address has none.
     #[must_use]
     pub fn port(&self) -> u16 {
-        self.port
+        self.proxy.address().parse::<std::net::SocketAddr>().expect("a local address").port()
     }
 
     /// Delays every later response by `time`.
@@ -133,7 +136,7 @@ impl Link {
 
     /// Silently drops all later traffic in both directions. Connections stay open.
     pub fn lose_everything(&self) {
-        self.state.is_lost.store(true, Ordering::SeqCst);
+        self.proxy.clog();
     }
 
     /// Drops all traffic from the next commit on, including that commit.
@@ -144,7 +147,7 @@ impl Link {
     /// Whether all traffic is being dropped.
     #[must_use]
     pub fn is_lost(&self) -> bool {
-        self.state.is_lost.load(Ordering::SeqCst)
+        self.proxy.is_clogged()
     }
 
     /// Lets the next commit succeed, but responds to it with this error.
@@ -167,91 +170,50 @@ impl Link {
     }
 }
 
-fn forward<P: Protocol>(client: TcpStream, server: &Path, protocol: P, state: &Arc<State>) -> io::Result<()> {
-    let server = UnixStream::connect(server)?;
-    client.set_nodelay(true)?;
-    let commits = Arc::new(AtomicBool::new(false));
-    let ends = (client.try_clone()?, server.try_clone()?);
-    let (noted, lost) = (Arc::clone(&commits), Arc::clone(state));
-    thread::spawn(move || {
-        until_lost(ends, &lost, |client, server| forward_requests(client, server, protocol, &noted, &lost))
-    });
-    let lost = Arc::clone(state);
-    thread::spawn(move || {
-        until_lost((client, server), &lost, |client, server| forward_responses::<P>(client, server, &commits, &lost))
-    });
-    Ok(())
+/// What both directions of a connection share.
+#[derive(Clone)]
+struct Connection {
+    proxy: Proxy,
+    state: Arc<State>,
+    /// Whether the client waits for the response to a commit.
+    is_committing: Arc<AtomicBool>,
 }
 
-/// Forwards messages in one direction until either end closes, and then closes both. While traffic is being dropped,
-/// neither end sees the close.
-fn until_lost(
-    (mut client, mut server): (TcpStream, UnixStream),
-    state: &State,
-    carry: impl FnOnce(&mut TcpStream, &mut UnixStream) -> io::Result<()>,
-) {
-    let _ = carry(&mut client, &mut server);
-    while state.is_lost.load(Ordering::SeqCst) {
-        thread::park();
-    }
-    let _ = client.shutdown(Shutdown::Both);
-    let _ = server.shutdown(Shutdown::Both);
-}
-
-fn forward_requests(
-    client: &mut TcpStream,
-    server: &mut UnixStream,
-    mut protocol: impl Protocol,
-    commits: &AtomicBool,
-    state: &State,
-) -> io::Result<()> {
-    loop {
-        match protocol.read_client(client)? {
-            _ if state.is_lost.load(Ordering::SeqCst) => {}
-            Ok(message) => {
-                let is_commit = protocol.is_commit(&message);
-                if is_commit && state.loses_commit.load(Ordering::SeqCst) {
-                    state.is_lost.store(true, Ordering::SeqCst);
-                    continue;
-                }
-                commits.fetch_or(is_commit, Ordering::SeqCst);
-                server.write_all(&message)?;
+impl Connection {
+    fn read_request(&self, client: &mut TcpStream, protocol: &mut impl Protocol) -> io::Result<Action> {
+        let message = match protocol.read_client(client)? {
+            Ok(message) => message,
+            Err(refusal) => return Ok(Action::Refuse(refusal)),
+        };
+        if protocol.is_commit(&message) {
+            if self.state.loses_commit.load(Ordering::SeqCst) {
+                self.proxy.clog();
             }
-            Err(refusal) => return client.write_all(&refusal),
+            self.is_committing.store(true, Ordering::SeqCst);
         }
+        Ok(Action::Forward(message))
     }
-}
 
-fn forward_responses<P: Protocol>(
-    client: &mut TcpStream,
-    server: &mut UnixStream,
-    commits: &AtomicBool,
-    state: &State,
-) -> io::Result<()> {
-    loop {
+    fn read_response<P: Protocol>(&self, server: &mut TcpStream) -> io::Result<Action> {
         let message = P::read_server(server)?;
-        if state.is_lost.load(Ordering::SeqCst) {
-            continue;
+        let is_last = P::is_last(&message);
+        if is_last {
+            thread::sleep(Duration::from_micros(self.state.late.load(Ordering::SeqCst)));
         }
-        if P::is_last(&message) {
-            thread::sleep(Duration::from_micros(state.late.load(Ordering::SeqCst)));
+        let mut injected_errors = self.state.injected_errors.lock().expect("no panic here");
+        let answers_commit = self.is_committing.load(Ordering::SeqCst);
+        if is_last {
+            self.is_committing.store(false, Ordering::SeqCst);
         }
-        let mut injected_errors = state.injected_errors.lock().expect("no panic here");
-        let injected = injected_errors.front().copied().filter(|_| commits.load(Ordering::SeqCst));
-        if P::is_last(&message) {
-            commits.store(false, Ordering::SeqCst);
-        }
-        match injected {
-            None => client.write_all(&message)?,
-            Some(injected) if P::is_last(&message) => {
+        Ok(match injected_errors.front().copied() {
+            Some(injected) if answers_commit && is_last => {
                 injected_errors.pop_front();
-                client.write_all(&P::encode_error(injected, &message))?;
-                if injected.severity != "ERROR" {
-                    return Ok(());
-                }
+                let error = P::encode_error(injected, &message);
+                if injected.severity == "ERROR" { Action::Forward(error) } else { Action::ForwardLast(error) }
             }
-            Some(_) => {}
-        }
+            Some(_) if answers_commit => Action::Forward(Vec::new()),
+            _ => Action::Forward(message),
+        })
     }
 }
 

@@ -7,6 +7,8 @@
 //! | 30,100 | Cassandra, OpenSearch and S3 (`tests/scratch_servers`), and the Python suites (`tests/harness`) |
 //! | 32,768 | The system, for binds to port 0 |
 
+pub mod proxy;
+
 use std::{
     fs::{self, File},
     net::TcpListener,

@@ -1,12 +1,13 @@
-//! A proxy to Cassandra that counts requests, and drops or delays the batches of shards.
+//! The faults of a proxy to Cassandra: it counts requests, and drops or delays the batches of shards.
 
 use std::{
     collections::BTreeSet,
-    io::{self, BufReader, Read, Write as _},
-    net::{Shutdown, TcpListener, TcpStream},
+    io::{self, Read, Write as _},
+    net::TcpStream,
     sync::{Arc, Mutex, MutexGuard},
-    thread,
 };
+
+use scratch_ports::proxy::{Action, Protocol, Proxy};
 
 /// The fault that the proxy injects.
 #[derive(Clone, Copy, Debug, Default, Eq, PartialEq)]
@@ -51,8 +52,8 @@ struct State {
     late: Vec<Vec<u8>>,
 }
 
-/// The client's socket, and the streams whose responses are to be dropped.
-type Client = Mutex<(TcpStream, BTreeSet<[u8; 2]>)>;
+/// The streams of one connection whose responses are to be dropped.
+type LostStreams = Mutex<BTreeSet<[u8; 2]>>;
 
 const STARTUP: u8 = 0x01;
 const RESULT: u8 = 0x08;
@@ -67,12 +68,20 @@ impl Link {
     /// Starts a proxy to the node at `host:port`.
     #[must_use]
     pub fn to(node: String) -> Self {
-        let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
-        let link =
-            Self { address: listener.local_addr().expect("an address").to_string(), node, state: Arc::default() };
-        let passing = link.clone();
-        thread::spawn(move || listener.incoming().flatten().for_each(|client| drop(passing.forward(client))));
-        link
+        let state = Arc::<Mutex<State>>::default();
+        let shared = state.clone();
+        let proxy = Proxy::speaking(std::slice::from_ref(&node), move |_| {
+            let (state, lost) = (shared.clone(), Arc::<LostStreams>::default());
+            let to_drop = lost.clone();
+            Protocol {
+                requests: Box::new(move |client| {
+                    let request = frame(client)?;
+                    Ok(state.lock().expect("no panic here").on_request(request, &lost))
+                }),
+                responses: Box::new(move |node| Ok(on_response(frame(node)?, &to_drop))),
+            }
+        });
+        Self { address: proxy.address().to_owned(), node, state }
     }
 
     /// Sets the fault for all later requests.
@@ -97,60 +106,39 @@ impl Link {
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().expect("no panic here")
     }
+}
 
-    fn forward(&self, from: TcpStream) -> io::Result<()> {
-        let node = TcpStream::connect(&self.node)?;
-        node.set_nodelay(true).and(from.set_nodelay(true))?;
-        let client = Arc::new(Mutex::new((from.try_clone()?, BTreeSet::new())));
-        let (link, responses, shared_client) = (self.clone(), node.try_clone()?, client.clone());
-        thread::spawn(move || link.forward_requests(from, &node, &client).or_else(|_| node.shutdown(Shutdown::Both)));
-        thread::spawn(move || forward_responses(responses, &shared_client));
-        Ok(())
-    }
-
-    fn forward_requests(&self, from: TcpStream, mut node: &TcpStream, client: &Client) -> io::Result<()> {
-        let mut from = BufReader::new(from);
-        loop {
-            let request = frame(&mut from)?;
-            let (mut state, mut client) = (self.state(), client.lock().expect("no panic here"));
-            let (stream, kind) = ([request[2], request[3]], request[4]);
-            state.counts.requests += 1;
-            // Batches of history nodes name no shard's partition.
-            let is_of_shard = kind == BATCH && request.windows(6).any(|text| text == b"shard ");
-            state.counts.batches += u32::from(is_of_shard);
-            let changes_shard = || is_of_shard && request[10..12] != [0, 1];
-            match state.fault {
-                _ if kind == STARTUP => state.startup.clone_from(&request),
-                Fault::NoQuorum if [EXECUTE, BATCH].contains(&kind) => {
-                    client.0.write_all(&error(stream, UNAVAILABLE))?;
-                    continue;
-                }
-                Fault::BatchIsLate if changes_shard() => {
-                    state.late.push(request);
-                    client.0.write_all(&error(stream, TIMEOUT))?;
-                    continue;
-                }
-                Fault::ResponseIsLost if changes_shard() => _ = client.1.insert(stream),
-                Fault::QuorumGoes if changes_shard() => {
-                    client.1.insert(stream);
-                    state.fault = Fault::NoQuorum;
-                }
-                _ => {}
+impl State {
+    fn on_request(&mut self, request: Vec<u8>, lost: &LostStreams) -> Action {
+        let (stream, kind) = ([request[2], request[3]], request[4]);
+        self.counts.requests += 1;
+        // Batches of history nodes name no shard's partition.
+        let is_of_shard = kind == BATCH && request.windows(6).any(|text| text == b"shard ");
+        self.counts.batches += u32::from(is_of_shard);
+        let changes_shard = is_of_shard && request[10..12] != [0, 1];
+        let lose_response = || _ = lost.lock().expect("no panic here").insert(stream);
+        match self.fault {
+            _ if kind == STARTUP => self.startup.clone_from(&request),
+            Fault::NoQuorum if [EXECUTE, BATCH].contains(&kind) => return Action::Answer(error(stream, UNAVAILABLE)),
+            Fault::BatchIsLate if changes_shard => {
+                self.late.push(request);
+                return Action::Answer(error(stream, TIMEOUT));
             }
-            drop((state, client));
-            node.write_all(&request)?;
+            Fault::ResponseIsLost if changes_shard => lose_response(),
+            Fault::QuorumGoes if changes_shard => {
+                lose_response();
+                self.fault = Fault::NoQuorum;
+            }
+            _ => {}
         }
+        Action::Forward(request)
     }
 }
 
-fn forward_responses(node: TcpStream, client: &Client) -> io::Result<()> {
-    let mut node = BufReader::new(node);
-    loop {
-        let response = frame(&mut node)?;
-        let (stream, mut client) = ([response[2], response[3]], client.lock().expect("no panic here"));
-        let is_lost = client.1.remove(&stream) && response[4] == RESULT;
-        client.0.write_all(&if is_lost { error(stream, TIMEOUT) } else { response })?;
-    }
+fn on_response(response: Vec<u8>, lost: &LostStreams) -> Action {
+    let stream = [response[2], response[3]];
+    let is_lost = lost.lock().expect("no panic here").remove(&stream) && response[4] == RESULT;
+    Action::Forward(if is_lost { error(stream, TIMEOUT) } else { response })
 }
 
 /// A frame of version 4: version, flags, stream (2), kind, length (4), body.

@@ -1,6 +1,6 @@
 //! Just enough of MariaDB's protocol to recognize a commit.
 
-use std::{io, net::TcpStream, os::unix::net::UnixStream};
+use std::{io, net::TcpStream};
 
 use super::{AmbiguousError, Protocol, read_more};
 
@@ -31,7 +31,7 @@ impl Protocol for Client {
         message.get(4..) == Some(b"\x03COMMIT")
     }
 
-    fn read_server(from: &mut UnixStream) -> io::Result<Vec<u8>> {
+    fn read_server(from: &mut TcpStream) -> io::Result<Vec<u8>> {
         read_packet(from)
     }
 

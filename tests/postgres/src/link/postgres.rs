@@ -1,6 +1,6 @@
 //! Just enough of PostgreSQL's protocol to recognize a commit, and to reject what PgBouncer rejects.
 
-use std::{collections::BTreeSet, io, net::TcpStream, os::unix::net::UnixStream};
+use std::{collections::BTreeSet, io, net::TcpStream};
 
 use super::{AmbiguousError, Protocol, read_more};
 
@@ -68,7 +68,7 @@ impl Protocol for Client {
         }
     }
 
-    fn read_server(from: &mut UnixStream) -> io::Result<Vec<u8>> {
+    fn read_server(from: &mut TcpStream) -> io::Result<Vec<u8>> {
         read_message(from)
     }
 
