@@ -5,10 +5,9 @@
 //! lost a shard can write nothing, whenever its write was sent. Text is stored as bytes, because these databases
 //! compare text by language-specific collations.
 
-use std::{future::ready, sync::Arc, time::Duration};
+use std::{future::ready, sync::Arc};
 
 use environment::Spawner;
-use sqlx::mysql::MySqlPoolOptions;
 
 mod options;
 pub mod schema;
@@ -32,7 +31,7 @@ use crate::{
     Failed, StoreFuture,
     copy::CopyableStore,
     server,
-    server::{CONNECT_TIMEOUT, ServerStore, primary::Primary, read_only::ReadOnly, shared, writer::Writers},
+    server::{ServerStore, primary::Primary, read_only::ReadOnly, shared, writer::Writers},
 };
 
 /// The store.
@@ -111,13 +110,7 @@ async fn connections(options: &Options, primary: &Primary) -> Result<Pool, Faile
     let (settings, admits, trusts) = (session::settings(options), primary.clone(), primary.clone());
     // The server ends a session that has been idle for `session_timeout`.
     let idle = options.session_timeout / 2;
-    let pool = MySqlPoolOptions::new()
-        .max_connections(options.pool_size())
-        .acquire_timeout(CONNECT_TIMEOUT)
-        .idle_timeout(IDLE_TIMEOUT)
-        .max_lifetime(options.max_lifetime)
-        // A broken connection fails when it is used, and is then replaced.
-        .test_before_acquire(false)
+    let pool = server::connections::pool_options::<sqlx::MySql>(options)
         .before_acquire(move |_, age| Box::pin(ready(Ok(trusts.trusts(age.age) && age.idle_for < idle))))
         .after_connect(move |connection, _| {
             let (settings, primary) = (settings.clone(), admits.clone());
@@ -129,6 +122,3 @@ async fn connections(options: &Options, primary: &Primary) -> Result<Pool, Faile
         .connect_lazy_with(connect);
     Ok(Pool::new(pool, primary.clone(), options))
 }
-
-/// How long an unused connection is kept.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(60);

@@ -16,11 +16,15 @@ use super::{
     text::translate,
     value::arguments,
 };
-pub use crate::server::schema::SchemaState;
+pub(crate) use crate::server::administration::check_version;
+pub use crate::server::{
+    administration::{check_unused, inspect, restored, setup, update},
+    schema::SchemaState,
+};
 use crate::{
     Failed, StoreFuture,
     release::Release,
-    server::schema,
+    server::{administration::Driver, schema},
     table::{Columns as _, Record as _, Values, attribute, visibility},
     upgrade,
 };
@@ -127,67 +131,41 @@ CREATE TABLE IF NOT EXISTS meridian_schema (single BOOLEAN PRIMARY KEY, version 
 INSERT IGNORE INTO meridian_schema VALUES (1, 0);
 ";
 
-/// Inspect a database without changing it.
-///
-/// # Errors
-///
-/// The database is unreachable or cannot be read.
-pub fn inspect(options: &Options) -> StoreFuture<'_, Result<SchemaState, Failed>> {
-    Box::pin(async move {
-        let mut connection = connect(options).await?;
-        let found = read_state(&mut connection, options).await;
-        let _ = connection.close().await;
-        found
-    })
-}
+impl Driver for sqlx::mysql::MySqlConnectOptions {
+    type Connection = MySqlConnection;
 
-/// Create the schema in an empty database, or leave an existing one of ours unchanged. Returns the schema version.
-///
-/// # Errors
-///
-/// The database is unreachable, cannot be changed, is not ours, or has another schema version.
-pub fn setup(options: &Options) -> StoreFuture<'_, Result<i64, Failed>> {
-    Box::pin(async move {
-        migrate(options, |found| match found {
-            SchemaState::Empty | SchemaState::Ours(0) => Ok(0),
-            found => check_version(options, found),
+    fn latest() -> i64 {
+        latest()
+    }
+
+    fn connect(options: &Options) -> StoreFuture<'_, Result<MySqlConnection, Failed>> {
+        Box::pin(connect(options))
+    }
+
+    fn read_state<'a>(
+        connection: &'a mut MySqlConnection,
+        options: &'a Options,
+    ) -> StoreFuture<'a, Result<SchemaState, Failed>> {
+        Box::pin(read_state(connection, options))
+    }
+
+    fn lock_all(connection: &mut MySqlConnection) -> StoreFuture<'_, Result<bool, String>> {
+        Box::pin(async { lock::lock_all(connection).await.map_err(|error| text(&error)) })
+    }
+
+    fn execute(connection: &mut MySqlConnection, statement: String) -> StoreFuture<'_, Result<Option<i64>, String>> {
+        Box::pin(async {
+            let row = sqlx::query(sqlx::AssertSqlSafe(statement)).fetch_optional(connection).await;
+            row.and_then(|row| row.map_or(Ok(None), |row| row.integer(0))).map_err(|error| text(&error))
         })
-        .await
-    })
-}
+    }
 
-/// Upgrade the schema to [`latest`]. From [`VERSION`] on, servers may be running. Returns the resulting version.
-///
-/// # Errors
-///
-/// The database is unreachable, cannot be changed, is not ours, or has no schema yet.
-pub fn update(options: &Options) -> StoreFuture<'_, Result<i64, Failed>> {
-    Box::pin(async move {
-        migrate(options, |found| match found {
-            SchemaState::Ours(version) if (1..latest()).contains(&version) => Ok(version),
-            found => check_version(options, found),
-        })
-        .await
-    })
-}
-
-/// Start a new store incarnation after the database was restored from a backup. Returns its number.
-///
-/// # Errors
-///
-/// The database is unreachable, cannot be changed, is in use, or has no schema of this version.
-pub fn restored(options: &Options) -> StoreFuture<'_, Result<i64, Failed>> {
-    Box::pin(async move {
-        let failed = |error: sqlx::Error| Failed(format!("{options} cannot be changed: {}", text(&error)));
-        let mut connection = connect_exclusive(options).await?;
-        let read = sqlx::query("SELECT value FROM counter WHERE counter = 5");
-        let before = read.fetch_one(&mut connection).await.and_then(|row| row.integer(0)).map_err(failed)?;
-        let store_incarnation = crate::incarnation::after_restore(before.unwrap_or_default());
-        let write = sqlx::query("UPDATE counter SET value = ? WHERE counter = 5").bind(store_incarnation);
-        write.execute(&mut connection).await.map_err(failed)?;
-        let _ = connection.close().await;
-        Ok(store_incarnation)
-    })
+    fn migrate(
+        options: &Options,
+        from: fn(&Options, SchemaState) -> Result<i64, Failed>,
+    ) -> StoreFuture<'_, Result<i64, Failed>> {
+        Box::pin(migrate(options, move |found| from(options, found)))
+    }
 }
 
 /// Create the sequences in a database that was set up without them.
@@ -204,40 +182,6 @@ pub(crate) async fn add_fingerprint_sequences(options: &Options) {
 async fn create_fingerprint_sequences(connection: &mut MySqlConnection) {
     for statement in FINGERPRINT_SEQUENCES {
         let _ = connection.execute(statement).await;
-    }
-}
-
-/// Check that no server is using the database.
-///
-/// # Errors
-///
-/// The database is in use, is unreachable, or is not ours.
-pub fn check_unused(options: &Options) -> StoreFuture<'_, Result<(), Failed>> {
-    Box::pin(async move {
-        let _ = connect_exclusive(options).await?.close().await;
-        Ok(())
-    })
-}
-
-/// Open a connection that locks out all servers.
-async fn connect_exclusive(options: &Options) -> Result<MySqlConnection, Failed> {
-    let mut connection = connect(options).await?;
-    check_version(options, read_state(&mut connection, options).await?)?;
-    match lock::lock_all(&mut connection).await {
-        Ok(true) => Ok(connection),
-        Ok(false) => Err(Failed(format!("{options} is in use by another process"))),
-        Err(error) => Err(Failed(format!("{options} cannot be locked: {}", text(&error)))),
-    }
-}
-
-/// Returns the schema version if this binary supports it, and otherwise the reason.
-pub(crate) fn check_version(options: &Options, found: SchemaState) -> Result<i64, Failed> {
-    match found {
-        SchemaState::Ours(0) => Err(Failed(format!(
-            "{options} has an incomplete schema, because setup was interrupted: run meridian schema setup \
-                 --store URL again"
-        ))),
-        found => schema::check_version(options, found, latest()),
     }
 }
 

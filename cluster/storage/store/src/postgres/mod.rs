@@ -5,10 +5,9 @@
 //! in it still has the range id under which the transactions were checked. So the writer's cache of workflows is valid
 //! for as long as its writes succeed.
 
-use std::{future::ready, sync::Arc, time::Duration};
+use std::{future::ready, sync::Arc};
 
 use environment::Spawner;
-use sqlx::postgres::PgPoolOptions;
 
 mod options;
 pub mod schema;
@@ -31,7 +30,7 @@ use crate::{
     Failed, StoreFuture,
     copy::CopyableStore,
     server,
-    server::{CONNECT_TIMEOUT, ServerStore, primary::Primary, read_only::ReadOnly, shared, writer::Writers},
+    server::{ServerStore, primary::Primary, read_only::ReadOnly, shared, writer::Writers},
 };
 
 /// The store.
@@ -108,13 +107,7 @@ async fn connections(options: &Options, primary: &Primary) -> Result<Pool, Faile
     let connect =
         options.connect_options().await.map_err(|why| Failed(format!("{options} cannot be opened: {why}")))?;
     let (settings, admits, trusts) = (session::pool_settings(options), primary.clone(), primary.clone());
-    let pool = PgPoolOptions::new()
-        .max_connections(options.pool_size())
-        .acquire_timeout(CONNECT_TIMEOUT)
-        .idle_timeout(IDLE_TIMEOUT)
-        .max_lifetime(options.max_lifetime)
-        // A broken connection fails when it is used, and is then replaced.
-        .test_before_acquire(false)
+    let pool = server::connections::pool_options::<sqlx::Postgres>(options)
         .before_acquire(move |_, age| Box::pin(ready(Ok(trusts.trusts(age.age)))))
         .after_connect(move |connection, _| {
             let (settings, primary) = (settings.clone(), admits.clone());
@@ -126,6 +119,3 @@ async fn connections(options: &Options, primary: &Primary) -> Result<Pool, Faile
         .connect_lazy_with(connect);
     Ok(Pool::new(pool, primary.clone(), options))
 }
-
-/// How long an unused connection is kept.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(60);

@@ -6,7 +6,10 @@ use std::{
     time::Duration,
 };
 
-use sqlx::{Connection as _, Database, Transaction, pool::PoolConnection};
+use sqlx::{
+    Connection as _, Database, Transaction,
+    pool::{PoolConnection, PoolOptions},
+};
 use tokio::{
     select,
     sync::Mutex,
@@ -34,6 +37,20 @@ impl<C: Login> Options<C> {
 }
 
 type DriverOptions<D> = <<D as Database>::Connection as sqlx::Connection>::Options;
+
+/// The limits of a store's pool.
+pub(crate) fn pool_options<D: Database>(options: &Options<DriverOptions<D>>) -> PoolOptions<D> {
+    PoolOptions::new()
+        .max_connections(options.pool_size())
+        .acquire_timeout(super::CONNECT_TIMEOUT)
+        .idle_timeout(IDLE_TIMEOUT)
+        .max_lifetime(options.max_lifetime)
+        // A broken connection fails when it is used, and is then replaced.
+        .test_before_acquire(false)
+}
+
+/// How long an unused connection is kept.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A connection, and when it left the pool.
 pub(crate) struct CheckedOut<D: Database> {

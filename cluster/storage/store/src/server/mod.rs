@@ -6,6 +6,7 @@
 //! `$1` placeholders, the types `BIGINT` and `BYTEA`, and row-value comparisons.
 
 mod address;
+pub(crate) mod administration;
 pub(crate) mod authorities;
 pub(crate) mod connections;
 
