@@ -12,13 +12,13 @@ use host_calls::{Hosts, PartitionCounts, Partitions};
 use integrity::{CheckedStore, Suspect};
 use membership::{JoinError, Membership};
 use metadata::{LocalCluster, Metadata, OpenError, service::NamespaceFeatures};
+use monitoring::heartbeats::Heartbeats;
 use multi_host::joining;
 use observability::{metrics::Metrics, usage::TopRuns, workflows::WorkflowMetrics};
 use quorum_driver::{
     Transport,
     rollback::{OwnStore, RollbackDetector},
 };
-use replication_status::heartbeats::Heartbeats;
 use replicator::{
     entropy::Entropy, identity::ADMISSION, ids::ShardId, io::Report, namespace::federation::RetentionBounds,
     version::ClusterName,

@@ -9,12 +9,16 @@ use std::{
     time::Duration,
 };
 
-use failover::{doctor::Doctor, metrics::FailoverMetrics, timeline::Timeline};
+use failover::{metrics::FailoverMetrics, timeline::Timeline};
 use frontend::Frontend;
 use history::History;
 use matching::Matching;
 use membership::{Membership, Presence};
 use metadata::{Join, Metadata, service::NamespaceCalls};
+use monitoring::{
+    doctor::Doctor,
+    lags::{Lags, count},
+};
 use multi_host::members::SHARD_RELEASE_TIMEOUT;
 use observability::{
     metrics::Metrics,
@@ -26,7 +30,6 @@ use proto::temporal::api::{
     workflowservice::v1::{RegisterNamespaceRequest, UpdateNamespaceRequest},
 };
 use quorum_driver::Quorum;
-use replication_status::lags::{Lags, count};
 use replicator::{ids::ShardId, io::Limit, version::ClusterName};
 use store::Store;
 use store_manager::{upgrades::Upgrades, visibility_stores::VisibilityStores};

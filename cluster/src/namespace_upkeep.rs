@@ -4,9 +4,9 @@
 use std::{sync::Arc, time::Duration};
 
 use config::{Mode, Policy};
-use failover::doctor::Monitor;
 use history::History;
 use metadata::service::NamespaceCalls;
+use monitoring::doctor::Monitor;
 use proto::meridian::quorum::v1::{SetPolicyRequest, quorum_service_server::QuorumService};
 use replicator::{
     clock_trust::ClockTrust,

@@ -6,20 +6,17 @@ use adapters::Ports;
 use config::{Config, Service, Setting};
 use conflict_report::ConflictReport;
 use documents::document::Documents;
-use failover::{
-    Failovers,
-    doctor::{Doctor, Monitor, SlowFindings},
-    drill_service::{Drills, schedules::Scheduler},
-    evacuations::Evacuator,
-    handovers::Driver,
-    notifications::Notifications,
-    shares::Shares,
-    timeline::Timeline,
-};
+use failover::{Failovers, evacuations::Evacuator, handovers::Driver, shares::Shares, timeline::Timeline};
 use frontend::{AuthLayer, AuthMiddleware, Frontend, InternalWorkflowService, RewindService, WorkflowService};
 use metadata::{
     ReplicationEndpoint,
     service::{Admin, NamespaceCalls, Operator},
+};
+use monitoring::{
+    doctor::{Doctor, Monitor, SlowFindings, overview::Overviews},
+    drills::{Drills, schedules::Scheduler},
+    lags::Lags,
+    notifications::Notifications,
 };
 use multi_host::{
     AllShards, HostHandler, LocalShards, RoutingEndpoint, StreamProxy, external_requests::ExternalRequests,
@@ -45,6 +42,7 @@ use proto::{
         membership::v1::membership_service_server::MembershipServiceServer,
         migration::v1::migration_service_server::MigrationServiceServer,
         nexus::v1::nexus_service_server::NexusServiceServer,
+        overview::v1::overview_service_server::OverviewServiceServer,
         quarantine::v1::quarantine_service_server::QuarantineServiceServer,
         quorum::v1::{member_service_server::MemberServiceServer, quorum_service_server::QuorumServiceServer},
         routing::v1::routing_service_server::RoutingServiceServer,
@@ -65,7 +63,6 @@ use reconciliation::{
     anti_entropy::AntiEntropy,
     scrubbing::{Reliance, Scrubbing, scrub},
 };
-use replication_status::lags::Lags;
 use tokio_util::sync::CancellationToken;
 use tonic::{
     codec::CompressionEncoding::Gzip,
@@ -118,6 +115,8 @@ impl Services {
         let public = handlers.public_routes(parts, &authorization).add_service(health_service.clone());
         let internal = handlers.internal_routes(parts).add_service(health_service);
         let (public, internal) = recovery.add_to(public, internal, &authorization);
+        let overviews = OverviewServiceServer::new(Overviews(public.clone()));
+        let public = public.add_service(authorization.wrap(overviews));
         (ports.spawn)(recovery.scheduler.run(public.clone()));
         (ports.spawn)(Box::pin(recovery.drills.end_abandoned(public.clone())));
         Self {
@@ -398,7 +397,7 @@ impl Recovery {
             slow_findings: SlowFindings::default(),
             transport: base.transport.clone(),
             drills: drills.clone(),
-            settings: failover::doctor::static_settings(config),
+            settings: monitoring::doctor::static_settings(config),
             store: base.store.clone(),
             durability_risk: base.durability_risk.clone(),
             ports: ports.clone(),

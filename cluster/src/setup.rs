@@ -8,8 +8,8 @@
 use std::{sync::Arc, time::Duration};
 
 use config::{Deployment, Durability, Place, Policy};
-use failover::doctor::Monitor;
 use metadata::{Join, Metadata, service::NamespaceCalls};
+use monitoring::doctor::Monitor;
 use prost::Message;
 use proto::{
     meridian::quorum::v1::{AddMemberRequest, SetPolicyRequest, quorum_service_server::QuorumService},

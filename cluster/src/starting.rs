@@ -4,13 +4,14 @@ use std::sync::{Arc, Mutex, PoisonError, atomic::AtomicBool};
 
 use adapters::Ports;
 use config::{Config, Redirection};
-use failover::{active_cluster::ActiveClusterChange, notifications::Notifications};
+use failover::active_cluster::ActiveClusterChange;
 use frontend::{Frontend, Policy, Registry};
 use futures_util::future::BoxFuture;
 use metadata::{
     Metadata,
     service::{ClustersHandler, Delegated, FailoverHandler, NamespaceCalls},
 };
+use monitoring::notifications::Notifications;
 use network::access_control;
 use nexus_calls::NexusDispatcher;
 use proto::meridian::placement::v1::Purpose;
@@ -150,7 +151,7 @@ pub(crate) fn frontend(
 
 /// Starts the notifications about namespaces.
 async fn notifications(base: &Base, engine: &Engine, config: &Config, ports: &Ports) -> Notifications {
-    let parts = failover::notifications::Parts {
+    let parts = monitoring::notifications::Parts {
         receivers: config.notifications.clone(),
         clusters: base.metadata.clusters().clone(),
         cluster: ClusterName::from(config.cluster.name.as_str()),

@@ -1,11 +1,25 @@
-//! How copies of the log of failovers merge.
+//! The log of failovers: which entries belong to a name, and how copies merge.
 
-use std::{cmp::Reverse, collections::BTreeMap};
+use std::{cmp::Reverse, collections::BTreeMap, sync::Arc};
 
+use metadata::Namespaces;
 use proto::meridian::timeline::v1::{FailoverEntry, FailoverLog};
 use replicator::time::Timestamp;
 
 use crate::document::Replicated;
+
+/// The log for readers that go by names. It lacks the failovers of a deleted namespace whose name another namespace has now.
+#[must_use]
+pub fn by_name(mut log: Arc<FailoverLog>, namespaces: &Namespaces) -> Arc<FailoverLog> {
+    let is_of_predecessor = |entry: &FailoverEntry| {
+        let current = namespaces.get(&entry.namespace).filter(|_| !entry.namespace_id.is_empty());
+        current.is_some_and(|current| current.id.to_string() != entry.namespace_id)
+    };
+    if log.entries.iter().any(is_of_predecessor) {
+        Arc::make_mut(&mut log).entries.retain(|entry| !is_of_predecessor(entry));
+    }
+    log
+}
 
 impl Replicated for FailoverLog {
     const NAME: &'static str = "failover log";

@@ -112,7 +112,7 @@ impl Failovers {
         match liveness {
             Liveness::Up | Liveness::HeardByOthers => Ok(()),
             Liveness::CannotWrite | Liveness::Down | Liveness::Unknown | Liveness::Undecided => {
-                let problem = self.monitor.observe_self().problem(to.as_str());
+                let problem = self.monitor.observe_self().problem(to);
                 Err(unheard_target(&format!(
                     "{}, so nobody may serve namespace {namespace} after the failover. If this cluster is cut off and is to step \
                      down, run `{}`",
@@ -219,10 +219,9 @@ impl Failovers {
 
     async fn liveness(&self, cluster: &ClusterName) -> Liveness {
         let seen = self.monitor.observe().await;
-        let is_silent_peer =
-            seen.peers.get(cluster.as_str()).is_some_and(|it| !it.is_answering() && !it.has_other_database);
+        let is_silent_peer = seen.peers.get(cluster).is_some_and(|it| !it.is_answering() && !it.has_other_database);
         let lacks_view_of_quorum = seen.quorum.members.is_empty() && !self.driver.quorum.decisions().members.is_empty();
-        match seen.liveness(cluster.as_str()) {
+        match seen.liveness(cluster) {
             // The witness may hear it.
             Liveness::Down if is_silent_peer && lacks_view_of_quorum => Liveness::Unknown,
             liveness => liveness,

@@ -1,18 +1,12 @@
 //! `meridian.failover.v1.FailoverService` and its companions: graceful failovers (`handovers`), Temporal's own failover (`active_cluster`), plans (`plan`, `outage`),
 //! `evacuations`, the `shares` of split namespaces, and the `log` of what each failover has cost.
-//!
-//! Three parts prepare for failovers and report on them: `doctor` collects the observations from which health is judged,
-//! `drill_service` stores and schedules drills, and `notifications` tells people and programs.
 
 pub mod active_cluster;
-pub mod doctor;
-pub mod drill_service;
 pub mod evacuations;
 mod from_temporal;
 pub mod handovers;
 pub mod log;
 pub mod metrics;
-pub mod notifications;
 mod outage;
 pub mod pause_reaper;
 mod plan;
@@ -24,10 +18,11 @@ mod wire;
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use crate::doctor::Monitor;
 use failover_client::{Handover, Move, already_handing_over, is_already_handing_over};
 use host_calls::{Hosts, Owner};
 use metadata::PeerChannel;
+use monitoring::doctor::Monitor;
+use monitoring::heartbeats::is_unreachable;
 use multi_host::forwarding::{Hops, forwarded, is_misrouted, misrouted};
 use proto::{
     grpc::Reply,
@@ -39,7 +34,6 @@ use proto::{
 };
 use quorum_driver::Author;
 use reconciliation::{Reconciler, migration::Source};
-use replication_status::heartbeats::is_unreachable;
 use replicator::{
     ids::NamespaceId,
     namespace::{

@@ -9,12 +9,14 @@ use std::{
     time::Duration,
 };
 
+use documents::failover_log::by_name;
 use documents::{
     document::{Document, Replicated},
     failover_log::{MAX_ENTRIES, key, merge},
 };
 use environment::{Clock, Spawner};
-use metadata::{Metadata, Namespaces};
+use metadata::Metadata;
+use monitoring::lags::Lags;
 use proto::meridian::{
     doctor::v1::ClusterState,
     timeline::v1::{FailoverEntry, FailoverLog},
@@ -24,7 +26,6 @@ use quorum::{
     journal::{Kind, MOVED},
 };
 use quorum_driver::{Author, Quorum};
-use replication_status::lags::Lags;
 use replicator::{
     ids::{ClusterId, NamespaceId},
     io::Report,
@@ -38,18 +39,6 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 use tracing::warn;
-
-/// The log for readers that go by names. It lacks the failovers of a deleted namespace whose name another namespace has now.
-pub(crate) fn by_name(mut log: Arc<FailoverLog>, namespaces: &Namespaces) -> Arc<FailoverLog> {
-    let is_of_predecessor = |entry: &FailoverEntry| {
-        let current = namespaces.get(&entry.namespace).filter(|_| !entry.namespace_id.is_empty());
-        current.is_some_and(|current| current.id.to_string() != entry.namespace_id)
-    };
-    if log.entries.iter().any(is_of_predecessor) {
-        Arc::make_mut(&mut log).entries.retain(|entry| !is_of_predecessor(entry));
-    }
-    log
-}
 
 /// Notes who ordered a failover that the quorum decided, whether the quorum made it because of a fault, and whether its
 /// rules excluded a loss.

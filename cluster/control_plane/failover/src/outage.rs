@@ -4,13 +4,13 @@
 use std::time::Duration;
 
 use metadata::Peer;
+use monitoring::lags::PeerLag;
 use proto::{
     meridian::failover::v1::{
         Exposure, FailoverPlan, Outage, PlanFailoverRequest, failover_service_client::FailoverServiceClient,
     },
     temporal::server::api::adminservice::v1::DescribeClusterRequest,
 };
-use replication_status::lags::PeerLag;
 use replicator::{namespace::Namespace, placement::IdSet, time::proto_duration, version::ClusterName};
 use takeover_readiness::{
     requirements,
@@ -24,7 +24,7 @@ impl Failovers {
     pub(super) async fn problem(&self, cluster: &ClusterName) -> Option<String> {
         match self.driver.metadata.clusters().view().peers.get(cluster) {
             Some(peer) => self.monitor.heartbeats.refresh(peer).await.problem(cluster.as_str()),
-            None => self.monitor.observe_self().problem(cluster.as_str()),
+            None => self.monitor.observe_self().problem(cluster),
         }
     }
 

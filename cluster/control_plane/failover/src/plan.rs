@@ -3,9 +3,9 @@
 
 use std::collections::BTreeSet;
 
+use monitoring::lags::count;
 use proto::meridian::failover::v1 as wire;
 use quorum::Share;
-use replication_status::lags::count;
 use replicator::{
     ids::{NamespaceId, ShardId},
     namespace::{Namespace, handover::change},
@@ -52,8 +52,9 @@ impl Failovers {
         let per_shard = shards.iter().map(|(shard, lag)| {
             let unreplicated = lag.iter().find_map(|lag| lag.unreplicated.get(&namespace.id));
             let unreplicated = unreplicated.cloned().unwrap_or_default();
-            let is_counted =
-                lag.as_ref().is_some_and(|one| one.is_fully_counted() && !one.resyncing.contains(&namespace.id));
+            let is_counted = lag.as_ref().is_some_and(|one| {
+                one.is_fully_counted() && !one.resyncing.contains(&namespace.id) && !one.omitted.contains(&namespace.id)
+            });
             is_complete &= is_counted;
             total.merge(&unreplicated);
             wire::ShardExposure {
@@ -156,6 +157,11 @@ fn stream_blockers(
     if !lost.is_empty() {
         blockers.push(format!("the database has not responded to {}, so {to} may lack more", format_shards(&lost)));
     }
+    if responses().any(|(_, one)| one.omitted.contains(&id)) {
+        blockers.push(format!(
+            "a resync could not read some runs, so {to} may lack them: repair or discard the damaged runs"
+        ));
+    }
     let behind = |lag: &PeerReplicationStatus| lag.unreplicated.get(&id).map_or(0, |unreplicated| unreplicated.tasks);
     let far =
         responses().filter(|(_, one)| one.has_range()).map(|(id, one)| (id, behind(one), !one.is_fully_counted()));
@@ -191,6 +197,7 @@ mod tests {
             unreplicated,
             has_gap: false,
             resyncing: BTreeSet::new(),
+            omitted: BTreeSet::new(),
             resynced_runs: 0,
             throttled: None,
             received: None,

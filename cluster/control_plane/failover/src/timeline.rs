@@ -14,6 +14,7 @@ use config::Service;
 use futures_util::future::{join_all, join3};
 use host_calls::Hosts;
 use matching::Matching;
+use monitoring::lags::{Lags, count};
 use observability::{
     metrics::Metrics,
     usage::{TOP_RUNS, TopRuns},
@@ -28,7 +29,6 @@ use proto::{
         Traffic, Usage, timeline_service_client::TimelineServiceClient, timeline_service_server::TimelineService,
     },
 };
-use replication_status::lags::{Lags, count};
 use replicator::{
     ids::{NamespaceId, shard_of},
     io::{Load, Loaded},

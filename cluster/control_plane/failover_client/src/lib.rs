@@ -7,11 +7,13 @@
 mod client;
 mod groups;
 mod handover;
+mod loss;
 mod moves;
 
 pub use self::{
     client::{Client, is_unheard_target, unheard_target},
     groups::{Group, groups_of},
     handover::{Handover, NotMoved, already_handing_over, is_already_handing_over},
+    loss::Loss,
     moves::{ForcedCall, Move, parse_placement},
 };

@@ -5,16 +5,18 @@
 
 use proto::meridian::doctor::v1::ClusterBackup;
 use replicator_types::time::proto_duration;
+use replicator_types::version::ClusterName;
 
 use crate::observations::Observations;
 
 /// Empty unless the peers were asked. A Temporal cluster is left out, because it records no backups.
 pub(crate) fn list(seen: &Observations) -> Vec<ClusterBackup> {
-    let is_listed = |name: &&str| seen.has_asked_peers && seen.peers.get(*name).is_none_or(|it| !it.is_temporal);
-    let backup = |name: &str| {
+    let is_listed =
+        |name: &&ClusterName| seen.has_asked_peers && seen.peers.get(*name).is_none_or(|it| !it.is_temporal);
+    let backup = |name: &ClusterName| {
         let last = seen.facts.get(name).and_then(|facts| facts.last_backup.clone());
         let age = last.as_ref().and_then(|it| it.time).map(|time| proto_duration(seen.now.since(time.into())));
-        ClusterBackup { cluster: name.into(), last, age }
+        ClusterBackup { cluster: name.to_string(), last, age }
     };
     seen.cluster_names().filter(is_listed).map(backup).collect()
 }

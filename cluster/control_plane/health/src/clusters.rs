@@ -8,6 +8,7 @@ use std::{
 use proto::meridian::doctor::v1::{ClusterState, Finding, Remedy};
 use replicator_types::command_line::CommandLine;
 use replicator_types::namespace::Namespace;
+use replicator_types::version::ClusterName;
 use reports::text::plural;
 
 use crate::{
@@ -16,7 +17,7 @@ use crate::{
 };
 
 pub(crate) fn check(seen: &Observations) -> Vec<Finding> {
-    let concerned = seen.cluster_names().filter(|it| *it == seen.here || !seen.shared_by(&[it]).is_empty());
+    let concerned = seen.cluster_names().filter(|it| **it == seen.here || !seen.shared_by(&[it]).is_empty());
     let findings = concerned.filter_map(|cluster| match seen.state(cluster) {
         ClusterState::Up => None,
         ClusterState::Unspecified if seen.peers[cluster].refusal().is_some() => Some(refused(seen, cluster)),
@@ -35,25 +36,26 @@ pub(crate) fn check(seen: &Observations) -> Vec<Finding> {
 /// `cluster replace` takes the old cluster out of its namespaces before it adds the new one. If the command dies in between, only the
 /// marks in the namespaces show that a cluster is missing.
 fn unfinished_replacements(seen: &Observations) -> Vec<Finding> {
-    let mut awaited = BTreeMap::<&str, Vec<String>>::new();
+    let mut awaited = BTreeMap::<ClusterName, Vec<String>>::new();
     for namespace in seen.namespaces.iter().chain(&seen.unreplicated) {
         let entries = namespace.data.iter().filter(|(_, address)| !address.is_empty());
         for cluster in entries.filter_map(|(key, _)| key.strip_prefix(Namespace::REPLACING_PREFIX)) {
-            awaited.entry(cluster).or_default().push(namespace.name.clone());
+            awaited.entry(cluster.into()).or_default().push(namespace.name.clone());
         }
     }
     // A cluster cannot replace itself. And a cluster that is still in a namespace, and is not up, has a finding of its own.
-    let is_reported = |cluster: &str| !seen.shared_by(&[cluster]).is_empty() && seen.state(cluster) != ClusterState::Up;
+    let is_reported =
+        |cluster: &ClusterName| !seen.shared_by(&[cluster]).is_empty() && seen.state(cluster) != ClusterState::Up;
     awaited.retain(|cluster, _| *cluster != seen.here && !is_reported(cluster));
-    let finding = |(cluster, namespaces): (&str, Vec<String>)| {
+    let finding = |(cluster, namespaces): (ClusterName, Vec<String>)| {
         let text = format!(
             "The replacement of cluster {cluster} has not finished in {}.",
             plural(namespaces.len(), "namespace")
         );
         let advice = "If the command is no longer running, run it again.";
         Finding {
-            command: CommandLine::new("cluster replace").operand(cluster).into(),
-            ..warning("database", cluster, namespaces, text, advice)
+            command: CommandLine::new("cluster replace").operand(&cluster).into(),
+            ..warning("database", &cluster, namespaces, text, advice)
         }
     };
     awaited.into_iter().map(finding).collect()
@@ -88,12 +90,12 @@ fn no_majority(seen: &Observations) -> Option<Finding> {
     })
 }
 
-fn refused(seen: &Observations, cluster: &str) -> Finding {
+fn refused(seen: &Observations, cluster: &ClusterName) -> Finding {
     let advice = "Until then nothing is replicated to it or from it. Do not fail over: it may be serving its callers.";
     critical("peers", cluster, seen.shared_by(&[cluster]), sentence(seen, cluster), advice)
 }
 
-fn unreachable(seen: &Observations, cluster: &str, contact: &Contact) -> Finding {
+fn unreachable(seen: &Observations, cluster: &ClusterName, contact: &Contact) -> Finding {
     let (here, heard) = (&seen.here, contact.evidence());
     let (shared, active) = (seen.shared_by(&[cluster]), active_in(seen, cluster));
     if !contact.is_silent() {
@@ -135,7 +137,7 @@ fn unreachable(seen: &Observations, cluster: &str, contact: &Contact) -> Finding
     with_failover(seen, &active, critical("peers", cluster, names(&active), text, advice))
 }
 
-fn faulty(seen: &Observations, cluster: &str) -> Finding {
+fn faulty(seen: &Observations, cluster: &ClusterName) -> Finding {
     let (text, active) = (sentence(seen, cluster), active_in(seen, cluster));
     match active.is_empty() {
         true => warning(
@@ -154,9 +156,9 @@ fn faulty(seen: &Observations, cluster: &str) -> Finding {
     }
 }
 
-fn other_database(seen: &Observations, cluster: &str) -> Finding {
+fn other_database(seen: &Observations, cluster: &ClusterName) -> Finding {
     let (text, active) = (sentence(seen, cluster), active_in(seen, cluster));
-    if cluster == seen.here {
+    if *cluster == seen.here {
         let advice = "Start it on its own database, or on a backup. If there is none, `meridian status` at a peer says what to do.";
         return critical("database", cluster, names(&active), text, advice);
     }
@@ -185,9 +187,9 @@ fn other_database(seen: &Observations, cluster: &str) -> Finding {
 }
 
 /// A split namespace of which one of these clusters is a member, with one of its active clusters. Every cluster names the same one.
-fn first_split_namespace<'a>(seen: &'a Observations, members: &[&String]) -> Option<(&'a str, &'a str)> {
-    let shared = seen.namespaces.iter().filter(|it| members.iter().any(|cluster| it.is_on(&cluster.as_str().into())));
-    let shares = BTreeSet::from_iter(shared.map(|view| (view.name.as_str(), view.home().cluster.as_str())));
+fn first_split_namespace<'a>(seen: &'a Observations, members: &[&ClusterName]) -> Option<(&'a str, &'a ClusterName)> {
+    let shared = seen.namespaces.iter().filter(|it| members.iter().any(|cluster| it.is_on(cluster)));
+    let shares = BTreeSet::from_iter(shared.map(|view| (view.name.as_str(), &view.home().cluster)));
     shares.iter().zip(shares.iter().skip(1)).find(|(share, next)| share.0 == next.0).map(|(share, _)| *share)
 }
 
@@ -195,7 +197,7 @@ fn first_split_namespace<'a>(seen: &'a Observations, members: &[&String]) -> Opt
 fn with_failover(seen: &Observations, active: &[&Arc<Namespace>], finding: Finding) -> Finding {
     let movable = Vec::from_iter(active.iter().filter(|it| !seen.lacks_majority_for(it)));
     let targets = movable.iter().flat_map(|it| seen.healthy_standbys(it).map(|target| (&it.name, target)));
-    let Some((name, target)) = targets.min_by_key(|(name, it)| (seen.is_evacuated(it, name), *it != seen.here)) else {
+    let Some((name, target)) = targets.min_by_key(|(name, it)| (seen.is_evacuated(it, name), **it != seen.here)) else {
         return Finding {
             advice: "Bring it back: from here, no other cluster can take its namespaces over.".into(),
             ..finding
@@ -208,9 +210,9 @@ fn with_failover(seen: &Observations, active: &[&Arc<Namespace>], finding: Findi
                       quorum, and then fail over by force.";
         return Finding { command, advice: advice.into(), ..finding };
     }
-    let left = departed(target, &seen.evacuations, &seen.failovers);
-    let is_temporal = |cluster: &str| seen.peers.get(cluster).is_some_and(|it| it.is_temporal);
-    let (command, remedy) = if is_temporal(&finding.cluster) || is_temporal(target) {
+    let left = departed(target.as_str(), &seen.evacuations, &seen.failovers);
+    let is_temporal = |cluster: &ClusterName| seen.peers.get(cluster).is_some_and(|it| it.is_temporal);
+    let (command, remedy) = if is_temporal(&finding.cluster.as_str().into()) || is_temporal(target) {
         (CommandLine::new("failover").operand(name).option("--to", target), Remedy::Unspecified)
     } else if seen.is_evacuated(target, name) && movable.iter().all(|it| left.contains(&it.name)) {
         (CommandLine::new("failback").operand(target), Remedy::Evacuate)
@@ -218,7 +220,7 @@ fn with_failover(seen: &Observations, active: &[&Arc<Namespace>], finding: Findi
         (CommandLine::new("evacuate").operand(&finding.cluster), Remedy::Evacuate)
     };
     let (runner, remedy) = match seen.state(&seen.here) {
-        ClusterState::Up => (seen.here.as_str(), remedy),
+        ClusterState::Up => (&seen.here, remedy),
         _ => (target, Remedy::Unspecified),
     };
     let advice = match active.iter().all(|it| seen.expects_takeover(it)) {
@@ -230,16 +232,16 @@ fn with_failover(seen: &Observations, active: &[&Arc<Namespace>], finding: Findi
 }
 
 /// A command line that goes to a cluster.
-fn command_at(seen: &Observations, cluster: &str, command: CommandLine) -> String {
+fn command_at(seen: &Observations, cluster: &ClusterName, command: CommandLine) -> String {
     command.optional("--address", seen.peers.get(cluster).map(|it| &it.address)).into()
 }
 
-fn sentence(seen: &Observations, cluster: &str) -> String {
+fn sentence(seen: &Observations, cluster: &ClusterName) -> String {
     seen.problem(cluster).unwrap_or_default().replacen("cluster", "Cluster", 1) + "."
 }
 
-fn active_in<'a>(seen: &'a Observations, cluster: &str) -> Vec<&'a Arc<Namespace>> {
-    seen.all_namespaces().filter(|it| it.home().cluster.as_str() == cluster).collect()
+fn active_in<'a>(seen: &'a Observations, cluster: &ClusterName) -> Vec<&'a Arc<Namespace>> {
+    seen.all_namespaces().filter(|it| &it.home().cluster == cluster).collect()
 }
 
 fn names(namespaces: &[&Arc<Namespace>]) -> Vec<String> {

@@ -11,7 +11,7 @@ use crate::observations::{Observations, critical, warning};
 /// One finding for each cluster and namespace with damaged runs, and one for those that were repaired lately.
 pub(crate) fn check(seen: &Observations) -> Vec<Finding> {
     let is_recent = |it: &Damage| it.time.is_some_and(|time| seen.now.since(time.into()) < REPAIR_SHOWN_FOR);
-    let is_member = |it: &&Damage| seen.cluster_names().any(|name| name == it.cluster);
+    let is_member = |it: &&Damage| seen.cluster_names().any(|name| name.as_str() == it.cluster);
     let mut groups = BTreeMap::<_, Vec<&Damage>>::new();
     for entry in seen.scrubs.damage.iter().filter(is_member).filter(|it| !it.obstacle.is_empty() || is_recent(it)) {
         groups.entry((entry.obstacle.is_empty(), &entry.cluster, &entry.namespace)).or_default().push(entry);
@@ -47,7 +47,7 @@ fn finding(seen: &Observations, first: &Damage, count: usize) -> Finding {
         .operand(namespace)
         .option("--workflow-id", workflow_id)
         .option("--run-id", run_id);
-    let command = command.optional("--address", seen.peers.get(cluster).map(|it| &it.address)).into();
+    let command = command.optional("--address", seen.peers.get(&cluster.as_str().into()).map(|it| &it.address)).into();
     let advice = "The repair is tried again every minute. If it cannot succeed, add --accept to take the best copy that there is, \
                   or --discard to remove the run from that cluster.";
     Finding { command, ..critical("damage", cluster, namespaces, text, advice) }
@@ -56,8 +56,8 @@ fn finding(seen: &Observations, first: &Damage, count: usize) -> Finding {
 /// Only the writes that no other cluster had seen can be lost in a switchover that was no restore.
 fn switchover(seen: &Observations) -> Option<Finding> {
     seen.last_switchover.filter(|time| seen.now.since(*time) < SWITCHOVER_SHOWN_FOR)?;
-    let here = seen.here.as_str().into();
-    let exposed = seen.all_namespaces().filter(|it| !it.share_of(&here).is_empty() && it.sync_replica.is_none());
+    let here = &seen.here;
+    let exposed = seen.all_namespaces().filter(|it| !it.share_of(here).is_empty() && it.sync_replica.is_none());
     let names = Vec::from_iter(exposed.map(|it| it.name.clone()));
     let text = format!(
         "The database of cluster {here} has a new primary. Whether that has the last writes of {} without a synchronous replica is unknown.",

@@ -16,6 +16,7 @@ use replicator_types::{
     identity::ADMISSION,
     namespace::{GroupMembership, Namespace},
     time::duration,
+    version::ClusterName,
 };
 use reports::{
     evacuation::{Progress, is_running},
@@ -46,8 +47,7 @@ pub(crate) fn check(seen: &Observations) -> Vec<Finding> {
 pub(crate) fn refusals(seen: &Observations, findings: &[Finding]) -> Option<Finding> {
     let named = findings.iter().filter(|it| it.severity() == Severity::Critical).flat_map(|it| &it.namespaces);
     let named = BTreeSet::from_iter(named);
-    let is_interrupted =
-        |it: &Namespace| seen.peers.get(it.home().cluster.as_str()).is_some_and(|it| !it.is_answering());
+    let is_interrupted = |it: &Namespace| seen.peers.get(&it.home().cluster).is_some_and(|it| !it.is_answering());
     let others = seen.all_namespaces().filter(|it| !named.contains(&it.name) && !is_interrupted(it));
     let (names, reasons): (Vec<_>, Vec<_>) =
         others.filter_map(|it| Some((it.name.clone(), seen.obstacle(it)?))).unzip();
@@ -57,6 +57,7 @@ pub(crate) fn refusals(seen: &Observations, findings: &[Finding]) -> Option<Find
 
 fn copies(seen: &Observations) -> Vec<Finding> {
     let finding = |Unadmitted { name, by, address, is_taken }: &Unadmitted| {
+        let name = &ClusterName::from(name.as_str());
         let is_own = *name == seen.here;
         let whom = if is_own { "this database".to_owned() } else { format!("a database that calls as {name}") };
         let (why, first) = match *is_taken {
@@ -92,9 +93,10 @@ fn moves(seen: &Observations) -> Vec<Finding> {
 
 /// `doctor` has all certificates of the clusters that it could ask, with their dates.
 fn certificates(seen: &Observations) -> Vec<Finding> {
-    let is_checked_by_doctor = |name: &str| seen.has_asked_peers && seen.facts.contains_key(name);
-    let has_expired =
-        |name: &&str| seen.report(name).is_some_and(|it| it.has_expired_certificate) && !is_checked_by_doctor(name);
+    let is_checked_by_doctor = |name: &ClusterName| seen.has_asked_peers && seen.facts.contains_key(name);
+    let has_expired = |name: &&ClusterName| {
+        seen.report(name).is_some_and(|it| it.has_expired_certificate) && !is_checked_by_doctor(name)
+    };
     let finding = |name| {
         let text =
             format!("The certificate of cluster {name} has expired, so no client or peer can open a connection to it.");
@@ -116,8 +118,8 @@ fn setup(seen: &Observations) -> Vec<Finding> {
     seen.setup_obstacle.iter().filter(|_| seen.disowned_by.is_none()).map(finding).collect()
 }
 
-fn link(seen: &Observations, from: &str, peer: &PeerStatus) -> Option<Finding> {
-    let (to, lag) = (&peer.cluster_name, duration(peer.lag.as_ref()));
+fn link(seen: &Observations, from: &ClusterName, peer: &PeerStatus) -> Option<Finding> {
+    let (to, lag) = (&ClusterName::from(peer.cluster_name.as_str()), duration(peer.lag.as_ref()));
     let shared = Some(seen.shared_by(&[from, to])).filter(|shared| !shared.is_empty())?;
     if [from, to].iter().any(|it| seen.state(it) != ClusterState::Up) {
         return None;
@@ -153,29 +155,27 @@ fn link(seen: &Observations, from: &str, peer: &PeerStatus) -> Option<Finding> {
 
 fn evacuations(seen: &Observations) -> Vec<Finding> {
     // A graceful failback needs the clusters that have the namespaces now, too.
-    let can_fail_back = |cluster: &str| {
-        let sources = seen
-            .namespaces
-            .iter()
-            .filter(|it| seen.is_evacuated(cluster, &it.name))
-            .map(|it| it.home().cluster.as_str());
+    let can_fail_back = |cluster: &ClusterName| {
+        let sources =
+            seen.namespaces.iter().filter(|it| seen.is_evacuated(cluster, &it.name)).map(|it| &it.home().cluster);
         sources.chain([cluster]).all(|it| seen.state(it) == ClusterState::Up)
     };
     let findings = seen.evacuations.by_cluster.iter().filter_map(|(cluster, last)| {
         let is_failback = last.request.as_ref().is_some_and(|it| it.is_failback);
         let (what, verb) = if is_failback { ("failback", "failback") } else { ("evacuation", "evacuate") };
         let failed = last.moves.iter().filter(|it| it.state() == MoveState::Failed);
-        let failed = BTreeMap::from_iter(failed.map(|it| (&it.namespace, it.from_cluster.as_str())));
-        let left = seen.names(|it| failed.get(&it.name) == Some(&it.home().cluster.as_str()));
+        let failed = BTreeMap::from_iter(failed.map(|it| (&it.namespace, ClusterName::from(it.from_cluster.as_str()))));
+        let left = seen.names(|it| failed.get(&it.name) == Some(&it.home().cluster));
         let (namespaces, text, advice, command, remedy) = if is_running(last) {
             let text = format!("The {what} of cluster {cluster} is in progress: {}.", Progress::of(last));
             let mut pending = last.moves.iter().filter(|it| it.state() <= MoveState::Moving);
-            let (advice, option) = match pending.all(|it| seen.state(&it.to_cluster) == ClusterState::Up) {
-                true => ("It needs no operator.", "--watch"),
-                false => ("It waits for a target that is not up.", "--abort"),
-            };
+            let (advice, option) =
+                match pending.all(|it| seen.state(&it.to_cluster.as_str().into()) == ClusterState::Up) {
+                    true => ("It needs no operator.", "--watch"),
+                    false => ("It waits for a target that is not up.", "--abort"),
+                };
             (Vec::new(), text, advice, CommandLine::new(verb).operand(cluster).flag(option).into(), Remedy::Watch)
-        } else if !can_fail_back(cluster) {
+        } else if !can_fail_back(&cluster.as_str().into()) {
             return None;
         } else if !left.is_empty() {
             let text = format!("The {what} of cluster {cluster} has left {} behind.", plural(left.len(), "namespace"));
@@ -256,8 +256,7 @@ fn quorum(seen: &Observations) -> Vec<Finding> {
     if let Some(first) = paused.first() {
         let resume = CommandLine::new("quorum resume").optional("-n", (!decisions.is_paused).then_some(first));
         // A cluster that is down takes no lease. After a resumption, the quorum could not fence it, and not even force would move it.
-        let stranded =
-            seen.names(|it| paused.contains(&it.name) && seen.state(it.home().cluster.as_str()) != ClusterState::Up);
+        let stranded = seen.names(|it| paused.contains(&it.name) && seen.state(&it.home().cluster) != ClusterState::Up);
         let (advice, command) = match stranded.is_empty() {
             true => ("Resume it when the maintenance is over.", resume.into()),
             false => ("Keep it paused until every namespace is active in a cluster that is up.", String::new()),
@@ -298,9 +297,12 @@ fn quorum(seen: &Observations) -> Vec<Finding> {
 
 /// A fault that a cluster reports to the quorum, and not in its heartbeats.
 fn reported_fault(seen: &Observations, member: &MemberStatus) -> Option<Finding> {
-    let name = Some(&member.name).filter(|it| !member.trouble.is_empty() && seen.state(it) == ClusterState::Up)?;
+    let name = &ClusterName::from(member.name.as_str());
+    if member.trouble.is_empty() || seen.state(name) != ClusterState::Up {
+        return None;
+    }
     let text = format!("Cluster {name} reports a fault: {}.", member.trouble);
-    let active = seen.names(|it| it.home().cluster.as_str() == name);
+    let active = seen.names(|it| it.home().cluster == *name);
     Some(if active.is_empty() {
         warning("quorum", name, active, text, "Repair the cluster. Until then the cluster is no standby.")
     } else if seen.cluster_health(name).can_evacuate {

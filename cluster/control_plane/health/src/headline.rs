@@ -59,7 +59,7 @@ fn clusters(seen: &Observations) -> Vec<String> {
     }
     let clusters = seen.cluster_names().filter_map(|name| match seen.state(name) {
         ClusterState::Up => {
-            let member = seen.quorum.members.iter().find(|it| it.name == name && seen.hears(it))?;
+            let member = seen.quorum.members.iter().find(|it| it.name == name.as_str() && seen.hears(it))?;
             (!member.trouble.is_empty()).then(|| format!("{name} reports a fault"))
         }
         ClusterState::Faulty => Some(format!("{name} cannot write")),
@@ -74,7 +74,8 @@ fn clusters(seen: &Observations) -> Vec<String> {
         ClusterState::Unspecified if seen.reaches_nobody() => Some(format!("{name} is down, or {here} is cut off")),
         ClusterState::Unspecified => Some(format!("{name} does not respond")),
     });
-    let witnesses = seen.quorum.members.iter().filter(|it| seen.is_witness(&it.name) && !seen.hears(it));
+    let witnesses =
+        seen.quorum.members.iter().filter(|it| seen.is_witness(&it.name.as_str().into()) && !seen.hears(it));
     let state = |is_denied| if is_denied { "runs, but calls are denied" } else { "is down" };
     clusters.chain(witnesses.map(|it| format!("witness {} {}", it.name, state(!it.denial.is_empty())))).collect()
 }
@@ -92,7 +93,7 @@ fn only_in_lost_clusters(seen: &Observations) -> impl Iterator<Item = String> {
 fn news(seen: &Observations) -> Vec<&FailoverEntry> {
     let current = BTreeSet::from_iter(seen.namespaces.iter().map(|it| (&it.name, it.home().cluster.as_str())));
     let is_news = |it: &&FailoverEntry| {
-        let source = seen.cluster_names().find(|name| *name == it.from_cluster);
+        let source = seen.cluster_names().find(|name| name.as_str() == it.from_cluster);
         is_unplanned(it)
             && current.contains(&(&it.namespace, it.to_cluster.as_str()))
             && (source.is_some_and(|name| seen.state(name) != ClusterState::Up)

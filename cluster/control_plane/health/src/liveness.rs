@@ -1,6 +1,7 @@
 //! Whether a failover may treat a cluster as lost, or rely on it.
 
 use proto::meridian::doctor::v1::ClusterState;
+use replicator_types::version::ClusterName;
 
 use crate::{Observations, verdicts::HEARSAY_AGE};
 
@@ -33,7 +34,7 @@ impl Observations {
     /// What is known of a cluster. One that an operator has disconnected is down. So is the silent one of two clusters without a
     /// witness: nobody could tell its loss from a cut link, and the operator who asks the other one has judged it.
     #[must_use]
-    pub fn liveness(&self, cluster: &str) -> Liveness {
+    pub fn liveness(&self, cluster: &ClusterName) -> Liveness {
         let silent = match (self.state(cluster), self.peers.get(cluster)) {
             (ClusterState::Up, _) => return Liveness::Up,
             (ClusterState::Faulty, _) => return Liveness::CannotWrite,
@@ -44,7 +45,7 @@ impl Observations {
         let is_first_heartbeat_open = silent.last_answer.is_none() && !silent.has_failed;
         let mut reports = self.peers.values().filter_map(|it| it.report());
         let is_hearsay_open = silent.last_answer.is_some_and(|age| age <= HEARSAY_AGE)
-            && reports.any(|it| it.answering.iter().any(|name| name == cluster));
+            && reports.any(|it| it.answering.iter().any(|name| name == cluster.as_str()));
         let has_third_party = 1 < self.peers.len() || 2 < self.quorum.members.len();
         match () {
             () if !silent.is_silent() || is_first_heartbeat_open => Liveness::Undecided,
@@ -87,7 +88,7 @@ mod tests {
             ..MemberStatus::default()
         };
         seen.quorum.members.extend(heard.into_iter().flat_map(|heard| ["a", "b", "w"].map(|name| member(name, heard))));
-        seen.liveness("a")
+        seen.liveness(&"a".into())
     }
 
     #[test]

@@ -2,6 +2,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    fmt,
     sync::Arc,
     time::Duration,
 };
@@ -20,6 +21,7 @@ use replicator_types::{
     namespace::Namespace,
     placement::IdSet,
     time::{Timestamp, duration},
+    version::ClusterName,
 };
 
 use crate::Contact;
@@ -30,7 +32,7 @@ pub struct Observations {
     /// The time by its clock.
     pub now: Timestamp,
     /// Its name.
-    pub here: String,
+    pub here: ClusterName,
     /// Its replicated namespaces, by name. Of a split one, there is [a view](Namespace::view_of) for each share.
     pub namespaces: Vec<Arc<Namespace>>,
     /// Its namespaces that no other cluster has.
@@ -44,7 +46,7 @@ pub struct Observations {
     /// The namespaces of which it does not forward all calls.
     pub unforwarded: BTreeSet<NamespaceId>,
     /// A cluster that has lately said that it knows this one with another database.
-    pub disowned_by: Option<String>,
+    pub disowned_by: Option<ClusterName>,
     /// What keeps it from setting up the deployment that its configuration declares.
     pub setup_obstacle: Option<String>,
     /// The refusals of its database by other members, and its own refusals of other databases.
@@ -52,7 +54,7 @@ pub struct Observations {
     /// When its database last went on under a new primary without a restore.
     pub last_switchover: Option<Timestamp>,
     /// Its connected peers.
-    pub peers: BTreeMap<String, Contact>,
+    pub peers: BTreeMap<ClusterName, Contact>,
     /// The quorum as its member sees it.
     pub quorum: GetQuorumResponse,
     /// The latest evacuation or failback of each cluster.
@@ -68,13 +70,13 @@ pub struct Observations {
     /// The number of tasks in its own quarantine.
     pub quarantined: BTreeMap<NamespaceId, usize>,
     /// Of itself, and of the peers that were asked and have responded.
-    pub facts: BTreeMap<String, Facts>,
+    pub facts: BTreeMap<ClusterName, Facts>,
     /// Whether peers and witnesses were asked. Only then are the following fields set.
     pub has_asked_peers: bool,
     /// Of the witnesses that have responded.
-    pub witness_facts: BTreeMap<String, Facts>,
+    pub witness_facts: BTreeMap<ClusterName, Facts>,
     /// Of all that have responded.
-    pub skews: BTreeMap<String, Skew>,
+    pub skews: BTreeMap<ClusterName, Skew>,
     /// What clusters lack to take over a namespace, with its name.
     pub unmet: Vec<(String, UnmetRequirement)>,
     /// The namespaces that have passed a drill within `max_drill_age`.
@@ -92,7 +94,7 @@ pub struct OverdueMove {
     /// The IDs.
     pub ids: IdSet,
     /// The cluster to which they return.
-    pub to: String,
+    pub to: ClusterName,
 }
 
 /// At least how far the clock of a peer or witness is from this cluster's.
@@ -111,8 +113,8 @@ impl Observations {
     }
 
     /// This cluster, and then its peers.
-    pub(crate) fn cluster_names(&self) -> impl Iterator<Item = &str> {
-        [&self.here].into_iter().chain(self.peers.keys()).map(String::as_str)
+    pub(crate) fn cluster_names(&self) -> impl Iterator<Item = &ClusterName> {
+        [&self.here].into_iter().chain(self.peers.keys())
     }
 
     /// Whether the reports of a member of the quorum arrive, directly or through a third member.
@@ -129,8 +131,8 @@ impl Observations {
     }
 
     /// The names of the namespaces that all of these clusters have.
-    pub(crate) fn shared_by(&self, clusters: &[&str]) -> Vec<String> {
-        self.names(|it| clusters.iter().all(|cluster| it.is_on(&(*cluster).into())))
+    pub(crate) fn shared_by(&self, clusters: &[&ClusterName]) -> Vec<String> {
+        self.names(|it| clusters.iter().all(|cluster| it.is_on(cluster)))
     }
 
     /// The members of the quorum that are no clusters.
@@ -138,8 +140,8 @@ impl Observations {
         self.quorum.decisions.iter().flat_map(|it| &it.members).filter(|member| member.is_witness)
     }
 
-    pub(crate) fn is_witness(&self, name: &str) -> bool {
-        self.witnesses().any(|witness| witness.name == name)
+    pub(crate) fn is_witness(&self, name: &ClusterName) -> bool {
+        self.witnesses().any(|witness| witness.name == name.as_str())
     }
 
     /// The names of the namespaces with automatic failover.
@@ -150,12 +152,12 @@ impl Observations {
     }
 
     /// The names of the namespaces whose failover depends on a cluster or a witness.
-    pub(crate) fn dependents_of(&self, member: &str) -> Vec<String> {
+    pub(crate) fn dependents_of(&self, member: &ClusterName) -> Vec<String> {
         if self.is_witness(member) { self.automatic() } else { self.shared_by(&[member]) }
     }
 
     /// The replication from each cluster to each of its peers.
-    pub(crate) fn links(&self) -> impl Iterator<Item = (&String, &PeerStatus)> {
+    pub(crate) fn links(&self) -> impl Iterator<Item = (&ClusterName, &PeerStatus)> {
         self.facts
             .iter()
             .flat_map(|(from, facts)| facts.replication.iter().flat_map(|it| &it.peers).map(move |peer| (from, peer)))
@@ -163,13 +165,25 @@ impl Observations {
 }
 
 /// A finding that concerns a cluster, or none if its name is empty.
-pub(crate) fn warning(check: &str, cluster: &str, namespaces: Vec<String>, text: String, advice: &str) -> Finding {
-    let (check, cluster, advice) = (check.into(), cluster.into(), advice.into());
+pub(crate) fn warning(
+    check: &str,
+    cluster: impl fmt::Display,
+    namespaces: Vec<String>,
+    text: String,
+    advice: &str,
+) -> Finding {
+    let (check, cluster, advice) = (check.into(), cluster.to_string(), advice.into());
     Finding { severity: Severity::Warning.into(), check, cluster, namespaces, text, advice, ..Finding::default() }
 }
 
 /// Like [`warning`], if callers are not served.
-pub(crate) fn critical(check: &str, cluster: &str, namespaces: Vec<String>, text: String, advice: &str) -> Finding {
+pub(crate) fn critical(
+    check: &str,
+    cluster: impl fmt::Display,
+    namespaces: Vec<String>,
+    text: String,
+    advice: &str,
+) -> Finding {
     Finding { severity: Severity::Critical.into(), ..warning(check, cluster, namespaces, text, advice) }
 }
 

@@ -13,6 +13,7 @@ use replicator_types::command_line::{CommandLine, shell_word};
 use replicator_types::{
     namespace::{Holds, Namespace},
     time::Timestamp,
+    version::ClusterName,
 };
 use reports::{
     text::plural,
@@ -44,16 +45,19 @@ pub(crate) fn check(seen: &Observations) -> Vec<Finding> {
 fn unchecked(seen: &Observations) -> Vec<Finding> {
     let connected =
         seen.links().filter(|(from, peer)| **from == seen.here && peer.connected && peer.temporal.is_none());
-    let silent = connected.map(|(_, peer)| &peer.cluster_name).filter(|name| !seen.facts.contains_key(*name));
+    let silent = connected
+        .map(|(_, peer)| ClusterName::from(peer.cluster_name.as_str()))
+        .filter(|name| !seen.facts.contains_key(name));
     // A witness that the quorum does not hear either has a finding already.
-    let witnesses = seen.quorum.members.iter().filter(|it| seen.is_witness(&it.name) && seen.hears(it));
-    let witnesses = witnesses.map(|it| &it.name).filter(|name| !seen.witness_facts.contains_key(*name));
-    let finding = |check, kind, name: &String| {
+    let witnesses =
+        seen.quorum.members.iter().filter(|it| seen.hears(it)).map(|it| ClusterName::from(it.name.as_str()));
+    let witnesses = witnesses.filter(|name| seen.is_witness(name) && !seen.witness_facts.contains_key(name));
+    let finding = |check, kind, name: &ClusterName| {
         let advice = "It is overloaded, or rejects new connections.";
         warning(check, name, seen.dependents_of(name), format!("{kind} {name} could not be checked."), advice)
     };
-    let clusters = silent.map(|name| finding("peers", "Cluster", name));
-    clusters.chain(witnesses.map(|name| finding("quorum", "Witness", name))).collect()
+    let clusters = silent.map(|name| finding("peers", "Cluster", &name));
+    clusters.chain(witnesses.map(|name| finding("quorum", "Witness", &name))).collect()
 }
 
 /// One finding for each requirement of a handover that a cluster does not meet.
@@ -61,7 +65,7 @@ fn requirements(seen: &Observations) -> Vec<Finding> {
     let mut findings = BTreeMap::new();
     // The cluster's own quarantine is known without asking.
     for (namespace, unmet) in
-        seen.unmet.iter().filter(|(_, it)| it.requirement != "quarantine" || it.cluster != seen.here)
+        seen.unmet.iter().filter(|(_, it)| it.requirement != "quarantine" || it.cluster != seen.here.as_str())
     {
         if unmet.requirement == "third-cluster-writes" && has_lost_nothing(seen, namespace) {
             continue;
@@ -110,7 +114,7 @@ fn durability(seen: &Observations) -> Vec<Finding> {
 /// Stores that acknowledge a write before it is on a disk.
 fn stores(seen: &Observations) -> Vec<Finding> {
     let risky = seen.facts.iter().filter(|(_, facts)| !facts.durability_risk.is_empty());
-    let finding = |(cluster, facts): (&String, &proto::meridian::doctor::v1::Facts)| {
+    let finding = |(cluster, facts): (&ClusterName, &proto::meridian::doctor::v1::Facts)| {
         let text = format!("A power cut in cluster {cluster} can lose acknowledged writes: {}.", facts.durability_risk);
         let advice = "Set `commitlog_sync` to `batch` or `group` on every node, and restart the cluster's servers.";
         warning("durability", cluster, seen.shared_by(&[cluster]), text, advice)
@@ -126,17 +130,16 @@ fn standbys(seen: &Observations) -> Vec<Finding> {
     let advice = format!(
         "Run `temporal operator namespace update` for each: with `--promote-global` if it is local, and then with \
          `--cluster {} --cluster {}`.",
-        shell_word(&seen.here),
-        shell_word(peer)
+        shell_word(seen.here.as_str()),
+        shell_word(peer.as_str())
     );
     vec![warning("standbys", &seen.here, names, text, &advice)]
 }
 
 /// Task queues in which tasks wait, and that no worker polls.
 fn backlogs(seen: &Observations) -> Vec<Finding> {
-    let unpolled = seen
-        .all_namespaces()
-        .filter_map(|it| Some((it, seen.facts.get(it.home().cluster.as_str())?.unpolled.get(&it.name)?)));
+    let unpolled =
+        seen.all_namespaces().filter_map(|it| Some((it, seen.facts.get(&it.home().cluster)?.unpolled.get(&it.name)?)));
     let queues = unpolled.flat_map(|(namespace, queues)| queues.names.iter().map(move |it| (namespace, it)));
     // The polls of a stopped queue do not reach it.
     let is_stopped =
@@ -167,19 +170,18 @@ fn list_queues(queues: &[(&String, &String)]) -> (String, Vec<String>) {
 
 /// Task queues whose workers are all connected to the active cluster.
 fn workers(seen: &Observations) -> Vec<Finding> {
-    let mut stranded = BTreeMap::<&str, Vec<(&String, &String)>>::new();
-    for namespace in
-        seen.namespaces.iter().filter(|it| it.members().all(|cluster| seen.facts.contains_key(cluster.as_str())))
-    {
-        let polled =
-            |cluster: &str| seen.facts[cluster].polled.get(&namespace.name).into_iter().flat_map(|it| &it.names);
+    let mut stranded = BTreeMap::<&ClusterName, Vec<(&String, &String)>>::new();
+    for namespace in seen.namespaces.iter().filter(|it| it.members().all(|cluster| seen.facts.contains_key(cluster))) {
+        let polled = |cluster: &ClusterName| {
+            seen.facts[cluster].polled.get(&namespace.name).into_iter().flat_map(|it| &it.names)
+        };
         let standbys = namespace.members().filter(|cluster| **cluster != namespace.home().cluster);
-        let elsewhere = BTreeSet::from_iter(standbys.flat_map(|cluster| polled(cluster.as_str())));
-        for queue in &BTreeSet::from_iter(polled(namespace.home().cluster.as_str())) - &elsewhere {
-            stranded.entry(namespace.home().cluster.as_str()).or_default().push((&namespace.name, queue));
+        let elsewhere = BTreeSet::from_iter(standbys.flat_map(polled));
+        for queue in &BTreeSet::from_iter(polled(&namespace.home().cluster)) - &elsewhere {
+            stranded.entry(&namespace.home().cluster).or_default().push((&namespace.name, queue));
         }
     }
-    let finding = |(cluster, queues): (&str, Vec<(&String, &String)>)| {
+    let finding = |(cluster, queues): (&ClusterName, Vec<(&String, &String)>)| {
         let (listed, namespaces) = list_queues(&queues);
         let text = format!("Only workers that are connected to {cluster} poll {listed}.");
         let advice = "Run workers in a second region too, each behind the proxy of its region, so that some survive the loss of one.";
@@ -191,7 +193,7 @@ fn workers(seen: &Observations) -> Vec<Finding> {
 fn forwarding(seen: &Observations) -> Vec<Finding> {
     let refusing =
         seen.facts.iter().filter(|(_, facts)| facts.settings.get(FORWARDING_KEY).is_some_and(|it| it == "noop"));
-    let finding = |cluster: &String| {
+    let finding = |cluster: &ClusterName| {
         let text = format!("Cluster {cluster} forwards no calls, so as a standby it refuses its callers.");
         warning(
             "forwarding",
@@ -224,7 +226,7 @@ fn certificates(seen: &Observations) -> Vec<Finding> {
         seen.facts.iter().chain(&seen.witness_facts).flat_map(|(member, facts)| {
             facts.certificates.iter().map(move |(key, it)| (member, key, Timestamp::from(it)))
         });
-    let finding = |(member, key, expiry): (&String, &String, Timestamp)| {
+    let finding = |(member, key, expiry): (&ClusterName, &String, Timestamp)| {
         let is_authority = [".clientCa", ".rootCa"].iter().any(|it| key.contains(it));
         let (what, advice) = match is_authority {
             true => ("CA certificate", "Rotate the CA, for example with `meridian certificates rotate-ca`."),

@@ -67,7 +67,7 @@ fn findings(fault: impl FnOnce(&mut Observations)) -> Vec<String> {
 }
 
 fn link<'a>(seen: &'a mut Observations, from: &str) -> &'a mut PeerStatus {
-    &mut seen.facts.get_mut(from).unwrap().replication.as_mut().unwrap().peers[0]
+    &mut seen.facts.get_mut(&from.into()).unwrap().replication.as_mut().unwrap().peers[0]
 }
 
 #[test]
@@ -131,7 +131,7 @@ fn missing_writes_are_a_finding_unless_the_failover_had_zero_rpo() {
 
 /// Changes the observations as a word of the table says.
 fn apply(seen: &mut Observations, word: &str) {
-    let (a, long) = (seen.peers.get_mut("a").unwrap(), Duration::from_secs(9));
+    let (a, long) = (seen.peers.get_mut(&"a".into()).unwrap(), Duration::from_secs(9));
     match word {
         "refused" => a.has_failed = true,
         "silent" => a.last_answer = Some(long),
@@ -223,8 +223,8 @@ fn a_failback_does_not_repeat_a_drill_whose_target_has_failed() {
 fn namespaces_without_a_standby_and_backlogs_without_a_worker_are_named() {
     let alone = findings(|seen| seen.unreplicated = seen.namespaces.split_off(1));
     assert_eq!(alone, ["Warning standbys shop []"]);
-    let unpolled_in = |cluster| {
-        findings(|seen| seen.facts.get_mut::<str>(cluster).unwrap().unpolled = seen.facts["a"].polled.clone())
+    let unpolled_in = |cluster: &str| {
+        findings(|seen| seen.facts.get_mut(&cluster.into()).unwrap().unpolled = seen.facts[&"a".into()].polled.clone())
     };
     assert_eq!(unpolled_in("a"), ["Warning backlogs shop []"]);
     assert_eq!(unpolled_in("b"), [""; 0], "a standby has no backlog");
@@ -238,13 +238,13 @@ fn lag_clocks_workers_and_certificates_are_checked() {
         findings(|seen| _ = seen.skews.insert("a".into(), Skew { behind: minute, ..Skew::default() })),
         ["Warning clocks bank,shop []"]
     );
-    assert_eq!(findings(|seen| seen.facts.get_mut("b").unwrap().polled.clear()), ["Warning workers shop []"]);
-    assert_eq!(findings(|seen| seen.facts.get_mut("a").unwrap().polled.clear()), [""; 0]);
+    assert_eq!(findings(|seen| seen.facts.get_mut(&"b".into()).unwrap().polled.clear()), ["Warning workers shop []"]);
+    assert_eq!(findings(|seen| seen.facts.get_mut(&"a".into()).unwrap().polled.clear()), [""; 0]);
     let expiring = |seconds: i64| {
         findings(|seen| {
             _ = seen
                 .facts
-                .get_mut("a")
+                .get_mut(&"a".into())
                 .unwrap()
                 .certificates
                 .insert("key".into(), Timestamp::from_millis(seconds * 1_000).into())
@@ -311,7 +311,7 @@ fn a_fault_of_a_witness_concerns_the_namespaces_with_automatic_failover() {
     assert_eq!(skewed, ["Warning clocks shop []"]);
     let expiring = with_witness(|seen| {
         seen.witness_facts
-            .get_mut("w")
+            .get_mut(&"w".into())
             .unwrap()
             .certificates
             .insert("key".into(), Timestamp::from_millis(9_000).into());

@@ -9,6 +9,7 @@ use proto::meridian::{
 use replicator_types::{
     namespace::Namespace,
     time::{duration, proto_duration},
+    version::ClusterName,
 };
 use reports::evacuation::is_running;
 
@@ -20,9 +21,9 @@ pub enum Route {
     /// It serves it.
     Local,
     /// It forwards it to this cluster, which answers.
-    Forwarded(String),
+    Forwarded(ClusterName),
     /// It refuses it by its configuration, because this other cluster is active.
-    NotForwarded(String),
+    NotForwarded(ClusterName),
     /// It holds it, because a failover is expected to remove this obstacle.
     FailingOver(String),
     /// It can neither serve nor forward it, for this reason.
@@ -33,12 +34,14 @@ impl Observations {
     /// What this cluster does with a write to a namespace.
     #[must_use]
     pub fn route(&self, namespace: &Namespace) -> Route {
-        let active = namespace.home().cluster.as_str();
+        let active = &namespace.home().cluster;
         match self.obstacle(namespace) {
-            _ if active != self.here && self.unforwarded.contains(&namespace.id) => Route::NotForwarded(active.into()),
+            _ if *active != self.here && self.unforwarded.contains(&namespace.id) => {
+                Route::NotForwarded(active.clone())
+            }
             Some(reason) if self.expects_takeover(namespace) => Route::FailingOver(reason),
             Some(reason) => Route::Unavailable(reason),
-            None if active != self.here => Route::Forwarded(active.into()),
+            None if *active != self.here => Route::Forwarded(active.clone()),
             None => self.new_refusals.get(&namespace.name).cloned().map_or(Route::Local, Route::FailingOver),
         }
     }
@@ -73,7 +76,7 @@ impl Observations {
     }
 
     pub(crate) fn namespace_health(&self, namespace: &Namespace) -> NamespaceHealth {
-        let active = namespace.home().cluster.as_str();
+        let active = &namespace.home().cluster;
         // Without its lease, a cluster that the majority does not hear serves nothing. Any other may well be serving.
         let is_fenced = || self.is_leased(namespace) && self.is_down(active);
         let obstacle = self.obstacle(namespace).or_else(|| self.partial_outage(&namespace.name));
@@ -96,35 +99,33 @@ impl Observations {
         NamespaceHealth { name: namespace.name.clone(), availability: availability.into(), reason, verify_time: None }
     }
 
-    pub(crate) fn cluster_health(&self, name: &str) -> ClusterHealth {
-        let (contact, evacuation) = (self.peers.get(name), self.evacuations.by_cluster.get(name));
+    pub(crate) fn cluster_health(&self, name: &ClusterName) -> ClusterHealth {
+        let (contact, evacuation) = (self.peers.get(name), self.evacuations.by_cluster.get(name.as_str()));
         let can_act = self.state(&self.here) == ClusterState::Up
             && contact.is_none_or(|it| !it.is_temporal)
             && !evacuation.is_some_and(is_running);
         let mut movable = self.namespaces.iter().filter(|it| !self.lacks_majority_for(it));
-        let left = departed(name, &self.evacuations, &self.failovers);
+        let left = departed(name.as_str(), &self.evacuations, &self.failovers);
         let is_awaited = evacuation.is_some_and(|it| it.is_cluster_evacuated)
-            || movable
-                .clone()
-                .any(|it| it.home().cluster.as_str() != name && it.is_on(&name.into()) && left.contains(&it.name));
+            || movable.clone().any(|it| it.home().cluster != *name && it.is_on(name) && left.contains(&it.name));
         let report = contact.map_or(Some(&self.own), |it| it.heartbeat.as_ref());
-        let scrubbed_at = self.scrubs.passes.iter().find(|it| it.cluster == name).and_then(|it| it.end_time);
+        let scrubbed_at = self.scrubs.passes.iter().find(|it| it.cluster == name.as_str()).and_then(|it| it.end_time);
         ClusterHealth {
-            name: name.into(),
+            name: name.to_string(),
             state: self.state(name).into(),
             last_answer: contact.map_or(Some(Duration::ZERO), |it| it.last_answer).map(proto_duration),
             round_trip: contact.map_or(Some(Duration::ZERO), |it| it.round_trip).map(proto_duration),
             forwarding: report.map(|it| it.forwarding.clone()).unwrap_or_default(),
             can_evacuate: can_act
                 && !self.is_link_cut(name)
-                && movable.any(|it| it.home().cluster.as_str() == name && self.healthy_standbys(it).next().is_some()),
+                && movable.any(|it| it.home().cluster == *name && self.healthy_standbys(it).next().is_some()),
             since_scrub: scrubbed_at.map(|time| proto_duration(self.now.since(time.into()))),
             can_fail_back: can_act && is_awaited && self.state(name) == ClusterState::Up,
         }
     }
 
-    pub(crate) fn state(&self, cluster: &str) -> ClusterState {
-        match cluster == self.here {
+    pub(crate) fn state(&self, cluster: &ClusterName) -> ClusterState {
+        match *cluster == self.here {
             true if self.disowned_by.is_some() => ClusterState::OtherDatabase,
             true if self.own.fault.is_empty() => ClusterState::Up,
             true => ClusterState::Faulty,
@@ -134,10 +135,10 @@ impl Observations {
 
     /// Why a cluster is not up, as a clause.
     #[must_use]
-    pub fn problem(&self, cluster: &str) -> Option<String> {
+    pub fn problem(&self, cluster: &ClusterName) -> Option<String> {
         match (self.peers.get(cluster), &self.disowned_by) {
-            (Some(contact), _) => contact.problem(cluster),
-            _ if cluster != self.here => Some(format!("cluster {cluster} is not connected")),
+            (Some(contact), _) => contact.problem(cluster.as_str()),
+            _ if *cluster != self.here => Some(format!("cluster {cluster} is not connected")),
             (_, Some(peer)) => Some(format!("cluster {cluster} has another database than the one that {peer} knows")),
             _ => (!self.own.fault.is_empty()).then(|| format!("cluster {cluster} cannot write: {}", self.own.fault)),
         }
@@ -145,7 +146,7 @@ impl Observations {
 
     /// Why a write to a namespace through this cluster would fail.
     pub(crate) fn obstacle(&self, namespace: &Namespace) -> Option<String> {
-        let (active, name) = (namespace.home().cluster.as_str(), &namespace.name);
+        let (active, name) = (&namespace.home().cluster, &namespace.name);
         let refusal = || self.report(active)?.refusals.get(name).cloned();
         let isolation = || self.new_refusals.get(name).filter(|_| self.lacks_majority_for(namespace)).cloned();
         let blocked = || Some(self.blocked(name).filter(|it| !it.is_partial)?.reason.clone());
@@ -170,18 +171,18 @@ impl Observations {
         self.quorum.unprotected.iter().find(|it| it.blocks_writes && it.namespace == name)
     }
 
-    pub(crate) fn report(&self, cluster: &str) -> Option<&Heartbeat> {
-        if cluster == self.here { Some(&self.own) } else { self.peers.get(cluster)?.report() }
+    pub(crate) fn report(&self, cluster: &ClusterName) -> Option<&Heartbeat> {
+        if *cluster == self.here { Some(&self.own) } else { self.peers.get(cluster)?.report() }
     }
 
-    pub(crate) fn healthy_standbys<'a>(&'a self, namespace: &'a Namespace) -> impl Iterator<Item = &'a str> {
-        let standbys = namespace.members().filter(|it| **it != namespace.home().cluster).map(|it| it.as_str());
+    pub(crate) fn healthy_standbys<'a>(&'a self, namespace: &'a Namespace) -> impl Iterator<Item = &'a ClusterName> {
+        let standbys = namespace.members().filter(|it| **it != namespace.home().cluster);
         standbys.filter(|it| self.state(it) == ClusterState::Up)
     }
 
     /// Whether the quorum is about to take a namespace from a peer that is not up.
     pub(crate) fn expects_takeover(&self, namespace: &Namespace) -> bool {
-        let (active, name) = (namespace.home().cluster.as_str(), &namespace.name);
+        let (active, name) = (&namespace.home().cluster, &namespace.name);
         let is_new_fault =
             |it: &Contact| it.state() != ClusterState::Up && it.last_answer.is_some_and(|age| age < TAKEOVER_TIME);
         self.peers.get(active).is_some_and(is_new_fault)
@@ -192,8 +193,8 @@ impl Observations {
             && self.blocked(name).is_none_or(|it| it.force_target.is_empty() || it.is_restored)
     }
 
-    pub(crate) fn is_evacuated(&self, cluster: &str, namespace: &str) -> bool {
-        self.evacuations.by_cluster.get(cluster).is_some_and(|it| crate::is_evacuated(it, namespace))
+    pub(crate) fn is_evacuated(&self, cluster: &ClusterName, namespace: &str) -> bool {
+        self.evacuations.by_cluster.get(cluster.as_str()).is_some_and(|it| crate::is_evacuated(it, namespace))
     }
 
     /// Whether the active cluster of a namespace fell silent before it took its first lease. It may be serving without one, so the
@@ -227,21 +228,21 @@ impl Observations {
     pub(crate) fn reaches_nobody(&self) -> bool {
         !self.peers.is_empty()
             && self.peers.values().all(Contact::is_silent)
-            && self.quorum.members.iter().all(|it| it.name == self.here || !self.hears(it))
+            && self.quorum.members.iter().all(|it| it.name == self.here.as_str() || !self.hears(it))
     }
 
     /// Whether a peer is silent here, and a third party hears it.
-    pub(crate) fn is_link_cut(&self, cluster: &str) -> bool {
+    pub(crate) fn is_link_cut(&self, cluster: &ClusterName) -> bool {
         let Some(contact) = self.peers.get(cluster).filter(|it| it.is_silent()) else { return false };
-        let report_age = self.quorum.members.iter().find(|it| it.name == cluster).and_then(|it| it.heard);
+        let report_age = self.quorum.members.iter().find(|it| it.name == cluster.as_str()).and_then(|it| it.heard);
         let mut reports = self.peers.values().filter_map(Contact::report);
         report_age.is_some_and(|age| duration(Some(&age)) < MAX_RELAY_AGE)
             || contact.last_answer.is_none_or(|age| HEARSAY_AGE < age)
-                && reports.any(|it| it.answering.iter().any(|name| name == cluster))
+                && reports.any(|it| it.answering.iter().any(|name| name == cluster.as_str()))
     }
 
     /// Whether a peer is silent, and nothing suggests that the fault is on this side.
-    pub(crate) fn is_down(&self, cluster: &str) -> bool {
+    pub(crate) fn is_down(&self, cluster: &ClusterName) -> bool {
         self.peers.get(cluster).is_some_and(Contact::is_silent)
             && !self.is_link_cut(cluster)
             && !self.reaches_nobody()

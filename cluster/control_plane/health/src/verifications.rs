@@ -5,6 +5,7 @@ use std::{collections::BTreeMap, time::Duration};
 use proto::meridian::{doctor::v1::Finding, verification::v1::Verification};
 use replicator_types::command_line::CommandLine;
 use replicator_types::time::Timestamp;
+use replicator_types::version::ClusterName;
 use reports::text::plural;
 
 use crate::observations::{Observations, warning};
@@ -15,6 +16,7 @@ pub(crate) fn check(seen: &Observations) -> Vec<Finding> {
         let repair = last_repair
             .as_ref()
             .filter(|it| it.time.is_some_and(|time| seen.now.since(time.into()) < REPAIR_SHOWN_FOR));
+        let (cluster, peer) = (&ClusterName::from(cluster.as_str()), &ClusterName::from(peer.as_str()));
         if *different == 0 && repair.is_none() || !seen.shared_by(&[cluster, peer]).contains(namespace) {
             continue;
         }
@@ -43,8 +45,9 @@ pub(crate) fn times(seen: &Observations) -> BTreeMap<&str, Timestamp> {
     });
     let by_pair = BTreeMap::from_iter(by_pair);
     let times = seen.namespaces.iter().filter_map(|it| {
-        let peers = it.members().filter(|peer| peer.as_str() != seen.here);
-        let times = peers.map(|peer| by_pair.get(&[&*it.name, &seen.here, peer.as_str()])?.map(Timestamp::from));
+        let peers = it.members().filter(|peer| **peer != seen.here);
+        let times =
+            peers.map(|peer| by_pair.get(&[&*it.name, seen.here.as_str(), peer.as_str()])?.map(Timestamp::from));
         Some((it.name.as_str(), times.min()??))
     });
     times.collect()

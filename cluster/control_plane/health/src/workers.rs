@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use proto::meridian::doctor::v1::{Finding, WorkResults};
 use replicator_types::command_line::CommandLine;
 use replicator_types::namespace::WorkerSelection;
+use replicator_types::version::ClusterName;
 
 use crate::observations::{Observations, warning};
 
@@ -29,9 +30,10 @@ pub(crate) fn check(seen: &Observations) -> Vec<Finding> {
     seen.cluster_names().flat_map(|cluster| [sickness(seen, cluster), exclusion(seen, cluster)]).flatten().collect()
 }
 
-fn sickness(seen: &Observations, cluster: &str) -> Option<Finding> {
-    let is_excluded =
-        |name: &str| seen.namespaces.iter().any(|it| it.name == name && WorkerSelection(&it.data).excludes(cluster));
+fn sickness(seen: &Observations, cluster: &ClusterName) -> Option<Finding> {
+    let is_excluded = |name: &str| {
+        seen.namespaces.iter().any(|it| it.name == name && WorkerSelection(&it.data).excludes(cluster.as_str()))
+    };
     let work = seen.report(cluster)?.work.iter().filter(|it| !is_excluded(&it.namespace));
     let worse = work.filter_map(|it| {
         let (usual, own) = (in_other_clusters(seen, cluster, it), [it.completed, it.failed]);
@@ -51,7 +53,7 @@ fn sickness(seen: &Observations, cluster: &str) -> Option<Finding> {
     })
 }
 
-fn in_other_clusters(seen: &Observations, except: &str, work: &WorkResults) -> Counts {
+fn in_other_clusters(seen: &Observations, except: &ClusterName, work: &WorkResults) -> Counts {
     let reports = seen.cluster_names().filter(|name| *name != except).filter_map(|name| seen.report(name));
     let same = reports.flat_map(|it| &it.work).filter(|it| (&it.namespace, &it.work) == (&work.namespace, &work.work));
     same.fold([0, 0], |[completed, failed], it| {
@@ -69,8 +71,9 @@ fn is_significant(usual: Counts, suspect: Counts) -> bool {
     0.0 < usual && MIN_DEVIATIONS * deviation < suspect_failed / suspect - usual_failed / usual
 }
 
-fn exclusion(seen: &Observations, cluster: &str) -> Option<Finding> {
-    let namespaces = Some(seen.names(|it| WorkerSelection(&it.data).excludes(cluster))).filter(|it| !it.is_empty())?;
+fn exclusion(seen: &Observations, cluster: &ClusterName) -> Option<Finding> {
+    let namespaces =
+        Some(seen.names(|it| WorkerSelection(&it.data).excludes(cluster.as_str()))).filter(|it| !it.is_empty())?;
     let text =
         format!("The workers of {cluster} get no tasks, so they would not take over if the other workers were lost.");
     let command = CommandLine::new("failback").operand(cluster).into();

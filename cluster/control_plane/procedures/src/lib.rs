@@ -4,6 +4,9 @@
 //! the same steps. Nothing here parses an option or prints.
 
 pub mod drills;
+pub mod holds;
 pub mod migration;
+pub mod overview;
 pub mod policies;
 pub mod replacement;
+pub mod rewinds;

@@ -15,13 +15,13 @@ use std::sync::Arc;
 use environment::{Clock, Spawner};
 use history::History;
 use metadata::Metadata;
+use monitoring::lags::Lags;
 use multi_host::{
     AllShards,
     operator_calls::{named_namespace, run_id},
     workflow_routes::WorkflowRoute,
 };
 use proto::meridian::verification::v1::RunName;
-use replication_status::lags::Lags;
 use replicator::{
     ids::{RunKey, WorkflowKey},
     namespace::Namespace,

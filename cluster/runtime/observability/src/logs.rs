@@ -83,7 +83,7 @@ const OURS: [&str; 25] = [
     "conflict_report",
     "damaged_rows",
     "reconciliation",
-    "replication_status",
+    "monitoring",
     "store_manager",
     "adapters",
     "quorum_driver",

@@ -10,7 +10,7 @@
 //! handler. The handler decodes and validates the request (`validation`), and calls the shards ([`shards`]) and
 //! matching. The result is an encoded response or an error, which only [`errors`] converts to a status.
 //!
-//! Batch jobs are open runs whose shards ask this host to execute them (`batches`).
+//! Batch jobs are open runs whose shards ask this host to execute them (`batches`). One kind of job is in `rewinds`.
 //!
 //! The modules are in reading order.
 
@@ -60,7 +60,11 @@ mod rpcs;
 pub mod redirection;
 
 mod batch_calls;
+mod batch_pace;
 mod batch_request;
+mod batch_setback;
+mod rewinds;
+
 mod batches;
 pub mod capabilities;
 #[cfg(test)]

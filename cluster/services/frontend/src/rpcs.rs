@@ -345,7 +345,7 @@ pub(crate) static WORKFLOW: Service = Service {
 };
 
 /// The services that operators and other clusters call.
-pub(crate) static OTHERS: [Service; 23] = {
+pub(crate) static OTHERS: [Service; 24] = {
     use Scope::{Cluster, Name};
     const fn shard_scoped(name: &'static str) -> Row {
         rpc(name, ClusterRouting::Local, ShareScope::CalledCluster, Scope::Cluster, HostRouting::Shard, ADMIN)
@@ -442,6 +442,7 @@ pub(crate) static OTHERS: [Service; 23] = {
             name: "meridian.status.v1.StatusService",
             rows: &[local("GetReplicationStatus", Cluster, READ).and_peers()],
         },
+        Service { name: "meridian.overview.v1.OverviewService", rows: &[local("GetOverview", Cluster, READ)] },
         Service {
             name: "meridian.membership.v1.MembershipService",
             rows: &[

@@ -149,11 +149,7 @@ impl SetPolicy {
                     detection: if policy.is_fast { "fast" } else { "normal" },
                     minimum_stay_seconds: duration(policy.minimum_stay.as_ref()).as_secs(),
                     returns: policy.returns,
-                    durability: match policy.durability() {
-                        Kept::Unspecified => "local",
-                        Kept::Remote => "remote",
-                        Kept::RemoteOrWait => "remote-or-wait",
-                    },
+                    durability: procedures::policies::durability_name(policy.durability()),
                     confirmed_by: (!governed.partner.is_empty()
                         && governed.unconfirmed.is_empty()
                         && governed.lost.is_empty())
@@ -230,24 +226,20 @@ impl SetPolicy {
     }
 
     fn policy(&self, mode: Mode) -> Policy {
-        let is_automatic = mode == Mode::Automatic;
-        let default_durability = if is_automatic { Durability::Remote } else { Durability::Local };
+        let chosen = self.durability.map(|durability| match durability {
+            Durability::Local => Kept::Unspecified,
+            Durability::Remote => Kept::Remote,
+            Durability::RemoteOrWait => Kept::RemoteOrWait,
+        });
         Policy {
-            is_local_by_choice: is_automatic && self.durability == Some(Durability::Local),
             allows_data_loss: self.allow_data_loss,
             replica_timeout: self.replica_timeout.map(proto_duration),
             max_lag: self.max_lag.map(proto_duration),
-            mode: mode.into(),
             order: self.order.clone(),
             is_fast: self.detection == Some(Detection::Fast),
             minimum_stay: Some(proto_duration(self.minimum_stay.unwrap_or(config::Policy::MINIMUM_STAY))),
             returns: self.returns,
-            durability: match self.durability.unwrap_or(default_durability) {
-                Durability::Local => Kept::Unspecified,
-                Durability::Remote => Kept::Remote,
-                Durability::RemoteOrWait => Kept::RemoteOrWait,
-            }
-            .into(),
+            ..procedures::policies::with_durability(mode, chosen)
         }
     }
 }

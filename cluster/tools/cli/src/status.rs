@@ -12,23 +12,16 @@ use channel::Transport;
 use os::Failed;
 use proto::{
     meridian::{
-        doctor::v1::{
-            Availability, ClusterState, DiagnoseRequest, Diagnosis, doctor_service_client::DoctorServiceClient,
-        },
-        lifecycle::v1::{GetUpgradeRequest, lifecycle_service_client::LifecycleServiceClient},
-        quorum::v1::{GetQuorumRequest, GetQuorumResponse, Mode, Policy, quorum_service_client::QuorumServiceClient},
+        doctor::v1::{Availability, ClusterState, Diagnosis},
+        overview::v1::Overview,
+        quorum::v1::{GetQuorumResponse, Mode, Policy},
         status::{
             v1 as wire,
-            v1::{GetReplicationStatusRequest, NameCollision, PeerStatus, status_service_client::StatusServiceClient},
+            v1::{NameCollision, PeerStatus},
         },
     },
     temporal::api::{
-        enums::v1::NamespaceState,
-        operatorservice::v1::{ClusterMetadata, ListClustersRequest, operator_service_client::OperatorServiceClient},
-        workflowservice::v1::{
-            DescribeNamespaceResponse, GetClusterInfoRequest, ListNamespacesRequest,
-            workflow_service_client::WorkflowServiceClient,
-        },
+        enums::v1::NamespaceState, operatorservice::v1::ClusterMetadata, workflowservice::v1::DescribeNamespaceResponse,
     },
 };
 use reports::{
@@ -37,7 +30,6 @@ use reports::{
     time::{format_duration, format_timestamp},
 };
 use serde::Serialize;
-use tonic::{Code, Response};
 
 use super::{
     CommandResult, Output, connection::Address, doctor::Findings, quorum::QuorumStatus, upgrade::UpgradeStatus,
@@ -289,62 +281,12 @@ impl Status {
     }
 
     async fn fetch_from(&self, channel: Transport) -> Result<ClusterStatus, Failed> {
-        let mut workflows = WorkflowServiceClient::new(channel.clone());
-        let failed = |status| self.address.failed("show the status", &status);
-        let info = workflows.get_cluster_info(GetClusterInfoRequest {}).await.map_err(failed)?.into_inner();
-        let peers =
-            StatusServiceClient::new(channel.clone()).get_replication_status(GetReplicationStatusRequest {}).await;
-        let (peers, mut response) = match peers.map(Response::into_inner) {
-            Ok(mut response) => (Some(std::mem::take(&mut response.peers)), response),
-            // A different server that implements only the public API.
-            Err(status) if status.code() == Code::Unimplemented => {
-                (None, wire::GetReplicationStatusResponse::default())
-            }
-            Err(status) => return Err(failed(status)),
-        };
-        let clusters = std::mem::take(&mut response.clusters);
-        let mut known = ClusterStatus::of(info.cluster_name.into(), response);
-        // If the status response lists no clusters, fall back to the operator service.
-        let mut has_more = clusters.is_empty();
-        known.add_clusters(clusters, peers.as_deref());
-        let mut operator = OperatorServiceClient::new(channel.clone());
-        let mut token = Default::default();
-        while has_more {
-            let request = ListClustersRequest { page_size: PAGE, next_page_token: token };
-            let page = operator.list_clusters(request).await.map_err(failed)?.into_inner();
-            known.add_clusters(page.clusters, peers.as_deref());
-            token = page.next_page_token;
-            has_more = !token.is_empty();
+        let overview = procedures::overview::fetch(channel).await;
+        let overview = overview.map_err(|status| self.address.failed("show the status", &status))?;
+        if self.exit_code && overview.diagnosis.is_none() {
+            return Err(Failed(format!("--exit-code needs findings. {NOT_MERIDIAN}")));
         }
-        loop {
-            let request = ListNamespacesRequest { page_size: PAGE, next_page_token: token, ..Default::default() };
-            let page = workflows.list_namespaces(request).await.map_err(failed)?.into_inner();
-            known.add_namespaces(page.namespaces);
-            token = page.next_page_token;
-            if token.is_empty() {
-                break;
-            }
-        }
-        known.mark_unknown_lag();
-        // An exit code needs findings, so with that option the next call fails for such a server.
-        if peers.is_none() && !self.exit_code {
-            known.headline = Some("The server is not Meridian, so findings and failover policies are unknown.".into());
-            return Ok(known);
-        }
-        let request = DiagnoseRequest { is_brief: true, max_drill_age: None };
-        known.add_diagnosis(
-            DoctorServiceClient::new(channel.clone()).diagnose(request).await.map_err(failed)?.into_inner(),
-        );
-        // These calls fail while the database or a process is down, which is when the diagnosis is needed most.
-        match LifecycleServiceClient::new(channel.clone()).get_upgrade(GetUpgradeRequest {}).await {
-            Ok(response) => known.upgrade = Some(UpgradeStatus::of(response.into_inner())),
-            Err(status) => known.findings.add_unknown("The releases of the processes", status.message()),
-        }
-        match QuorumServiceClient::new(channel).get_quorum(GetQuorumRequest {}).await {
-            Ok(response) => known.add_policies(response.into_inner()),
-            Err(status) => known.findings.add_unknown("The quorum and the failover policies", status.message()),
-        }
-        Ok(known)
+        Ok(ClusterStatus::of_overview(overview))
     }
 }
 
@@ -362,6 +304,27 @@ impl Collision {
 }
 
 impl ClusterStatus {
+    fn of_overview(overview: Overview) -> Self {
+        let peers = overview.replication.as_ref().map(|replication| replication.peers.clone());
+        let mut known = Self::of(overview.cluster_name.into(), overview.replication.unwrap_or_default());
+        known.add_clusters(overview.clusters, peers.as_deref());
+        known.add_namespaces(overview.namespaces);
+        known.mark_unknown_lag();
+        let Some(diagnosis) = overview.diagnosis else {
+            return Self { headline: Some(NOT_MERIDIAN.into()), ..known };
+        };
+        known.add_diagnosis(diagnosis);
+        match overview.upgrade {
+            Some(upgrade) => known.upgrade = Some(UpgradeStatus::of(upgrade)),
+            None => known.findings.add_unknown("The releases of the processes", &overview.why_upgrade_is_unknown),
+        }
+        match overview.quorum {
+            Some(quorum) => known.add_policies(quorum),
+            None => known.findings.add_unknown("The quorum and the failover policies", &overview.why_quorum_is_unknown),
+        }
+        known
+    }
+
     /// Build the status from a response, except for its clusters and namespaces.
     fn of(cluster: Text, response: wire::GetReplicationStatusResponse) -> Self {
         let suspended = |suspended: wire::CatchingUp| CatchingUp {
@@ -647,7 +610,7 @@ impl fmt::Display for Link {
 
 const UNKNOWN: &str = "unknown";
 const OTHER_DATABASE: &str = "other-database";
-const PAGE: i32 = 100;
+const NOT_MERIDIAN: &str = "The server is not Meridian, so findings and failover policies are unknown.";
 
 const WATCH_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -660,7 +623,7 @@ mod tests {
         replication::v1::{ClusterReplicationConfig, NamespaceReplicationConfig},
         workflowservice::v1::ListNamespacesResponse,
     };
-    use tonic::body::Body;
+    use tonic::{Code, body::Body};
 
     use super::*;
     use crate::output::tests::HOSTILE;
@@ -724,6 +687,7 @@ mod tests {
         let serve = move |request: http::Request<Body>| {
             let answer = match request.uri().path() {
                 path if path.contains(failing) => tonic::Status::new(code, "no answer").into_http(),
+                path if path.ends_with("/GetOverview") => tonic::Status::unimplemented("").into_http(),
                 path if path.ends_with("/ListNamespaces") => {
                     let namespaces = vec![namespace("orders", &["a", "b"], 1)];
                     response(&ListNamespacesResponse { namespaces, ..Default::default() })
@@ -740,6 +704,20 @@ mod tests {
         let length = u32::try_from(message.encoded_len()).unwrap().to_be_bytes();
         let frame = [&[0][..], &length, &message.encode_to_vec()].concat();
         tonic::Status::ok("").into_http::<()>().map(|()| Body::new(Full::<prost::bytes::Bytes>::from(frame)))
+    }
+
+    #[tokio::test]
+    async fn the_status_is_one_call() {
+        let serve = |request: http::Request<Body>| {
+            assert!(request.uri().path().ends_with("/GetOverview"), "{}", request.uri());
+            std::future::ready(Ok::<_, tonic::Status>(response(&Overview {
+                cluster_name: "a".into(),
+                ..Overview::default()
+            })))
+        };
+        let command = Status { watch: false, exit_code: false, address: "a:7233".into() };
+        let status = command.fetch_from(Transport::new(tower::service_fn(serve))).await.unwrap();
+        assert_eq!(status.cluster.as_str(), "a");
     }
 
     #[tokio::test]

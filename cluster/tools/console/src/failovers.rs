@@ -8,7 +8,7 @@ use std::{
 
 use askama::Template;
 use environment::Spawner;
-use failover_client::{Client, Group, Handover, Move, NotMoved};
+use failover_client::{Client, Group, Handover, Loss, Move, NotMoved};
 use proto::meridian::failover::v1::{
     FailoverPlan, HandoverEnded, PlanFailoverRequest, failover_service_client::FailoverServiceClient,
     handover_progress::Stage,
@@ -123,16 +123,18 @@ pub(super) async fn plan(channel: UserChannel, name: &str, page_request: &PageRe
 /// What a forced failover would lose.
 fn describe_loss(plan: &FailoverPlan, to: &str) -> String {
     let unreplicated = plan.exposure.unwrap_or_default();
-    match &plan.outage {
-        Some(_) => format!("{} does not respond, so the data loss (RPO) in {to} is unknown", plan.from_cluster),
-        None if unreplicated.is_unconfirmed => {
+    match Loss::of(plan) {
+        Loss::SourceIsSilent => {
+            format!("{} does not respond, so the data loss (RPO) in {to} is unknown", plan.from_cluster)
+        }
+        Loss::Unconfirmed => {
             format!("the data loss (RPO) is {}", reports::evacuation::unconfirmed(to, unreplicated))
         }
-        None if unreplicated.events == 0 && plan.missing.iter().any(|it| it.blocks_handover) => {
+        Loss::TargetIsNotReady => {
             format!("the data loss (RPO) is unknown, because {to} is not ready")
         }
-        None if unreplicated.events == 0 && !unreplicated.at_least => format!("{to} has all data (RPO 0)"),
-        None => {
+        Loss::Nothing => format!("{to} has all data (RPO 0)"),
+        Loss::Counted => {
             let age = format_duration(duration(unreplicated.age.as_ref()));
             let more = if unreplicated.at_least { "at least " } else { "" };
             let lacking = reports::text::events_of_workflows(unreplicated.events, unreplicated.workflows);

@@ -33,6 +33,10 @@ impl Form<'_> {
         self.policy.mode() == Mode::Automatic && self.policy.durability() == *durability
     }
 
+    fn name_of(durability: &Durability) -> &'static str {
+        procedures::policies::durability_name(*durability)
+    }
+
     fn minimum_stay(&self) -> String {
         self.policy.minimum_stay.map_or_else(|| "5m".into(), |stay| format_option(duration(Some(&stay))))
     }
@@ -73,22 +77,19 @@ fn read(form: &PageRequest) -> Result<Policy, Status> {
         .into_iter()
         .find(|mode| procedures::policies::name(*mode) == form.field("mode"))
         .ok_or_else(|| unknown("mode"))?;
-    let is_automatic = mode == Mode::Automatic;
-    let word = match form.field("durability") {
-        "" if is_automatic => "remote",
-        "" => "local",
-        word => word,
+    let chosen = match form.field("durability") {
+        "" => None,
+        word => {
+            let is_named = |durability: &Durability| procedures::policies::durability_name(*durability) == word;
+            Some(DURABILITIES.into_iter().find(is_named).ok_or_else(|| unknown("durability"))?)
+        }
     };
-    let durability = DURABILITIES.into_iter().find(|(_, name)| *name == word).ok_or_else(|| unknown("durability"))?;
     Ok(Policy {
-        mode: mode.into(),
         order: form.words("order"),
         is_fast: form.field("fast") == "yes",
         minimum_stay: Some(proto_duration(form.duration("stay")?)),
         returns: form.field("returns") == "yes",
-        durability: durability.0.into(),
-        is_local_by_choice: is_automatic && durability.0 == Durability::Unspecified,
-        ..Policy::default()
+        ..procedures::policies::with_durability(mode, chosen)
     })
 }
 
@@ -118,5 +119,4 @@ pub(super) fn effects(policy: &Policy) -> Vec<String> {
 }
 
 const MODES: [Mode; 3] = [Mode::Unspecified, Mode::Recommend, Mode::Automatic];
-const DURABILITIES: [(Durability, &str); 3] =
-    [(Durability::Unspecified, "local"), (Durability::Remote, "remote"), (Durability::RemoteOrWait, "remote-or-wait")];
+const DURABILITIES: [Durability; 3] = [Durability::Unspecified, Durability::Remote, Durability::RemoteOrWait];

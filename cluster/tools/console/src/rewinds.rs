@@ -3,9 +3,10 @@
 use std::time::Duration;
 
 use askama::Template;
+use procedures::rewinds::{self, Planning};
 use proto::{
     meridian::rewind::v1::{
-        DescribeRewindRequest, LateStarts, PlanRewindRequest, Rewind, StartRewindRequest, State, StopRewindRequest,
+        DescribeRewindRequest, LateStarts, Rewind, StartRewindRequest, State, StopRewindRequest,
         rewind_service_client::RewindServiceClient,
     },
     temporal::api::workflowservice::v1::{ListBatchOperationsRequest, workflow_service_client::WorkflowServiceClient},
@@ -56,30 +57,26 @@ pub(super) async fn show(channel: UserChannel, name: &str, form: &PageRequest, n
     }
     let request = ListBatchOperationsRequest { namespace: name.into(), ..Default::default() };
     let jobs = WorkflowServiceClient::new(channel.clone()).list_batch_operations(request).await?.into_inner();
-    let latest = jobs.operation_info.into_iter().map(|job| job.job_id).find(|id| id.starts_with(JOB_PREFIX));
+    let latest = rewinds::latest_job(&jobs);
     let plan = if form.field("to").is_empty() { None } else { Some(plan(channel, name, read(form, now)?, now).await?) };
     View::fixed(format!("Rewind {name}"), &Form { name, form, latest, plan })
 }
 
 async fn plan(channel: UserChannel, name: &str, rewind: Rewind, now: Timestamp) -> Result<Plan, Status> {
-    let (mut report, mut client) = (Report::plan(name, &rewind), RewindServiceClient::new(channel));
-    let mut request = PlanRewindRequest { namespace: name.into(), rewind: Some(rewind), ..Default::default() };
+    let mut planning = Planning::new(name, rewind);
     let pages = async {
-        loop {
-            let page = client.plan_rewind(request.clone()).await?.into_inner();
-            report.add(page.effects.unwrap_or_default());
-            if page.next_page_token.is_empty() {
-                return Ok::<_, Status>(());
-            }
-            (request.next_page_token, request.plan_time) = (page.next_page_token, page.plan_time);
+        while let Some(request) = planning.request() {
+            planning.add(RewindServiceClient::new(channel.clone()).plan_rewind(request).await?.into_inner());
         }
+        Ok::<_, Status>(())
     };
     timeout(MAX_PLAN_TIME, pages).await.map_err(|_| {
         Status::failed_precondition("the plan takes too long for a page: narrow the query, or use `meridian rewind`")
     })??;
+    let report = planning.into_report();
     Ok(Plan {
         text: report.to_string(),
-        job: format!("{JOB_PREFIX}{}", now.0 / 1_000_000),
+        job: rewinds::job_id(now),
         affected: Some(report.workflows.affected).filter(|count| 0 < *count).map(|count| plural(count, "workflow")),
         to: report.to,
     })
@@ -143,8 +140,6 @@ fn read(form: &PageRequest, now: Timestamp) -> Result<Rewind, Status> {
     })
 }
 
-/// `meridian rewind --watch` finds the jobs whose ids begin with this.
-const JOB_PREFIX: &str = "rewind-";
 const IDENTITY: &str = "the console";
 const MAX_PLAN_TIME: Duration = Duration::from_secs(30);
 

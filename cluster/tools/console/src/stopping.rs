@@ -1,18 +1,15 @@
 //! The changes that stop a namespace or keep it: holds, soft deletions, and the protection from deletion.
 
-use std::time::Duration;
+use std::collections::BTreeMap;
 
-use procedures::policies::data_update;
+use procedures::{holds, policies::data_updates};
 use proto::temporal::api::{
     operatorservice::v1::{
         RestoreNamespaceRequest, SoftDeleteNamespaceRequest, operator_service_client::OperatorServiceClient,
     },
     workflowservice::v1::workflow_service_client::WorkflowServiceClient,
 };
-use replicator_types::{
-    namespace::{Hold, removal::PROTECTED_KEY},
-    time::Timestamp,
-};
+use replicator_types::{namespace::removal::PROTECTED_KEY, time::Timestamp};
 use tonic::Status;
 
 use super::channel::UserChannel;
@@ -20,21 +17,18 @@ use crate::request::PageRequest;
 
 pub(super) async fn hold(channel: UserChannel, name: &str, form: &PageRequest, now: Timestamp) -> Result<(), Status> {
     let length = if form.field("for").trim().is_empty() { None } else { Some(form.duration("for")?) };
-    if length.is_some_and(|it| it < MIN_HOLD) {
-        return Err(Status::invalid_argument("for: a hold lasts at least one second"));
-    }
+    let until = holds::end(length, now).map_err(|why| Status::invalid_argument(format!("for: {why}")))?;
     let reason = Some(form.field("reason").trim()).filter(|it| !it.is_empty()).unwrap_or("set in the console");
-    let hold = Hold { task_queue: task_queue(form), until: length.map(|it| now + it), reason };
-    set(channel, name, &Hold::key(hold.task_queue), hold.to_value()).await
+    set(channel, name, holds::set([task_queue(form)], until, reason)).await
 }
 
 /// Ends one hold.
 pub(super) async fn release(channel: UserChannel, name: &str, form: &PageRequest) -> Result<(), Status> {
-    set(channel, name, &Hold::key(task_queue(form)), String::new()).await
+    set(channel, name, holds::release([task_queue(form)])).await
 }
 
 pub(super) async fn protect(channel: UserChannel, name: &str, is_protected: bool) -> Result<(), Status> {
-    set(channel, name, PROTECTED_KEY, is_protected.to_string()).await
+    set(channel, name, [(PROTECTED_KEY.into(), is_protected.to_string())].into()).await
 }
 
 pub(super) async fn soft_delete(channel: UserChannel, name: &str, form: &PageRequest) -> Result<(), Status> {
@@ -53,8 +47,6 @@ fn task_queue(form: &PageRequest) -> Option<&str> {
     Some(form.field("task_queue")).filter(|name| !name.is_empty())
 }
 
-async fn set(channel: UserChannel, name: &str, key: &str, value: String) -> Result<(), Status> {
-    WorkflowServiceClient::new(channel).update_namespace(data_update(name, key, value)).await.map(drop)
+async fn set(channel: UserChannel, name: &str, data: BTreeMap<String, String>) -> Result<(), Status> {
+    WorkflowServiceClient::new(channel).update_namespace(data_updates(name, data)).await.map(drop)
 }
-
-const MIN_HOLD: Duration = Duration::from_secs(1);

@@ -18,7 +18,7 @@ use crate::{
 };
 
 /// Name of a cluster, as operators write it.
-#[derive(Clone, Debug, Eq, Hash, Ord, PartialEq, PartialOrd)]
+#[derive(Clone, Debug, Default, Eq, Hash, Ord, PartialEq, PartialOrd)]
 pub struct ClusterName(pub Arc<str>);
 
 impl From<&str> for ClusterName {

@@ -12,10 +12,10 @@ mod workers;
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use crate::doctor::Doctor;
 use documents::document::Document;
 use futures_util::future::{join, join_all};
 use metadata::{Peer, service::NamespaceCalls};
+use monitoring::doctor::Doctor;
 use proto::{
     grpc::Reply,
     meridian::evacuation::v1::{
@@ -84,18 +84,18 @@ impl Evacuator {
         let peers = view.peers.values().filter(|peer| peer.temporal.is_none());
         let (own, others) =
             join(self.failovers.survey(&asked), join_all(peers.map(|peer| self.survey_of(peer, &asked)))).await;
-        let mut surveys: BTreeMap<String, Survey> =
-            others.into_iter().flatten().chain([(view.current().to_string(), own)]).collect();
+        let mut surveys: BTreeMap<ClusterName, Survey> =
+            others.into_iter().flatten().chain([(view.current().clone(), own)]).collect();
         let mut unfit = BTreeMap::new();
         for name in surveys.keys() {
-            unfit.extend(self.failovers.problem(&name.as_str().into()).await.map(|problem| (name.clone(), problem)));
+            unfit.extend(self.failovers.problem(name).await.map(|problem| (name.clone(), problem)));
         }
         // What another database says about the namespaces is no evidence.
-        surveys.retain(|name, _| self.failovers.contact(&name.as_str().into()).is_none_or(|it| !it.has_other_database));
+        surveys.retain(|name, _| self.failovers.contact(name).is_none_or(|it| !it.has_other_database));
         let known = self.document.get();
         let mut planner = Planner::new(request, &known, &surveys);
         planner.unfit = unfit;
-        planner.temporal.extend(view.peers.values().filter(|it| it.temporal.is_some()).map(|it| it.name.to_string()));
+        planner.temporal.extend(view.peers.values().filter(|it| it.temporal.is_some()).map(|it| it.name.clone()));
         let plan = planner.plan();
         if MAX_MOVES < plan.moves.len() {
             return Err(Status::invalid_argument(format!("selector: it selects more than {MAX_MOVES} namespaces")));
@@ -110,7 +110,7 @@ impl Evacuator {
             let place = if request.is_failback { "has left" } else { "is active in" };
             return Err(Status::not_found(format!("no namespace that {place} {} matches", request.cluster)));
         }
-        let unreachable = view.records.keys().map(ToString::to_string).filter(|name| !surveys.contains_key(name));
+        let unreachable = view.records.keys().filter(|name| !surveys.contains_key(*name)).map(ToString::to_string);
         let unreachable = unreachable
             .filter(|name| view.peers.get(&ClusterName::from(name.as_str())).is_none_or(|it| it.temporal.is_none()));
         let unreachable_clusters = unreachable.collect();
@@ -121,11 +121,11 @@ impl Evacuator {
     }
 
     /// `None` if the peer does not respond.
-    async fn survey_of(&self, peer: &Peer, asked: &GetSurveyRequest) -> Option<(String, Survey)> {
+    async fn survey_of(&self, peer: &Peer, asked: &GetSurveyRequest) -> Option<(ClusterName, Survey)> {
         let mut client = EvacuationServiceClient::new(peer.channel.clone());
         select! {
             biased;
-            survey = timeout(PLAN_TIMEOUT, client.get_survey(asked.clone())) => Some((peer.name.to_string(), survey.ok()?.ok()?.into_inner())),
+            survey = timeout(PLAN_TIMEOUT, client.get_survey(asked.clone())) => Some((peer.name.clone(), survey.ok()?.ok()?.into_inner())),
             () = self.failovers.until_unresponsive(&peer.name) => None,
         }
     }

@@ -6,7 +6,7 @@ use documents::evacuations::evacuated_clusters;
 use proto::meridian::evacuation::v1::{
     Evacuation, EvacuationRequest, Evacuations, Move, MoveState, Selector, Share, Survey, SurveyedNamespace,
 };
-use replicator::placement::IdSet;
+use replicator::{placement::IdSet, version::ClusterName};
 
 use super::survey::names;
 
@@ -15,20 +15,20 @@ pub(super) struct Planner<'a> {
     request: &'a EvacuationRequest,
     known: &'a Evacuations,
     /// By cluster, of those that have responded.
-    surveys: &'a BTreeMap<String, Survey>,
+    surveys: &'a BTreeMap<ClusterName, Survey>,
     /// By cluster and namespace.
     index: BTreeMap<(&'a str, &'a str), &'a SurveyedNamespace>,
     /// The Temporal clusters, which are not surveyed.
-    pub(super) temporal: BTreeSet<String>,
+    pub(super) temporal: BTreeSet<ClusterName>,
     /// The clusters that respond and are not healthy, each with its problem.
-    pub(super) unfit: BTreeMap<String, String>,
+    pub(super) unfit: BTreeMap<ClusterName, String>,
 }
 
 impl<'a> Planner<'a> {
     pub(super) fn new(
         request: &'a EvacuationRequest,
         known: &'a Evacuations,
-        surveys: &'a BTreeMap<String, Survey>,
+        surveys: &'a BTreeMap<ClusterName, Survey>,
     ) -> Self {
         let all = surveys.iter().flat_map(|(cluster, survey)| {
             survey.namespaces.iter().map(|it| ((cluster.as_str(), it.name.as_str()), it))
@@ -37,7 +37,7 @@ impl<'a> Planner<'a> {
     }
 
     /// Why a cluster can be neither a target nor the source of a graceful move.
-    fn problem(&self, cluster: &str) -> Option<String> {
+    fn problem(&self, cluster: &ClusterName) -> Option<String> {
         if self.temporal.contains(cluster) {
             return Some(format!("cluster {cluster} is Temporal: use `meridian migrate switch` or `back`"));
         }
@@ -92,37 +92,35 @@ impl<'a> Planner<'a> {
     /// The moves of namespaces that stay together. A target that has blockers is better than none: they may pass.
     fn moves_of(&self, unit: &[&SurveyedNamespace]) -> Vec<Move> {
         let EvacuationRequest { cluster, to_cluster, is_failback, .. } = self.request;
-        let candidates = match (*is_failback, to_cluster.is_empty()) {
-            (true, _) => vec![cluster],
-            (false, false) => vec![to_cluster],
-            (false, true) => unit[0].clusters.iter().filter(|it| *it != cluster).collect(),
+        let candidates: Vec<ClusterName> = match (*is_failback, to_cluster.is_empty()) {
+            (true, _) => vec![cluster.as_str().into()],
+            (false, false) => vec![to_cluster.as_str().into()],
+            (false, true) => unit[0].clusters.iter().filter(|it| *it != cluster).map(|it| it.as_str().into()).collect(),
         };
-        let exclusion = |to: &String| unit.iter().find_map(|namespace| self.exclusion(namespace, to));
-        let is_blocked = |to: &&&String| unit.iter().any(|namespace| !self.blockers(namespace, to).is_empty());
-        let target = candidates
-            .iter()
-            .filter(|to| exclusion(to).is_none())
-            .min_by_key(|to| (self.is_evacuated(unit[0], to), is_blocked(to)));
+        let exclusion = |to: &ClusterName| unit.iter().find_map(|namespace| self.exclusion(namespace, to));
+        let is_blocked = |to: &ClusterName| unit.iter().any(|namespace| !self.blockers(namespace, to).is_empty());
+        let eligible = candidates.iter().filter(|to| exclusion(to).is_none());
+        let target = eligible.min_by_key(|to| (self.is_evacuated(unit[0], to), is_blocked(to)));
         let plan = |namespace: &&SurveyedNamespace| {
-            let from = &namespace.active_cluster;
+            let from = &ClusterName::from(namespace.active_cluster.as_str());
             let planned = Move {
                 namespace: namespace.name.clone(),
-                from_cluster: from.clone(),
+                from_cluster: from.to_string(),
                 group: namespace.group.clone(),
                 old_version: namespace.failover_version,
                 ids: namespace.ids.clone(),
                 ..Move::default()
             };
             let Some(to) = target else {
-                let reason = Vec::from_iter(candidates.iter().filter_map(|to| exclusion(to))).join("; ");
+                let reason = Vec::from_iter(candidates.iter().filter_map(exclusion)).join("; ");
                 return Move { state: MoveState::Failed.into(), reason, ..planned };
             };
             let exposure =
-                self.index.get(&(from.as_str(), &namespace.name)).and_then(|it| it.exposures.get(*to)).copied();
+                self.index.get(&(from.as_str(), &namespace.name)).and_then(|it| it.exposures.get(to.as_str())).copied();
             let outage = (!self.surveys.contains_key(from))
-                .then(|| self.surveys[*to].contacts.get(from).copied().unwrap_or_default());
+                .then(|| self.surveys[to].contacts.get(from.as_str()).copied().unwrap_or_default());
             let planned = Move {
-                to_cluster: (*to).clone(),
+                to_cluster: to.to_string(),
                 reason: self.blockers(namespace, to).join("; "),
                 exposure,
                 outage,
@@ -137,24 +135,25 @@ impl<'a> Planner<'a> {
     }
 
     /// Why a cluster cannot be the target.
-    fn exclusion(&self, namespace: &SurveyedNamespace, to: &String) -> Option<String> {
+    fn exclusion(&self, namespace: &SurveyedNamespace, to: &ClusterName) -> Option<String> {
         let is_named = self.request.is_failback || !self.request.to_cluster.is_empty();
-        if !namespace.clusters.contains(to) {
+        if !namespace.clusters.iter().any(|it| it == to.as_str()) {
             return Some(format!("namespace {} is not replicated to {to}", namespace.name));
         }
         // An evacuated cluster is better than one that is down.
-        let is_excluded =
-            self.is_evacuated(namespace, to) && !is_named && self.problem(&namespace.active_cluster).is_none();
+        let is_excluded = self.is_evacuated(namespace, to)
+            && !is_named
+            && self.problem(&namespace.active_cluster.as_str().into()).is_none();
         self.problem(to).or_else(|| is_excluded.then(|| format!("cluster {to} is evacuated")))
     }
 
-    fn is_evacuated(&self, namespace: &SurveyedNamespace, cluster: &str) -> bool {
-        evacuated_clusters(self.known, &namespace.name).iter().any(|it| it.as_str() == cluster)
+    fn is_evacuated(&self, namespace: &SurveyedNamespace, cluster: &ClusterName) -> bool {
+        evacuated_clusters(self.known, &namespace.name).contains(cluster)
     }
 
-    fn blockers(&self, namespace: &SurveyedNamespace, to: &str) -> Vec<String> {
+    fn blockers(&self, namespace: &SurveyedNamespace, to: &ClusterName) -> Vec<String> {
         let unknown = || vec![format!("cluster {to} lacks the latest record of the namespace")];
-        self.index.get(&(to, namespace.name.as_str())).map_or_else(unknown, |it| it.blockers.clone())
+        self.index.get(&(to.as_str(), namespace.name.as_str())).map_or_else(unknown, |it| it.blockers.clone())
     }
 }
 
@@ -172,7 +171,7 @@ mod tests {
     use super::*;
 
     /// The namespaces `bank` and `shop`, a group, and `mail` are active in `a`, and also in `b` and `c`. `own` is only in `a`.
-    fn surveys(responding: &str, blocked: (&str, &str)) -> BTreeMap<String, Survey> {
+    fn surveys(responding: &str, blocked: (&str, &str)) -> BTreeMap<ClusterName, Survey> {
         let survey = |cluster: &str| {
             let namespace = |(name, group, position): (&str, &str, u32)| SurveyedNamespace {
                 name: name.into(),
@@ -196,7 +195,7 @@ mod tests {
         EvacuationRequest { cluster: "a".into(), ..EvacuationRequest::default() }
     }
 
-    fn moves(request: &EvacuationRequest, known: &Evacuations, surveys: &BTreeMap<String, Survey>) -> Vec<String> {
+    fn moves(request: &EvacuationRequest, known: &Evacuations, surveys: &BTreeMap<ClusterName, Survey>) -> Vec<String> {
         let line = |it: &Move| {
             format!(
                 "{} {} {}",

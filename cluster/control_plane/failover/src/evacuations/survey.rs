@@ -8,8 +8,8 @@ use std::{
 };
 
 use futures_util::{StreamExt, stream};
+use monitoring::lags::PeerLag;
 use proto::meridian::evacuation::v1::{EvacuationRequest, GetSurveyRequest, Selector, Survey, SurveyedNamespace};
-use replication_status::lags::PeerLag;
 use replicator::{
     namespace::{GroupMembership, Namespace, NamespaceState, workers::matches_pattern},
     placement::{IdSet, NamedPlacement},

@@ -122,7 +122,10 @@ impl Shares {
     /// If the rest of the namespace has followed the IDs because of a fault, a failback must take them along.
     async fn mark_as_temporary(&self, part: &MovedPart) -> Result<(), Status> {
         let (log, ids) = (
-            crate::log::by_name(self.documents.failovers.get(), self.failovers.driver.metadata.namespaces()),
+            documents::failover_log::by_name(
+                self.documents.failovers.get(),
+                self.failovers.driver.metadata.namespaces(),
+            ),
             IdSet::from_wire(&part.ids).unwrap_or_default(),
         );
         let is_of_part = |it: &&FailoverEntry| {

@@ -59,7 +59,12 @@ pub fn to_proto(policy: &config::Policy) -> wire::Policy {
 
 /// The update that sets one entry of a namespace's data.
 pub fn data_update(namespace: &str, key: &str, value: String) -> UpdateNamespaceRequest {
-    let update_info = Some(UpdateNamespaceInfo { data: [(key.into(), value)].into(), ..Default::default() });
+    data_updates(namespace, [(key.into(), value)].into())
+}
+
+/// The update that sets these entries of a namespace's data.
+pub fn data_updates(namespace: &str, data: BTreeMap<String, String>) -> UpdateNamespaceRequest {
+    let update_info = Some(UpdateNamespaceInfo { data, ..Default::default() });
     UpdateNamespaceRequest { namespace: namespace.into(), update_info, ..Default::default() }
 }
 
@@ -79,11 +84,29 @@ pub fn share_settings(declared: &config::Policy, data: &BTreeMap<String, String>
     if Namespace::borrows_workers(data) != declared.borrows_workers {
         changes.insert(Namespace::BORROW_WORKERS_KEY.into(), declared.borrows_workers.to_string());
     }
-    (!changes.is_empty()).then(|| UpdateNamespaceRequest {
-        namespace: declared.namespace.clone(),
-        update_info: Some(UpdateNamespaceInfo { data: changes, ..Default::default() }),
-        ..Default::default()
-    })
+    (!changes.is_empty()).then(|| data_updates(&declared.namespace, changes))
+}
+
+/// A policy with this mode and durability, and nothing else. Unless somebody chooses another durability, automatic failovers get a
+/// synchronous replica.
+pub fn with_durability(mode: wire::Mode, chosen: Option<wire::Durability>) -> wire::Policy {
+    let is_automatic = mode == wire::Mode::Automatic;
+    let local = wire::Durability::Unspecified;
+    wire::Policy {
+        mode: mode.into(),
+        durability: chosen.unwrap_or(if is_automatic { wire::Durability::Remote } else { local }).into(),
+        is_local_by_choice: is_automatic && chosen == Some(local),
+        ..wire::Policy::default()
+    }
+}
+
+/// The name of a durability, as accepted by `--durability`.
+pub fn durability_name(durability: wire::Durability) -> &'static str {
+    match durability {
+        wire::Durability::Unspecified => "local",
+        wire::Durability::Remote => "remote",
+        wire::Durability::RemoteOrWait => "remote-or-wait",
+    }
 }
 
 /// The name of a mode, as accepted by `--mode`.

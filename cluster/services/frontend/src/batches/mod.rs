@@ -2,9 +2,6 @@
 //! job's progress is stored in its run, so after a crash or a failover another host resumes it.
 
 mod operations;
-mod pace;
-mod rewind;
-mod setback;
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -36,9 +33,9 @@ use store::visibility::{
 };
 use tokio::{select, sync::mpsc, time::sleep};
 
-use self::{
-    pace::{pause_after, per_second},
-    setback::{Setback, TROUBLE_PATIENCE},
+use crate::{
+    batch_pace::{pause_after, per_second},
+    batch_setback::{Setback, TROUBLE_PATIENCE},
 };
 use crate::{
     batch_request::{explicit_targets, target_query, target_type},
@@ -47,7 +44,7 @@ use crate::{
 };
 
 /// An open job, as stored in its run.
-struct Job {
+pub(crate) struct Job {
     request: StartBatchOperationRequest,
     progress: Progress,
     start_time: Timestamp,
@@ -127,7 +124,7 @@ impl Frontend {
             return Ok(Step::NotActive);
         }
         if job.progress.rewind.is_some() {
-            let rewind = rewind::Job { key, request: &job.request, start_time: job.start_time };
+            let rewind = crate::rewinds::Job { key, request: &job.request, start_time: job.start_time };
             return match Box::pin(self.advance_rewind(&namespace, rewind, job.progress)).await? {
                 Some((progress, is_done)) => self.report_progress(key, progress, is_done).await,
                 None => Ok(Step::Finished),
@@ -173,7 +170,7 @@ impl Frontend {
     }
 
     /// Returns the job if it is open.
-    async fn open_job(&self, key: &WorkflowKey) -> Result<Option<Job>, Error> {
+    pub(crate) async fn open_job(&self, key: &WorkflowKey) -> Result<Option<Job>, Error> {
         let Response::Described(described) = self.call_shard(key.clone(), None, Call::Describe).await? else {
             return Ok(None);
         };

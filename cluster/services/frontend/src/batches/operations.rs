@@ -208,7 +208,7 @@ impl Frontend {
     }
 
     /// Calls a method as a client of this cluster would, but without authorization.
-    pub(super) async fn call_as_client(
+    pub(crate) async fn call_as_client(
         &self,
         namespace: &Arc<Namespace>,
         method: &str,

@@ -2,6 +2,7 @@
 
 use std::{fmt, time::Duration};
 
+use failover_client::Loss;
 use proto::meridian::failover::v1 as wire;
 use reports::{
     table::Table,
@@ -35,6 +36,8 @@ pub(crate) struct Plan {
     /// Set if it is unknown what the target has.
     #[serde(skip_serializing_if = "Option::is_none")]
     unconfirmed: Option<Text>,
+    #[serde(skip)]
+    verdict: Loss,
 }
 
 /// What the target knows about an active cluster that does not respond.
@@ -70,6 +73,7 @@ struct Shard {
 
 impl Plan {
     pub(crate) fn of(plan: wire::FailoverPlan) -> Self {
+        let verdict = Loss::of(&plan);
         let shards = plan.shards.into_iter().map(|shard| Shard {
             shard: shard.shard,
             connected: shard.connected,
@@ -78,6 +82,7 @@ impl Plan {
             exposure: Unreplicated::of(shard.exposure),
         });
         Self {
+            verdict,
             unconfirmed: plan
                 .exposure
                 .filter(|it| it.is_unconfirmed)
@@ -109,7 +114,7 @@ impl Plan {
             return match &self.unconfirmed {
                 Some(text) if would_lose.is_any() => format!("{to} would lack {would_lose}; the total is {text}"),
                 Some(text) => text.to_string(),
-                None if !would_lose.is_any() && self.missing.iter().any(|it| it.blocks_handover) => {
+                None if self.verdict == Loss::TargetIsNotReady => {
                     format!("unknown, because {to} is not ready")
                 }
                 None => format!("{to} would lack {would_lose}"),

@@ -3,11 +3,12 @@
 use std::{process::ExitCode, time::Duration};
 
 use os::Failed;
+use procedures::rewinds::{self, Planning};
 use proto::{
     grpc::detail,
     meridian::rewind::v1::{
-        self as wire, DescribeRewindRequest, DescribeRewindResponse, ListRewoundWorkflowsRequest, PlanRewindRequest,
-        StartRewindRequest, State, StopRewindRequest, rewind_service_client::RewindServiceClient,
+        self as wire, DescribeRewindRequest, DescribeRewindResponse, ListRewoundWorkflowsRequest, StartRewindRequest,
+        State, StopRewindRequest, rewind_service_client::RewindServiceClient,
     },
     temporal::api::{
         enums::v1::ResourceExhaustedCause,
@@ -160,25 +161,21 @@ impl Rewind {
     }
 
     async fn plan(&self, session: &mut Session<'_>, rewind: &wire::Rewind) -> Result<Report, Failed> {
-        let (namespace, mut plan) = (self.namespace.clone(), Report::plan(&self.namespace, rewind));
-        let mut request = PlanRewindRequest { namespace, rewind: Some(rewind.clone()), ..PlanRewindRequest::default() };
-        let (mut bar, mut done, mut total) = (Bar::new("planning".into(), "runs"), 0_i64, 0);
-        loop {
-            let page = session.call(async |it| Client::new(it).plan_rewind(request.clone()).await).await;
-            let page = page.map_err(|status| self.address.failed("plan the rewind", &status))?;
-            plan.add(page.effects.unwrap_or_default());
-            if page.next_page_token.is_empty() {
-                return Ok(plan);
+        let mut planning = Planning::new(&self.namespace, rewind.clone());
+        let mut bar = Bar::new("planning".into(), "runs");
+        while let Some(request) = planning.request() {
+            if let (done @ 1.., total) = planning.progress() {
+                bar.show(done, total);
             }
-            (done, total) = (done.saturating_add(page.runs), total.max(page.total_runs));
-            bar.show(done, total);
-            (request.next_page_token, request.plan_time) = (page.next_page_token, page.plan_time);
+            let page = session.call(async |it| Client::new(it).plan_rewind(request.clone()).await).await;
+            planning.add(page.map_err(|status| self.address.failed("plan the rewind", &status))?);
         }
+        Ok(planning.into_report())
     }
 
     /// Returns the job's id.
     async fn start(&self, session: &mut Session<'_>, rewind: wire::Rewind) -> Result<String, Failed> {
-        let job_id = format!("{JOB_PREFIX}{}", terminal::wall_clock().0 / 1_000_000);
+        let job_id = rewinds::job_id(terminal::wall_clock());
         let request = StartRewindRequest {
             namespace: self.namespace.clone(),
             job_id: job_id.clone(),
@@ -220,15 +217,14 @@ impl Rewind {
         Ok(ExitCode::SUCCESS)
     }
 
-    /// Open jobs are listed first, and then those that have closed last.
     async fn latest(&self, session: &mut Session<'_>) -> Result<String, Failed> {
         let mut request = ListBatchOperationsRequest { namespace: self.namespace.clone(), ..Default::default() };
         loop {
             let page =
                 session.call(async |it| WorkflowServiceClient::new(it).list_batch_operations(request.clone()).await);
             let page = page.await.map_err(|status| self.address.failed("find the rewind", &status))?;
-            if let Some(job) = page.operation_info.into_iter().find(|job| job.job_id.starts_with(JOB_PREFIX)) {
-                return Ok(job.job_id);
+            if let Some(job_id) = rewinds::latest_job(&page) {
+                return Ok(job_id);
             }
             if page.next_page_token.is_empty() {
                 return Err(Failed(format!("namespace {} has had no rewind within its retention", self.namespace)));
@@ -336,9 +332,6 @@ fn is_transient(status: &Status) -> bool {
 fn is_other_job_running(status: &Status) -> bool {
     detail::<ResourceExhaustedFailure>(status).is_some_and(|it| it.cause() == ResourceExhaustedCause::ConcurrentLimit)
 }
-
-/// The ids of the jobs that this command starts begin with this.
-const JOB_PREFIX: &str = "rewind-";
 
 /// Exit code of `--plan` if a workflow cannot be rewound.
 const EXIT_BLOCKED: u8 = 3;

@@ -3,10 +3,8 @@
 use std::{collections::BTreeMap, fmt, time::Duration};
 
 use os::Failed;
-use proto::temporal::api::{
-    namespace::v1::UpdateNamespaceInfo,
-    workflowservice::v1::{UpdateNamespaceRequest, workflow_service_client::WorkflowServiceClient},
-};
+use procedures::{holds, policies::data_updates};
+use proto::temporal::api::workflowservice::v1::workflow_service_client::WorkflowServiceClient;
 use replicator_types::{
     namespace::{Hold, Holds},
     time::Timestamp,
@@ -59,13 +57,11 @@ impl SetHold {
     ///
     /// [`Failed`].
     pub async fn run(&self, output: Output) -> Result<(), Failed> {
-        if self.duration.is_some_and(|it| it < MIN_DURATION) {
-            return Err(Failed("--for: a hold lasts at least one second".into()));
-        }
-        let (channel, now) = (self.address.connect().await?, wall_clock());
+        let now = wall_clock();
+        let until = holds::end(self.duration, now).map_err(|why| Failed(format!("--for: {why}")))?;
+        let channel = self.address.connect().await?;
         let described = describe(&self.address, &channel, &self.namespace).await?;
         let mut data = described.namespace_info.clone().unwrap_or_default().data;
-        let until = self.duration.map(|it| now + it);
         let changes = if self.release { self.releases(Holds(&data)) } else { self.new_holds(until) };
         match self.plan {
             true => data.extend(changes),
@@ -92,15 +88,13 @@ impl SetHold {
 
     fn new_holds(&self, until: Option<Timestamp>) -> BTreeMap<String, String> {
         let reason = &self.reason.clone().unwrap_or_else(|| format!("set by {}", user_name()));
-        self.named_queues()
-            .map(|task_queue| (Hold::key(task_queue), Hold { task_queue, until, reason }.to_value()))
-            .collect()
+        holds::set(self.named_queues(), until, reason)
     }
 
     /// Also removes the entries of holds that have ended by themselves.
     fn releases(&self, holds: Holds<'_>) -> BTreeMap<String, String> {
         let others = holds.in_force(Timestamp::ZERO).filter(|_| self.task_queues.is_empty()).map(|it| it.task_queue);
-        self.named_queues().chain(others).map(|task_queue| (Hold::key(task_queue), String::new())).collect()
+        holds::release(self.named_queues().chain(others))
     }
 
     async fn update(
@@ -108,8 +102,7 @@ impl SetHold {
         channel: &Connection,
         data: BTreeMap<String, String>,
     ) -> Result<BTreeMap<String, String>, Failed> {
-        let update_info = Some(UpdateNamespaceInfo { data, ..Default::default() });
-        let request = UpdateNamespaceRequest { namespace: self.namespace.clone(), update_info, ..Default::default() };
+        let request = data_updates(&self.namespace, data);
         let updated = WorkflowServiceClient::new(channel.clone()).update_namespace(request).await;
         let updated =
             updated.map_err(|status| self.address.failed(&format!("change namespace {}", self.namespace), &status))?;
@@ -164,5 +157,3 @@ impl fmt::Display for Report {
         self.timeouts.iter().try_for_each(|timeouts| write!(f, "\n{timeouts}"))
     }
 }
-
-const MIN_DURATION: Duration = Duration::from_secs(1);

@@ -31,14 +31,14 @@ use self::{
     calls::{Author, CONCURRENT_TREES, Rewinder, concurrently},
     plan::Purpose,
 };
-use super::pace::{pause_after, per_second};
+use crate::batch_pace::{pause_after, per_second};
 use crate::{errors::Error, frontend::Frontend};
 
 /// An open rewind, as stored in its run.
-pub(super) struct Job<'a> {
-    pub(super) key: &'a WorkflowKey,
-    pub(super) request: &'a StartBatchOperationRequest,
-    pub(super) start_time: Timestamp,
+pub(crate) struct Job<'a> {
+    pub(crate) key: &'a WorkflowKey,
+    pub(crate) request: &'a StartBatchOperationRequest,
+    pub(crate) start_time: Timestamp,
 }
 
 impl Frontend {
@@ -58,7 +58,7 @@ impl Frontend {
 
     /// Carries out the page that is planned, and plans the next. Returns the new progress and whether the job is done; `None` if
     /// the job was stopped.
-    pub(super) async fn advance_rewind(
+    pub(crate) async fn advance_rewind(
         &self,
         namespace: &Arc<Namespace>,
         job: Job<'_>,

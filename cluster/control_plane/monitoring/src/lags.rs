@@ -309,6 +309,7 @@ mod tests {
             has_gap: false,
             resyncing: BTreeSet::new(),
             resynced_runs: 0,
+            omitted: BTreeSet::new(),
             throttled: None,
             received: Some(PeerContact {
                 is_open,

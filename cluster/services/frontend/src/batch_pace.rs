@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use proto::temporal::api::workflowservice::v1::StartBatchOperationRequest;
 
-pub(super) fn per_second(request: &StartBatchOperationRequest) -> f64 {
+pub(crate) fn per_second(request: &StartBatchOperationRequest) -> f64 {
     match f64::from(request.max_operations_per_second) {
         requested if requested > 0.0 => requested.min(MAX_RPS),
         _ => DEFAULT_RPS,
@@ -12,7 +12,7 @@ pub(super) fn per_second(request: &StartBatchOperationRequest) -> f64 {
 }
 
 /// The pause after a number of operations. Saturates, because the caller may choose any positive rate.
-pub(super) fn pause_after(operations: usize, per_second: f64) -> Duration {
+pub(crate) fn pause_after(operations: usize, per_second: f64) -> Duration {
     Duration::try_from_secs_f64(operations as f64 / per_second).unwrap_or(Duration::MAX)
 }
 

@@ -27,7 +27,7 @@ use store::{Store, Unavailable};
 use tokio::{sync::Mutex, time::timeout};
 use tonic::{Request, Response, Status};
 
-use crate::drill_service::schedules::Scheduler;
+use crate::drills::schedules::Scheduler;
 
 /// Implements the service. Clones share all state.
 #[derive(Clone)]

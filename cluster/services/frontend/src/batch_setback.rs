@@ -2,9 +2,8 @@
 
 use std::time::Duration;
 
-use prost::{Message, Name};
 use proto::{
-    google::rpc,
+    grpc::detail,
     meridian::batch::v1::DamagedWorkflowFailure,
     temporal::api::{
         enums::v1::ResourceExhaustedCause,
@@ -17,7 +16,7 @@ use tonic::{Code, Status};
 
 /// Only what concerns the run counts as a failure of the job.
 #[derive(Clone, Copy, Debug, Eq, PartialEq)]
-pub(super) enum Setback {
+pub(crate) enum Setback {
     RunNotFound,
     /// A failover, an outage, overload or a soft deletion. The job waits, for however long it lasts.
     Transient,
@@ -27,15 +26,14 @@ pub(super) enum Setback {
 }
 
 /// Long enough for a repair from a peer, and for a workflow task to end.
-pub(super) const TROUBLE_PATIENCE: Duration = Duration::from_secs(5);
+pub(crate) const TROUBLE_PATIENCE: Duration = Duration::from_secs(5);
 
 impl Setback {
     /// The status may be that of another share.
-    pub(super) fn of(status: &Status) -> Self {
-        let details = rpc::Status::decode(status.details()).unwrap_or_default().details;
+    pub(crate) fn of(status: &Status) -> Self {
         match status.code() {
-            _ if details.iter().any(concerns_namespace) => Self::Transient,
-            _ if details.iter().any(concerns_one_workflow) => Self::RunTroubled,
+            _ if concerns_namespace(status) => Self::Transient,
+            _ if concerns_one_workflow(status) => Self::RunTroubled,
             Code::NotFound => Self::RunNotFound,
             Code::Unavailable | Code::ResourceExhausted | Code::DeadlineExceeded | Code::Cancelled => Self::Transient,
             _ => Self::RunRefused,
@@ -43,18 +41,15 @@ impl Setback {
     }
 }
 
-fn concerns_namespace(detail: &prost_types::Any) -> bool {
-    let of_namespace = [
-        NamespaceNotActiveFailure::type_url(),
-        NamespaceNotFoundFailure::type_url(),
-        NamespaceInvalidStateFailure::type_url(),
-    ];
-    of_namespace.contains(&detail.type_url)
+fn concerns_namespace(status: &Status) -> bool {
+    detail::<NamespaceNotActiveFailure>(status).is_some()
+        || detail::<NamespaceNotFoundFailure>(status).is_some()
+        || detail::<NamespaceInvalidStateFailure>(status).is_some()
 }
 
-fn concerns_one_workflow(detail: &prost_types::Any) -> bool {
+fn concerns_one_workflow(status: &Status) -> bool {
     let is_busy = |exhausted: ResourceExhaustedFailure| exhausted.cause() == ResourceExhaustedCause::BusyWorkflow;
-    detail.type_url == DamagedWorkflowFailure::type_url() || detail.to_msg().is_ok_and(is_busy)
+    detail::<DamagedWorkflowFailure>(status).is_some() || detail(status).is_some_and(is_busy)
 }
 
 #[cfg(test)]

@@ -2,11 +2,13 @@
 
 mod export;
 mod monitor;
+pub mod overview;
 mod process;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use crate::drill_service::Drills;
+use crate::drills::Drills;
+use crate::lags::Lags;
 use adapters::Ports;
 use config::Config;
 use futures_util::{
@@ -30,7 +32,6 @@ use proto::{
     },
 };
 use quorum_driver::Transport;
-use replication_status::lags::Lags;
 use replicator::{
     namespace::Namespace,
     time::{Timestamp, duration},
@@ -141,11 +142,11 @@ impl Doctor {
         Ok(Facts { time: Some((self.ports.now)().into()), last_backup, ..facts })
     }
 
-    async fn facts_of(&self, name: &str, channel: PeerChannel) -> Option<(String, Facts, Skew)> {
+    async fn facts_of(&self, name: &str, channel: PeerChannel) -> Option<(ClusterName, Facts, Skew)> {
         let (sent, mut client) = ((self.ports.now)(), DoctorServiceClient::new(channel));
         let facts = timeout(PEER_TIMEOUT, client.get_facts(GetFactsRequest::default())).await.ok()?.ok()?.into_inner();
         let theirs = facts.time.map_or(sent, Timestamp::from);
-        Some((name.to_owned(), facts, Skew { ahead: theirs.since((self.ports.now)()), behind: sent.since(theirs) }))
+        Some((name.into(), facts, Skew { ahead: theirs.since((self.ports.now)()), behind: sent.since(theirs) }))
     }
 
     /// What this cluster knows without calling another.
@@ -179,9 +180,8 @@ impl Doctor {
         seen.facts.insert(seen.here.clone(), self.facts(GetFactsRequest::default()).await?);
         let members =
             seen.namespaces.iter().flat_map(|namespace| namespace.members().map(move |cluster| (namespace, cluster)));
-        let members = members.filter(|(it, cluster)| {
-            [&it.home().cluster, cluster].iter().all(|name| seen.facts.contains_key(name.as_str()))
-        });
+        let members = members
+            .filter(|(it, cluster)| [&it.home().cluster, cluster].iter().all(|name| seen.facts.contains_key(*name)));
         let reports = Vec::from_iter(members.map(|(namespace, cluster)| self.unmet(namespace, cluster)));
         let unmet = stream::iter(reports).buffered(CONCURRENCY).concat().await;
         seen.unmet = unmet;

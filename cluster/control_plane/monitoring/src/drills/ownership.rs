@@ -15,7 +15,7 @@ use replicator::placement::IdSet;
 use tokio::time::timeout;
 use tonic::{Code, Status, service::Routes};
 
-use crate::drill_service::{Drills, unavailable};
+use crate::drills::{Drills, unavailable};
 
 impl Drills {
     /// Records what a report says of the drill's move. Returns whether the drill may go on.

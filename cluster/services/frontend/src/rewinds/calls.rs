@@ -14,7 +14,7 @@ use tonic::Status;
 
 use crate::{
     batch_request::{rewind_query, selects_status},
-    batches::setback::{Setback, TROUBLE_PATIENCE},
+    batch_setback::{Setback, TROUBLE_PATIENCE},
     errors::Error,
     frontend::Frontend,
 };

@@ -8,6 +8,7 @@ use std::{
     time::Duration,
 };
 
+use crate::heartbeats::Heartbeats;
 use documents::{
     document::Documents,
     temporary_moves::{Renewals, parts_to_return, stranded},
@@ -19,12 +20,12 @@ use metadata::Metadata;
 use multi_host::missing_service;
 use proto::meridian::doctor::v1::{GetHeartbeatRequest, Heartbeat, WorkResults};
 use quorum_driver::{Quorum, rollback::RollbackDetector};
-use replication_status::heartbeats::Heartbeats;
 use replicator::{
     identity::{Database, Evidence},
     ids::NamespaceId,
     namespace::Namespace,
     placement::{IdSet, Placement},
+    version::ClusterName,
 };
 use store_manager::writability::Writability;
 use tokio::{
@@ -44,7 +45,7 @@ pub struct Monitor {
     /// Which peers respond.
     pub heartbeats: Heartbeats,
     /// Why this process distrusts its clock, if it does.
-    pub clock_doubt: replication_status::clock_trust::ClockDoubt,
+    pub clock_doubt: crate::clock_trust::ClockDoubt,
     /// Knows which stores do not answer at their registered addresses.
     pub rollbacks: RollbackDetector,
     /// Whether the store takes writes.
@@ -69,7 +70,7 @@ pub struct State {
     /// Since when the lease check has refused each namespace.
     refused: BTreeMap<NamespaceId, Instant>,
     /// The last cluster that knew this one with another database, and when.
-    disowned: Option<(String, Instant)>,
+    disowned: Option<(ClusterName, Instant)>,
     setup_obstacle: Option<String>,
 }
 
@@ -130,7 +131,7 @@ impl Monitor {
             let namespace = self.metadata.namespaces().get(&part.namespace)?;
             let (ids, to) =
                 stranded(part, &namespace, &self.documents.evacuations.get(), own.failover_version_increment)?;
-            Some(OverdueMove { owner: owner.clone(), namespace: part.namespace.clone(), ids, to: to.to_string() })
+            Some(OverdueMove { owner: owner.clone(), namespace: part.namespace.clone(), ids, to: to.clone() })
         });
         overdue.collect()
     }
@@ -143,7 +144,7 @@ impl Monitor {
     }
 
     /// A heartbeat has no room for all work. So it has what fails here, and for comparison what fails at a peer.
-    fn failing_work(&self, peers: &BTreeMap<String, Contact>) -> Vec<WorkResults> {
+    fn failing_work(&self, peers: &BTreeMap<ClusterName, Contact>) -> Vec<WorkResults> {
         let namespaces = self.metadata.namespaces();
         let reported = peers.values().flat_map(|it| &it.heartbeat).flat_map(|it| &it.work);
         let failing_elsewhere = reported.filter(|it| health::is_failing([it.completed, it.failed]));
@@ -163,18 +164,17 @@ impl Monitor {
     /// What this process has in its memory.
     pub fn observe_self(&self) -> Observations {
         let view = self.metadata.clusters().view();
-        let peers =
-            BTreeMap::from_iter(view.peers.values().map(|it| (it.name.to_string(), self.heartbeats.contact(it))));
+        let peers = BTreeMap::from_iter(view.peers.values().map(|it| (it.name.clone(), self.heartbeats.contact(it))));
         let fault = self.writability.fault().or_else(|| missing_service(self.frontend.hosts.as_ref()?));
         let mut state = self.lock();
         let mut seen = Observations {
             now: (self.frontend.clock)(),
-            here: view.current().to_string(),
+            here: view.current().clone(),
             own: Heartbeat {
                 cluster_id: self.metadata.clusters().own().cluster_id.to_string(),
                 fault: fault.unwrap_or_default(),
                 refusals: BTreeMap::new(),
-                answering: peers.iter().filter(|(_, it)| it.is_answering()).map(|(name, _)| name.clone()).collect(),
+                answering: peers.iter().filter(|(_, it)| it.is_answering()).map(|(name, _)| name.to_string()).collect(),
                 forwarding: self.forwarding.into(),
                 time: Some((self.frontend.clock)().into()),
                 clock_doubt: self.clock_doubt.get().unwrap_or_default(),
@@ -188,7 +188,7 @@ impl Monitor {
             unadmitted: self.rollbacks.unadmitted(),
             last_switchover: self.rollbacks.last_switchover(),
             evacuations: self.documents.evacuations.get(),
-            failovers: crate::log::by_name(self.documents.failovers.get(), self.metadata.namespaces()),
+            failovers: documents::failover_log::by_name(self.documents.failovers.get(), self.metadata.namespaces()),
             overdue_moves: self.overdue_moves(),
             scrubs: self.documents.scrubs.get(),
             verifications: self.documents.verifications.get(),
@@ -239,7 +239,7 @@ impl Monitor {
 
     /// Notes that a cluster knows this one with another database.
     pub fn on_disowned(&self, by: String) {
-        self.lock().disowned = Some((by, Instant::now()));
+        self.lock().disowned = Some((by.into(), Instant::now()));
     }
 
     /// Records what holds up the declared deployment, if anything.
