@@ -135,7 +135,9 @@ fn lost_voters(view: &GroupView, answers: &[(&Peer, Greeting)]) -> Vec<ClusterNa
         }
         None => {
             let voters = || view.members.iter().filter(|(_, is_voter, ..)| *is_voter).map(|(id, ..)| *id);
-            let replaced = answers.iter().filter(|(it, now)| it.id != now.peer.id).map(|(it, _)| *it);
+            // A voter that has joined a rebuilt quorum does not come back. If that quorum has a leader, it admits this member.
+            let has_left = |now: &Greeting| view.group.generation < now.group().generation && !now.response.has_leader;
+            let replaced = answers.iter().filter(|(it, now)| it.id != now.peer.id || has_left(now)).map(|(it, _)| *it);
             // No process probes its own address.
             let predecessors =
                 view.decisions.members.values().filter(|it| it.name == view.me.name && it.id != view.me.id);
