@@ -9,15 +9,18 @@ use std::{collections::BTreeSet, time::Duration};
 use documents::scrubs::repairs;
 use multi_host::operator_calls::failure_status;
 use prost::Message as _;
-use proto::{meridian::verification::v1::RepairRunRequest, temporal::server::api::replication::v1::ReplicationTask};
+use proto::{
+    meridian::verification::v1::RepairRunRequest,
+    temporal::server::api::replication::v1::{ReplicationTask, replication_task::Attributes},
+};
 use replicator::{
-    ids::{RunKey, ShardId},
+    ids::{EventId, RunKey, ShardId},
     io::QuarantinedTask,
     namespace::Namespace,
     ndc::resolution::is_written_again,
     probes::{Probe, reach},
     stream::incoming::{Incoming, IncomingKind},
-    version::{ClusterName, FailoverVersion},
+    version::{ClusterName, FailoverVersion, VersionHistoryItem},
     workflow::{
         MutableState,
         copies::{Original, Writer},
@@ -156,8 +159,20 @@ fn is_given_up(task: &QuarantinedTask, own: &MutableState, sender: &MutableState
         Some(IncomingKind::Reference { versions, .. } | IncomingKind::Activity { versions, .. }) => {
             sender.histories.containing(versions.last()).is_none()
         }
-        Some(IncomingKind::Deletion { .. }) | None => false,
+        Some(IncomingKind::Deletion { .. }) => false,
+        // A sender reads a task's events when it sends the task, and so may have found other events under their IDs.
+        None => last_named_event(task).is_some_and(|event| sender.histories.containing(event).is_none()),
     }
+}
+
+/// The end of the version history that a task names, whatever events the task carries.
+fn last_named_event(task: &QuarantinedTask) -> Option<VersionHistoryItem> {
+    let Attributes::HistoryTaskAttributes(history) = ReplicationTask::decode(task.message.clone()).ok()?.attributes?
+    else {
+        return None;
+    };
+    let last = history.version_history_items.last()?;
+    Some(VersionHistoryItem { event_id: EventId(last.event_id), version: FailoverVersion(last.version) })
 }
 
 /// Whether a task does no more than a copy of its sender's branches does.
