@@ -89,6 +89,9 @@ impl Evaluator<'_> {
                 None,
             );
         }
+        if let Some(obstacle) = self.status_in(namespace, replica).and_then(|status| status.obstacle.as_ref()) {
+            return found(&format!("the synchronous replica {replica} cannot take over: {obstacle}"), false, None);
+        }
         if !share.unconfirmed.is_empty() {
             let moved = &share.unconfirmed;
             return found(
