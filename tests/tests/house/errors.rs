@@ -7,7 +7,6 @@ const MAY_MATCH: &[(&str, &str)] = &[
     ("cluster/control_plane/procedures/src/migration/settings.rs", "errors of Temporal"),
     ("cluster/services/frontend/src/service.rs", "errors of tonic"),
     ("cluster/storage/store/src/postgres/errors.rs", "errors of PostgreSQL"),
-    ("cluster/tools/scenario_runner/src/application/load.rs", "errors of Temporal's API"),
     ("cluster/tools/scenario_runner/src/audit/rewinds.rs", "the reasons of resets in a history"),
     ("cluster/tools/scenario_runner/src/balancer.rs", "errors of tonic"),
     ("cluster/transport/channel/src/retry.rs", "errors of Go's gRPC"),

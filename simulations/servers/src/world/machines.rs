@@ -314,6 +314,9 @@ impl World {
         if matches!(table, Table::Runs | Table::CurrentRuns | Table::Histories | Table::Tasks) {
             checks.taint(tables.rows.runs().chain(backup.tables.rows.runs()));
         }
+        if table == Table::All {
+            checks.before_replacement(index, &tables.rows);
+        }
         tables.damage_table(table, harm, &backup.tables);
         member.may_be_rolled_back.store(true, Ordering::Relaxed);
         checks.on_harm(index, &tables, if table == Table::All { Loss::Database } else { Loss::Rows });

@@ -5,7 +5,10 @@ use std::{sync::Arc, time::Duration};
 use futures_util::FutureExt;
 use proto::{
     grpc::detail,
-    temporal::api::{enums::v1::NamespaceState, errordetails::v1::NamespaceInvalidStateFailure},
+    temporal::api::{
+        enums::v1::NamespaceState,
+        errordetails::v1::{NamespaceInvalidStateFailure, WorkflowNotReadyFailure},
+    },
 };
 use scenario::{Call, Instruction, Load};
 use tokio::{
@@ -141,11 +144,9 @@ fn is_soft_deletion(status: &Status) -> bool {
 }
 
 /// As in Temporal, an update fails with the workflow task that carries it, for example if a signal has arrived before the task's command
-/// to close the run. No fault is needed for that, and the update has had no effect.
+/// to close the run. No fault is needed for that. An update is also refused while the task keeps failing. Either way it has had no effect.
 fn is_update_of_failed_task(call: &Call, status: &Status) -> bool {
-    *call == Call::Update
-        && status.code() == Code::FailedPrecondition
-        && status.message().contains("workflow task failure")
+    *call == Call::Update && detail::<WorkflowNotReadyFailure>(status).is_some()
 }
 
 const MAX_BACKOFF: Duration = Duration::from_secs(10);
