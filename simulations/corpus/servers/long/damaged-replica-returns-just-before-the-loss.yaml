@@ -1,4 +1,4 @@
-# A replica returns with three damaged runs, and the active cluster is lost within two seconds. The quorum still calls the namespace protected, and nothing takes over.
+# A replica returns with three damaged runs, and the active cluster is lost within two seconds. The quorum still called the namespace protected, although nothing could take over.
 clusters:
   a: {processes: 1, shards: 2}
   b: {processes: 1, shards: 1}
