@@ -1,4 +1,4 @@
-# A comparison could not repair a run while the disk was full, and was not repeated for an hour.
+# A run goes back in time in a cluster whose disk is often full. The copies differed for over eight minutes. The cause is not confirmed.
 clusters:
   a: {processes: 3, shards: 2}
   b: {processes: 1, shards: 2}

@@ -1,4 +1,4 @@
-# A repeated update named an event that a snapshot had taken from the replica. The checker did not know that the replica had stored it.
+# An event was first recorded as acknowledged after a snapshot had taken it from the replica. The checker did not know that the replica had stored it.
 clusters:
   a: {processes: 1, shards: 4}
   b: {processes: 1, shards: 2}

@@ -1,4 +1,4 @@
-# `quorum add` failed, because it used a connection to an earlier process of the witness.
+# `quorum add` failed with a transport error although the witness ran, probably on a connection to its earlier process.
 clusters:
   a: {processes: 1, shards: 2}
   b: {processes: 1, shards: 2}
